@@ -19,6 +19,7 @@
 //! If one of them moves, its old path stays and is deprecated. **All other items are internal.** They are public for this package's
 //! binary, tests and benchmarks, and any release may change or remove them.
 
+mod binary;
 mod checksum;
 pub mod cli;
 pub mod clock;
@@ -35,6 +36,7 @@ pub mod glob;
 pub mod handler;
 mod health;
 pub mod http;
+pub mod ledger;
 pub mod mutation;
 pub mod node;
 pub mod peer;

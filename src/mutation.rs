@@ -115,8 +115,56 @@ pub enum Mutation {
     ReadKeyMayBeNewer,
     /// A write that cannot be reverted is written again although an update has made it its base.
     AdoptedWriteIsRepeated,
-    /// An update makes a write its base that its coordinator is writing again.
-    AbandonedWriteIsAdopted,
+    /// The client is told that the outcome is unknown although a quorum could decide it.
+    DoubtIsNotDecided,
+    /// An entry of the ledger does not name its requests.
+    NoReceipts,
+    /// An attempt counts as having taken effect although a later base has stepped over it.
+    LostAttemptCounts,
+    /// A decision does not follow the earlier ones.
+    VerdictIsIgnored,
+    /// Settling does not note which transactions have taken effect.
+    SettlingHasNoVerdict,
+    /// A request is decided without a write that shuts its attempts out.
+    DecisionOnlyReads,
+    /// An attempt relies on an entry that too few replicas have.
+    RareEntryIsNotSpread,
+    /// The entry of a distributed transaction is not sent to the replicas of its keys.
+    EntryStaysWithRecord,
+    /// A read copies the write of an update without its entry.
+    WriteBackHasNoEntry,
+    /// Anti-entropy copies the write of an update without its entry.
+    FetchHasNoEntry,
+    /// A node that catches up or gets new slots does not copy the ledgers.
+    LedgerIsNotFetched,
+    /// The entry of a write stays when that is reverted.
+    RevertKeepsEntry,
+    /// An update that was decided gets promises.
+    PrepareIgnoresFence,
+    /// An update that was decided is accepted in one round.
+    OneRoundIgnoresFence,
+    /// An update builds on a plain write that has begun after a newer one had ended.
+    BaseIsNotRechecked,
+    /// A plain write in doubt is acknowledged although nothing relies on it.
+    DoubtfulWriteIsAcked,
+    /// A read of a quorum returns an open plain write without marking it.
+    ReadLeavesNoMark,
+    /// An update that changes nothing relies on an open plain write without marking it.
+    UnchangedLeavesNoMark,
+    /// A plain write is marked although it is being decided.
+    MarkIgnoresFence,
+    /// A request whose entries may have been dropped counts as having had no effect.
+    ForgottenHasNoEffect,
+    /// Entries are dropped although the request of another node may need them.
+    FloorsAreIgnored,
+    /// A tombstone is dropped while the ledger has entries of its time.
+    TombstoneGoesBeforeLedger,
+    /// The messages of a request that is decided are not published.
+    MessagesDieWithProposer,
+    /// A node delivers messages that are published again.
+    MessagesAreDeliveredTwice,
+    /// A transaction is answered before its messages have arrived.
+    ReplyOvertakesMessages,
     /// A replica calls a write stale although an update to which it has made a promise may have built on it.
     AdoptedWriteIsStale,
     /// A group is written as it was computed on its proposer's own copies, whatever the replicas have shown.
@@ -246,7 +294,31 @@ impl Mutation {
         Self::DeferredWriteIsRead,
         Self::ReadKeyMayBeNewer,
         Self::AdoptedWriteIsRepeated,
-        Self::AbandonedWriteIsAdopted,
+        Self::DoubtIsNotDecided,
+        Self::NoReceipts,
+        Self::LostAttemptCounts,
+        Self::VerdictIsIgnored,
+        Self::SettlingHasNoVerdict,
+        Self::DecisionOnlyReads,
+        Self::RareEntryIsNotSpread,
+        Self::EntryStaysWithRecord,
+        Self::WriteBackHasNoEntry,
+        Self::FetchHasNoEntry,
+        Self::LedgerIsNotFetched,
+        Self::RevertKeepsEntry,
+        Self::PrepareIgnoresFence,
+        Self::OneRoundIgnoresFence,
+        Self::BaseIsNotRechecked,
+        Self::DoubtfulWriteIsAcked,
+        Self::ReadLeavesNoMark,
+        Self::UnchangedLeavesNoMark,
+        Self::MarkIgnoresFence,
+        Self::ForgottenHasNoEffect,
+        Self::FloorsAreIgnored,
+        Self::TombstoneGoesBeforeLedger,
+        Self::MessagesDieWithProposer,
+        Self::MessagesAreDeliveredTwice,
+        Self::ReplyOvertakesMessages,
         Self::AdoptedWriteIsStale,
         Self::PredictionIsNotConfirmed,
         Self::WatchMissesEarlierMember,

@@ -10,13 +10,15 @@ mod cluster;
 mod error;
 mod eviction;
 mod field_expiry;
+mod ledger;
 mod operation;
 mod reads;
+mod silence;
 mod update;
 mod writes;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -33,9 +35,12 @@ use crate::topology::Quorum;
 use crate::version::Version;
 
 use cluster::idle_nodes::IdleNodes;
+use ledger::delivered::Delivered;
 use reads::read_sampler::ReadSampler;
+use writes::contended_slots::ContendedSlots;
 use writes::in_flight_writes::InFlightWrites;
 use writes::indeterminate_keys::IndeterminateKeys;
+use writes::unfinished::WriteFinisher;
 use writes::write_group::WriteGroup;
 
 pub use batch::PendingBatch;
@@ -44,15 +49,15 @@ pub use cluster::scan_pages::{ScanRange, ScannedKeys};
 pub use error::QuorumError;
 pub use eviction::run as run_eviction;
 pub use field_expiry::run as run_field_expiry;
+pub(crate) use ledger::floors::run as trim_ledger;
+pub(crate) use ledger::serve::serve as serve_ledger;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
 pub use update::transaction::TransactionError;
 pub use update::{
-    Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
+    Action, ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Keys, LocalResult, Reading, RunScope,
+    ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update, UpdateEngine,
     UpdateRef, WatchedKey,
-};
-pub use update::{
-    ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, LocalResult, Reading, RunScope, UpdateEngine,
 };
 
 pub use cluster::written_slots::WrittenSlots;
@@ -79,6 +84,12 @@ pub struct ConsistentHashingKvStore {
     /// Nodes that have no subscribers, so that messages need not be sent to them.
     idle_nodes: IdleNodes,
     indeterminate_keys: IndeterminateKeys,
+    /// The updates of this node's clients that have no final result yet.
+    open_updates: Mutex<InFlightWrites>,
+    pub(crate) contended_slots: ContendedSlots,
+    delivered: Delivered,
+    /// The update engine, once it runs.
+    write_finisher: OnceLock<Weak<dyn WriteFinisher>>,
 }
 
 impl ConsistentHashingKvStore {
@@ -95,6 +106,10 @@ impl ConsistentHashingKvStore {
             forwarded: AtomicU64::new(0),
             idle_nodes: IdleNodes::new(config.nodes.len()),
             indeterminate_keys: IndeterminateKeys::default(),
+            open_updates: Mutex::default(),
+            contended_slots: ContendedSlots::default(),
+            delivered: Delivered::default(),
+            write_finisher: OnceLock::new(),
             read_sampler,
             replica,
             node,

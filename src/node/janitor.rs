@@ -30,7 +30,7 @@ pub async fn run(local: Arc<Node>) {
         replica.expire_promise_pauses(replica.wall.now());
         replica.refresh_skipped_keys();
         replica.settle_abandoned(replica.wall.now());
-        replica.adoptions.sweep(2 * replica.config.request_timeout(), tokio::time::Instant::now());
+
         replica.sweep_lagging_keys(replica.wall.now());
         replica.value_cache.sweep(replica.wall.now());
         replica.key_proposers.sweep(replica.wall.now());

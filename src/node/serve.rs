@@ -2,7 +2,7 @@
 
 use super::{Node, membership, persistence, removals};
 use crate::flush::FlushMarker;
-use crate::peer::{ArrivedValue, PeerReply, PeerRequest, ServerRequest, ValueRequest};
+use crate::peer::{ArrivedValue, LedgerRequest, PeerReply, PeerRequest, ServerRequest, ValueRequest};
 use crate::pubsub::{Message, SubscriptionQuery};
 use crate::record::Record;
 use crate::replica::{LargeRecord, Trees};
@@ -17,6 +17,8 @@ pub enum Unanswered<'r> {
     Value(ValueRequest<'r>),
     /// A node knows nothing of clients and scripts.
     Server(ServerRequest<'r>),
+    /// Only the coordinator knows which requests are open.
+    Ledger(LedgerRequest<'r>),
 }
 
 impl Node {
@@ -104,6 +106,7 @@ impl Node {
                 return Some(Unanswered::LargeRecord(key, large));
             }
             PeerRequest::Transaction(request) => replica.serve_transaction(request, &[], now).encode(out),
+            PeerRequest::Ledger(request) => return Some(Unanswered::Ledger(request)),
             PeerRequest::Value(request) => return Some(Unanswered::Value(request)),
             PeerRequest::Server(request) => return Some(Unanswered::Server(request)),
         }

@@ -31,7 +31,7 @@ pub struct PeerResponse {
 
 impl PeerResponse {
     /// A response that returns no requests.
-    pub(super) fn new(incarnation: Incarnation, replies: Vec<PeerReply>, fault: Option<LinkFault>) -> Self {
+    pub(crate) fn new(incarnation: Incarnation, replies: Vec<PeerReply>, fault: Option<LinkFault>) -> Self {
         Self { incarnation, replies, fault, unacked: None }
     }
 

@@ -68,6 +68,7 @@ pub use messages::batched_writes::BatchedWrite;
 pub use messages::conditional_writes::ConditionalWrite;
 pub use messages::digest::{Digest, DigestScope, DigestState};
 pub use messages::disk_request::{DiskReport, DiskRequest, LogState};
+pub use messages::ledger_request::LedgerRequest;
 pub use messages::message::PeerMessage;
 pub use messages::payload::{Format, Payload, PayloadRef, ReadValue, Summary, WireRecord};
 pub use messages::reads::{ReadResult, ReadResults, ReadResultsWriter};

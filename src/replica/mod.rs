@@ -38,7 +38,7 @@ pub use repair::syncing_slots::SyncingSlots;
 pub(crate) use repair::syncing_slots::{SourceState, SyncingSpan, is_in_sync};
 pub use requests::payloads::{LargeRecord, Trees};
 pub(crate) use requests::writes::listed;
-pub(crate) use update::adoptions::{AdoptionEnd, Adoptions};
+
 pub(crate) use update::forwarded::PendingForward;
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub use update::limits::UpdateLimits;
@@ -50,6 +50,7 @@ use update::key_proposers::KeyProposers;
 use update::lagging_keys::LaggingKeys;
 use update::promise_pauses::PromisePauses;
 use update::resolved_ballots::ResolvedBallots;
+use update::sent_results::SentResults;
 
 /// Bytes of bookkeeping for uncommitted records above which the oldest are committed early: about half a million small
 /// writes.
@@ -85,8 +86,8 @@ pub struct Replica {
     pub hints: Hints,
     /// Updates that peers have forwarded here, and those that this node has forwarded.
     pub forwarded: ForwardedUpdates,
-    /// The writes that this node's updates have adopted.
-    pub(crate) adoptions: Adoptions,
+    /// The results that this node has sent to the peers which have forwarded the updates.
+    pub(crate) sent_results: SentResults,
     /// The limits of transactions and scripts.
     pub limits: UpdateLimits,
     /// Values of keys that this node proposes and does not keep.
@@ -150,7 +151,7 @@ impl Replica {
             convergence: Convergence::default(),
             hints: Hints::new(numbers),
             forwarded: ForwardedUpdates::new(incarnation),
-            adoptions: Adoptions::new(Instant::now()),
+            sent_results: SentResults::default(),
             limits: UpdateLimits::default(),
             value_cache: ValueCache::default(),
             key_proposers: KeyProposers::default(),
@@ -182,6 +183,8 @@ impl Replica {
         self.incarnation.fetch_max(loaded.incarnation.next().get(), Ordering::AcqRel);
         self.forwarded = ForwardedUpdates::new(self.incarnation());
         self.restore_promises(loaded.newest.hlc(), now);
+        // The disk has records, but not their entries.
+        self.store.ledger.forget_up_to(loaded.newest.hlc());
         if loaded.newest != Version::default() && !is_on(Mutation::SyncingHoldNothing) {
             self.syncing.set_loaded();
         }
@@ -197,6 +200,11 @@ impl Replica {
     pub(crate) fn set_topology(&self, topology: Topology, clock: Hlc, has_copied: bool, command_time: Duration) {
         if topology.epoch != self.topology.epoch {
             self.restore_promises(clock, self.wall.now());
+            self.forget_beside_earlier_release();
+            // This node has no entries of the time before the switch.
+            if !has_copied || !self.topology.quorum.keeps_ledgers() {
+                self.store.ledger.forget_up_to(clock);
+            }
             if !has_copied && !is_on(Mutation::MissedSwitchCounts) {
                 let is_shared =
                     |&slot: &Slot| topology.quorum.replicas > 1 && topology.replicas(slot).contains(self.number);
@@ -226,6 +234,11 @@ impl Replica {
     /// The incarnation of this process, part of every version that this node stamps.
     pub fn incarnation(&self) -> Incarnation {
         Incarnation::new(self.incarnation.load(Ordering::Acquire))
+    }
+
+    /// A new id for a request of this node's clients.
+    pub(crate) fn next_id(&self) -> Version {
+        Version::new(self.clock.tick(self.wall.now()), self.number, self.incarnation())
     }
 
     /// What links send before this node's requests.

@@ -16,7 +16,7 @@ use crate::command::{
     start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{ClusterConfig, Secret};
-use crate::coordinator::{Executor, run_eviction, run_field_expiry};
+use crate::coordinator::{Executor, run_eviction, run_field_expiry, trim_ledger};
 use crate::disk::Writer;
 use crate::fsync::SmallFiles;
 use crate::node::history::cluster_id;
@@ -137,6 +137,7 @@ impl Instance {
         self.spawn_background(pace::probe::run(node(), peers()));
         self.spawn_background(wake_clients(server()));
         self.spawn_background(updates().run());
+        self.spawn_background(trim_ledger(Arc::clone(&self.server.coordinator)));
         self.spawn_background(run_eviction(updates()));
         self.spawn_background(run_field_expiry(updates()));
         let coordinator = Arc::clone(&self.server.coordinator);

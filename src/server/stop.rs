@@ -11,8 +11,7 @@ use super::Instance;
 const LONG_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long any other step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a node goes on as a replica after it has stopped proposing.
-const HANDOVER: Duration = Duration::from_millis(50);
+
 /// How often a step checks whether it is done.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -22,7 +21,7 @@ impl Instance {
     pub async fn stop(&self) {
         wait_for("commands of clients", LONG_STEP_TIMEOUT, self.close_clients()).await;
         wait_for("updates of peers", LONG_STEP_TIMEOUT, self.server.updates.finish_forwarded()).await;
-        self.hand_over().await;
+
         self.stop_sessions.kill();
         wait_for("sessions", STEP_TIMEOUT, join(&self.sessions)).await;
         wait_for("requests to peers", STEP_TIMEOUT, self.drain_links()).await;
@@ -42,14 +41,6 @@ impl Instance {
                 client.kill_token.kill();
             }
             sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Serves the first rounds of the next proposers. These may find their keys still locked for this node at another replica,
-    /// and then have a quorum only with this one.
-    async fn hand_over(&self) {
-        if self.server.coordinator.linked_nodes().next().is_some() {
-            sleep(HANDOVER).await;
         }
     }
 

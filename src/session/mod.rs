@@ -267,7 +267,7 @@ impl Session {
         self.batch.out = buffers::acquire_output();
         let (node, replica) = (&self.server.node, &self.server.replica);
         self.batch.checks_writes = node.refuses_writes() | node.subscriptions.events.active().is_some();
-        self.batch.is_degraded = replica.is_degraded() && replica.fast_paths.degraded_writes_as_updates;
+        self.batch.has_contended_slots = self.server.coordinator.contended_slots.has_any(now);
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }

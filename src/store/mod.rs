@@ -44,7 +44,7 @@ pub(crate) use changes::replay::{Replay, SnapshotCursor};
 pub use listing::counts::StoreCounts;
 pub use listing::digest::{RecordMeta, RecordPage, SlotDigest};
 pub use listing::scan::{RECORDS_PER_CALL, ScanEntry, ScanPage, TableCursor};
-pub use outcome::{AcceptResult, CopyResult, Decided, Lookup, PrepareResult, Prior, RevertResult, WriteResult};
+pub use outcome::{AcceptResult, CopyResult, Lookup, PrepareResult, Prior, RevertResult, WriteResult};
 pub use records::external::{NewRecord, NewValue};
 pub use records::prefetch::{PREFETCH_KEYS_MAX, PrefetchedKey};
 pub use records::record::{LARGE_BYTES, StoredRecord};
@@ -58,6 +58,8 @@ pub use updates::edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
 pub use updates::further_slots::{FurtherSlots, LockingReader, NotLocked};
 pub use updates::intents::is_commit_record;
 pub use updates::large_intents::{IntentPart, LARGE_RECORD_PREFIX, LargeIntents, PartResult, is_large_record};
+
+pub use updates::ledger::Ledger;
 pub use updates::value_cache::ValueCache;
 
 use records::external::build_record;
@@ -67,6 +69,7 @@ use records::slot_table::{HashedKey, SlotTable};
 use removal::due_hashes::DueHashes;
 use removal::expiry_index::ExpiryIndex;
 use removal::flush::FlushTracker;
+use updates::fences::{Fences, LedgerView};
 use updates::intents::Intents;
 use updates::promise::Promises;
 use updates::transaction_slots::TransactionSlots;
@@ -129,6 +132,9 @@ pub struct LocalKvStore {
     uncommitted: UncommittedIndex,
     promises: Promises,
     intents: Intents,
+    /// What is remembered of recent writes.
+    pub ledger: Ledger,
+    fences: Fences,
     /// The keys that blocked clients wait for.
     pub awaited_keys: AwaitedKeys,
     transaction_slots: TransactionSlots,
@@ -157,6 +163,8 @@ impl LocalKvStore {
             uncommitted: UncommittedIndex::new(options.nodes),
             promises: Promises::new(),
             intents: Intents::default(),
+            ledger: Ledger::new(),
+            fences: Fences::new(),
             awaited_keys: AwaitedKeys::default(),
             transaction_slots: TransactionSlots::new(),
             commit_rules: CommitRules::new(&options),
@@ -299,12 +307,14 @@ impl LocalKvStore {
     /// Reverts a write, whether it has arrived yet or not.
     pub fn revert(&self, slot: Slot, key: &[u8], version: Version, now: UnixMs) -> RevertResult {
         let key = self.hashed(key);
-        self.change(slot, now, |table, context| match table.may_revert(key, version, context) {
-            true => {
-                self.revert_in(table, (slot, key), version, context);
-                RevertResult::Confirmed
+        self.change(slot, now, |table, context| {
+            match table.may_revert(key, version, context) && self.ledger.withdraw(key.hash, version) {
+                true => {
+                    self.revert_in(table, (slot, key), version, context);
+                    RevertResult::Confirmed
+                }
+                false => RevertResult::Refused,
             }
-            false => RevertResult::Refused,
         })
     }
 
@@ -371,10 +381,16 @@ impl LocalKvStore {
         self.slots[slot.as_usize()].lock().expiry_tombstone(key, version).map(StoredRecord::received_at)
     }
 
+    /// The rules of the ledger that depend on records and promises.
+    pub(crate) fn ledger_view(&self) -> LedgerView<'_> {
+        LedgerView(self)
+    }
+
     /// Purges all slots and returns unused memory. To be called now and then, because slots without writes purge
     /// nothing.
     pub fn sweep(&self, now: UnixMs) {
         self.promises.sweep(&self.intents.large_ballots(), now);
+        self.fences.sweep(&self.commit_rules, now);
         self.uncommitted.drain_timed_out(|arrived_at| self.context(Slot::FIRST, now).is_timed_out(arrived_at));
         for slot in self.dirty.iter() {
             self.change(slot, now, |table, _| {

@@ -115,14 +115,3 @@ pub enum RevertResult {
     /// The version stays, or may stay: it is committed, was read, or is unknown. Nothing changed.
     Refused,
 }
-
-/// What a replica has decided about a write that its coordinator can neither finish nor revert.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Decided {
-    /// It is, or was, the newest record of its key here, and cannot be reverted.
-    Kept,
-    /// It has never been read here, and is refused from now on, also as a copy.
-    Refused,
-    /// It may have been here.
-    Unknown,
-}

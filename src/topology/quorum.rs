@@ -65,6 +65,12 @@ impl Quorum {
         (self.replicas - self.write + 1).max(self.write)
     }
 
+    /// Whether replicas keep ledgers, by which requests in doubt are decided. That takes write quorums that meet.
+    #[must_use]
+    pub fn keeps_ledgers(self) -> bool {
+        self.replicas > 1 && 2 * self.write > self.replicas
+    }
+
     /// For a read that has to see each update acknowledged before it, whichever node proposed it: an update is on the
     /// `configured` W, so among so many replicas is one that has it.
     #[must_use]

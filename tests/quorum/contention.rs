@@ -19,7 +19,8 @@ fn promise(cluster: &TestCluster, nodes: &[usize], key: &str) {
     let (proposer, key) = (nodes[nodes.len() - 1], key.as_bytes());
     let ballot = next_version(cluster, proposer);
     for &node in nodes {
-        let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
+        let prepare =
+            UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
         cluster.deliver(proposer, node, PeerRequest::Update(prepare));
     }
 }

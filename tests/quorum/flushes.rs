@@ -1,7 +1,6 @@
 //! FLUSHALL and FLUSHDB, also while some nodes are out of reach.
 
-use ringkv::peer::Payload;
-use ringkv::peer::{OmittedValues, UpdateRequest};
+use ringkv::peer::{OmittedValues, Payload, UpdateRequest};
 use ringkv::record::Record;
 use ringkv::version::Hlc;
 
@@ -145,6 +144,7 @@ fn prepare(key: &str, ballot: Version) -> PeerRequest<'_> {
         ballot,
         force: true,
         omitted: OmittedValues::Trees,
+        oldest_id: None,
     })
 }
 
@@ -165,9 +165,10 @@ async fn a_flush_is_stamped_above_what_was_promised_to_updates() {
     for node in [1, 2] {
         assert!(cluster.node(node).replica().store.flush_marker() > ballot);
         let accept = UpdateRequest::Accept {
-            record: Record::new(b"k", Some(Payload::string(b"v and more")), None),
+            record: Record::new(b"k", Some(Payload::string(b"v and more")), None).into(),
             ballot,
             base,
+            entry: &[],
         };
         cluster.deliver(0, node, PeerRequest::Update(accept));
     }

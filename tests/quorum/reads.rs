@@ -58,6 +58,8 @@ async fn a_batch_of_both_kinds_takes_one_round_trip() {
     };
     let first = cluster.batch(0, keys.iter().map(|key| write(&format!("{key}:0"), Some(key))).collect()).await;
     assert!(first.iter().all(ClientReply::is_done), "{first:?}");
+    // A read takes a further round to mark a write that is still open.
+    cluster.sleep_ms(1_000).await;
     for (generation, crashed) in [(1, None), (2, None), (3, Some(4)), (4, None)] {
         for (from, to) in (0..5).flat_map(|from| (0..5).map(move |to| (from, to))) {
             cluster.network.set_delay(index(from), index(to), Duration::from_millis(10));

@@ -1,7 +1,6 @@
 //! Updates of several keys: all of their writes take effect, or none, whoever dies meanwhile.
 
-use ringkv::peer::Payload;
-use ringkv::peer::{OmittedValues, TransactionRequest, TransactionWrite, UpdateRequest};
+use ringkv::peer::{OmittedValues, Payload, TransactionRequest, TransactionWrite, UpdateRequest};
 use ringkv::record::Record;
 use ringkv::version::Version;
 
@@ -50,7 +49,8 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
             let begin = TransactionRequest::Begin { ballot, settles: false, keys };
             cluster.deliver(0, node, PeerRequest::Transaction(begin));
             for key in ACCOUNTS.map(str::as_bytes) {
-                let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
+                let prepare =
+                    UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
                 cluster.deliver(0, node, PeerRequest::Update(prepare));
             }
         }
@@ -60,7 +60,11 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
                 base: base[account],
             };
             let writes = [(0, b"-90".as_slice()), (1, b"90")].map(write).to_vec();
-            cluster.deliver(0, node, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes }));
+            cluster.deliver(
+                0,
+                node,
+                PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes, entry: &[] }),
+            );
         }
         cluster.crash(0);
         cluster.sleep_ms(300).await;

@@ -1,7 +1,6 @@
 //! Updates of several keys at one proposer, and proposers and coordinators that lose their links.
 
-use ringkv::peer::Payload;
-use ringkv::peer::{OmittedValues, UpdateRequest};
+use ringkv::peer::{OmittedValues, Payload, UpdateRequest};
 use ringkv::record::Record;
 
 use super::*;
@@ -57,6 +56,7 @@ async fn update_contested_key(cluster: &TestCluster) -> ClientReply {
                     ballot,
                     force: true,
                     omitted: OmittedValues::Trees,
+                    oldest_id: None,
                 };
                 cluster.deliver(2, node, PeerRequest::Update(request));
             }
@@ -168,13 +168,15 @@ async fn an_update_of_an_earlier_incarnation_is_refused() {
             ballot,
             force: true,
             omitted: OmittedValues::Trees,
+            oldest_id: None,
         })
     };
     let accept = || {
         PeerRequest::Update(UpdateRequest::Accept {
-            record: Record::new(key_bytes, value.map(Payload::string), expires_at),
+            record: Record::new(key_bytes, value.map(Payload::string), expires_at).into(),
             ballot,
             base,
+            entry: &[],
         })
     };
     let seen = || {
@@ -211,6 +213,7 @@ async fn replicas_do_not_send_a_long_value_that_the_proposer_has() {
             ballot,
             force,
             omitted: OmittedValues::Known(known),
+            oldest_id: None,
         })
     };
     assert_eq!(cluster.ask(0, 1, prepare(known)), encoded(&PeerReply::Ok));
@@ -236,8 +239,13 @@ async fn deletes_of_one_command_all_succeed_despite_a_conflict() {
     }
     let ballot = next_version(&cluster, 0);
     for node in 0..3 {
-        let request =
-            UpdateRequest::Prepare { key: busy.as_bytes(), ballot, force: false, omitted: OmittedValues::Trees };
+        let request = UpdateRequest::Prepare {
+            key: busy.as_bytes(),
+            ballot,
+            force: false,
+            omitted: OmittedValues::Trees,
+            oldest_id: None,
+        };
         cluster.ask(0, node, PeerRequest::Update(request));
     }
     let commands = [format!("DEL {busy}"), format!("DEL {free}"), format!("DEL {busy}")];

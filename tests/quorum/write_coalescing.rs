@@ -100,11 +100,7 @@ async fn no_client_waits_for_the_write_of_another() {
         replies.push(reply.await.unwrap());
     }
     assert_eq!(replies[0], (done(), Duration::ZERO));
-    assert!(
-        matches!(replies[1], (ClientReply::Indeterminate(_), waited) if waited > Duration::ZERO),
-        "{:?}",
-        replies[1]
-    );
+    assert!(matches!(replies[1], (ClientReply::Done { .. }, waited) if waited > Duration::ZERO), "{:?}", replies[1]);
     assert_eq!(replies[2], (done(), Duration::ZERO));
 }
 

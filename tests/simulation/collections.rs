@@ -137,8 +137,9 @@ impl Collections {
     async fn change(&self, simulation: &Simulation, node: usize, commands: &[&str]) -> Vec<ClientReply> {
         let (cluster, last) = (&simulation.cluster, usize::from(simulation.scenario.nodes) - 1);
         self.told(|told| told.changes += 1);
-        let is_missed =
-            simulation.scenario.requests.is_multiple_of(2) && self.told(|told| told.changes.is_multiple_of(3));
+        let is_missed = !simulation.scenario.theme.has_single_failures()
+            && simulation.scenario.requests.is_multiple_of(2)
+            && self.told(|told| told.changes.is_multiple_of(3));
         if is_missed {
             cluster.isolate(last);
         }

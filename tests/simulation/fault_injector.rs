@@ -3,6 +3,7 @@
 mod disk_faults;
 pub(crate) mod eviction;
 mod member_faults;
+pub(crate) mod single_failures;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

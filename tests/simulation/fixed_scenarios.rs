@@ -64,7 +64,8 @@ async fn read_meets_an_undecided_transaction() -> Result<(), String> {
             PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys: keys.to_vec() }),
         );
         for key in keys {
-            let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
+            let prepare =
+                UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
             cluster.deliver(0, node, PeerRequest::Update(prepare));
         }
     }
@@ -72,7 +73,11 @@ async fn read_meets_an_undecided_transaction() -> Result<(), String> {
         record: Record::new(key, Some(Payload::string(value)), None),
         base: Version::default(),
     });
-    cluster.deliver(0, 0, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes: writes.to_vec() }));
+    cluster.deliver(
+        0,
+        0,
+        PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes: writes.to_vec(), entry: &[] }),
+    );
     tokio::join!(cluster.get(0, "a"), async {
         cluster.sleep_ms(10).await;
         cluster.isolate(0);
@@ -96,8 +101,18 @@ async fn replica_has_promised_one_key_of_two() -> Result<(), String> {
     };
     for request in [
         PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys }),
-        PeerRequest::Update(UpdateRequest::Prepare { key: b"a", ballot, force: true, omitted: OmittedValues::Trees }),
-        PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes: accounts.map(write).to_vec() }),
+        PeerRequest::Update(UpdateRequest::Prepare {
+            key: b"a",
+            ballot,
+            force: true,
+            omitted: OmittedValues::Trees,
+            oldest_id: None,
+        }),
+        PeerRequest::Transaction(TransactionRequest::Accept {
+            ballot,
+            writes: accounts.map(write).to_vec(),
+            entry: &[],
+        }),
     ] {
         cluster.deliver(0, 1, request);
     }
@@ -183,6 +198,7 @@ async fn update_outlives_its_proposer() -> Result<(), String> {
         base: Base::default(),
         ballot: Some(ballot),
         is_large: false,
+        entry: &[],
     };
     cluster.deliver(0, 2, PeerRequest::Update(UpdateRequest::Conditional(vec![increment])));
     cluster.network.heal_all();

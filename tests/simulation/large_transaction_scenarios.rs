@@ -211,7 +211,8 @@ async fn a_small_transaction_that_is_settled_with_a_large_one_stays_whole() {
     for node in [1, 2] {
         send(node, TransactionRequest::Begin { ballot, settles: false, keys: accounts.into() });
         for key in accounts {
-            let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
+            let prepare =
+                UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
             cluster.deliver(2, node, PeerRequest::Update(prepare));
         }
     }
@@ -224,6 +225,7 @@ async fn a_small_transaction_that_is_settled_with_a_large_one_stays_whole() {
         TransactionRequest::Accept {
             ballot,
             writes: [(accounts[0], b"-5".as_slice()), (accounts[1], b"5")].map(write).into(),
+            entry: &[],
         },
     );
     let record = Database::INTERNAL.qualify(b"large:1");

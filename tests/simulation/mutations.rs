@@ -13,6 +13,7 @@ use crate::{env_number, fixed_scenarios, theme};
 const SEEDS: u64 = 1_000;
 
 /// The themes that are about a rule, by words of their names.
+#[expect(clippy::too_many_lines, reason = "it is a table with a row for each mutation")]
 fn themes_of(mutation: Mutation) -> &'static [&'static str] {
     match mutation {
         Mutation::NoStaleRule | Mutation::FlushByOwnClock => &["clocks minutes apart"],
@@ -75,7 +76,6 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::DeferredWriteIsRead
         | Mutation::ReadKeyMayBeNewer
         | Mutation::AdoptedWriteIsRepeated
-        | Mutation::AbandonedWriteIsAdopted
         | Mutation::AdoptedWriteIsStale
         | Mutation::LaggingCopyIsRead
         | Mutation::OverdueKeyIsRead
@@ -89,6 +89,31 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ListingMissesItsRound
         | Mutation::ListingSkipsBarrier
         | Mutation::EventsIgnoreOwnQuorum => &["sessions in a healthy cluster"],
+        Mutation::DoubtIsNotDecided
+        | Mutation::NoReceipts
+        | Mutation::LostAttemptCounts
+        | Mutation::VerdictIsIgnored
+        | Mutation::SettlingHasNoVerdict
+        | Mutation::DecisionOnlyReads
+        | Mutation::RareEntryIsNotSpread
+        | Mutation::EntryStaysWithRecord
+        | Mutation::WriteBackHasNoEntry
+        | Mutation::FetchHasNoEntry
+        | Mutation::LedgerIsNotFetched
+        | Mutation::RevertKeepsEntry
+        | Mutation::PrepareIgnoresFence
+        | Mutation::OneRoundIgnoresFence
+        | Mutation::BaseIsNotRechecked
+        | Mutation::DoubtfulWriteIsAcked
+        | Mutation::ReadLeavesNoMark
+        | Mutation::UnchangedLeavesNoMark
+        | Mutation::MarkIgnoresFence
+        | Mutation::ForgottenHasNoEffect
+        | Mutation::FloorsAreIgnored
+        | Mutation::TombstoneGoesBeforeLedger
+        | Mutation::MessagesDieWithProposer
+        | Mutation::MessagesAreDeliveredTwice
+        | Mutation::ReplyOvertakesMessages => &["while one node fails"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase
         | Mutation::ExpiredBaseCounts

@@ -70,7 +70,7 @@ async fn a_replica_that_has_missed_the_deletion_of_a_commit_record_gets_it() {
     for node in [0, 1] {
         cluster.deliver(0, node, PeerRequest::Write { record: Record::new(key, None, None), version: deleted });
     }
-    let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
+    let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
     cluster.deliver(0, 2, PeerRequest::Update(prepare));
     let has_record = || cluster.node(2).replica().store.live_keys(Slot::of_key(key)) > 0;
     assert!(has_record());

@@ -1,9 +1,10 @@
 //! The simulation of one seed: a cluster, its clients and faults, and checks of what was promised.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use crate::fault_injector::single_failures::{self, Outage};
 use ringkv::config::Consistency;
 use ringkv::peer::FaultRates;
 use tokio::sync::Notify;
@@ -61,6 +62,8 @@ pub(crate) struct Simulation {
     pub(crate) has_plain_deletes: bool,
     /// Wakes the clients when a fault has happened or is about to.
     pub(crate) client_wakeup: Notify,
+    /// The nodes that have failed in the themes of single failures.
+    pub(crate) outages: Mutex<Vec<Outage>>,
     /// Whether some machine's clock was set wrong.
     pub(crate) are_clocks_wrong: AtomicBool,
 }
@@ -73,8 +76,8 @@ impl Simulation {
         history.log(scenario.describe());
         let setup = Setup::new(scenario.nodes, scenario.quorum).seed(rng.next()).skews_ms(&scenario.skews_ms);
         let mut setup = Setup { refusing: scenario.refusing(), ..setup }.with(|config| scenario.configure(config));
-        // Otherwise plain writes would meet a missing member only in the moment in which it fails.
-        setup.fast_paths.degraded_writes_as_updates = seed % 19 < 7;
+        // Otherwise few plain writes would be left in doubt.
+        setup.fast_paths.contended_writes_as_updates = seed % 19 < 7;
         if seed % 23 == 9 {
             setup.fast_paths.quick_run_max = Duration::ZERO;
         }
@@ -116,6 +119,7 @@ impl Simulation {
             has_watchers: seed % 7 > 3,
             has_long_values: matches!(seed % 11, 0 | 5),
             client_wakeup: Notify::new(),
+            outages: Mutex::default(),
             are_clocks_wrong: AtomicBool::default(),
             wrong_total: OnceLock::new(),
             has_undecided_flush: AtomicBool::default(),
@@ -124,6 +128,9 @@ impl Simulation {
         simulation.run_under_faults(&mut rng).await;
         if let Some(total) = simulation.wrong_total.get().filter(|_| simulation.keeps_total()) {
             return Err(format!("transactions took effect in part:\n{total}"));
+        }
+        if simulation.scenario.theme.has_single_failures() {
+            single_failures::check(&simulation)?;
         }
         simulation.heal().await;
         simulation.check_writes().await?;
@@ -218,7 +225,9 @@ impl Simulation {
         let cluster = &self.cluster;
         cluster.sleep_ms(7 * cluster.config.request_timeout_ms).await;
         cluster.indices().filter(|&node| !cluster.is_running(node)).for_each(|node| cluster.start(node));
-        self.history.log(format!("{:?}", cluster.state()));
+        // The whole state may have a sealed secret, whose bytes differ in each run.
+        let state = cluster.state();
+        self.history.log(format!("epoch {}, changing: {}, {:?}", state.epoch, state.change.is_some(), state.members));
         cluster.until_stable().await;
     }
 

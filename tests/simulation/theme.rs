@@ -8,6 +8,7 @@ mod disk_themes;
 mod member_themes;
 mod session_themes;
 mod shared_key_themes;
+mod single_failure_themes;
 mod themes;
 
 use std::cell::Cell;
@@ -89,6 +90,11 @@ impl Theme {
         self.name.starts_with(SESSIONS)
     }
 
+    /// Whether only one node fails at a time, so that no client of another may get an error.
+    pub(crate) fn has_single_failures(&self) -> bool {
+        self.name.ends_with("while one node fails")
+    }
+
     /// Whether messages only take their time, so that no request may fail.
     pub(crate) fn is_healthy(&self) -> bool {
         self.name.ends_with("healthy cluster")
@@ -159,5 +165,11 @@ pub(crate) fn themes() -> impl Iterator<Item = &'static Theme> {
 }
 
 fn all_themes() -> impl Iterator<Item = &'static Theme> {
-    THEMES.iter().chain(&DISK_THEMES).chain(&MEMBER_THEMES).chain(&SHARED_KEY_THEMES).chain(&SESSION_THEMES)
+    THEMES
+        .iter()
+        .chain(&DISK_THEMES)
+        .chain(&MEMBER_THEMES)
+        .chain(&SHARED_KEY_THEMES)
+        .chain(&SESSION_THEMES)
+        .chain(&single_failure_themes::SINGLE_FAILURE_THEMES)
 }

@@ -116,13 +116,15 @@ async fn late_messages_of_an_older_update_bring_nothing_back() {
     assert!(cluster.delete(0, "k").await.is_done());
     cluster.wait_until("the tombstone has gone", |cluster| is_forgotten(cluster, "k")).await;
 
-    let prepare = UpdateRequest::Prepare { key: b"k", ballot, force: true, omitted: OmittedValues::Trees };
+    let prepare =
+        UpdateRequest::Prepare { key: b"k", ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
     cluster.deliver(0, 2, PeerRequest::Update(prepare));
     let node = cluster.node(2);
     let (store, now) = (&node.replica().store, node.replica().wall.now());
     let record = |value| Record::new(b"k".as_slice(), Some(NewValue::Copied(value)), None);
     store.copy_base(slot("k"), record(b"old"), (base, ballot), now);
-    let accepted = store.accept(&UpdateWrite { slot: slot("k"), record: record(b"new"), base }, ballot, now);
+    let accepted =
+        store.accept(&UpdateWrite { slot: slot("k"), record: record(b"new"), base, entry: &[] }, ballot, now);
     assert!(matches!(accepted, AcceptResult::Written(WriteResult::Stale(_))), "{accepted:?}");
     assert!(is_forgotten(&cluster, "k"));
 }

@@ -30,7 +30,8 @@ fn without_repairs() -> Setup {
 /// Nodes 0 and 1 promise a ballot of node 0.
 fn promise(cluster: &TestCluster, key: &[u8], ballot: Version) {
     for node in [0, 1] {
-        let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
+        let prepare =
+            UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
         cluster.deliver(0, node, PeerRequest::Update(prepare));
     }
 }
@@ -42,7 +43,16 @@ async fn with_unfinished_update() -> (Arc<TestCluster>, String) {
     let ballot = cluster.next_version(0);
     promise(&cluster, key.as_bytes(), ballot);
     let record = Record::new(key.as_bytes(), Some(Payload::string(b"unfinished")), None);
-    cluster.deliver(0, 0, PeerRequest::Update(UpdateRequest::Accept { record, ballot, base: Version::default() }));
+    cluster.deliver(
+        0,
+        0,
+        PeerRequest::Update(UpdateRequest::Accept {
+            record: record.into(),
+            ballot,
+            base: Version::default(),
+            entry: &[],
+        }),
+    );
     (cluster, key)
 }
 
@@ -133,7 +143,7 @@ async fn a_transaction_that_was_settled_without_its_writes_stays_without_effect(
         let record = Record::new(key, Some(Payload::string(value)), None);
         writes.push(TransactionWrite { record, base: Version::default() });
     }
-    cluster.deliver(0, 0, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes }));
+    cluster.deliver(0, 0, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes, entry: &[] }));
     link_all_but(&cluster, 0).await;
     assert_eq!(cluster.call(1, "INCRBY a 0").await, ClientReply::value(":0"));
     link_all_but(&cluster, 1).await;

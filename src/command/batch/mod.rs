@@ -79,8 +79,8 @@ pub(crate) struct UpdateOrder {
 pub struct RequestBatch {
     /// Whether the node refused some writes or published events when the batch began, so that each command is checked.
     pub(crate) checks_writes: bool,
-    /// Whether a member was down or syncing when the batch began.
-    pub(crate) is_degraded: bool,
+    /// Whether the plain writes of some slots had to be updates when the batch began.
+    pub(crate) has_contended_slots: bool,
     /// Whether its reply becomes an element of the reply to EXEC, among which no message may stand.
     pub(crate) is_within_exec: bool,
     /// Set once a tracking client has sent a write or a script.

@@ -43,7 +43,7 @@ impl From<UpdateResult> for EncodedReply {
             UpdateResult::Done { .. } => false,
             UpdateResult::Unknown { .. } => true,
             UpdateResult::NotDone { reason, .. } => match reason {
-                Reason::Unavailable | Reason::InUseAt(_) | Reason::Contended => true,
+                Reason::Unavailable | Reason::Fenced(_) | Reason::InUseAt(_) | Reason::Contended => true,
                 Reason::TooLarge | Reason::TooMuchAtOnce | Reason::Refused => false,
             },
         };

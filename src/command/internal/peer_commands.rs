@@ -12,6 +12,7 @@ use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::{acl, blocking, client, notifications, scripting};
+use crate::coordinator::serve_ledger;
 use crate::node::Unanswered;
 use crate::node::addresses::Trust;
 use crate::peer::{DialbackQuestion, LocalNode, PeerRequest, ServerRequest, SignedAnnouncement, UpdateRequest};
@@ -48,6 +49,11 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
             let value = context.request.unshared_bytes(VALUE).unwrap_or_else(|| Bytes::copy_from_slice(value));
             server.replica.write_large(slot, Record { key, value, expires_at }, version, now).encode(out);
         }
+        PeerRequest::Update(UpdateRequest::Forward { id, .. }) if !server.replica.is_linked(peer) => {
+            // The sender is running, and repeats the update.
+            server.coordinator.peers.dial_now(peer);
+            server.replica.forwarded.refuse(peer, id).encode(out);
+        }
         PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_)
             if slow_deltas::has_any(&server.replica, &request) =>
         {
@@ -58,6 +64,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
             None => {}
             Some(Unanswered::LargeRecord(key, record)) => value_transfer::reply_large(context, key, &record),
             Some(Unanswered::Value(request)) => return Ok(value_transfer::serve(context, peer, request)),
+            Some(Unanswered::Ledger(request)) => serve_ledger(&server.coordinator, peer, &request).encode(out),
             Some(Unanswered::Server(request)) => return serve(context, peer, request),
         },
     }

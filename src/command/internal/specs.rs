@@ -99,6 +99,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RPublish, "rpublish", 4, "Delivers a message to the subscribers of this node.")
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[Argument::string("kind"), Argument::string("channel"), Argument::string("message")]),
+    command(CommandId::RLedger, "rledger", -2, "Reads or adds to the ledger, by which requests in doubt are decided.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("request").multiple()]),
     command(CommandId::RRemoval, "rremoval", -2, "Confirms or prepares the removal of tombstones or keys.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("request").multiple()]),

@@ -82,7 +82,9 @@ fn serve_with_values(
         Ok(parsed) => match context.server.node.serve_with_values(peer, parsed, &values, now, out) {
             None => {}
             Some(Unanswered::LargeRecord(key, record)) => reply_large(context, key, &record),
-            Some(Unanswered::Value(_) | Unanswered::Server(_)) => reply::error(out, NO_LARGE_VALUES),
+            Some(Unanswered::Value(_) | Unanswered::Server(_) | Unanswered::Ledger(_)) => {
+                reply::error(out, NO_LARGE_VALUES);
+            }
         },
         Err(error) => reply::error(out, &format!("ERR {error}")),
     }

@@ -15,7 +15,7 @@ use crate::ring::Slot;
 use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
 
-use super::degraded_writes::{is_degraded_write, write_as_update, write_pair_as_update};
+use super::contended_writes::{is_contended_write, write_as_update, write_pair_as_update};
 use super::expiry::{ExpiryUnit, parse_set_options};
 use super::read_query::{self, ParseRead, ReadQuery};
 
@@ -181,7 +181,7 @@ impl Context<'_> {
         let mut queued = 0;
         for argument in keys {
             let slot = Slot::of_key(request.arg(argument));
-            match is_degraded_write(self, argument) {
+            match is_contended_write(self, argument) {
                 true => write_pair_as_update(self, argument, slot),
                 false => queued += usize::from(self.write_key(request, (argument, argument + 1), slot, None)),
             }
@@ -227,7 +227,7 @@ impl Context<'_> {
     #[inline(never)]
     fn write_single(&mut self, value: usize, expires_at: Option<UnixMs>) -> Flow {
         let (request, slot) = (self.request, self.slot);
-        if is_degraded_write(self, 1) {
+        if is_contended_write(self, 1) {
             return write_as_update(self);
         }
         if self.batch.has_read_of(slot) {

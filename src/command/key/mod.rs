@@ -1,8 +1,8 @@
 //! Commands on keys of any type: reading, writing, listing and moving them.
 
+pub(super) mod contended_writes;
 pub(super) mod cursor;
 pub(super) mod databases;
-pub(super) mod degraded_writes;
 pub mod expiry;
 pub(super) mod keyspace;
 pub(super) mod objects;

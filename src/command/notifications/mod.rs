@@ -20,7 +20,7 @@ use super::catalog::spec::{CommandId, CommandSpec};
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::CommandError;
-use super::key::degraded_writes::update_of_pair;
+use super::key::contended_writes::update_of_pair;
 use super::key::expiry::parse_set_options;
 use super::updates::{self, Motive, WriteWay, write_way};
 
@@ -115,7 +115,7 @@ async fn update_each(
         updates.iter().try_for_each(|update| check_reachable(coordinator, update.slot, copies))?;
     }
     for updates in updates.chunks(KEYS_AT_ONCE) {
-        for reply in engine.update(updates.to_vec()).await.into_iter().map(EncodedReply::from) {
+        for reply in updates::run_in_order(engine, updates.to_vec()).await.into_iter().map(EncodedReply::from) {
             if is_error(&reply.bytes) {
                 return Err(reply);
             }

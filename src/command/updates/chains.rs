@@ -1,8 +1,8 @@
 //! Keeps the updates of one batch in order: a plain state machine.
 //!
 //! Updates that have a key in common form a *chain*, and with an open update, which may use any key, all do. Chains go
-//! side by side. Each sends its next piece once the one before has ended: a series, or updates of the same key, which the
-//! engine keeps in order itself, or else a single update.
+//! side by side. Each sends its next piece once the one before has ended: a series, or else a single update.
+//! So a piece that has to be repeated is not overtaken.
 //!
 //! One order holds across chains: whoever pops an element finds what its connection has written before it, such as the job
 //! to which an id belongs. So a push waits until the updates before it have reached their replicas, unless these are in its
@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet, HashSetExt};
 use smallvec::SmallVec;
 
 use crate::codec::split_array;
@@ -53,8 +53,8 @@ enum Piece {
     },
 }
 
-/// Whether the engine keeps an update in order with others of this kind.
-fn is_ordered_by_engine(update: &Update) -> bool {
+/// Whether an update uses one key and no other.
+fn keeps_to_one_key(update: &Update) -> bool {
     update.has_one_key() && !update.is_open()
 }
 
@@ -74,7 +74,12 @@ pub(super) struct Step {
 pub(super) fn are_independent(updates: &[Update]) -> bool {
     let are_apart = |pair: &[Update]| pair[0].slot != pair[1].slot && (is_push(&pair[0]) || !is_push(&pair[1]));
     matches!(updates, [only] if !only.keys.is_empty())
-        || updates.iter().all(is_ordered_by_engine) && updates.windows(2).all(are_apart)
+        || updates.iter().all(keeps_to_one_key) && updates.windows(2).all(are_apart) && have_different_keys(updates)
+}
+
+fn have_different_keys(updates: &[Update]) -> bool {
+    let mut keys = HashSet::with_capacity(updates.len());
+    updates.iter().all(|update| keys.insert(&update.keys[0][..]))
 }
 
 /// For each update, the position of the first one of its chain.
@@ -130,7 +135,7 @@ impl Chains {
             let ready =
                 chain.waiting.iter().take_while(|(position, update)| *position < other || !is_push(update)).count();
             let members = chain.series_len(ready);
-            let count = if members > 1 { members } else { chain.singles_len(ready) };
+            let count = members.max(1).min(ready);
             for (position, update) in chain.waiting.range(..count) {
                 match is_push(update) {
                     true => last_push = last_push.max(*position),
@@ -187,23 +192,19 @@ impl Chain {
     fn series_len(&self, ready: usize) -> usize {
         let Some((_, first)) = self.waiting.front() else { return 0 };
         let (mut bytes, mut programs, mut has_one_key) = (0, 0, true);
+        // Long updates gain more from a series in two rounds than from one round each.
+        let one_key_bytes_max =
+            if first.argument_bytes() > ONE_KEY_BYTES_MAX / 2 { BYTES_MAX } else { ONE_KEY_BYTES_MAX };
         let fits = |(_, update): &&(usize, Update)| {
             bytes += update.argument_bytes();
             programs += usize::from(!matches!(update.action, Action::Command(_)));
-            has_one_key &= is_ordered_by_engine(update) && update.keys[0] == first.keys[0];
-            bytes <= if has_one_key { ONE_KEY_BYTES_MAX } else { BYTES_MAX }
+            has_one_key &= keeps_to_one_key(update) && update.keys[0] == first.keys[0];
+            bytes <= if has_one_key { one_key_bytes_max } else { BYTES_MAX }
                 && programs <= PROGRAMS_MAX
                 && update.protocol == first.protocol
                 && !update.keys.is_empty()
         };
         self.waiting.iter().take(self.members_max.min(ready)).take_while(fits).count()
-    }
-
-    /// How many of them can be sent at once, each by itself: one, or several of the same key.
-    fn singles_len(&self, ready: usize) -> usize {
-        let Some((_, first)) = self.waiting.front().filter(|_| ready > 0) else { return 0 };
-        let is_alike = |(_, update): &&(usize, Update)| is_ordered_by_engine(update) && update.keys[0] == first.keys[0];
-        self.waiting.iter().take(ready).take_while(is_alike).count().max(1)
     }
 }
 
@@ -266,7 +267,8 @@ mod tests {
 
     #[test]
     fn without_series_an_update_waits_for_those_that_share_a_key_with_it() {
-        assert_eq!(steps(&["a", "b", "a"], false, 1), ["a a b"]);
+        assert_eq!(steps(&["a", "b", "a"], false, 1), ["a b", "a"]);
+        assert!(!are_independent(&["a", "b", "a"].each_ref().map(update)));
         assert_eq!(steps(&["a", "b", "ab", "c", "b", "cd"], false, 1), ["a c", "b cd", "ab", "b"]);
         assert_eq!(steps(&["a", "b*", "c", "d"], false, 1), ["a", "b*", "c", "d"]);
     }

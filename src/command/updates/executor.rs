@@ -42,7 +42,9 @@ impl Executor for Commands {
             Action::Query(query) => &query.words,
             Action::Script(call) => return Ok((call.keys().into(), Traits::empty())),
             Action::Transaction(transaction) => return Ok(transaction::describe(transaction)),
-            Action::Series(_) | Action::Repair | Action::Refresh => return Err(CommandError::Syntax.to_string()),
+            Action::Series(_) | Action::Repair | Action::Refresh | Action::Decide(_) => {
+                return Err(CommandError::Syntax.to_string());
+            }
         };
         let spec = table::resolve(words.iter().map(|word| &**word)).map_err(|error| error.to_string())?;
         let keys: Keys = spec.key_positions(words).iter().map(|&position| words[position].clone()).collect();

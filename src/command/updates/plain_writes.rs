@@ -13,8 +13,8 @@ pub(in crate::command) enum Motive {
     Deletion,
     /// Its keyspace events are wanted.
     Events,
-    /// A member is down or syncing, so a plain write that meets another one might end INDETERMINATE.
-    Degraded,
+    /// A plain write of its slot has just met another write, and was left in doubt.
+    Contention,
     /// It follows an update of its slot in a pipeline, and could travel with that. So could a read.
     Pipeline,
 }
@@ -45,7 +45,7 @@ pub(in crate::command) fn write_way(
         // A write that can succeed only as a plain one goes without its events.
         Motive::Events => connection.write >= cluster.update_quorum() || can_update(),
         // No other write can keep a write from its first ack.
-        Motive::Degraded => connection.write > 1 && connection.write == cluster.write && can_update(),
+        Motive::Contention => connection.write > 1 && connection.write == cluster.write && can_update(),
         Motive::Pipeline => connection == cluster && can_update(),
     };
     match motive {
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn every_case_has_its_way() {
-        let motives = [Motive::Deletion, Motive::Events, Motive::Degraded, Motive::Pipeline];
+        let motives = [Motive::Deletion, Motive::Events, Motive::Contention, Motive::Pipeline];
         let quorum = |(write, read)| Quorum { replicas: 3, write, read };
         // W and R of the connection and of the cluster, whether an update would reach its quorums, and the way for each motive.
         for (connection, cluster, can_update, expected) in [

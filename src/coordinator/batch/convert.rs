@@ -45,6 +45,7 @@ pub(super) fn prepare_reply(reply: Result<PeerReply, LinkFault>) -> PrepareReply
         Ok(PeerReply::Promised(ballot)) => PrepareReply::Conflict(ballot),
         Ok(PeerReply::Unstable(version)) => PrepareReply::Unstable(version),
         Ok(PeerReply::Ok) => PrepareReply::GrantedKnown,
+        Ok(PeerReply::Stale(fence)) => PrepareReply::Fenced(fence.hlc()),
         other => match read_reply(other) {
             ReadReply::Missing => PrepareReply::Granted(None),
             ReadReply::Found(found) => PrepareReply::Granted(Some(found)),
@@ -56,6 +57,7 @@ pub(super) fn prepare_reply(reply: Result<PeerReply, LinkFault>) -> PrepareReply
 pub(super) fn prepare_outcome(outcome: PrepareOutcome) -> Completion {
     match outcome {
         PrepareOutcome::Promised(prepared) => Completion::Prepared(prepared),
+        PrepareOutcome::Fenced(fence) => Completion::Fenced(fence),
         PrepareOutcome::Conflict(ballot) => Completion::Conflict(ballot),
         PrepareOutcome::Unstable { contested } => Completion::Unstable { contested },
         PrepareOutcome::TooFew { reachable, needed } => {
@@ -108,7 +110,7 @@ pub(super) fn write_outcome(outcome: WriteOutcome, needed: u16) -> Completion {
     let outcome = match outcome {
         WriteOutcome::Acked(replaced) => Outcome::Written(replaced),
         WriteOutcome::Conflict(above) => return Completion::Conflict(above),
-        WriteOutcome::Abandoned(above) => return Completion::Abandoned(above),
+
         WriteOutcome::Reverted { acks, reason } => Outcome::Failed(QuorumError::Reverted { acks, needed, reason }),
         WriteOutcome::Indeterminate { acks, reason } => {
             Outcome::Failed(QuorumError::Indeterminate { acks, needed, reason })

@@ -181,7 +181,7 @@ impl Batch<'_> {
         let OperationState { slot, progress: stage, .. } = &mut self.operations[operation];
         let Progress::CountedWrite(write) = stage else { return };
         let mut progress = Box::new(WriteProgress::new(self.quorum, coordinator.quorum()));
-        progress.allow_inquiry();
+
         progress.stamp(write.version);
         for (position, &node) in plan.replicas(*slot).iter().enumerate() {
             let (incarnation, reply) = if node == coordinator.replica.number {

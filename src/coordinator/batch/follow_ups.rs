@@ -1,16 +1,23 @@
-//! What a write of a batch waits for beside the replies to its messages: deferred acks, and its inquiry.
+//! What a batch waits for beside the replies to its messages: deferred acks, the entries for a write-back, and the silence of a peer.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use super::Batch;
+use super::message_builder::MessageBuilder;
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
-use crate::coordinator::writes::inquiry::Inquiry;
-use crate::coordinator::writes::write::{Finding, WriteReply};
+use crate::coordinator::ledger::questions::excerpt_for_copy;
+use crate::coordinator::silence::Silence;
+use crate::ledger::Excerpt;
+use crate::peer::{LinkFault, PeerResponse, ReadRecord};
+use smallvec::SmallVec;
+use tokio::time::sleep;
+
+use crate::coordinator::writes::write::WriteReply;
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
-/// Further questions about one attempt of a write.
+/// Further questions about one attempt of a write, or one round of a read.
 pub(super) struct FollowUp<'a> {
     operation: usize,
     attempt: usize,
@@ -20,7 +27,8 @@ pub(super) struct FollowUp<'a> {
 enum Answer {
     /// The final reply of the replica at this position.
     Reply(usize, WriteReply),
-    Finding(Finding),
+    /// What these replicas have to store before this record is written back to them, if it could be fetched.
+    Entries(Option<Excerpt>, Box<(ReadRecord, SmallVec<[usize; 5]>)>),
 }
 
 impl Batch<'_> {
@@ -50,45 +58,81 @@ impl Batch<'_> {
         }
     }
 
-    /// Begins the inquiry of a write.
-    #[cold]
-    pub(super) fn inquire(&mut self, operation: usize) {
-        let (coordinator, began) = (self.coordinator, self.began);
-        let OperationState { slot, key, progress } = &mut self.operations[operation];
-        let Some(progress) = progress.as_write() else { return };
-        let (version, acks_needed, refusals_needed) =
-            (progress.version(), progress.needed(), progress.refusals_needed());
-        let finding = coordinator.inquire(Inquiry {
-            slot: *slot,
-            key: key.clone(),
-            version,
-            began,
-            acks_needed,
-            refusals_needed,
-        });
-        let answer = Box::pin(async move { Answer::Finding(finding.await) });
-        self.follow_ups.push(FollowUp { operation, attempt: progress.attempt(), answer });
+    /// Fetches the entries of a record that a read has to write back to these replicas.
+    pub(super) fn prepare_write_back(&mut self, operation: usize, record: ReadRecord, replicas: SmallVec<[usize; 5]>) {
+        let OperationState { key, progress: Progress::Read { progress, order }, .. } = &self.operations[operation]
+        else {
+            return;
+        };
+        let holder = order[progress.holder_of(record.version)];
+        let excerpt = excerpt_for_copy(self.coordinator, holder, key.clone(), record.version);
+        let answer = Box::pin(async move { Answer::Entries(excerpt.await, Box::new((record, replicas))) });
+        self.follow_ups.push(FollowUp { operation, attempt: progress.round().into(), answer });
     }
 
-    /// Passes the answers that have arrived to their writes, and drops the follow-ups of attempts that are over. Ready if
+    /// From time to time, takes the messages to silent peers for lost. Ready if there was one.
+    pub(super) fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let silence = Silence(self.coordinator);
+        while !self.is_patient {
+            let timer = self.silence_check.get_or_insert_with(|| Box::pin(sleep(silence.check_interval())));
+            ready!(timer.as_mut().poll(context));
+            self.silence_check = None;
+            let mut lost = Vec::new();
+            for message in &mut self.in_flight {
+                if !message.reply_map.is_given_up && silence.may_give_up(message.to) {
+                    lost.push((message.to, message.reply_map.clone()));
+                    message.reply_map.is_given_up = true;
+                }
+            }
+            if lost.is_empty() {
+                continue;
+            }
+            for (to, reply_map) in lost {
+                let response = PeerResponse::new(Incarnation::default(), Vec::new(), Some(LinkFault::TimedOut));
+                self.handle_response(to, reply_map, response, self.coordinator.replica.wall.now());
+            }
+            return Poll::Ready(());
+        }
+        Poll::Pending
+    }
+
+    /// Passes the answers that have arrived to their operations, and drops the follow-ups of attempts that are over. Ready if
     /// there was an answer, or nothing is left to wait for.
     #[cold]
     pub(super) fn poll_follow_ups(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let (operations, mut has_news) = (&mut self.operations, false);
+        let mut answers = Vec::new();
         self.follow_ups.retain_mut(|FollowUp { operation, attempt, answer }| {
-            let progress = operations[*operation].progress.as_write().filter(|write| write.attempt() == *attempt);
-            let Some(progress) = progress else { return false };
-            let Poll::Ready(answer) = answer.as_mut().poll(context) else { return true };
-            match answer {
-                Answer::Reply(replica, reply) => progress.answered(replica, *attempt, reply),
-                Answer::Finding(finding) => progress.inquiry_ended(finding),
+            let current = match &mut self.operations[*operation].progress {
+                Progress::Read { progress, .. } => Some(progress.round().into()),
+                other => other.as_write().map(|write| write.attempt()),
+            };
+            if current != Some(*attempt) {
+                return false;
             }
-            has_news = true;
+            let Poll::Ready(answer) = answer.as_mut().poll(context) else { return true };
+            answers.push((*operation, *attempt, answer));
             false
         });
-        if has_news {
-            self.advance_writes(self.coordinator.replica.wall.now());
+        if answers.is_empty() {
+            return if self.follow_ups.is_empty() { Poll::Ready(()) } else { Poll::Pending };
         }
-        if has_news || self.follow_ups.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        let now = self.coordinator.replica.wall.now();
+        let mut builder = MessageBuilder::default();
+        for (operation, attempt, answer) in answers {
+            match answer {
+                Answer::Reply(replica, reply) => {
+                    if let Some(write) = self.operations[operation].progress.as_write() {
+                        write.answered(replica, attempt, reply);
+                    }
+                }
+                Answer::Entries(excerpt, copy) => {
+                    self.write_back(operation, excerpt.as_ref(), *copy, &mut builder, now);
+                    self.advance_read(operation, &mut builder, now);
+                }
+            }
+        }
+        self.send_all(builder);
+        self.advance_writes(now);
+        Poll::Ready(())
     }
 }

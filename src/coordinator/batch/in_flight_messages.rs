@@ -18,11 +18,13 @@ pub(in crate::coordinator) struct InFlightMessage {
 }
 
 /// Which operations the replies to a message belong to.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::coordinator) struct ReplyMap {
     /// Empty if the message has the first attempt of every operation of its batch, all of them writes.
     pub(super) targets: Vec<ReplyTarget>,
     pub(super) is_of_all_writes: bool,
+    /// Whether the operations have stopped waiting for it. Its response then only tells which hints are needed.
+    pub(super) is_given_up: bool,
     /// The requests for several operations.
     pub(in crate::coordinator) shared: SharedRequests,
 }
@@ -30,7 +32,7 @@ pub(in crate::coordinator) struct ReplyMap {
 impl ReplyMap {
     /// For a message with all writes of its batch, in order.
     pub(super) fn of_all_writes(shared: SharedRequests) -> Self {
-        Self { targets: Vec::new(), is_of_all_writes: true, shared }
+        Self { targets: Vec::new(), is_of_all_writes: true, is_given_up: false, shared }
     }
 
     /// Whether the message has first attempts of writes.
@@ -113,7 +115,7 @@ mod tests {
     fn reply_map() -> ReplyMap {
         let target = |operation| ReplyTarget { operation, kind: RequestKind::Write { attempt: 1 } };
         let shared = [(1, 3)].into_iter().collect();
-        ReplyMap { targets: (0..5).map(target).collect(), is_of_all_writes: false, shared }
+        ReplyMap { targets: (0..5).map(target).collect(), is_of_all_writes: false, is_given_up: false, shared }
     }
 
     fn routed(replies: Vec<PeerReply>) -> Vec<Option<PeerReply>> {

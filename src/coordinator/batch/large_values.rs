@@ -17,7 +17,7 @@ use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, Operations, Outcomes};
 use crate::peer::{LinkState, RemoteValueGuard, ValueTransfer};
 use crate::ring::NodeNumber;
-use crate::topology::Quorum;
+use crate::topology::{Permit, Quorum};
 
 /// How often a value is sent at most.
 const ATTEMPTS_MAX: usize = 3;
@@ -56,12 +56,12 @@ impl<'a> LargeValueBatch<'a> {
     }
 
     /// Sends the values and then the batch, and waits for its outcomes.
-    pub(super) async fn wait(self, timer: &mut SpeculativeRetry) -> Outcomes {
+    pub(super) async fn wait(self, permit: Option<Permit<'a>>, timer: &mut SpeculativeRetry) -> Outcomes {
         let Self { coordinator, quorum, operations } = self;
         let arrived = coordinator.transfer_values(quorum, &operations).await;
         timer.set_start(Instant::now());
         let pending = PendingBatch::after_values(coordinator, quorum, operations, coordinator.replica.wall.now());
-        let outcomes = Box::pin(pending.wait_with(timer)).await;
+        let outcomes = Box::pin(pending.holding(permit).wait_with(timer)).await;
         drop(arrived);
         outcomes
     }

@@ -25,10 +25,12 @@ mod transaction_writes;
 mod update_rounds;
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use tokio::time::Sleep;
 
 use super::batch::convert::{prepare_reply, read_reply, revert_reply, write_back_reply, write_reply};
 use super::batch::in_flight_messages::{InFlightMessage, InFlightMessages, ReplyMap, next_response};
@@ -46,7 +48,7 @@ use crate::peer::{LinkFault, PeerReply, PeerResponse};
 use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
-use crate::topology::Quorum;
+use crate::topology::{Permit, Quorum};
 use crate::version::{Hlc, Incarnation};
 
 use counted_reads::SingleReply;
@@ -55,6 +57,7 @@ use follow_ups::FollowUp;
 pub use pending::PendingBatch;
 
 /// Operations that were sent together, each with its progress.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Batch<'a> {
     coordinator: &'a ConsistentHashingKvStore,
     /// The client's quorum.
@@ -63,8 +66,7 @@ pub(super) struct Batch<'a> {
     plan: ReplicaPlan<'a>,
     pub(super) in_flight: InFlightMessages,
     follow_ups: Vec<FollowUp<'a>>,
-    /// When it was started.
-    began: UnixMs,
+
     /// Operations without an outcome.
     pub(super) pending: usize,
     /// Whether there are reads among the operations.
@@ -77,6 +79,11 @@ pub(super) struct Batch<'a> {
     earlier_attempts: u32,
     /// The peers that have replied to the first attempts of writes.
     responded: SmallVec<[NodeNumber; 4]>,
+    /// The permit of a client's batch. Other batches run within that of their caller.
+    permit: Option<Permit<'a>>,
+    /// Whether it waits for silent peers, too, and otherwise when it looks for them next.
+    is_patient: bool,
+    silence_check: Option<Pin<Box<Sleep>>>,
     /// Keeps the watermark below the batch while a write may be reverted.
     pub(super) guard: Option<WatermarkGuard<'a>>,
     /// The writes that replicas have missed so far. Boxed, because that is rare.
@@ -92,7 +99,7 @@ impl<'a> Batch<'a> {
         now: UnixMs,
     ) -> Box<Self> {
         // Created before the lock is taken, so that a panic drops it after the release: its guard takes the same lock.
-        let mut batch = Box::new(Self::new(coordinator, quorum, operations, now));
+        let mut batch = Box::new(Self::new(coordinator, quorum, operations));
         let mut builder = None;
         if batch.has_reads {
             batch.start_reads(builder.insert(batch.message_builder()), now);
@@ -128,7 +135,6 @@ impl<'a> Batch<'a> {
         coordinator: &'a ConsistentHashingKvStore,
         quorum: Quorum,
         operations: SmallVec<[OperationState; 1]>,
-        now: UnixMs,
     ) -> Self {
         let is_counted =
             |state: &OperationState| matches!(state.progress, Progress::CountedRead(_) | Progress::CountedWrite(_));
@@ -141,13 +147,16 @@ impl<'a> Batch<'a> {
             plan: ReplicaPlan::new(coordinator),
             in_flight: InFlightMessages::new(),
             follow_ups: Vec::new(),
-            began: now,
+
             has_reads: operations.iter().any(is_read),
             has_writes: !operations.iter().all(is_read),
             is_counted: operations.iter().all(is_counted),
             earlier_attempts: 0,
             responded: SmallVec::new(),
             guard: None,
+            permit: None,
+            is_patient: false,
+            silence_check: None,
             hints: None,
             operations,
         }
@@ -156,6 +165,7 @@ impl<'a> Batch<'a> {
     /// Leaves reads that meet an undecided transaction to the caller. They would be repeated with the quorum of the batch.
     pub(super) fn without_rereads(mut self: Box<Self>) -> Box<Self> {
         self.earlier_attempts = 1;
+        self.is_patient = true;
         self
     }
 
@@ -215,7 +225,9 @@ impl<'a> Batch<'a> {
                 // The watermark does not wait for the reads.
                 self.guard = None;
             }
-            if !self.follow_ups.is_empty() {
+            if !self.is_counted && (!self.follow_ups.is_empty() || !self.may_speculate()) {
+                // A client that asks for more replicas than the cluster does may need the silent ones.
+                self.is_patient |= self.quorum.write.max(self.quorum.read) > self.coordinator.quorum().write;
                 poll_fn(|context| self.poll_round(context)).await;
                 self.notify_completed(waiters);
                 continue;
@@ -238,15 +250,26 @@ impl<'a> Batch<'a> {
             }
             self.notify_completed(waiters);
         }
-        // No write of the batch is reverted from here on.
-        drop(self.guard.take());
         HintCollector::finish(self.hints.take(), &self.coordinator.replica, self.in_flight.drain(..));
-        if self.is_counted {
-            return self.take_outcomes();
+        if self.has_reads && self.quorum.read > 1 || !self.is_counted {
+            Box::pin(self.finish()).await;
         }
-        self.complete_superseded();
-        let outcomes = self.take_outcomes();
-        self.reread_undecided(outcomes).await
+        self.take_outcomes()
+    }
+
+    /// Does what is left when the replicas have replied: for the reads first, which need the batch's permit.
+    async fn finish(&mut self) {
+        if !self.operations.iter().any(OperationState::may_be_reverted) {
+            self.guard = None;
+        }
+        if self.quorum.read > 1 {
+            self.mark_open_writes().await;
+        }
+        if !self.is_counted {
+            self.reread().await;
+            self.finish_writes().await;
+            self.complete_superseded();
+        }
     }
 
     fn take_outcomes(&mut self) -> Outcomes {
@@ -265,6 +288,9 @@ impl<'a> Batch<'a> {
         let PeerResponse { incarnation, replies, fault, unacked } = response;
         if let Some(requests) = unacked {
             self.hints().add_unacked(from, *requests, &replies);
+        }
+        if reply_map.is_given_up {
+            return;
         }
         if reply_map.is_of_all_writes {
             let kind = RequestKind::Write { attempt: 1 };
@@ -351,8 +377,7 @@ impl<'a> Batch<'a> {
                 progress.revert_answered(position_in(self.plan.replicas(*slot)), incarnation, revert_reply(reply));
             }
             (Progress::Prepare { progress, .. }, RequestKind::Prepare) => {
-                progress
-                    .answered(position_in(self.plan.replicas(*slot)), self.coordinator.usable(prepare_reply(reply)));
+                progress.answered(position_in(self.plan.replicas(*slot)), prepare_reply(reply));
             }
             (Progress::Read { progress, order }, RequestKind::Read { round }) => {
                 progress.answered(position_in(order), round, read_reply(reply));
@@ -421,7 +446,7 @@ fn send_all(
         let exchange = coordinator.peers.exchange(to, requests);
         in_flight.push(InFlightMessage {
             to,
-            reply_map: ReplyMap { targets, is_of_all_writes: false, shared },
+            reply_map: ReplyMap { targets, is_of_all_writes: false, is_given_up: false, shared },
             exchange,
         });
     }

@@ -10,12 +10,13 @@ use crate::coordinator::reads::read::ReadProgress;
 use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
+use crate::coordinator::writes::unfinished::UnfinishedWrite;
 use crate::coordinator::writes::write::{ReplacedRecord, WriteProgress};
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
-use crate::version::Version;
+use crate::version::{Hlc, Version};
 
 /// One operation of a batch.
 pub(in crate::coordinator) struct OperationState {
@@ -78,6 +79,8 @@ pub(in crate::coordinator) enum Progress {
         /// The acks that it needed.
         needed: u16,
     },
+    /// A plain write that the update engine finishes when all other operations have ended.
+    Unfinished(Box<UnfinishedWrite>),
     /// A plain write that has its quorum.
     Written(ReplacedRecord),
     Done(Completion),
@@ -94,8 +97,8 @@ pub(in crate::coordinator) enum Completion {
     Unstable { contested: Option<Version> },
     /// An update was reverted, or did not start, because of this version or ballot. It may start again above it.
     Conflict(Version),
-    /// The same, but its write was abandoned and not reverted, so that it has to be covered by another.
-    Abandoned(Version),
+    /// An update did not start, because the id of one of its requests is not above this fence.
+    Fenced(Hlc),
 }
 
 impl From<Outcome> for Completion {
@@ -209,14 +212,6 @@ impl OperationState {
         }
     }
 
-    /// The same write, with an inquiry if it can be neither finished nor reverted.
-    pub(in crate::coordinator) fn with_inquiry(mut self) -> Self {
-        if let Some(progress) = self.progress.as_write() {
-            progress.allow_inquiry();
-        }
-        self
-    }
-
     /// A brief read of all reachable replicas, which writes the newest record back to each. `None` if there are fewer
     /// than two.
     pub(in crate::coordinator) fn comparison(
@@ -263,12 +258,14 @@ impl OperationState {
         !is_read
     }
 
-    /// Whether it is a write that may still be reverted.
+    /// Whether it is a write that may still be reverted or decided.
     pub(super) fn may_be_reverted(&self) -> bool {
         matches!(
             self.progress,
             Progress::CountedWrite(_)
                 | Progress::Write { .. }
+                | Progress::Unfinished(_)
+                | Progress::Superseded { .. }
                 | Progress::Accept { .. }
                 | Progress::Prepare { .. }
                 | Progress::Transaction { .. }

@@ -44,12 +44,20 @@ impl<'a> PendingBatch<'a> {
         if coordinator.replica.may_lag() {
             quorum = coordinator.quorum_despite_lag(quorum, &operations);
         }
-        let kind = if let Some(read) = SingleRead::try_start(coordinator, quorum, &mut operations, now) {
-            BatchKind::SingleRead(read)
-        } else {
-            Self::within_permit(coordinator, quorum, operations, now).0
-        };
-        Self(kind, Some(permit))
+        match SingleRead::try_start(coordinator, quorum, &mut operations, now) {
+            Some(read) => Self(BatchKind::SingleRead(read), Some(permit)),
+            None => Self::within_permit(coordinator, quorum, operations, now).holding(Some(permit)),
+        }
+    }
+
+    /// The same batch, which holds the permit of its client.
+    #[inline]
+    pub(super) fn holding(mut self, permit: Option<Permit<'a>>) -> Self {
+        match &mut self.0 {
+            BatchKind::Any(batch) => batch.permit = permit,
+            _ => self.1 = permit,
+        }
+        self
     }
 
     /// As [`Self::new`], for a caller that holds a permit.
@@ -87,7 +95,7 @@ impl<'a> PendingBatch<'a> {
         match self.0 {
             BatchKind::SingleRead(read) => smallvec![read.wait(timer).await],
             BatchKind::Any(batch) => batch.wait(timer, &mut Waiters::none()).await,
-            BatchKind::Large(batch) => batch.wait(timer).await,
+            BatchKind::Large(batch) => batch.wait(self.1, timer).await,
             BatchKind::Paused(batch) => Box::pin(batch.wait(timer)).await,
         }
     }

@@ -1,18 +1,21 @@
 //! Reads of a batch that have a state machine: sends their requests and write-backs, and speculates if a replica is
 //! slow.
 
-use std::slice;
-
 use smallvec::SmallVec;
 
 use super::Batch;
+use super::operation_state::Completion;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::batch::convert::{read_outcome, write_back_reply};
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
-use crate::coordinator::reads::read::{ReadAction, ReadReply};
-use crate::coordinator::{ConsistentHashingKvStore, Outcome};
-use crate::peer::{Health, Payload, PeerRequest, ReadRecord, ReadValue};
+use crate::coordinator::ledger::marks::{OpenWrite, mark};
+use crate::coordinator::reads::read::{ReadAction, ReadReply, WriteBackReply};
+use crate::coordinator::update::key_write::split;
+use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
+use crate::ledger::Excerpt;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Health, LedgerRequest, Payload, PeerRequest, ReadRecord, ReadValue};
 use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
@@ -22,9 +25,8 @@ use crate::topology::Quorum;
 impl Batch<'_> {
     /// Whether a read waits for a replica although it could go on without it.
     pub(super) fn may_speculate(&self) -> bool {
-        let is_of_one = self.quorum.read == 1 && self.quorum.replicas > 1;
         let may = |state: &OperationState| match &state.progress {
-            Progress::CountedRead(_) => is_of_one,
+            Progress::CountedRead(_) => self.quorum.replicas > self.quorum.read,
             Progress::Read { progress, .. } => progress.may_speculate(),
             _ => false,
         };
@@ -76,27 +78,14 @@ impl Batch<'_> {
                         builder.push_read(order[replica], key, is_brief, target);
                     }
                 }
-                ReadAction::WriteBack(ReadRecord { version, expires_at, value }, replicas) => {
-                    let payload = value.as_ref().map(ReadValue::to_brief);
-                    let large = payload.as_ref().filter(|payload| payload.bytes.len() >= LARGE_BULK_BYTES);
-                    let value = payload.as_ref().map(Payload::as_ref);
-                    for replica in replicas {
-                        if order[replica] == coordinator.replica.number {
-                            let reply = coordinator.replica.copy(Record { key, value, expires_at }, version, now);
-                            progress.written_back(replica, round, write_back_reply(Ok(reply)));
-                            continue;
-                        }
-                        let target = ReplyTarget { operation, kind: RequestKind::WriteBack { round } };
-                        let value = large.map(Payload::placeholder).or(value);
-                        let copy = PeerRequest::Copy { record: Record { key, value, expires_at }, version };
-                        match large {
-                            Some(large) => {
-                                builder
-                                    .push_after_values(order[replica], [(copy, slice::from_ref(&large.bytes), target)]);
-                            }
-                            None => builder.push(order[replica], &copy, target),
-                        }
-                    }
+                ReadAction::WriteBack(record, replicas)
+                    if coordinator.quorum().keeps_ledgers() && !is_on(Mutation::WriteBackHasNoEntry) =>
+                {
+                    return self.prepare_write_back(operation, record, replicas);
+                }
+                ReadAction::WriteBack(record, replicas) => {
+                    self.write_back(operation, Some(&Excerpt::default()), (record, replicas), builder, now);
+                    return self.advance_read(operation, builder, now);
                 }
             }
         }
@@ -106,6 +95,80 @@ impl Batch<'_> {
             return;
         };
         self.complete(operation, read_outcome(*progress).into());
+    }
+
+    /// Writes a record back to these replicas, behind the entries that it needs. Without them the read starts over.
+    pub(super) fn write_back(
+        &mut self,
+        operation: usize,
+        excerpt: Option<&Excerpt>,
+        (record, replicas): (ReadRecord, SmallVec<[usize; 5]>),
+        builder: &mut MessageBuilder,
+        now: UnixMs,
+    ) {
+        let own = &self.coordinator.replica;
+        let OperationState { key, progress: Progress::Read { progress, order }, .. } = &mut self.operations[operation]
+        else {
+            return;
+        };
+        let round = progress.round();
+        let Some(excerpt) = excerpt else {
+            return replicas
+                .into_iter()
+                .for_each(|replica| progress.written_back(replica, round, WriteBackReply::Newer));
+        };
+        let ReadRecord { version, expires_at, value } = record;
+        let entries = (!excerpt.entries.is_empty() || excerpt.forgotten >= version.hlc()).then(|| excerpt.encode());
+        let payload = value.as_ref().map(ReadValue::to_brief);
+        let is_large = payload.as_ref().is_some_and(|payload| payload.bytes.len() >= LARGE_BULK_BYTES);
+        for replica in replicas {
+            let node = order[replica];
+            if node == own.number {
+                own.store.ledger_view().merge(excerpt);
+                let reply = own.copy(Record::new(key, payload.as_ref().map(Payload::as_ref), expires_at), version, now);
+                progress.written_back(replica, round, write_back_reply(Ok(reply)));
+                continue;
+            }
+            let store = own.for_ledger_of(node, entries.as_ref()).map(|entries| {
+                (
+                    PeerRequest::Ledger(LedgerRequest::Store(entries)),
+                    &[][..],
+                    ReplyTarget { operation, kind: RequestKind::Preliminary },
+                )
+            });
+            let (value, last) = split(payload.as_ref(), is_large);
+            let copy = PeerRequest::Copy { record: Record { key, value, expires_at }, version };
+            let requests = store.into_iter().chain([(
+                copy,
+                last,
+                ReplyTarget { operation, kind: RequestKind::WriteBack { round } },
+            )]);
+            match is_large {
+                true => builder.push_after_values(node, requests),
+                false => requests.for_each(|(request, _, target)| builder.push(node, &request, target)),
+            }
+        }
+    }
+
+    /// Marks the open plain writes that reads of a quorum have found. A read whose mark fails has to be repeated.
+    pub(super) async fn mark_open_writes(&mut self) {
+        let open = |(position, OperationState { slot, key, progress }): (usize, &OperationState)| {
+            let Progress::Done(Completion::Outcome(Outcome::Read(Some(found)))) = progress else { return None };
+            let is_open =
+                self.coordinator.replica.is_open_write(key, found.version) && !is_on(Mutation::ReadLeavesNoMark);
+            is_open.then(|| (position, OpenWrite { slot: *slot, key: key.clone(), version: found.version }))
+        };
+        let (positions, writes): (Vec<_>, Vec<_>) = self.operations.iter().enumerate().filter_map(open).unzip();
+        if writes.is_empty() {
+            return;
+        }
+        for (position, is_marked) in positions.into_iter().zip(Box::pin(mark(self.coordinator, &writes)).await) {
+            if !is_marked {
+                self.operations[position].progress =
+                    Progress::Done(Outcome::Failed(QuorumError::UndecidedTransaction).into());
+                self.is_counted = false;
+            }
+        }
     }
 }
 

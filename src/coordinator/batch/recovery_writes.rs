@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use std::sync::Weak;
 
 use super::Batch;
 use crate::codec::LARGE_BULK_BYTES;
@@ -9,6 +10,7 @@ use crate::coordinator::batch::convert::{revert_reply, write_outcome};
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::writes::unfinished::UnfinishedWrite;
 use crate::coordinator::writes::write::{ReplacedRecord, WriteAction, WriteProgress, WriteReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::PeerRequest;
@@ -81,7 +83,7 @@ impl Batch<'_> {
                         self.restamp(operation, above, now);
                     }
                     WriteAction::Revert => self.revert(operation, now),
-                    WriteAction::Inquire => self.inquire(operation),
+
                     WriteAction::Done => {
                         let completion = write_outcome(progress.outcome(), progress.needed());
                         if !matches!(completion, Completion::Outcome(Outcome::Written(_))) {
@@ -89,16 +91,78 @@ impl Batch<'_> {
                         } else if progress.has_failed_replica() {
                             self.copy_if_refused_here(operation, now);
                         }
-                        if let Completion::Outcome(Outcome::Failed(QuorumError::Indeterminate { .. })) = completion
-                            && let OperationState { key, progress: Progress::Write { .. }, .. } =
-                                &self.operations[operation]
-                        {
-                            self.coordinator.indeterminate_keys.insert(key);
+                        match completion {
+                            Completion::Outcome(Outcome::Failed(error)) => self.fail_write(operation, error, now),
+                            completion => self.complete(operation, completion),
                         }
-                        self.complete(operation, completion);
                     }
                 }
             }
+        }
+    }
+
+    /// Ends a write that has missed its quorum. That of a client is finished later, if a quorum can still be reached.
+    #[cold]
+    fn fail_write(&mut self, operation: usize, error: QuorumError, now: UnixMs) {
+        let coordinator = self.coordinator;
+        let replica = &coordinator.replica;
+        let OperationState { slot, key, progress: Progress::Write { progress, value, expires_at } } =
+            &self.operations[operation]
+        else {
+            return self.complete(operation, Outcome::Failed(error).into());
+        };
+        let in_doubt = matches!(error, QuorumError::Indeterminate { .. }).then(|| progress.version());
+        if in_doubt.is_some() && replica.fast_paths.contended_writes_as_updates {
+            coordinator.contended_slots.insert(*slot, UnixMs(now.0 + replica.config.request_timeout_ms));
+        }
+        let may_finish = self.permit.is_some()
+            && !progress.is_given_up
+            && self.quorum.write == coordinator.quorum().write
+            && replica.decides_doubts()
+            && replica.reaches_quorums([&key[..]].into_iter());
+        if !may_finish {
+            if in_doubt.is_some() {
+                coordinator.indeterminate_keys.insert(key);
+            }
+            return self.complete(operation, Outcome::Failed(error).into());
+        }
+        self.operations[operation].progress = match self.later_write(operation) {
+            Some(by) => Progress::Superseded { by, needed: self.quorum.write },
+            None => Progress::Unfinished(Box::new(UnfinishedWrite {
+                key: key.clone(),
+                value: value.clone(),
+                expires_at: *expires_at,
+                in_doubt,
+                error,
+            })),
+        };
+        self.pending -= 1;
+    }
+
+    /// Has the update engine finish the writes that were left to it.
+    pub(super) async fn finish_writes(&mut self) {
+        let coordinator = self.coordinator;
+        let unfinished = |(position, state): (usize, &OperationState)| match &state.progress {
+            Progress::Unfinished(write) => Some((position, (**write).clone())),
+            _ => None,
+        };
+        let (positions, writes): (Vec<_>, Vec<_>) = self.operations.iter().enumerate().filter_map(unfinished).unzip();
+        if writes.is_empty() {
+            return;
+        }
+        // Its rounds take permits of their own, and would wait for a switch that waits for this one.
+        self.permit = None;
+
+        let outcomes = match coordinator.write_finisher.get().and_then(Weak::upgrade) {
+            Some(finisher) => finisher.finish_writes(writes).await,
+            None => writes.into_iter().map(|write| Outcome::Failed(write.error)).collect(),
+        };
+        for (position, outcome) in positions.into_iter().zip(outcomes) {
+            if let Outcome::Failed(QuorumError::Indeterminate { .. }) = outcome {
+                coordinator.indeterminate_keys.insert(&self.operations[position].key);
+            }
+            self.pending += 1;
+            self.complete(position, outcome.into());
         }
     }
 

@@ -106,15 +106,10 @@ impl<'a> SingleRead<'a> {
     /// The same read as a batch, and the message that is in flight.
     fn into_batch(self) -> (Box<Batch<'a>>, InFlightMessage) {
         let Self {
-            coordinator,
-            quorum,
-            operation: Operation { slot, key, .. },
-            asked: (to, position),
-            exchange,
-            started_at,
+            coordinator, quorum, operation: Operation { slot, key, .. }, asked: (to, position), exchange, ..
         } = self;
         let progress = Progress::CountedRead(CountedRead::awaiting(position));
-        let batch = Batch::new(coordinator, quorum, smallvec![OperationState { slot, key, progress }], started_at);
+        let batch = Batch::new(coordinator, quorum, smallvec![OperationState { slot, key, progress }]);
         let targets = vec![ReplyTarget { operation: 0, kind: RequestKind::Read { round: 0 } }];
         (Box::new(batch), InFlightMessage { to, reply_map: ReplyMap { targets, ..ReplyMap::default() }, exchange })
     }

@@ -2,9 +2,8 @@
 //! batch: the stamp lock is released.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -129,7 +128,7 @@ fn a_reply_to_a_later_attempt_does_not_stand_for_the_first() {
     let (coordinator, operations) = coordinator(Arc::default());
     for (attempt, responded) in [(1, 1), (2, 0)] {
         let write = OperationState::of_client(&coordinator, smallvec![operations[0].clone()]);
-        let mut batch = Batch::new(&coordinator, coordinator.quorum(), write, coordinator.replica.wall.now());
+        let mut batch = Batch::new(&coordinator, coordinator.quorum(), write);
         let targets = vec![ReplyTarget { operation: 0, kind: RequestKind::Write { attempt } }];
         let reply_map = ReplyMap { targets, ..ReplyMap::default() };
         batch.handle_response(NodeNumber(1), reply_map, response(1), WallClock::System.now());

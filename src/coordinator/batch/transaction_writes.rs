@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::Batch;
+use super::operation_state::Completion;
 use crate::coordinator::batch::convert::write_reply;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
@@ -16,7 +17,7 @@ use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::update::key_write::{KeyWrite, split};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::writes::write_group::Waiters;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes, QuorumError};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
 use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
 use crate::record::Record;
 use crate::ring::NodeNumber;
@@ -26,6 +27,10 @@ use crate::version::Version;
 
 /// How long a read waits for the decision of a transaction before it starts again.
 const DECISION_PAUSE: Duration = Duration::from_millis(1);
+/// Later pauses are this fraction of the time that it has waited.
+const PAUSE_DIVISOR: u32 = 16;
+/// For how many `request_timeout`s a read is repeated.
+const REREAD_TIMEOUTS: u32 = 2;
 
 /// Has all replicas note the keys of a transaction, in the message in which they are prepared. Returns the ballot.
 pub(super) fn begin_transaction(
@@ -88,34 +93,56 @@ impl Batch<'_> {
             progress.sent(position, incarnation);
             let is_large = writes.writes.iter().any(|write| write.is_large_for(node));
             let mut values = Vec::new();
-            let accept = writes.accept_request(node, is_large, &mut values);
+            let accept = writes.accept_request(
+                node,
+                coordinator.replica.for_ledger_of(node, &writes.writes[0].entry[..]),
+                is_large,
+                &mut values,
+            );
             let bases = writes.writes.iter().filter_map(|write| write.base_request(node, is_large));
             let target = ReplyTarget { operation, kind: RequestKind::Write { attempt } };
             builder.push_accept(node, bases, (accept, &values), is_large, target);
         }
     }
 
-    /// Reads again what was withheld because a transaction of the key was not decided. Nearly always it is by then.
-    pub(super) async fn reread_undecided(&self, mut outcomes: Outcomes) -> Outcomes {
+    /// Whether an operation is a read that has failed for a reason that passes.
+    fn may_reread(&self, operation: usize) -> bool {
+        let OperationState { slot, progress: Progress::Done(Completion::Outcome(Outcome::Failed(error))), .. } =
+            &self.operations[operation]
+        else {
+            return false;
+        };
+        match error {
+            QuorumError::UndecidedTransaction => true,
+            QuorumError::NotWrittenBack { needed, .. } | QuorumError::TooFewForRead { needed, .. } => {
+                ReplicaPlan::new(self.coordinator).eligible_count(*slot) >= *needed
+            }
+            _ => false,
+        }
+    }
+
+    /// Repeats such reads. Mostly a transaction of the key was not decided, and nearly always it is by then.
+    pub(super) async fn reread(&mut self) {
         let coordinator = self.coordinator;
-        let deadline = Instant::now() + coordinator.replica.config.request_timeout();
+        let request_timeout = coordinator.replica.config.request_timeout();
+        let began = Instant::now();
         let mut attempts = 0;
         loop {
-            let is_undecided = |outcome: &Outcome| *outcome == Outcome::Failed(QuorumError::UndecidedTransaction);
-            let undecided: Vec<usize> = (0..outcomes.len()).filter(|&at| is_undecided(&outcomes[at])).collect();
-            if undecided.is_empty() || self.earlier_attempts > 0 {
-                return outcomes;
+            let undecided: Vec<usize> = (0..self.operations.len()).filter(|&at| self.may_reread(at)).collect();
+            if undecided.is_empty() || self.earlier_attempts > 0 || began.elapsed() >= request_timeout * REREAD_TIMEOUTS
+            {
+                return;
             }
-            if Instant::now() >= deadline {
-                if let reason @ Some(_) = coordinator.blocked_by_dead_nodes() {
-                    let error = QuorumError::TooFewForRead { answers: 0, needed: self.quorum.read, reason };
-                    for at in undecided {
-                        outcomes[at] = Outcome::Failed(error.clone());
-                    }
+            if began.elapsed() >= request_timeout
+                && let reason @ Some(_) = coordinator.blocked_by_dead_nodes()
+            {
+                let error = QuorumError::TooFewForRead { answers: 0, needed: self.quorum.read, reason };
+                for at in undecided {
+                    self.operations[at].progress = Progress::Done(Outcome::Failed(error.clone()).into());
                 }
-                return outcomes;
+                return;
             }
-            tokio::time::sleep(DECISION_PAUSE).await;
+            tokio::time::sleep(DECISION_PAUSE.max(began.elapsed() / PAUSE_DIVISOR)).await;
             let read = |&at: &usize| {
                 let OperationState { slot, key, .. } = &self.operations[at];
                 Operation { slot: *slot, key: key.clone(), kind: OperationKind::Read }
@@ -127,7 +154,7 @@ impl Batch<'_> {
             batch.earlier_attempts = attempts;
             let again = Box::pin(batch.wait(&mut SpeculativeRetry::default(), &mut Waiters::none())).await;
             for (at, outcome) in undecided.into_iter().zip(again) {
-                outcomes[at] = outcome;
+                self.operations[at].progress = Progress::Done(outcome.into());
             }
         }
     }
@@ -143,7 +170,13 @@ impl TransactionWrites {
     }
 
     /// The request for the writes as `node` gets them. If `is_large`, it has placeholders for what is added to `values`.
-    fn accept_request(&self, node: NodeNumber, is_large: bool, values: &mut Vec<Bytes>) -> PeerRequest<'_> {
+    fn accept_request<'a>(
+        &'a self,
+        node: NodeNumber,
+        entry: &'a [u8],
+        is_large: bool,
+        values: &mut Vec<Bytes>,
+    ) -> PeerRequest<'a> {
         let mut writes = Vec::with_capacity(self.writes.len());
         for write in &self.writes {
             let (value, last) = split(write.payload_for(node), is_large);
@@ -151,7 +184,7 @@ impl TransactionWrites {
             writes
                 .push(TransactionWrite { record: Record::new(&write.key, value, write.expires_at), base: write.base });
         }
-        PeerRequest::Transaction(TransactionRequest::Accept { ballot: self.ballot, writes })
+        PeerRequest::Transaction(TransactionRequest::Accept { ballot: self.ballot, writes, entry })
     }
 }
 

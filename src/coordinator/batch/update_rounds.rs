@@ -43,11 +43,11 @@ impl Batch<'_> {
             },
         };
         progress.stamp(ballot);
-        let PrepareOptions { force, needs_value, needs_tree, is_cached, .. } = progress.options();
+        let PrepareOptions { force, needs_value, needs_tree, is_cached, oldest_id, .. } = progress.options();
         let replicas = plan.replicas(*slot);
         if let Some(here) = replicas.iter().position(|&node| node == replica.number) {
             progress.sent(here);
-            progress.answered(here, coordinator.usable(coordinator.prepare_local(*slot, key, (ballot, force), now)));
+            progress.answered(here, coordinator.prepare_local(*slot, key, (ballot, force, oldest_id), now));
         }
         let known = progress.select_known();
         for (position, &node) in replicas.iter().enumerate() {
@@ -62,7 +62,13 @@ impl Batch<'_> {
                 None if needs_value && !is_cached => OmittedValues::Trees,
                 None => OmittedValues::Long,
             };
-            let request = UpdateRequest::Prepare { key, ballot, force, omitted };
+            let request = UpdateRequest::Prepare {
+                key,
+                ballot,
+                force,
+                omitted,
+                oldest_id: replica.for_ledger_of(node, oldest_id),
+            };
             let target = ReplyTarget { operation, kind: RequestKind::Prepare };
             builder.push(node, &PeerRequest::Update(request), target);
         }
@@ -84,7 +90,7 @@ impl Batch<'_> {
         if !self.follow_ups.is_empty() && self.poll_follow_ups(context).is_ready() {
             return Poll::Ready(());
         }
-        next
+        if next.is_pending() { self.poll_silence(context) } else { next }
     }
 
     /// Sends the operations of one step of a transaction, and returns how they have ended. If `awaits_all`, that is after every
@@ -96,6 +102,7 @@ impl Batch<'_> {
     ) -> Vec<Completion> {
         let mut batch =
             Batch::start(coordinator, coordinator.quorum(), operations.into(), coordinator.replica.wall.now());
+        batch.is_patient = awaits_all;
         let is_done = |operation: &OperationState| matches!(operation.progress, Progress::Done(_));
         while !batch.operations.iter().all(is_done) || awaits_all && !batch.in_flight.is_empty() {
             poll_fn(|context| batch.poll_round(context)).await;
@@ -137,7 +144,7 @@ impl Batch<'_> {
             if node == replica.number {
                 progress.sent(position, replica.incarnation());
                 write.copy_base_to(replica, now);
-                let reply = replica.accept(write.local().record, (write.ballot, write.base), now);
+                let reply = replica.accept(write.local().record, (write.ballot, write.base), &write.entry, now);
                 progress.answered(position, attempt, write_reply(Ok(reply)));
             } else if let Some(incarnation) = plan.peer(node).incarnation.filter(|_| !write.leaves_out(node)) {
                 progress.sent(position, incarnation);
@@ -145,7 +152,7 @@ impl Batch<'_> {
                 builder.push_accept(
                     node,
                     write.base_request(node, is_large),
-                    write.accept_request(node, is_large),
+                    write.accept_request(node, replica.for_ledger_of(node, &write.entry[..]), is_large),
                     is_large,
                     target,
                 );
@@ -157,18 +164,8 @@ impl Batch<'_> {
 }
 
 impl ConsistentHashingKvStore {
-    /// A replica's reply to a prepare does not count if it shows a write that was abandoned.
-    pub(super) fn usable(&self, reply: PrepareReply) -> PrepareReply {
-        match reply {
-            PrepareReply::Granted(Some(found)) if self.replica.adoptions.is_abandoned(found.version) => {
-                PrepareReply::Conflict(found.version)
-            }
-            reply => reply,
-        }
-    }
-
-    fn prepare_local(&self, slot: Slot, key: &[u8], ballot_and_force: (Version, bool), now: UnixMs) -> PrepareReply {
-        match self.replica.prepare(slot, key, ballot_and_force, now, super::recovery_reads::copy_record) {
+    fn prepare_local(&self, slot: Slot, key: &[u8], terms: (Version, bool, Option<Hlc>), now: UnixMs) -> PrepareReply {
+        match self.replica.prepare(slot, key, terms, now, super::recovery_reads::copy_record) {
             Ok(found) => PrepareReply::Granted(found),
             Err(refusal) => prepare_reply(Ok(refusal)),
         }

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadRecord;
 use crate::topology::Quorum;
+use crate::version::Version;
 
 /// How often a read starts over because a replica has a newer record than was written back.
 const RESTARTS_MAX: u8 = 8;
@@ -216,6 +217,12 @@ impl ReadProgress {
     pub(crate) fn set_slow(&mut self, slow: impl Iterator<Item = usize>, copies_min: u16) {
         self.slow.extend(slow);
         self.copies_min = copies_min;
+    }
+
+    /// The first replica that has shown the record which is written back.
+    pub(crate) fn holder_of(&self, version: Version) -> usize {
+        let holds = |replica: &ReplicaState| matches!(replica, ReplicaState::Found(found) if found.version == version);
+        self.replicas.iter().position(holds).expect("what is written back was read")
     }
 
     /// Notes that `replica` was asked before.

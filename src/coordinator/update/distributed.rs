@@ -4,7 +4,7 @@
 //! Each of these steps begins when the one before is on its quorums:
 //!
 //! 1. The commit record is written, with all writes as its value (`proposal/recording.rs`). This decides the transaction.
-//! 2. The keys are written.
+//! 2. The keys are written, and their replicas get the entry of the ledger that the record has carried.
 //! 3. The commit record is deleted. Only then is the intent resolved, so the record is never applied to keys that later
 //!    updates have deleted.
 //!
@@ -15,6 +15,7 @@
 //!
 //! A large transaction (`proposal/large.rs`) takes these steps wherever its keys are, and sends the second one in parts.
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -22,12 +23,14 @@ use super::cluster_view::ClusterView;
 use super::proposal::Proposal;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
+use crate::coordinator::ledger::questions::spread;
 use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::transaction::TransactionWrites;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError};
+use crate::ledger::{Entry, Excerpt};
 use crate::mutation::{Mutation, is_on};
-use crate::ring::NodeNumber;
-use crate::store::is_commit_record;
+use crate::ring::{NodeNumber, Slot};
+use crate::store::{ascending_slots, is_commit_record};
 
 /// The writes of a distributed transaction, by their steps.
 pub(super) struct DistributedWrites {
@@ -37,6 +40,8 @@ pub(super) struct DistributedWrites {
     /// The writes of keys that replicas accept together, and those that they accept one by one.
     groups: Vec<OperationState>,
     single: Vec<KeyWrite>,
+    /// The entry that the replicas of its keys get beside these writes, or nothing.
+    entry: Bytes,
     requesters: SmallVec<[NodeNumber; 4]>,
     /// The plain writes that delete the records, or shorten them.
     deletions: Vec<Operation>,
@@ -49,7 +54,17 @@ impl DistributedWrites {
         proposal: &Proposal,
     ) -> Self {
         let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
-        let (records, writes): (Vec<_>, Vec<_>) = writes.into_iter().partition(|write| is_commit_record(&write.key));
+        let entry =
+            if proposal.settles() { proposal.entry_of_unwritten(ballot) } else { writes[0].entry.clone() }.into();
+        // The writes of a settling transaction take effect one without the other.
+        let add_entry = |writes: &mut [KeyWrite]| {
+            if proposal.settles() {
+                proposal.add_settling_entry(writes);
+            }
+        };
+        let (mut records, writes): (Vec<_>, Vec<_>) =
+            writes.into_iter().partition(|write| is_commit_record(&write.key));
+        records.chunks_mut(1).for_each(add_entry);
         let delete = |record: &KeyWrite| {
             let value = remainders.iter().find(|(key, _)| *key == record.key).map(|(_, value)| value.clone());
             Operation {
@@ -61,20 +76,23 @@ impl DistributedWrites {
         let deletions = records.iter().filter(|record| record.local().record.value.is_some()).map(delete).collect();
         let records =
             records.into_iter().map(|write| OperationState::accept(coordinator, write, &requesters)).collect();
-        let accept_all =
-            |writes| OperationState::accept_all(coordinator, TransactionWrites { ballot, writes }, &requesters);
+        let accept_all = |mut writes: Vec<_>| {
+            add_entry(&mut writes);
+            OperationState::accept_all(coordinator, TransactionWrites { ballot, writes }, &requesters)
+        };
         // What is settled may have no commit record, and relies on replicas that accept all its writes or none.
         let (together, mut single): (Vec<_>, Vec<_>) =
             writes.into_iter().partition(|write| proposal.settles_together(&write.key));
         let cluster = ClusterView::of(&coordinator.replica);
         let groups = cluster.group_by_replicas(together, |write| write.slot).into_iter().map(accept_all).collect();
+        single.chunks_mut(1).for_each(add_entry);
         if let Some(participants) = proposal.large_participants() {
             for write in &mut single {
                 write.restrict_to(participants);
             }
         }
         let (settles, is_large) = (proposal.settles(), proposal.is_large());
-        Self { settles, is_large, records, groups, single, requesters, deletions }
+        Self { settles, is_large, records, groups, single, entry, requesters, deletions }
     }
 
     /// Takes the steps. Unless the error is INDETERMINATE, nothing was written.
@@ -83,14 +101,28 @@ impl DistributedWrites {
             self.records.clear();
         }
         let is_done = match accept_all(coordinator, std::mem::take(&mut self.records), self.is_large).await {
-            Ok(()) => self.write_keys(coordinator).await && delete_all(coordinator, self.deletions).await,
+            Ok(()) => self.write_keys_and_entry(coordinator).await && delete_all(coordinator, self.deletions).await,
             Err(_) if self.settles => false,
             Err(failure) => return Err(failure),
         };
         if is_done { Ok(()) } else { Err(unfinished(coordinator)) }
     }
 
-    /// Takes the second step, and returns whether all keys are written.
+    /// Takes the second step, and returns whether it is on its quorums.
+    async fn write_keys_and_entry(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
+        let entry = std::mem::take(&mut self.entry);
+        let keys = Entry::decode(&entry).into_iter().flat_map(|entry| entry.keys);
+        let mut slots = ascending_slots(keys.map(|key| Slot::of_key(key.name)));
+        if !self.settles && coordinator.have_same_replicas(slots.iter().copied())
+            || is_on(Mutation::EntryStaysWithRecord)
+        {
+            slots.clear();
+        }
+        let is_spread = spread(coordinator, &Excerpt { entries: vec![entry], ..Excerpt::default() }, &slots);
+        self.write_keys(coordinator).await && is_spread.await
+    }
+
+    /// Returns whether all keys are written.
     async fn write_keys(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
         let (mut part, mut single) = (std::mem::take(&mut self.groups), std::mem::take(&mut self.single).into_iter());
         let cluster = ClusterView::of(&coordinator.replica);

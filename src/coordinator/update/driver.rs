@@ -29,7 +29,7 @@ pub(super) fn step<T>(engine: &UpdateEngine, take: impl FnOnce(&mut StepContext<
         incarnation: replica.incarnation(),
         clock: &replica.clock,
         cache: &replica.value_cache,
-        adoptions: &replica.adoptions,
+
         host: engine,
         effects: Vec::new(),
     };
@@ -138,8 +138,8 @@ impl Host for UpdateEngine {
         self.replica.slow_nodes.contains(node)
     }
 
-    fn is_degraded(&self) -> bool {
-        self.replica.is_degraded()
+    fn is_open_write(&self, key: &[u8], version: Version) -> bool {
+        self.replica.is_open_write(key, version)
     }
 
     fn blocked_by_dead_nodes(&self) -> Option<String> {

@@ -124,11 +124,12 @@ impl<'a> Forwarding<'a> {
         }
     }
 
-    /// Ends an attempt whose updates were all rejected or answered, in order. Those that were not done get another one,
+    /// Ends an attempt whose updates were all rejected or answered. Those that were not done get another one,
     /// unless it `is_late`, or a later update of their keys has been carried out: they would take effect after it. For
     /// deletions the order makes no difference.
     pub(super) fn end_attempt(&mut self, is_late: bool) {
-        let returned = std::mem::take(&mut self.returned);
+        let mut returned = std::mem::take(&mut self.returned);
+        returned.sort_unstable();
         if is_late {
             return self.left.retain(|&position| self.results[position].is_none());
         }

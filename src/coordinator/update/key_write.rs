@@ -33,6 +33,8 @@ pub(in crate::coordinator) struct KeyWrite {
     /// The newest version that the update has read.
     pub(in crate::coordinator) base: Version,
     pub(in crate::coordinator) expires_at: Option<UnixMs>,
+    /// The encoded entry of the ledger that it carries, or nothing. Of writes that are accepted together, the first has it.
+    pub(in crate::coordinator) entry: Vec<u8>,
     value: Option<Value>,
     /// The value as it is sent, if any replica gets it whole.
     whole: Option<Payload>,
@@ -95,7 +97,19 @@ impl KeyWrite {
             Box::new(BaseRecord { content: (before.cloned(), newest.expires_at), payload })
         });
         let (ballot, base) = (prepared.ballot, prepared.base());
-        Some(Self { slot, key, ballot, base, expires_at, value, whole, delta, base_record, replicas })
+        Some(Self {
+            slot,
+            key,
+            ballot,
+            base,
+            expires_at,
+            entry: Vec::new(),
+            value,
+            whole,
+            delta,
+            base_record,
+            replicas,
+        })
     }
 
     fn delivery(&self, node: NodeNumber) -> Delivery {
@@ -153,18 +167,20 @@ impl KeyWrite {
     }
 
     /// As [`Self::base_request`], for the write itself.
-    pub(in crate::coordinator) fn accept_request(
-        &self,
+    pub(in crate::coordinator) fn accept_request<'a>(
+        &'a self,
         node: NodeNumber,
+        entry: &'a [u8],
         is_large: bool,
-    ) -> (PeerRequest<'_>, &[Bytes]) {
+    ) -> (PeerRequest<'a>, &'a [Bytes]) {
         let (value, last) = split(self.payload_for(node), is_large);
         let &Self { ballot, base, expires_at, .. } = self;
         (
             PeerRequest::Update(UpdateRequest::Accept {
-                record: Record::new(&self.key, value, expires_at),
+                record: Record::new(&self.key, value, expires_at).into(),
                 ballot,
                 base,
+                entry,
             }),
             last,
         )
@@ -194,7 +210,12 @@ impl KeyWrite {
     /// The write for this node's own store.
     pub(in crate::coordinator) fn local(&self) -> UpdateWrite<'_> {
         let &Self { slot, base, expires_at, .. } = self;
-        UpdateWrite { slot, record: Record::new(&self.key, self.value.as_ref().map(NewValue::from), expires_at), base }
+        UpdateWrite {
+            slot,
+            record: Record::new(&self.key, self.value.as_ref().map(NewValue::from), expires_at),
+            base,
+            entry: &self.entry,
+        }
     }
 
     /// Adds the write to those that a replica misses.

@@ -14,22 +14,22 @@
 //!   the other (`workspace.rs`), and the net result is written as one update (`proposal/`).
 //! * The proposer reads the key from the replicas and writes the result (`round.rs`), under a ballot that they have
 //!   promised (`store/updates/promise.rs`). Keys that are updated at the same time share messages, but none waits for another.
-//! * The reply is kept until the node that forwarded the update has it (`replies.rs`): the link to that node may be
-//!   about to come up.
+//! * If no result comes, the client's node has the update decided by the ledgers, and repeats it if it has had no effect (`recovery.rs`).
 //!
 //! The proposer is only a preference; correctness does not depend on which node it is. Nodes that disagree about which
 //! nodes are alive may both update a key, and so may a proposer that was given up but continues. Then the replicas'
 //! promises make one of them start again. So no update is lost and none takes effect twice, as long as write quorums
-//! meet (2W > N): a disagreement only costs time. An update whose proposer dies, or that cannot be reverted with
-//! certainty, ends as INDETERMINATE, as any write does. If its write is left on a replica that could not be reached, it
+//! meet (2W > N): a disagreement only costs time. If the write of a failed update is left on a replica that could not be reached, it
 //! may take effect late. Therefore replicas never forget a promise, so that nothing older that the update has not seen
 //! can have been acknowledged in the meantime (`store/updates/promise.rs`).
 //!
 //! A replica that must refuse a copy because of that has the key *refreshed*: the coordinator of the same node runs an
 //! update that changes nothing, under a ballot above all that was promised.
 
+mod attempt;
 mod cluster_view;
 mod commit_record;
+mod decision;
 mod distributed;
 mod driver;
 mod executor;
@@ -45,6 +45,7 @@ mod proposer;
 mod query;
 mod queue;
 mod queued_update;
+mod recovery;
 mod repair;
 mod replies;
 mod request;
@@ -65,14 +66,18 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::ledger::floors::FloorGuard;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{ReplyHold, UpdateResult};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 
+use decision::Decision;
 use one_round::{Resolution, Schedule};
 use queue::KeyQueues;
-use replies::{UnconfirmedReplies, UpdateReply};
+use queued_update::KeyClaims;
+use recovery::{decide, forward_until_done, reword_after_doubt};
+use replies::UpdateReply;
 use rewrites::Rewrites;
 use settling::Settling;
 
@@ -94,7 +99,7 @@ pub struct UpdateEngine {
     /// The updates that wait for two rounds.
     queues: KeyQueues,
     settling: Settling,
-    replies: UnconfirmedReplies,
+
     /// Replies to peers that wait for the disk, and have no task yet.
     held: Mutex<Vec<(ReplyHold, NodeNumber, Vec<UpdateReply>)>>,
 }
@@ -110,13 +115,14 @@ impl UpdateEngine {
             one_round: Mutex::default(),
             queues: KeyQueues::default(),
             settling: Settling::default(),
-            replies: UnconfirmedReplies::default(),
+
             held: Mutex::default(),
         }
     }
 
     /// Proposes updates, until the future is dropped.
     pub async fn run(self: Arc<Self>) {
+        self.coordinator.write_finisher.get_or_init(|| Arc::<Self>::downgrade(&self));
         proposer::run(self).await;
     }
 
@@ -125,17 +131,24 @@ impl UpdateEngine {
         stopping::announce(&self.replica, &*self.coordinator.peers).await;
     }
 
-    /// Carries out updates, each of which names a key, and returns their results in order. Updates of one key take effect
-    /// in order, unless a node fails meanwhile.
+    /// Carries out updates, each of which names a key, and returns their results in order. Updates of one key take effect in order, unless one of them has to be repeated.
     pub async fn update(self: &Arc<Self>, mut updates: Vec<Update>) -> Vec<UpdateResult> {
         let rewrites = Rewrites::plan(&self.coordinator, &mut updates);
+        let _floor = FloorGuard::new(&self.coordinator);
         if !self.allows_one_round() {
-            return rewrites.finish(Box::pin(self.forward(&updates)).await);
+            return rewrites.finish(Box::pin(forward_until_done(self, &updates)).await);
         }
-        let (mut left, mut places) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
+        let mut places = Vec::new();
+        let mut in_doubt = Vec::new();
         let result = |(place, resolution)| match resolution {
             Resolution::Ended(result) => result,
             Resolution::Lost => self.unknown_outcome(self.replica.number),
+            Resolution::InDoubt(doubt) => {
+                let (update, id, result) = *doubt;
+                in_doubt.push((place, update, id));
+                result
+            }
             Resolution::TwoRounds(update, claims) => {
                 left.push(*update);
                 places.push((place, claims));
@@ -143,9 +156,26 @@ impl UpdateEngine {
             }
         };
         let mut results: Vec<_> = self.try_one_round(updates).await.into_iter().enumerate().map(result).collect();
+        if !in_doubt.is_empty() {
+            let doubts = in_doubt.iter().map(|(_, update, id)| id.doubt(update)).collect();
+            for (decision, (place, update, _)) in decide(self, doubts).await.into_iter().zip(in_doubt.iter().cloned()) {
+                match decision {
+                    Decision::TookEffect(result) => results[place] = result,
+                    Decision::NoEffect => {
+                        let position = places.partition_point(|(other, _)| *other < place);
+                        left.insert(position, update);
+                        places.insert(position, (place, KeyClaims::new()));
+                    }
+                    Decision::Unknown => self.coordinator.indeterminate_keys.insert(&update.keys[0]),
+                }
+            }
+        }
         if !left.is_empty() {
-            for (result, (place, _claims)) in Box::pin(self.forward(&left)).await.into_iter().zip(places) {
+            for (result, (place, _claims)) in Box::pin(forward_until_done(self, &left)).await.into_iter().zip(places) {
                 results[place] = result;
+            }
+            for (place, ..) in in_doubt {
+                reword_after_doubt(&mut results[place]);
             }
             Box::pin(repair::wait_for_local_copies(self, &left)).await;
         }

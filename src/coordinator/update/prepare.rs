@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use crate::peer::ReadRecord;
 use crate::topology::Quorum;
-use crate::version::Version;
+use crate::version::{Hlc, Version};
 
 /// A value of this length is not sent to a node that has it or its base. A shorter one is sent sooner than compared.
 pub(super) const LONG_BYTES: usize = 1 << 10;
@@ -31,6 +31,8 @@ pub(crate) struct PrepareOptions {
     pub(crate) awaits_holders: bool,
     /// A version whose record is needed although it is not the newest. All replies are awaited until one has it.
     pub(crate) wanted: Option<Version>,
+    /// The time of the oldest id among the requests that the ledgers find by this key.
+    pub(crate) oldest_id: Option<Hlc>,
 }
 
 impl PrepareOptions {
@@ -41,6 +43,7 @@ impl PrepareOptions {
         needs_tree: false,
         is_cached: false,
         awaits_holders: false,
+        oldest_id: None,
         wanted: None,
     };
 }
@@ -56,6 +59,8 @@ pub(crate) enum PrepareReply {
     Unstable(Version),
     /// It has promised this larger ballot before.
     Conflict(Version),
+    /// The oldest id is not above this fence.
+    Fenced(Hlc),
     /// It has promised nothing, or its reply is not known.
     Uncounted,
 }
@@ -67,6 +72,8 @@ pub(crate) enum PrepareOutcome {
     Promised(PreparedKey),
     /// Another update with this larger ballot is in progress.
     Conflict(Version),
+    /// The oldest id is not above this fence.
+    Fenced(Hlc),
     /// Too few replies, unless the prepare is repeated with force.
     Unstable {
         /// The newest version, if it is not known to be on a write quorum: writes are racing, and in a moment those
@@ -129,6 +136,7 @@ pub(crate) struct PrepareProgress {
     /// The version of the record that the prepare names.
     known: Option<Version>,
     conflicting_ballot: Version,
+    fence: Option<Hlc>,
     /// The replicas whose newest record has no value.
     without_value: SmallVec<[usize; 2]>,
     /// Replicas whose reply is awaited if the value is long, even if the others are enough.
@@ -148,6 +156,7 @@ impl PrepareProgress {
             wanted: None,
             known: None,
             conflicting_ballot: Version::default(),
+            fence: None,
             without_value: SmallVec::new(),
             required_replies: SmallVec::new(),
         }
@@ -221,12 +230,19 @@ impl PrepareProgress {
                 self.conflicting_ballot = self.conflicting_ballot.max(ballot);
                 ReplicaState::Failed
             }
+            PrepareReply::Fenced(fence) => {
+                self.fence = self.fence.max(Some(fence));
+                ReplicaState::Failed
+            }
             PrepareReply::Uncounted => ReplicaState::Failed,
         };
     }
 
     /// What follows from the replies so far, once the prepare was sent; `None`: wait for more.
     pub(crate) fn outcome(&mut self) -> Option<PrepareOutcome> {
+        if let Some(fence) = self.fence {
+            return Some(PrepareOutcome::Fenced(fence));
+        }
         let count =
             |wanted: fn(&ReplicaState) -> bool| self.replicas.iter().map(|state| u16::from(wanted(state))).sum::<u16>();
         let replies = count(|state| matches!(state, ReplicaState::Granted(_)));

@@ -1,30 +1,30 @@
 //! The proposer of updates: carries out what this node's sessions and its peers send it, one round at a time for each
 //! key.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::cluster_view::ClusterView;
-use super::forward::REPLY_TIMEOUTS;
 use super::proposal::Proposal;
 use super::queue::UpdateGroup;
-use super::queued_update::{QueuedUpdate, ReplyTo};
+use super::queued_update::{QueuedUpdate, REPLY_TIMEOUTS, ReplyTo};
 use super::replies::{PeerReplies, UpdateReply};
+use super::request::RequestId;
 use super::result::{failed, refused, refused_with, too_much_at_once};
 use super::round::Retries;
-use super::words::take_rewrite_mark;
-use super::{Action, LocalResult, Traits, Update, UpdateEngine, driver, repair, slow};
+use super::words::{take_id, take_rewrite_mark};
+use super::{Action, LocalResult, Traits, Update, UpdateEngine, driver, repair, replies, slow};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::peer::{Reason, UpdateResult};
 use crate::replica::ForwardedUpdate;
 use crate::ring::NodeNumber;
 use crate::task;
+use crate::version::Version;
 
 /// The most keys that the updates of a group name.
 const GROUP_KEYS_MAX: usize = 1024;
@@ -32,7 +32,7 @@ const GROUP_KEYS_MAX: usize = 1024;
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
-    tasks.spawn(task::boxed(resend_replies(Arc::clone(&engine))));
+
     loop {
         let (forwarded, to_refresh) = (engine.replica.forwarded.drain(), engine.replica.forwarded.drain_refreshes());
         engine.update_for_peers(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
@@ -73,7 +73,11 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             let engine = Arc::clone(&engine);
             tasks.spawn(task::boxed(async move {
                 if hold.await {
-                    engine.replies.send(&*engine.coordinator.peers, to, replies);
+                    replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies);
+                } else {
+                    for reply in &replies {
+                        engine.replica.sent_results.note_lost(to, reply.id);
+                    }
                 }
             }));
         }
@@ -94,7 +98,7 @@ fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
 
 impl UpdateEngine {
     /// The update that a peer has forwarded; `None` if it is answered at once, because it is none or only reads.
-    fn parse_forwarded(&self, forwarded: ForwardedUpdate) -> Option<(Update, NodeNumber, u64)> {
+    fn parse_forwarded(&self, forwarded: ForwardedUpdate) -> Option<(Update, Option<RequestId>, NodeNumber, u64)> {
         let ForwardedUpdate { from, id, protocol, command: mut words } = forwarded;
         let mut traits = Traits::empty();
         if let Some(clock) = take_rewrite_mark(&mut words) {
@@ -102,15 +106,32 @@ impl UpdateEngine {
             let _ = self.replica.clock.observe(clock, self.replica.wall.now());
             traits = Traits::REWRITE;
         }
-        let result = match Update::parse(words, protocol, &*self.executor) {
-            Ok(update) => match self.answer_from_own_copy(&update) {
+        let request = take_id(&mut words);
+        let parsed = Update::parse(words, protocol, &*self.executor)
+            .and_then(|update| Ok((request.map(|request| self.check_id(request, &update)).transpose()?, update)));
+        let result = match parsed {
+            Ok((request, update)) => match self.answer_from_own_copy(&update) {
                 Some(reply) => UpdateResult::unchanged(reply),
-                None => return Some((Update { traits: update.traits | traits, ..update }, from, id)),
+                None => return Some((Update { traits: update.traits | traits, ..update }, request, from, id)),
             },
             Err(message) => refused_with(message),
         };
         self.send_result(ReplyTo::Peer(from, id), result, Instant::now());
         None
+    }
+
+    /// The id of a forwarded update. From now on, all ballots of this node are above it.
+    fn check_id(&self, (version, key): (Version, Bytes), update: &Update) -> Result<RequestId, String> {
+        self.replica.clock.observe(version.hlc(), self.replica.wall.now()).map_err(|drift| {
+            QuorumError::Reverted { acks: 0, needed: self.coordinator.quorum().write, reason: Some(drift.to_string()) }
+                .to_string()
+        })?;
+        let key = update
+            .keys
+            .iter()
+            .position(|named| *named == key)
+            .ok_or("ERR an id names a key that its update does not have")?;
+        Ok(RequestId { version, key })
     }
 
     /// What is to be proposed of a group. Updates that have waited so long that their clients were told INDETERMINATE
@@ -221,7 +242,6 @@ impl UpdateEngine {
 
     /// Ends an update whose latest attempt has had no effect.
     pub(super) fn end(&self, update: QueuedUpdate, result: UpdateResult) {
-        let result = update.failure(result, self.coordinator.quorum().write);
         self.send_result(update.reply_to, result, Instant::now());
     }
 
@@ -240,10 +260,10 @@ impl UpdateEngine {
     }
 
     /// Sends replies to the node that has forwarded the updates, once this node's part in them since `began` is on disk
-    /// as far as it has to be. If it never is, their clients are told that the outcome is unknown.
+    /// as far as it has to be. If it never is, they count as lost.
     fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>, began: Instant) {
         let Some(hold) = self.coordinator.node.persistence.hold_replies(began) else {
-            return self.replies.send(&*self.coordinator.peers, to, replies);
+            return replies::send(&self.replica, &*self.coordinator.peers, to, &replies);
         };
         self.held.lock().push((hold, to, replies));
         self.replica.forwarded.arrived.notify_one();
@@ -285,21 +305,6 @@ impl UpdateEngine {
         }
         if self.queues.release(keys) {
             self.replica.forwarded.arrived.notify_one();
-        }
-    }
-}
-
-/// Sends unconfirmed replies again whenever a link has come up, until the task ends.
-async fn resend_replies(engine: Arc<UpdateEngine>) {
-    let request_timeout = engine.replica.config.request_timeout();
-    loop {
-        let mut changed = pin!(engine.replica.cluster_changed.notified());
-        changed.as_mut().enable();
-        engine.replies.resend(&*engine.coordinator.peers, request_timeout * REPLY_TIMEOUTS);
-        tokio::select! {
-            biased;
-            () = changed => {}
-            () = sleep(request_timeout) => {}
         }
     }
 }

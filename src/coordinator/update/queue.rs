@@ -97,6 +97,8 @@ struct Load {
     has_loner: bool,
     /// Whether one of them repairs or refreshes its key, which is not done by a transaction.
     has_upkeep: bool,
+    /// How many of them decide requests. They share a group with no others, since these may be the very requests that they fence.
+    decisions: usize,
 }
 
 impl Load {
@@ -107,6 +109,7 @@ impl Load {
             bytes: update.command.argument_bytes(),
             has_loner: matches!(update.company, Company::Alone | Company::Slow),
             has_upkeep: matches!(update.command.action, Action::Repair | Action::Refresh),
+            decisions: matches!(update.command.action, Action::Decide(_)).into(),
         }
     }
 
@@ -117,12 +120,17 @@ impl Load {
             bytes: self.bytes + other.bytes,
             has_loner: self.has_loner || other.has_loner,
             has_upkeep: self.has_upkeep || other.has_upkeep,
+            decisions: self.decisions + other.decisions,
         }
     }
 
     fn fits(self, keys_max: usize) -> bool {
         let keys_max = if self.has_upkeep { 1 } else { keys_max };
-        self.members <= MEMBERS_MAX && self.keys <= keys_max && self.bytes <= BYTES_MAX && !self.has_loner
+        self.members <= MEMBERS_MAX
+            && self.keys <= keys_max
+            && self.bytes <= BYTES_MAX
+            && !self.has_loner
+            && (self.decisions == 0 || self.decisions == self.members)
     }
 }
 
@@ -350,6 +358,18 @@ pub(super) mod tests {
         release(&queue, "a d");
         let state = queue.0.lock();
         assert!(state.keys.is_empty() && state.waiting.is_empty(), "nothing is left behind");
+    }
+
+    #[test]
+    fn decisions_are_grouped_only_with_each_other() {
+        let queue = KeyQueues::default();
+        let doubt = crate::ledger::Doubt { id: crate::version::Version::default(), is_plain_write: false };
+        let decision = |number| QueuedUpdate { command: Update::decision("a".into(), doubt), ..update(number, "a") };
+        queue.submit(vec![update(1, "a"), decision(2), decision(3), update(4, "a")]);
+        for group in [&[1][..], &[2, 3], &[4]] {
+            assert_eq!(next(&queue, &[]), [group]);
+            release(&queue, "a");
+        }
     }
 
     #[test]

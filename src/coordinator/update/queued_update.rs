@@ -6,11 +6,13 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::result::failed;
+use super::request::RequestId;
 use super::{KeyListings, Update};
-use crate::coordinator::QuorumError;
-use crate::peer::{Reason, UpdateResult};
+use crate::peer::UpdateResult;
 use crate::ring::NodeNumber;
+
+/// How long an update may take at its proposer, in `request_timeout`s: to wait for others, to be tried, and to be reverted.
+pub(super) const REPLY_TIMEOUTS: u32 = 4;
 
 /// While these exist, further updates of their keys at this node take two rounds: see `one_round/schedule.rs`.
 pub(super) type KeyClaims = SmallVec<[Arc<()>; 1]>;
@@ -22,8 +24,8 @@ pub(super) struct QueuedUpdate {
     pub(super) arrived_at: Instant,
     /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
     pub(super) may_forward: bool,
-    /// Whether an attempt has left an abandoned write on a replica. Unless a later one covers it, that may take effect.
-    pub(super) has_left_write: bool,
+    /// Set if its client's node has it decided when in doubt.
+    pub(super) id: Option<RequestId>,
     pub(super) company: Company,
     pub(super) listings: KeyListings,
     pub(super) claims: KeyClaims,
@@ -48,26 +50,22 @@ impl QueuedUpdate {
             reply_to,
             arrived_at: Instant::now(),
             may_forward: false,
-            has_left_write: false,
+            id: None,
             company: Company::Any,
             listings: KeyListings::default(),
             claims: KeyClaims::new(),
         }
     }
 
+    pub(super) fn with_id(mut self, id: Option<RequestId>) -> Self {
+        self.id = id;
+        self
+    }
+
     /// The same update, which holds these claims until it is answered.
     pub(super) fn holding(mut self, claims: KeyClaims) -> Self {
         self.claims = claims;
         self
-    }
-
-    /// Its result if its latest attempt has failed in this way. `needed` is the write quorum.
-    pub(super) fn failure(&self, latest: UpdateResult, needed: u16) -> UpdateResult {
-        if !self.has_left_write {
-            return latest;
-        }
-        let reason = Some("an earlier attempt could not be reverted".to_owned());
-        failed(&QuorumError::Indeterminate { acks: 0, needed, reason }, Reason::Refused)
     }
 }
 

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::timeout;
 
-use super::forward::{REPLY_TIMEOUTS, push_update};
+use super::attempt::push_update;
+use super::queued_update::REPLY_TIMEOUTS;
 use super::{Update, UpdateEngine};
 use crate::peer::{PeerMessage, PeerReply};
 use crate::ring::NodeNumber;

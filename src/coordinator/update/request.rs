@@ -8,6 +8,7 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::codec::{Protocol, reply};
 use crate::database::Database;
+use crate::ledger::Doubt;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
 use crate::version::Version;
@@ -43,6 +44,8 @@ pub enum Action {
     Transaction(Arc<Transaction>),
     /// Consecutive updates of one client, which take effect together. The reply is an array of theirs.
     Series(Arc<Vec<Update>>),
+    /// Decides a request in doubt that has this key as its first, and writes the key again unchanged.
+    Decide(Doubt),
     /// Brings the whole value of its key to a replica that lacks it.
     Repair,
     /// Writes its keys again unchanged: under the new version, all replicas can accept them. It is never forwarded.
@@ -68,6 +71,25 @@ bitflags! {
         const PUSH = 1 << 5;
         /// The keys that it names are written even if they do not change, which supersedes a write of unknown outcome.
         const REWRITE = 1 << 6;
+    }
+}
+
+/// The id under which an update is sent to a proposer. Each sending has its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct RequestId {
+    pub(super) version: Version,
+    /// The position of the key by which the ledgers find it. That is the first one at the client's node.
+    pub(super) key: usize,
+}
+
+impl RequestId {
+    pub(super) fn new(version: Version) -> Self {
+        Self { version, key: 0 }
+    }
+
+    /// The key and the doubt by which this sending of `update` is decided.
+    pub(super) fn doubt(self, update: &Update) -> (Bytes, Doubt) {
+        (update.keys[self.key].clone(), Doubt { id: self.version, is_plain_write: false })
     }
 }
 
@@ -221,6 +243,16 @@ impl Update {
     /// The update that repairs a key.
     pub(super) fn repair(key: Bytes) -> Self {
         Self::new(Action::Repair, smallvec![key], Traits::empty(), Protocol::Resp2)
+    }
+
+    /// The update that decides a request whose first key is `key`.
+    pub(super) fn decision(key: Bytes, doubt: Doubt) -> Self {
+        Self::new(Action::Decide(doubt), smallvec![key], Traits::REWRITE, Protocol::Resp2)
+    }
+
+    /// Whether a client could notice if it were carried out twice.
+    pub(super) fn has_effect(&self) -> bool {
+        !matches!(self.action, Action::Query(_) | Action::Repair | Action::Refresh | Action::Decide(_))
     }
 
     /// The members of a series, or else the update itself.

@@ -5,9 +5,14 @@ use bytes::Bytes;
 use super::request::Action;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::peer::{Reason, UpdateResult};
+use crate::version::Hlc;
 
 /// Why an update has given up because of other writes.
 pub(super) const CONTENDED: &str = "other writes of the key were in the way all the time";
+
+/// The error of an update that was shut out and has not been carried out since.
+pub(super) const INTERRUPTED: &str =
+    "NOQUORUM the request was interrupted and could not be repeated; it has had no effect";
 
 /// The result of an update that has met this error, for this reason unless its outcome is unknown.
 pub(super) fn failed(error: &QuorumError, reason: Reason) -> UpdateResult {
@@ -31,6 +36,11 @@ pub(super) fn refused(error: &TransactionError, action: &Action) -> UpdateResult
 /// The result of an update that no proposer can carry out.
 pub(super) fn refused_with(message: impl Into<Bytes>) -> UpdateResult {
     UpdateResult::NotDone { reason: Reason::Refused, message: message.into() }
+}
+
+/// The result of an update whose id is not above this fence.
+pub(super) fn fenced(fence: Hlc) -> UpdateResult {
+    UpdateResult::NotDone { reason: Reason::Fenced(fence), message: INTERRUPTED.into() }
 }
 
 /// The result of a series that has to be divided.

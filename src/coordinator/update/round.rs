@@ -5,7 +5,6 @@
 //! itself.
 
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -17,14 +16,17 @@ use super::distributed::DistributedWrites;
 use super::driver;
 use super::parts::LargeAttempt;
 use super::proposal::{KeyVersions, Next, Proposal};
-use super::queued_update::{QueuedUpdate, ReplyTo};
+use super::queued_update::ReplyTo;
 use super::replies::PeerReplies;
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
+use crate::ledger::Excerpt;
 use crate::peer::UpdateResult;
+use crate::task::{self, BoxedFuture};
+use crate::version::Version;
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.
 #[derive(Clone, Default)]
@@ -48,8 +50,8 @@ struct Round<'a> {
     /// `None` for those that have ended.
     proposals: Vec<Option<Proposal>>,
     batches: SmallVec<[KeyBatch<'a>; 2]>,
-    /// The proposals that are in the steps of a distributed transaction.
-    distributed: Vec<(usize, Steps<'a>)>,
+    /// What proposals wait for beside these batches.
+    steps: Vec<BoxedFuture<'a, StepEnd>>,
     /// The proposals that can continue.
     ready: Vec<usize>,
     /// The replies for peers.
@@ -60,7 +62,15 @@ struct Round<'a> {
     large: Vec<(usize, LargeAttempt<'a>)>,
 }
 
-type Steps<'a> = Pin<Box<dyn Future<Output = Result<(), Completion>> + Send + 'a>>;
+/// How such a step has ended. The numbers are the places of the proposals.
+enum StepEnd {
+    /// The review of the attempt under this ballot.
+    Reviewed(usize, Version, Option<Excerpt>),
+    /// The writes of a distributed transaction.
+    Written(usize, Result<(), Completion>),
+    /// The messages of these updates have arrived, so they can be answered.
+    Published(Vec<(ReplyTo, (UpdateResult, KeyVersions))>),
+}
 
 /// A batch of prepares or writes, and the keys that they are for.
 struct KeyBatch<'a> {
@@ -88,7 +98,7 @@ impl UpdateEngine {
             retries,
             proposals: proposals.into_iter().map(Some).collect(),
             batches: SmallVec::new(),
-            distributed: Vec::new(),
+            steps: Vec::new(),
             ready: Vec::new(),
             replies: PeerReplies::default(),
             guard: None,
@@ -102,7 +112,7 @@ impl UpdateEngine {
         round.prepare_all();
         loop {
             round.advance(began);
-            if round.batches.is_empty() && round.distributed.is_empty() {
+            if round.batches.is_empty() && round.steps.is_empty() {
                 return;
             }
             round.handle_responses().await;
@@ -175,17 +185,23 @@ impl Round<'_> {
             for place in std::mem::take(&mut self.ready) {
                 let Some(proposal) = &mut self.proposals[place] else { continue };
                 match driver::step(self.engine, |context| proposal.advance(context)) {
+                    Next::Review(review) => {
+                        let coordinator = &*self.engine.coordinator;
+                        self.steps.push(task::boxed(async move {
+                            StepEnd::Reviewed(place, review.ballot, review.run(coordinator).await)
+                        }));
+                    }
                     Next::WriteEach(writes) => {
                         for (key, write) in writes {
                             let requesters = proposal.requesters();
                             keys.push((place, Some(key)));
-                            let accept = OperationState::accept(&self.engine.coordinator, write, &requesters);
-                            states.push(if proposal.is_of_one_key() { accept.with_inquiry() } else { accept });
+                            states.push(OperationState::accept(&self.engine.coordinator, write, &requesters));
                         }
                     }
                     Next::WriteInSteps(writes) => {
                         let writes = DistributedWrites::new(&self.engine.coordinator, writes, proposal);
-                        self.distributed.push((place, Box::pin(writes.write(&self.engine.coordinator))));
+                        let written = writes.write(&self.engine.coordinator);
+                        self.steps.push(task::boxed(async move { StepEnd::Written(place, written.await) }));
                     }
                     Next::WriteTogether(writes) => {
                         keys.push((place, None));
@@ -215,12 +231,32 @@ impl Round<'_> {
 
     /// Answers a proposal's updates, and releases its keys.
     fn reply(&mut self, place: usize, replies: Vec<(UpdateResult, KeyVersions)>) {
-        let Some(proposal) = self.proposals[place].take() else { return };
-        let replica = &self.engine.replica;
+        let Some(mut proposal) = self.proposals[place].take() else { return };
         let settles = proposal.settles();
+        let arrivals: Vec<_> =
+            proposal.take_publications().iter().map(|messages| messages.publish(&self.engine.coordinator)).collect();
         let (keys, updates) = proposal.into_parts();
+        let answers = updates.into_iter().map(|update| update.reply_to).zip(replies);
+        if arrivals.is_empty() {
+            self.answer(answers);
+        } else {
+            let answers = answers.collect();
+            self.steps.push(task::boxed(async move {
+                for arrival in arrivals {
+                    arrival.await;
+                }
+                StepEnd::Published(answers)
+            }));
+        }
+        self.engine.release_keys(&keys, settles);
+        // Until its replies are on their way, a large transaction counts as being at work.
+        self.large.retain(|(other, _)| *other != place);
+    }
+
+    fn answer(&mut self, answers: impl IntoIterator<Item = (ReplyTo, (UpdateResult, KeyVersions))>) {
+        let replica = &self.engine.replica;
         let now = replica.wall.now();
-        for (QueuedUpdate { reply_to, .. }, (result, versions)) in updates.into_iter().zip(replies) {
+        for (reply_to, (result, versions)) in answers {
             match reply_to {
                 ReplyTo::Session(session) => {
                     versions.iter().for_each(|(_, key, version)| replica.expect_version(key, *version, now));
@@ -234,31 +270,43 @@ impl Round<'_> {
                 ReplyTo::Discard => {}
             }
         }
-        self.engine.release_keys(&keys, settles);
-        // Until its replies are on their way, a large transaction counts as being at work.
-        self.large.retain(|(other, _)| *other != place);
     }
 
     /// Waits for a response, and handles all that have arrived.
     async fn handle_responses(&mut self) {
+        let mut ended = Vec::new();
         poll_fn(|context| {
             let mut has_news = false;
             for KeyBatch { batch, .. } in &mut self.batches {
                 has_news |= batch.poll_round(context).is_ready();
             }
-            self.distributed.retain_mut(|(place, steps)| {
-                let Poll::Ready(result) = steps.as_mut().poll(context) else { return true };
-                if let Some(proposal) = &mut self.proposals[*place] {
-                    proposal.complete_distributed(result);
-                    self.ready.push(*place);
-                }
+            self.steps.retain_mut(|step| {
+                let Poll::Ready(end) = step.as_mut().poll(context) else { return true };
+                ended.push(end);
                 has_news = true;
                 false
             });
             if has_news { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
+        for end in ended {
+            match end {
+                StepEnd::Reviewed(place, ballot, found) => {
+                    self.resume(place, |proposal| proposal.reviewed(ballot, found.as_ref()));
+                }
+                StepEnd::Written(place, result) => self.resume(place, |proposal| proposal.complete_distributed(result)),
+                StepEnd::Published(answers) => self.answer(answers),
+            }
+        }
         self.collect_completions();
+    }
+
+    /// Tells a proposal how its step has ended, and lets it continue.
+    fn resume(&mut self, place: usize, tell: impl FnOnce(&mut Proposal)) {
+        if let Some(proposal) = &mut self.proposals[place] {
+            tell(proposal);
+            self.ready.push(place);
+        }
     }
 
     /// Passes the results of the finished operations to their proposals.

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use super::decision::Decision;
 use super::executor::{ClusterReader, KeyListings, Reading, RunScope};
 use super::{Action, UpdateEngine, UpdateRef};
 use crate::codec::reply;
@@ -105,6 +106,8 @@ impl UpdateEngine {
             (self.coordinator.node.subscriptions.events.active(), !scope.may_block);
         match action {
             Some(Action::Repair) => reply::ok(context.out),
+            // Its proposal replaces this reply by what it finds in the ledgers.
+            Some(Action::Decide(_)) => context.out.extend_from_slice(Decision::Unknown.into_result().bytes()),
             Some(Action::Refresh) => refresh(&mut context),
             _ => self.executor.run(action, &mut context, Some(scope)),
         }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::cluster_view::ClusterView;
 use crate::coordinator::UpdateEngine;
+use crate::coordinator::silence::Silence;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
@@ -25,7 +26,9 @@ impl UpdateEngine {
                 let mut message = PeerMessage::new();
                 let keys = keys.iter().map(|key| &**key).collect();
                 message.push(&PeerRequest::Transaction(TransactionRequest::Settle { keys }));
-                if self.coordinator.peers.exchange(node, message).await.replies == [PeerReply::Ok] {
+                let response =
+                    Silence(&self.coordinator).wait_for(node, self.coordinator.peers.exchange(node, message)).await;
+                if response.is_some_and(|response| response.replies == [PeerReply::Ok]) {
                     return true;
                 }
             }

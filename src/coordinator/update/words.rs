@@ -10,6 +10,8 @@
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
 //! | series | `RMANY "length..." update...` |
 //! | repair | `RSYNC key` |
+//! | decision | `RDECIDE key id kind`, where the kind is `UPDATE` or `WRITE` |
+//! | an update with an id | `RID id key update`, with the key by which the ledgers find it |
 //! | an update that writes its keys even if they do not change | `RREWRITE clock update`, with the hybrid clock of its sender |
 //!
 //! A length is a number of words. The client's words stay as they are, without a copy.
@@ -28,6 +30,7 @@ use super::request::{
 };
 use crate::codec::Protocol;
 use crate::database::Database;
+use crate::ledger::Doubt;
 use crate::ring::NodeNumber;
 use crate::version::{Hlc, Version};
 
@@ -39,6 +42,10 @@ const OPEN: &[u8] = b"ROPEN";
 const SERIES: &[u8] = b"RMANY";
 const REPAIR: &[u8] = b"RSYNC";
 const REWRITE: &[u8] = b"RREWRITE";
+const ID: &[u8] = b"RID";
+const DECIDE: &[u8] = b"RDECIDE";
+const OF_UPDATE: &[u8] = b"UPDATE";
+const OF_WRITE: &[u8] = b"WRITE";
 const ABSENT: &[u8] = b"-";
 const MODES: [(ScriptMode, &[u8]); 3] =
     [(ScriptMode::ReadWrite, b"RW"), (ScriptMode::ReadOnly, b"RO"), (ScriptMode::MemoryFull, b"FULL")];
@@ -82,6 +89,10 @@ impl Update {
                 }));
                 words[header] = lengths;
             }
+            Action::Decide(Doubt { id, is_plain_write }) => {
+                let kind = if *is_plain_write { OF_WRITE } else { OF_UPDATE };
+                words.extend([DECIDE.into(), self.keys[0].clone(), Bytes::copy_from_slice(&id.to_text()), kind.into()]);
+            }
             Action::Repair | Action::Refresh => words.extend([REPAIR.into(), self.keys[0].clone()]),
         }
     }
@@ -92,6 +103,10 @@ impl Update {
     /// The text of the error for the client.
     pub fn parse(words: Vec<Bytes>, protocol: Protocol, executor: &dyn Executor) -> Result<Self, String> {
         let members = match &words[..] {
+            [name, key, id, kind] if name == DECIDE => {
+                let doubt = Doubt { id: Version::parse(id).ok_or(MALFORMED)?, is_plain_write: kind == OF_WRITE };
+                return Ok(Self::decision(key.clone(), doubt));
+            }
             [name, key] if name == REPAIR => return Ok(Self::repair(key.clone())),
             [name, header, rest @ ..] if name == SERIES => {
                 let lengths = parse_numbers(header).filter(|lengths| are_lengths_of(lengths, rest.len()));
@@ -104,6 +119,20 @@ impl Update {
         let members = members.map(|words| parse_single(words, protocol, executor)).collect::<Result<_, _>>()?;
         Ok(Self::series(Arc::new(members), protocol))
     }
+}
+
+/// Puts the id of an update, and the key by which it is found, before its words.
+pub(super) fn mark_id(words: &mut Vec<Bytes>, id: Version, key: &Bytes) {
+    words.splice(..0, [ID.into(), Bytes::copy_from_slice(&id.to_text()), key.clone()]);
+}
+
+/// Removes that id and key, if the words have them.
+pub(super) fn take_id(words: &mut Vec<Bytes>) -> Option<(Version, Bytes)> {
+    let id = match &words[..] {
+        [name, id, _, ..] if name == ID => Version::parse(id)?,
+        _ => return None,
+    };
+    Some((id, words.drain(..3).next_back()?))
 }
 
 /// Marks the words of an update that has [`Traits::REWRITE`]. Its ballot has to be above `clock`.

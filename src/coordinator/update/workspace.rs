@@ -28,6 +28,8 @@ use crate::version::Version;
 /// After this time, and after so many bytes of replies, no further update of a group or member of a series is computed.
 pub(super) const GROUP_TIME_MAX: Duration = Duration::from_millis(25);
 const REPLY_BYTES_MAX: usize = 16 << 20;
+/// The same after so many bytes of the replies and messages that the ledgers have to store.
+pub(super) const STORED_BYTES_MAX: usize = 1 << 20;
 
 /// The keys of a group, and what its updates have done so far.
 pub(super) struct Workspace {
@@ -42,6 +44,7 @@ pub(super) struct Workspace {
     /// What they publish, in their order.
     pub(super) messages: Vec<OwnedMessage>,
     reply_bytes: usize,
+    stored_bytes: usize,
 }
 
 struct WorkspaceKey {
@@ -57,8 +60,20 @@ struct WorkspaceKey {
 pub(super) struct Output {
     pub(super) reply: Vec<u8>,
     pub(super) changed_slots: ChangedSlots,
+    pub(super) publishes: bool,
     /// The keys that it has used and does not name.
     pub(super) further_keys: Vec<Bytes>,
+}
+
+impl Output {
+    /// Whether a client could notice if the update were carried out again.
+    pub(super) fn has_effect(&self) -> bool {
+        !self.changed_slots.is_empty() || self.publishes
+    }
+
+    fn stored_bytes(&self) -> usize {
+        if self.has_effect() { self.reply.len() } else { 0 }
+    }
 }
 
 /// Why an update was not computed.
@@ -85,6 +100,7 @@ impl Workspace {
             outputs: Vec::new(),
             messages: Vec::new(),
             reply_bytes: 0,
+            stored_bytes: 0,
         }
     }
 
@@ -125,25 +141,28 @@ impl Workspace {
         scope: RunScope<'_>,
         began: Instant,
     ) -> Result<(), Stop> {
-        if !self.outputs.is_empty() && self.is_full(0, began) {
+        if !self.outputs.is_empty() && self.is_full(&Output::default(), began) {
             return Err(Stop::GroupIsFull);
         }
         let mut output = Output::default();
         update.begin_reply(&mut output.reply);
         for (number, member) in update.members().iter().enumerate() {
-            if number > 0 && self.is_full(output.reply.len(), began) {
+            if number > 0 && self.is_full(&output, began) {
                 return Err(Stop::SeriesIsTooLong);
             }
             self.compute_member(engine, member, scope, &mut output).map_err(Stop::Interrupted)?;
         }
         output.changed_slots = ascending_slots(output.changed_slots.into_iter());
         self.reply_bytes += output.reply.len();
+        self.stored_bytes += output.stored_bytes();
         self.outputs.push(output);
         Ok(())
     }
 
-    fn is_full(&self, more_reply_bytes: usize, began: Instant) -> bool {
-        self.reply_bytes + more_reply_bytes > REPLY_BYTES_MAX || began.elapsed() > GROUP_TIME_MAX
+    fn is_full(&self, current: &Output, began: Instant) -> bool {
+        self.stored_bytes + current.stored_bytes() > STORED_BYTES_MAX
+            || self.reply_bytes + current.reply.len() > REPLY_BYTES_MAX
+            || began.elapsed() > GROUP_TIME_MAX
     }
 
     /// Runs an update that is no series until it has had all its keys, and applies its changes.
@@ -177,6 +196,10 @@ impl Workspace {
         for (key, change) in result.changes {
             self.apply(positions[key], change, output);
         }
+        for message in result.messages.iter().map(OwnedMessage::as_message) {
+            self.stored_bytes += message.channel.len() + message.payload.len();
+        }
+        output.publishes |= !result.messages.is_empty();
         self.messages.extend(result.messages);
         Ok(())
     }

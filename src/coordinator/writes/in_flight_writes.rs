@@ -34,6 +34,11 @@ impl InFlightWrites {
         BatchId(self.front + self.batches.len() as u64 - 1)
     }
 
+    /// The first version of the oldest unfinished batch.
+    pub(crate) fn oldest(&self) -> Option<Hlc> {
+        self.batches.front().copied().flatten()
+    }
+
     /// Notes the new stamp of a write in an unfinished batch, above all earlier stamps.
     pub(crate) fn restamped(&mut self, version: Hlc) {
         assert!(version > self.last && !self.batches.is_empty(), "only an open write is stamped anew");
@@ -52,7 +57,7 @@ impl InFlightWrites {
             self.batches.pop_front();
             self.front += 1;
         }
-        self.batches.front().copied().flatten().unwrap_or(self.last.next())
+        self.oldest().unwrap_or(self.last.next())
     }
 }
 

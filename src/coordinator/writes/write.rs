@@ -3,8 +3,7 @@
 //! The caller stamps the write, sends it to every replica, and reports each reply. The machine says when the write is
 //! acknowledged, when it must be stamped again (`STALE` from so many replicas that it can never be read), and when it
 //! must be reverted. A replica that was sent the write may have it, whatever its reply, and even without one; therefore
-//! only a confirmation by each of them, in the same incarnation, allows the word `reverted`. If one of them cannot confirm
-//! because the write was read, and updates were in its way, an inquiry may still find out its fate (`inquiry.rs`).
+//! only a confirmation by each of them, in the same incarnation, allows the word `reverted`. Otherwise the write is in doubt (`unfinished.rs`).
 
 use smallvec::SmallVec;
 
@@ -54,20 +53,9 @@ pub(crate) enum WriteAction {
     Restamp(Version),
     /// Send a revert of every stamp to the replicas that may have one.
     Revert,
-    /// Begin an inquiry about the current stamp.
-    Inquire,
+
     /// Nothing more: the outcome is final.
     Done,
-}
-
-/// What an inquiry has found out about a write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Finding {
-    /// An update has built on it, or reads have copied it to its quorum.
-    TookEffect,
-    /// It has had no effect and will have none, if it is written again soon. A read of one replica may have shown it.
-    Abandoned,
-    Unknown,
 }
 
 /// How a write ended.
@@ -77,8 +65,7 @@ pub(crate) enum WriteOutcome {
     Acked(ReplacedRecord),
     /// An update's write was reverted everywhere because of this version or ballot: the update may start again.
     Conflict(Version),
-    /// The same, but it was [abandoned](Finding::Abandoned) in place of being reverted.
-    Abandoned(Version),
+
     /// It was reverted everywhere, or never sent: it has never been read, and never will be.
     Reverted {
         /// Acks received before giving up.
@@ -113,16 +100,7 @@ enum Phase {
     Writing,
     /// With so many replies to reverts outstanding.
     Reverting(usize),
-    Inquiring,
     Done,
-}
-
-/// Whether there is an inquiry if the current stamp cannot be reverted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum InquiryState {
-    Impossible,
-    Possible,
-    Ended(Finding),
 }
 
 /// The state of one write.
@@ -147,14 +125,14 @@ pub(crate) struct WriteProgress {
     /// The largest version among the `Conflict` replies.
     conflicting_ballot: Version,
     /// The coordinator itself gave it up: it is not stamped again.
-    is_given_up: bool,
+    pub(crate) is_given_up: bool,
     /// Acks when the write was given up.
     acks_reached: u16,
     /// Replicas whose reply is awaited even if the others make a quorum.
     required_replies: SmallVec<[usize; 1]>,
     /// Replicas that cannot or will not confirm the revert.
     unconfirmed: u16,
-    inquiry: InquiryState,
+
     reason: Option<String>,
 }
 
@@ -178,7 +156,7 @@ impl WriteProgress {
             acks_reached: 0,
             required_replies: SmallVec::new(),
             unconfirmed: 0,
-            inquiry: InquiryState::Impossible,
+
             reason: None,
         }
     }
@@ -186,21 +164,6 @@ impl WriteProgress {
     /// The write of an update, which is stamped with the ballot.
     pub(crate) fn of_update(quorum: Quorum) -> Self {
         Self { is_update: true, ..Self::new(quorum, quorum) }
-    }
-
-    /// Allows an inquiry: the write is of one key alone, and all nodes know the questions.
-    pub(crate) fn allow_inquiry(&mut self) {
-        self.inquiry = InquiryState::Possible;
-    }
-
-    /// How many replicas have to refuse the write before it is abandoned. An update begins again with these alone.
-    pub(crate) fn refusals_needed(&self) -> u16 {
-        if self.is_update { self.quorum.update_quorum() } else { self.stale_limit }
-    }
-
-    /// Handles the result of the inquiry.
-    pub(crate) fn inquiry_ended(&mut self, finding: Finding) {
-        (self.inquiry, self.phase) = (InquiryState::Ended(finding), Phase::Reverting(0));
     }
 
     /// The current stamp.
@@ -225,9 +188,6 @@ impl WriteProgress {
         self.replicas.fill(ReplicaState::Unsent);
         self.stale = Version::default();
         self.conflicting_ballot = Version::default();
-        if self.inquiry != InquiryState::Impossible {
-            self.inquiry = InquiryState::Possible;
-        }
     }
 
     /// The current attempt. Its number tells replies to earlier attempts apart.
@@ -303,17 +263,12 @@ impl WriteProgress {
                 self.phase = Phase::Writing;
                 WriteAction::Restamp(self.stale.max(self.conflicting_ballot))
             }
-            Phase::Reverting(0)
-                if self.unconfirmed > 0 && self.inquiry == InquiryState::Possible && self.may_repeat() =>
-            {
-                self.phase = Phase::Inquiring;
-                WriteAction::Inquire
-            }
+
             Phase::Reverting(0) | Phase::Done => {
                 self.phase = Phase::Done;
                 WriteAction::Done
             }
-            Phase::Reverting(_) | Phase::Inquiring => WriteAction::Wait,
+            Phase::Reverting(_) => WriteAction::Wait,
         }
     }
 
@@ -347,10 +302,9 @@ impl WriteProgress {
         WriteAction::Revert
     }
 
-    /// Whether a reverted or abandoned write may be stamped again: no quorum will ever read it under its earlier stamps.
+    /// Whether a reverted write may be stamped again: no quorum will ever read it under its earlier stamps.
     fn may_restamp(&self) -> bool {
-        let is_gone = self.unconfirmed == 0 || self.inquiry == InquiryState::Ended(Finding::Abandoned);
-        is_gone && !self.is_update && self.may_repeat()
+        self.unconfirmed == 0 && !self.is_update && self.may_repeat()
     }
 
     /// Whether another attempt could succeed: a promise or a newer version was in the way of this one.
@@ -410,11 +364,9 @@ impl WriteProgress {
     pub(crate) fn outcome(&self) -> WriteOutcome {
         let (acks, reason) = (self.acks_reached, self.reason.clone());
         let tolerated = if is_on(Mutation::RevertedTooEarly) { self.quorum.write - 1 } else { 0 };
-        match acks >= self.quorum.write || self.inquiry == InquiryState::Ended(Finding::TookEffect) {
+        match acks >= self.quorum.write {
             true => WriteOutcome::Acked(self.replaced),
-            false if self.is_update && self.inquiry == InquiryState::Ended(Finding::Abandoned) => {
-                WriteOutcome::Abandoned(self.stale.max(self.conflicting_ballot))
-            }
+
             false if self.unconfirmed > tolerated => WriteOutcome::Indeterminate { acks, reason },
             false if self.is_update && self.stale.max(self.conflicting_ballot) > Version::default() => {
                 WriteOutcome::Conflict(self.stale.max(self.conflicting_ballot))

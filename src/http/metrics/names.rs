@@ -69,6 +69,9 @@ pub(super) const NODE: &[Mapping] = &[
     ("forwarded_requests", "ringkv_forwarded_requests_total", "Requests forwarded to other nodes."),
     ("one_round_updates", "ringkv_one_round_updates_total", "Updates that took one round."),
     ("one_round_fallbacks", "ringkv_one_round_fallbacks_total", "Updates that were tried in one round and needed two."),
+    ("decided_requests", "ringkv_decided_requests_total", "Requests that were in doubt and have been decided."),
+    ("undecided_requests", "ringkv_undecided_requests_total", "Requests in doubt that could not be decided."),
+    ("ledger_bytes", "ringkv_ledger_bytes", "Memory of the stored replies and other entries of the ledger."),
     (
         "value_cache_bytes",
         "ringkv_value_cache_bytes",

@@ -247,13 +247,15 @@ impl Copier<'_> {
             }
         };
         self.replica.apply_missed_flushes(&flush_markers, self.replica.wall.now());
-        let needs_intents = source.final_in.is_some() && next.is_none() && self.local.membership.is_recovering();
+        let is_last = source.final_in.is_some() && next.is_none();
+        let needs_intents = is_last && self.local.membership.is_recovering();
         let has_records = !records.is_empty();
         if response.incarnation.get() < source.incarnation && !std::mem::replace(&mut source.was_reconnected, true) {
             self.peers.reconnect(source.node);
         }
         if response.incarnation.get() != source.incarnation
             || !self.fetch((source.node, response.incarnation), records).await
+            || is_last && !self.fetcher.fetch_ledger(source.node).await
             || needs_intents && !self.fetcher.fetch_intents(source.node).await
         {
             return false;

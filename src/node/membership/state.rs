@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::stage::Stage;
 use super::view::{PeerEpoch, View};
-use crate::peer::{HandshakeError, Hello, PeerReply, PeerRequest, UpdateRequest};
+use crate::peer::{HandshakeError, Hello, LedgerRequest, PeerReply, PeerRequest, UpdateRequest};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::store::Feed;
@@ -199,6 +199,7 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
             | PeerRequest::Server(_)
             | PeerRequest::Heartbeat
             | PeerRequest::Publish(_)
+            | PeerRequest::Ledger(LedgerRequest::Publish { .. } | LedgerRequest::Floor(_) | LedgerRequest::Lost)
             | PeerRequest::Subscriptions(_)
             | PeerRequest::Update(UpdateRequest::ForwardResult { .. } | UpdateRequest::Stop(_))
     )

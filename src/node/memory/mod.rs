@@ -15,6 +15,7 @@ use crate::config::MaxmemoryPolicy;
 use crate::peer::PeerReply;
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, NodeTable, Slot};
+
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -28,6 +29,8 @@ const PROCESS_BYTES: usize = 20 << 20;
 const KEYS_ONLY_BYTES: usize = 32 << 20;
 /// While keys are being evicted, writes are refused only this far above the limit, or half of it if that is more.
 const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
+/// The ledger may take this fraction of the limit from the keys. Beyond that it gets only the room that they leave.
+const LEDGER_DIVISOR: usize = 32;
 /// Tombstones that have to stay count beyond so many bytes: at most half of the limit, and at least a sixteenth.
 const FREE_TOMBSTONE_BYTES: usize = 16 << 20;
 
@@ -120,7 +123,17 @@ impl Memory {
 
     /// The memory that counts toward the limit.
     pub(crate) fn counted_bytes(&self) -> usize {
-        self.replica.store.used_bytes() + self.counted_tombstone_bytes()
+        self.replica.store.used_bytes()
+            + self.counted_tombstone_bytes()
+            + self.replica.store.ledger.bytes().min(self.key_limit() / LEDGER_DIVISOR)
+    }
+
+    /// How much memory the ledger may take at present.
+    pub(crate) fn ledger_room(&self) -> usize {
+        match self.key_limit() {
+            0 => usize::MAX,
+            limit => limit.saturating_sub(self.replica.store.used_bytes()).max(limit / LEDGER_DIVISOR),
+        }
     }
 
     /// The memory of tombstones that counts. While they are dropped as they come none does, so that they push no key out.

@@ -4,7 +4,7 @@
 //! arguments for each key than on storing it. The reply is `OK`, or one reply for each entry. Numbers are big-endian:
 //!
 //! ```text
-//! entry = flags:u8 base:version key:bytes [ballot:version [expiry:u64] [value:bytes]]
+//! entry = flags:u8 base:version key:bytes [ballot:version [expiry:u64] [value:bytes] [entry of the ledger:bytes]]
 //! version = clock:u64 writer:u64        bytes = length:u32 byte...
 //! ```
 
@@ -12,11 +12,12 @@ use bytes::{Buf, BufMut};
 
 use super::payload::{Format, Payload};
 use super::wire::{ParseError, bulk_number, parse_number, wrong_argument};
+use crate::binary::{put_bytes, put_version, take_bytes, take_version};
 use crate::codec::reply;
 use crate::peer::WireRecord;
 use crate::record::Record;
 use crate::time::UnixMs;
-use crate::version::{Base, Hlc, Version};
+use crate::version::{Base, Version};
 
 /// The bits of the flags that hold the value's position in [`FORMATS`].
 const FORMAT_BITS: u8 = 0b11;
@@ -25,6 +26,7 @@ const HAS_WRITE: u8 = 1 << 2;
 const HAS_EXPIRY: u8 = 1 << 3;
 const BASE_IS_LIVE: u8 = 1 << 4;
 const IS_LARGE: u8 = 1 << 5;
+const HAS_LEDGER_ENTRY: u8 = 1 << 6;
 const ENTRY_BYTES_MIN: usize = 21;
 
 /// One key of a round.
@@ -38,6 +40,8 @@ pub struct ConditionalWrite<'a> {
     pub ballot: Option<Version>,
     /// Whether the whole value is too large for a hint, so that a replica that refuses has to ask for a repair.
     pub is_large: bool,
+    /// The encoded entry of the ledger, or nothing.
+    pub entry: &'a [u8],
 }
 
 impl<'a> ConditionalWrite<'a> {
@@ -50,6 +54,7 @@ impl<'a> ConditionalWrite<'a> {
                 | flag(self.ballot.is_some(), HAS_WRITE)
                 | flag(self.record.expires_at.is_some(), HAS_EXPIRY)
                 | flag(self.is_large, IS_LARGE)
+                | flag(!self.entry.is_empty(), HAS_LEDGER_ENTRY)
                 | flag(self.base.is_live, BASE_IS_LIVE),
         );
         put_version(self.base.version, out);
@@ -62,6 +67,9 @@ impl<'a> ConditionalWrite<'a> {
         }
         if let Some(value) = self.record.value {
             put_bytes(value.bytes, out);
+        }
+        if !self.entry.is_empty() {
+            put_bytes(self.entry, out);
         }
     }
 
@@ -95,32 +103,15 @@ impl<'a> ConditionalWrite<'a> {
             Some(format) => Some(Payload { format, bytes: take_bytes(input)? }),
             None => None,
         };
-        Some(Self { record: Record { key, value, expires_at }, base, ballot, is_large: has(IS_LARGE) })
+        let entry = if has(HAS_LEDGER_ENTRY) { take_bytes(input)? } else { &[] };
+        Some(Self { record: Record { key, value, expires_at }, base, ballot, entry, is_large: has(IS_LARGE) })
     }
-}
-
-fn put_version(version: Version, out: &mut Vec<u8>) {
-    out.put_u64(version.hlc().0);
-    out.put_u64(version.writer_id());
-}
-
-fn take_version(input: &mut &[u8]) -> Option<Version> {
-    Some(Version::of_writer(Hlc(input.try_get_u64().ok()?), input.try_get_u64().ok()?))
-}
-
-fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    out.put_u32(bytes.len().try_into().expect("no argument has 4 GiB"));
-    out.extend_from_slice(bytes);
-}
-
-fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = input.try_get_u32().ok()? as usize;
-    input.split_off(..length)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::version::Hlc;
 
     fn write() -> ConditionalWrite<'static> {
         ConditionalWrite {
@@ -128,6 +119,7 @@ mod tests {
             base: Base { version: Version::of_writer(Hlc(5), 7), is_live: true },
             ballot: Some(Version::of_writer(Hlc(6), 8)),
             is_large: false,
+            entry: &[],
         }
     }
 

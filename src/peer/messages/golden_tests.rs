@@ -22,8 +22,8 @@ use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, MEMBERSHIP, ONE_ROUND, PROTOCOL_5,
-    PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
+    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND,
+    PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -36,7 +36,7 @@ use crate::peer::{
 
 /// Checks that each message is encoded as its golden line, and that `read` decodes each line as its message.
 #[allow(clippy::print_stdout, reason = "lines for whoever adds a message")]
-fn assert_golden<T: std::fmt::Debug + PartialEq>(
+pub(super) fn assert_golden<T: std::fmt::Debug + PartialEq>(
     golden: &str,
     kind: &str,
     messages: &[(&str, T)],
@@ -62,7 +62,7 @@ fn assert_golden<T: std::fmt::Debug + PartialEq>(
     assert_eq!(golden.len(), messages.len(), "each {kind} line has its message: {:?}", golden.keys());
 }
 
-fn version(hlc: u64) -> Version {
+pub(super) fn version(hlc: u64) -> Version {
     Version::new(Hlc(hlc), NodeNumber(2), Incarnation::new(7))
 }
 
@@ -133,14 +133,36 @@ fn updates() -> Vec<(&'static str, PeerRequest<'static>)> {
     let forward =
         |protocol| UpdateRequest::Forward { id: 3, protocol, command: [b"INCR".as_slice(), key].as_slice().into() };
     let requests = vec![
-        ("prepare", UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Trees }),
-        ("prepare-insist", UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees }),
-        ("accept", UpdateRequest::Accept { record: Record::new(key, value.map(Payload::string), None), ballot, base }),
+        (
+            "prepare",
+            UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Trees, oldest_id: None },
+        ),
+        (
+            "prepare-insist",
+            UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None },
+        ),
+        (
+            "accept",
+            UpdateRequest::Accept {
+                record: Record::new(key, value.map(Payload::string), None).into(),
+                ballot,
+                base,
+                entry: &[],
+            },
+        ),
         (
             "accept-expiring",
-            UpdateRequest::Accept { record: Record::new(key, value.map(Payload::string), at), ballot, base },
+            UpdateRequest::Accept {
+                record: Record::new(key, value.map(Payload::string), at).into(),
+                ballot,
+                base,
+                entry: &[],
+            },
         ),
-        ("accept-delete", UpdateRequest::Accept { record: Record::new(key, None, None), ballot, base }),
+        (
+            "accept-delete",
+            UpdateRequest::Accept { record: Record::new(key, None, None).into(), ballot, base, entry: &[] },
+        ),
         (
             "base",
             UpdateRequest::BaseRecord {
@@ -277,7 +299,8 @@ fn value_requests() -> Vec<(&'static str, ValueRequest<'static>)> {
 
 fn updates_omitting_values() -> Vec<(&'static str, PeerRequest<'static>)> {
     let (key, ballot, known) = (b"k\r\n\x00".as_slice(), version(9), version(5));
-    let prepare = |force, omitted| PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force, omitted });
+    let prepare =
+        |force, omitted| PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force, omitted, oldest_id: None });
     vec![
         ("prepare-knowing", prepare(false, OmittedValues::Known(known))),
         ("prepare-knowing-insist", prepare(true, OmittedValues::Known(known))),
@@ -298,7 +321,7 @@ fn transactions() -> Vec<(&'static str, PeerRequest<'static>)> {
     let requests = vec![
         ("begin", TransactionRequest::Begin { ballot, settles: false, keys: keys.clone() }),
         ("begin-settling", TransactionRequest::Begin { ballot, settles: true, keys: keys.clone() }),
-        ("accept", TransactionRequest::Accept { ballot, writes }),
+        ("accept", TransactionRequest::Accept { ballot, writes, entry: &[] }),
         ("revert", TransactionRequest::Revert { ballot, keys }),
         ("resolve", TransactionRequest::Resolve { ballot, has_settled: false }),
         ("resolve-settled", TransactionRequest::Resolve { ballot, has_settled: true }),
@@ -320,9 +343,15 @@ fn collection_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let (key, ballot, base) = (b"k".as_slice(), version(9), version(5));
     let accept = |format, expires_at| {
         let value = Some(Payload { format, bytes: b"v".as_slice() });
-        PeerRequest::Update(UpdateRequest::Accept { record: Record { key, value, expires_at }, ballot, base })
+        PeerRequest::Update(UpdateRequest::Accept {
+            record: Record { key, value, expires_at }.into(),
+            ballot,
+            base,
+            entry: &[],
+        })
     };
-    let prepare = UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Nothing };
+    let prepare =
+        UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Nothing, oldest_id: None };
     vec![
         ("get-whole", PeerRequest::ReadWhole { key }),
         ("get-brief", PeerRequest::ReadBrief { marks: b"01", keys: vec![key, b"l"] }),
@@ -477,9 +506,21 @@ fn every_command_is_in_a_golden_file() {
     for name in super::wire::NAMES {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
         assert!(
-            [PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP, ONE_ROUND, REMOVALS, CONTENTION, COLLECTIONS, SERVER]
-                .into_iter()
-                .any(is_in),
+            [
+                PROTOCOL_5,
+                PROTOCOL_6,
+                DISK,
+                PUBSUB,
+                MEMBERSHIP,
+                ONE_ROUND,
+                REMOVALS,
+                CONTENTION,
+                COLLECTIONS,
+                SERVER,
+                LEDGER
+            ]
+            .into_iter()
+            .any(is_in),
             "{name}"
         );
     }
@@ -495,6 +536,7 @@ fn conditional_write() -> PeerRequest<'static> {
         base: Base { version: version(5), is_live: true },
         ballot: Some(version(9)),
         is_large: false,
+        entry: &[],
     }]))
 }
 

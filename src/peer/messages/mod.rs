@@ -8,6 +8,9 @@ pub(super) mod disk_request;
 pub(crate) mod golden;
 #[cfg(test)]
 mod golden_tests;
+#[cfg(test)]
+mod ledger_golden_tests;
+pub(super) mod ledger_request;
 pub(super) mod message;
 pub(super) mod payload;
 mod publish;

@@ -22,8 +22,8 @@ use super::wire::{
 };
 use super::{batched_writes, publish, scan};
 use crate::peer::{
-    BatchedWrite, DigestScope, DiskRequest, Payload, PeerScanRequest, ReadResults, RemovalRequest, ServerRequest,
-    SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
+    BatchedWrite, DigestScope, DiskRequest, LedgerRequest, Payload, PeerScanRequest, ReadResults, RemovalRequest,
+    ServerRequest, SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
 };
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](crate::peer::PeerReply).
@@ -84,6 +84,8 @@ pub enum PeerRequest<'a> {
     Membership(&'a [u8]),
     /// A request about tombstones, or keys that expire or are evicted: `RREMOVAL`.
     Removal(RemovalRequest<'a>),
+    /// A request about the ledger: `RLEDGER`.
+    Ledger(LedgerRequest<'a>),
     /// Eviction: as a committed [`Flush`](Self::Flush), but the receiver drops the records bit by bit, after it has
     /// replied: `RFLUSH version EVICTED`.
     Evict {
@@ -247,6 +249,7 @@ impl<'a> PeerRequest<'a> {
             }
             Self::Disk(request) => request.encode(out),
             Self::Removal(request) => request.encode(out),
+            Self::Ledger(request) => request.encode(out),
             Self::Membership(json) => {
                 out.extend_from_slice(b"*2\r\n$7\r\nRMEMBER\r\n");
                 reply::bulk(out, json);
@@ -360,6 +363,7 @@ impl<'a> PeerRequest<'a> {
             (b"RMEMBER", [json]) => Ok(Self::Membership(json)),
             (b"RDISK", args) => DiskRequest::parse(args).map(Self::Disk),
             (b"RREMOVAL", args) => RemovalRequest::parse(args).map(Self::Removal),
+            (b"RLEDGER", args) => LedgerRequest::parse(args).map(Self::Ledger),
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
             (b"RPUBLISH", [kind, channel, payload]) => publish::parse_message(kind, channel, payload),
             (b"RSUBS", args) => publish::parse_query(args),

@@ -4,10 +4,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::codec::Protocol;
-use crate::peer::OmittedValues;
-use crate::peer::Payload;
-use crate::peer::UpdateResult;
 use crate::peer::testing::{decode_requests, versions};
+use crate::peer::{OmittedValues, Payload, UpdateResult};
 use crate::record::Record;
 
 /// A request that owns its bytes, for proptest.
@@ -82,9 +80,14 @@ fn update(parts: &Parts) -> UpdateRequest<'_> {
                 1 => OmittedValues::Known(version),
                 _ => OmittedValues::Long,
             };
-            UpdateRequest::Prepare { key, ballot, force: ballot.hlc().0.is_multiple_of(2), omitted }
+            UpdateRequest::Prepare { key, ballot, force: ballot.hlc().0.is_multiple_of(2), omitted, oldest_id: None }
         }
-        12 => UpdateRequest::Accept { record: Record::new(key, value.map(Payload::string), expires_at), ballot, base },
+        12 => UpdateRequest::Accept {
+            record: Record::new(key, value.map(Payload::string), expires_at).into(),
+            ballot,
+            base,
+            entry: &[],
+        },
         13 => UpdateRequest::BaseRecord {
             record: Record::new(key, value.map(Payload::string), expires_at),
             version,

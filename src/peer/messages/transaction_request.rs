@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::wire::{
-    ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
+    ENTRY, ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
 };
 use crate::codec::reply;
 use crate::peer::{Payload, WireRecord};
@@ -54,6 +54,8 @@ pub enum TransactionRequest<'a> {
         ballot: Version,
         /// The writes.
         writes: Vec<TransactionWrite<'a>>,
+        /// The encoded entry of the ledger, or nothing. It stands behind the ballot, as `ENTRY entry`.
+        entry: &'a [u8],
     },
     /// Revert all writes of the transaction, or none: `RTXN REVERT ballot key [key ..]`.
     Revert {
@@ -110,13 +112,12 @@ pub enum TransactionRequest<'a> {
 pub enum Question {
     /// To a replica that has stored it: is its ack still deferred? `WITHHELD` says so, and `OK` is the ack.
     Deferred,
-    /// To a replica: keep it or refuse it, for good. `OK`: it is or was there. `WITHHELD`: the same, but its ack is deferred.
-    /// `VOID`: it is refused. `KEPT`: it is not known.
+    /// Only a node of 0.2.0 asks this and the next two, about a write that it can neither finish nor revert. `KEPT` tells it that
+    /// the outcome is unknown. This one asks a replica to keep or refuse the write for good.
     Decide,
-    /// To any node: has one of its updates adopted it? `OK`: yes, and with success. `WITHHELD`: such an update is under way.
-    /// `KEPT`: such an update has failed. A number: no, as far as the last so many milliseconds go.
+    /// Asks whether an update has built on the write.
     Adopted,
-    /// The same, and no further update of that node is to adopt it. One that has certainly had no effect does not count.
+    /// The same, and no further update is to build on it.
     Abandon,
 }
 
@@ -206,10 +207,19 @@ impl<'a> TransactionRequest<'a> {
                 }
             }
             Self::Renew { ballot } => begin(RENEW, *ballot, 0, out),
-            Self::Accept { ballot, writes } => {
+            Self::Accept { ballot, writes, entry } => {
                 let values = || writes.iter().filter_map(|write| write.record.value);
                 out.reserve((1 + writes.len()) * SHORT_WRITE_BYTES);
-                begin(ACCEPT, *ballot, 1 + WRITE_ARGS * writes.len() + values().count(), out);
+                begin(
+                    ACCEPT,
+                    *ballot,
+                    1 + WRITE_ARGS * writes.len() + values().count() + 2 * usize::from(!entry.is_empty()),
+                    out,
+                );
+                if !entry.is_empty() {
+                    reply::bulk(out, ENTRY);
+                    reply::bulk(out, entry);
+                }
                 bulk_number(writes.len() as u64, out);
                 for TransactionWrite { record: Record { key, value, expires_at }, base } in writes {
                     reply::bulk(out, key);
@@ -269,6 +279,10 @@ impl<'a> TransactionRequest<'a> {
         }
         let (&[word, ballot], rest) = args.split_first_chunk().ok_or_else(wrong)?;
         let ballot = parse_version(ballot)?;
+        let (entry, rest) = match (word, rest) {
+            (ACCEPT, [ENTRY, entry @ [_, ..], rest @ ..]) => (*entry, rest),
+            _ => (&[][..], rest),
+        };
         match (word, rest) {
             (BEGIN, [SETTLES, keys @ ..]) if !keys.is_empty() => {
                 Ok(Self::Begin { ballot, settles: true, keys: keys.into() })
@@ -302,7 +316,7 @@ impl<'a> TransactionRequest<'a> {
                 if writes.is_empty() || values.next().is_some() {
                     Err(wrong())
                 } else {
-                    Ok(Self::Accept { ballot, writes })
+                    Ok(Self::Accept { ballot, writes, entry })
                 }
             }
             (REVERT, [_, ..]) => Ok(Self::Revert { ballot, keys: rest.into() }),

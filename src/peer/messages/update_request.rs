@@ -6,9 +6,10 @@
 
 use smallvec::SmallVec;
 
+use super::wire::{ENTRY, number_of};
 use crate::codec::{Protocol, reply};
 use crate::record::Record;
-use crate::version::{Incarnation, Version};
+use crate::version::{Hlc, Incarnation, Version};
 
 use super::update_result::UpdateResult;
 use super::wire::{
@@ -23,6 +24,8 @@ const FORCE: &[u8] = b"INSIST";
 const TENTATIVE: &[u8] = b"-";
 /// In place of a known version: no long value is needed.
 const OMIT_LONG: &[u8] = b"BRIEF";
+/// In the same place if only large collections are omitted, but another argument follows.
+const OMIT_TREES: &[u8] = b"-";
 
 /// Which values the reply to a [`Prepare`](UpdateRequest::Prepare) omits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,17 +55,22 @@ pub enum UpdateRequest<'a> {
         force: bool,
         /// Which values the reply omits.
         omitted: OmittedValues,
+        /// The time of the oldest id among the requests that have this key as their first. It is a last argument, before which `-`
+        /// stands for the usual omissions. If it is fenced, the reply is `STALE` with the fence.
+        oldest_id: Option<Hlc>,
     },
     /// The update's write. A replica accepts it only if its promise is still in force and nothing newer than `base` has
     /// arrived in between: `RACCEPT key ballot base expiry|- [value]`. Uncommitted until a watermark passes it, like
     /// any new write.
     Accept {
-        /// What is written.
-        record: WireRecord<'a>,
+        /// What is written. It is boxed so that all other requests stay small.
+        record: Box<WireRecord<'a>>,
         /// The ballot of the promise, which becomes the record's version.
         ballot: Version,
         /// The newest version that the update has seen.
         base: Version,
+        /// The encoded entry of the ledger, or nothing. It stands behind the base, as `ENTRY entry`.
+        entry: &'a [u8],
     },
     /// The record that the update has seen, for a replica that may lack it:
     /// `RBASE key ballot version expiry|- [value]`.
@@ -104,8 +112,9 @@ impl<'a> UpdateRequest<'a> {
     /// Appends the request as an array of bulk strings to `out`.
     pub(in crate::peer) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Prepare { key, ballot, force, omitted } => {
+            Self::Prepare { key, ballot, force, omitted, oldest_id } => {
                 let arguments: &[u8] = match (omitted, force) {
+                    _ if oldest_id.is_some() => b"*6",
                     (OmittedValues::Trees, false) => b"*3",
                     (OmittedValues::Trees, true) => b"*4",
                     _ => b"*5",
@@ -116,25 +125,29 @@ impl<'a> UpdateRequest<'a> {
                 bulk_version(*ballot, out);
                 match omitted {
                     _ if *force => reply::bulk(out, FORCE),
-                    OmittedValues::Trees => {}
+                    OmittedValues::Trees if oldest_id.is_none() => {}
                     _ => reply::bulk(out, TENTATIVE),
                 }
                 match omitted {
-                    OmittedValues::Trees => {}
+                    OmittedValues::Trees if oldest_id.is_none() => {}
                     OmittedValues::Known(known) => bulk_version(*known, out),
                     OmittedValues::Long => reply::bulk(out, OMIT_LONG),
+                    OmittedValues::Trees => reply::bulk(out, OMIT_TREES),
                     OmittedValues::Nothing => reply::bulk(out, WHOLE),
                 }
+                if let Some(id) = oldest_id {
+                    bulk_number(id.0, out);
+                }
             }
-            Self::Accept { record, ballot, base } => {
-                out.extend_from_slice(if record.value.is_some() { b"*6" } else { b"*5" });
-                out.extend_from_slice(b"\r\n$7\r\nRACCEPT\r\n");
-                encode_record(*record, (*ballot, *base), out);
+            Self::Accept { record, ballot, base, entry } => {
+                reply::array(out, 5 + usize::from(record.value.is_some()) + 2 * usize::from(!entry.is_empty()));
+                out.extend_from_slice(b"$7\r\nRACCEPT\r\n");
+                encode_record(**record, (*ballot, *base), entry, out);
             }
             Self::BaseRecord { record, version, ballot } => {
                 out.extend_from_slice(if record.value.is_some() { b"*6" } else { b"*5" });
                 out.extend_from_slice(b"\r\n$5\r\nRBASE\r\n");
-                encode_record(*record, (*ballot, *version), out);
+                encode_record(*record, (*ballot, *version), &[], out);
             }
             Self::Conditional(writes) => {
                 let mut entries = Vec::new();
@@ -172,18 +185,25 @@ impl<'a> UpdateRequest<'a> {
     pub(in crate::peer) fn parse(name: &'static str, rest: &[&'a [u8]]) -> Result<Self, ParseError> {
         match (name, rest) {
             ("RCAS", &[count, entries]) => ConditionalWrite::parse_all(count, entries).map(Self::Conditional),
-            ("RPREPARE", &[key, ballot]) => parse_prepare(key, ballot, false, OmittedValues::Trees),
-            ("RPREPARE", &[key, ballot, FORCE]) => parse_prepare(key, ballot, true, OmittedValues::Trees),
-            ("RPREPARE", &[key, ballot, how @ (FORCE | TENTATIVE), omitted]) => {
+            ("RPREPARE", &[key, ballot]) => parse_prepare(key, ballot, false, OmittedValues::Trees, None),
+            ("RPREPARE", &[key, ballot, FORCE]) => parse_prepare(key, ballot, true, OmittedValues::Trees, None),
+            ("RPREPARE", &[key, ballot, how @ (FORCE | TENTATIVE), omitted, ref id @ ..]) if id.len() <= 1 => {
+                let oldest_id = id.first().map(|id| number_of("id of a request", id).map(Hlc)).transpose()?;
                 let omitted = match omitted {
                     OMIT_LONG => OmittedValues::Long,
+                    OMIT_TREES if oldest_id.is_some() => OmittedValues::Trees,
                     WHOLE => OmittedValues::Nothing,
                     known => OmittedValues::Known(parse_version(known)?),
                 };
-                parse_prepare(key, ballot, how == FORCE, omitted)
+                parse_prepare(key, ballot, how == FORCE, omitted, oldest_id)
             }
-            ("RACCEPT", &[key, ballot, base, expiry]) => parse_accept(key, None, ballot, base, expiry),
-            ("RACCEPT", &[key, ballot, base, expiry, value]) => parse_accept(key, Some(value), ballot, base, expiry),
+            ("RACCEPT", &[key, ballot, base, expiry]) => parse_accept(key, None, ballot, base, expiry, &[]),
+            ("RACCEPT", &[key, ballot, base, expiry, value]) => {
+                parse_accept(key, Some(value), ballot, base, expiry, &[])
+            }
+            ("RACCEPT", &[key, ballot, base, ENTRY, entry @ [_, ..], expiry, ref value @ ..]) if value.len() <= 1 => {
+                parse_accept(key, value.first().copied(), ballot, base, expiry, entry)
+            }
             ("RBASE", &[key, ballot, version, expiry]) => parse_base(key, None, ballot, version, expiry),
             ("RBASE", &[key, ballot, version, expiry, value]) => parse_base(key, Some(value), ballot, version, expiry),
             ("RCALL", [id, protocol, command @ ..]) if !command.is_empty() => {
@@ -203,10 +223,14 @@ impl<'a> UpdateRequest<'a> {
     }
 }
 
-fn encode_record(record: WireRecord<'_>, (first, second): (Version, Version), out: &mut Vec<u8>) {
+fn encode_record(record: WireRecord<'_>, (first, second): (Version, Version), entry: &[u8], out: &mut Vec<u8>) {
     reply::bulk(out, record.key);
     bulk_version(first, out);
     bulk_version(second, out);
+    if !entry.is_empty() {
+        reply::bulk(out, ENTRY);
+        reply::bulk(out, entry);
+    }
     Payload::encode(record.value, record.expires_at, out);
 }
 
@@ -215,8 +239,9 @@ fn parse_prepare<'a>(
     ballot: &[u8],
     force: bool,
     omitted: OmittedValues,
+    oldest_id: Option<Hlc>,
 ) -> Result<UpdateRequest<'a>, ParseError> {
-    Ok(UpdateRequest::Prepare { key, ballot: parse_version(ballot)?, force, omitted })
+    Ok(UpdateRequest::Prepare { key, ballot: parse_version(ballot)?, force, omitted, oldest_id })
 }
 
 fn parse_accept<'a>(
@@ -225,10 +250,11 @@ fn parse_accept<'a>(
     ballot: &[u8],
     base: &[u8],
     expiry: &[u8],
+    entry: &'a [u8],
 ) -> Result<UpdateRequest<'a>, ParseError> {
     let (ballot, base) = (parse_version(ballot)?, parse_version(base)?);
     let (value, expires_at) = Payload::parse(expiry, value)?;
-    Ok(UpdateRequest::Accept { record: Record { key, value, expires_at }, ballot, base })
+    Ok(UpdateRequest::Accept { record: Record { key, value, expires_at }.into(), ballot, base, entry })
 }
 
 fn parse_base<'a>(

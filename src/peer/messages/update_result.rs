@@ -6,8 +6,11 @@ use smallvec::SmallVec;
 use super::wire::{ParseError, bulk_number, parse_number, wrong_argument};
 use crate::codec::reply;
 use crate::ring::{NodeNumber, Slot};
+use crate::version::Hlc;
 
 const DONE: &[u8] = b"DONE";
+/// Stands before the number of a fence, in the same word.
+const FENCED: &str = "FENCED ";
 const UNKNOWN: &[u8] = b"UNKNOWN";
 const REASONS: [(Reason, &[u8]); 5] = [
     (Reason::Unavailable, b"UNAVAILABLE"),
@@ -57,6 +60,8 @@ pub enum Reason {
     TooLarge,
     /// It is a series whose members may succeed in smaller ones.
     TooMuchAtOnce,
+    /// Its id is not above this fence. It may be sent again with a later one.
+    Fenced(Hlc),
     /// No proposer can carry it out.
     Refused,
 }
@@ -97,6 +102,9 @@ impl<B> UpdateResult<B> {
         match self {
             Self::Done { .. } => reply::bulk(out, DONE),
             Self::Unknown { .. } => reply::bulk(out, UNKNOWN),
+            Self::NotDone { reason: Reason::Fenced(fence), .. } => {
+                reply::bulk(out, format!("{FENCED}{}", fence.0).as_bytes());
+            }
             Self::NotDone { reason: Reason::InUseAt(node), .. } => bulk_number(node.0.into(), out),
             Self::NotDone { reason, .. } => {
                 reply::bulk(out, REASONS.iter().find(|(known, _)| known == reason).map_or(&[], |(_, word)| word));
@@ -120,7 +128,10 @@ impl<B> UpdateResult<B> {
             UNKNOWN => Ok(Self::Unknown { message: bytes }),
             _ => {
                 let named = REASONS.iter().find(|(_, word)| *word == end).map(|(reason, _)| *reason);
-                let reason = named.or_else(|| Some(Reason::InUseAt(NodeNumber(parse_number(end)?.try_into().ok()?))));
+                let fenced = || Some(Reason::Fenced(Hlc(parse_number(end.strip_prefix(FENCED.as_bytes())?)?)));
+                let reason = named
+                    .or_else(fenced)
+                    .or_else(|| Some(Reason::InUseAt(NodeNumber(parse_number(end)?.try_into().ok()?))));
                 Ok(Self::NotDone {
                     reason: reason.ok_or_else(|| wrong_argument("end of an update", end))?,
                     message: bytes,

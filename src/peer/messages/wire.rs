@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 46] = [
+pub(super) const NAMES: [&str; 47] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -39,6 +39,7 @@ pub(super) const NAMES: [&str; 46] = [
     "RMEMBER",
     "RCAS",
     "RREMOVAL",
+    "RLEDGER",
     "RSTOP",
     "RBRIEF",
     "RVALUE",
@@ -55,6 +56,9 @@ pub(super) const NAMES: [&str; 46] = [
     "RPACE",
     "INFO",
 ];
+
+/// Before the entry of the ledger that a write carries.
+pub(super) const ENTRY: &[u8] = b"ENTRY";
 
 /// Asks for all of a large collection.
 pub(super) const WHOLE: &[u8] = b"WHOLE";

@@ -62,9 +62,9 @@ impl MissedWrites {
                 }
             }
             Ok(PeerRequest::Update(UpdateRequest::Accept { record, ballot, .. })) => {
-                self.push_payload(record, ballot);
+                self.push_payload(*record, ballot);
             }
-            Ok(PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes })) => {
+            Ok(PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes, .. })) => {
                 for write in writes {
                     self.push_payload(write.record, ballot);
                 }

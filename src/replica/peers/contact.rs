@@ -121,16 +121,6 @@ impl Replica {
         }
     }
 
-    /// Whether keys have several replicas, and some member is unreachable or does not count toward write quorums.
-    #[inline]
-    pub(crate) fn is_degraded(&self) -> bool {
-        let counts = |node: NodeNumber| match node == self.number {
-            true => self.syncing.count() == 0 && self.is_disk_well(),
-            false => self.is_linked(node) && !self.is_peer_syncing(node),
-        };
-        !self.topology.is_unreplicated() && !self.topology.numbers().all(counts)
-    }
-
     pub(crate) fn is_linked(&self, peer: NodeNumber) -> bool {
         self.peers[peer.as_usize()].is_linked.load(Ordering::Relaxed)
     }

@@ -27,8 +27,8 @@ pub struct FastPaths {
     pub one_round_updates: bool,
     /// Whether tombstones are dropped without waiting for the proof by digests.
     pub early_tombstone_drop: bool,
-    /// Whether plain writes go as updates while a member is missing.
-    pub degraded_writes_as_updates: bool,
+    /// Whether plain writes go as updates for a while after one of their slot was left in doubt.
+    pub contended_writes_as_updates: bool,
     /// How long a script or a transaction may run on a thread that serves clients.
     pub quick_run_max: Duration,
 }
@@ -38,7 +38,7 @@ impl FastPaths {
     pub const ALL: Self = Self {
         one_round_updates: true,
         early_tombstone_drop: true,
-        degraded_writes_as_updates: true,
+        contended_writes_as_updates: true,
         quick_run_max: Duration::from_millis(5),
     };
 }
@@ -100,6 +100,23 @@ impl Replica {
         Err(format!("ERR {what} can be used when all nodes run this release; upgrade {}", names.join(", ")))
     }
 
+    /// Whether requests in doubt are decided by the ledgers.
+    pub(crate) fn decides_doubts(&self) -> bool {
+        self.topology.quorum.keeps_ledgers() && self.all_have(Release::Fourth)
+    }
+
+    /// A member of 0.2.0 leaves no entries and no marks. While there is one, the ledger is incomplete up to now.
+    pub(crate) fn forget_beside_earlier_release(&self) {
+        if !self.all_have(Release::Fourth) {
+            self.store.ledger.forget_up_to(self.clock.last());
+        }
+    }
+
+    /// An id or an entry of the ledger as `peer` gets it: a node of 0.2.0 gets none.
+    pub(crate) fn for_ledger_of<T: Default>(&self, peer: NodeNumber, part: T) -> T {
+        if self.peer_has(peer, Release::Fourth) { part } else { T::default() }
+    }
+
     /// Whether updates are tried in one round.
     pub(crate) fn has_one_round_updates(&self) -> bool {
         self.fast_paths.one_round_updates
@@ -157,6 +174,7 @@ impl Replica {
         incarnation: Incarnation,
         theirs: Capabilities,
     ) {
+        self.forget_beside_earlier_release();
         let ours = self.capabilities;
         let (before, now) = self.peers[peer.as_usize()].capabilities.record(source, incarnation, theirs, ours);
         *self.peers[peer.as_usize()].unsupported_at.lock() = None;

@@ -24,4 +24,8 @@ pub struct Convergence {
     pub one_round_updates: AtomicU64,
     /// Updates that it has tried in one round, and that needed two.
     pub one_round_fallbacks: AtomicU64,
+    /// Requests of this node's clients that were in doubt and have been decided.
+    pub decided_requests: AtomicU64,
+    /// Those that could not be decided.
+    pub undecided_requests: AtomicU64,
 }

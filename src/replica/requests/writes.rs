@@ -108,7 +108,7 @@ impl Replica {
     }
 
     /// Whether an update may have built on a write that comes too late here, and that it has found on another replica. Then
-    /// the write is not called stale, which would have it stamped again at once: it has to be reverted or abandoned first.
+    /// the write is not called stale, which would have it stamped again at once: it has to be reverted or decided first.
     #[cold]
     fn may_be_adopted(&self, slot: Slot, version: Version) -> bool {
         self.store.may_have_promised_above(slot, version) && !is_on(Mutation::AdoptedWriteIsStale)

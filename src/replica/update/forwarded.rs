@@ -156,6 +156,14 @@ impl ForwardedUpdates {
         PeerReply::Ok
     }
 
+    /// Refuses an update for good, because there is no link on which its result could be returned, unless it has arrived before.
+    pub(crate) fn refuse(&self, from: NodeNumber, id: u64) -> PeerReply {
+        match self.incoming.lock().seen.insert((from, id)) {
+            true => PeerReply::Refused("ERR this node has no link to the sender".to_owned()),
+            false => PeerReply::Ok,
+        }
+    }
+
     /// Takes the updates that wait for the proposer.
     pub(crate) fn drain(&self) -> Vec<ForwardedUpdate> {
         let mut incoming = self.incoming.lock();

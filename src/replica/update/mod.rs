@@ -1,6 +1,5 @@
 //! A replica's part in updates, and what its node remembers of them.
 
-pub(super) mod adoptions;
 mod conditional;
 pub(super) mod forwarded;
 pub(super) mod key_proposers;
@@ -8,5 +7,6 @@ pub(super) mod lagging_keys;
 pub(super) mod limits;
 pub(super) mod promise_pauses;
 pub(super) mod resolved_ballots;
+pub(super) mod sent_results;
 mod transactions;
 pub(super) mod updates;

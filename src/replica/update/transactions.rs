@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tokio::time::Instant;
 
 use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
@@ -13,12 +12,12 @@ use crate::record::Record;
 use crate::replica::Replica;
 use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{Decided, IntentPart, PartResult, RevertResult, UpdateWrite, is_large_record};
+use crate::store::{IntentPart, PartResult, RevertResult, UpdateWrite, is_large_record};
 use crate::time::UnixMs;
 use crate::version::Version;
 
 /// A transaction that keeps others waiting is settled once it has taken this fraction of `request_timeout`, or at once
-/// if its proposer has restarted. One that is merely slow starts again.
+/// if its proposer is gone. One that is merely slow starts again.
 const SETTLE_DIVISOR: u64 = 4;
 /// It has a millisecond more for each so many keys.
 const KEYS_PER_MS: u64 = 16;
@@ -46,7 +45,9 @@ impl Replica {
                 self.renew_transaction(ballot, now);
                 PeerReply::Ok
             }
-            TransactionRequest::Accept { ballot, writes } => self.accept_received(&writes, ballot, values, now),
+            TransactionRequest::Accept { ballot, writes, entry } => {
+                self.accept_received(&writes, entry, ballot, values, now)
+            }
             TransactionRequest::Revert { ballot, keys } => self.revert_all(keys.into_iter(), ballot, now),
             TransactionRequest::List => list(self.store.undecided_transactions()),
             TransactionRequest::Resolve { ballot, has_settled } => {
@@ -112,20 +113,13 @@ impl Replica {
     pub(crate) fn answer(&self, question: Question, key: &[u8], version: Version, now: UnixMs) -> PeerReply {
         let slot = Slot::of_key(key);
         match question {
-            Question::Deferred | Question::Decide if !self.may_ack(slot) => PeerReply::Syncing,
+            Question::Deferred if !self.may_ack(slot) => PeerReply::Syncing,
             Question::Deferred if self.defers_ack(key, version) => {
                 self.settle_for_plain_request(key, now);
                 PeerReply::Unstable(version)
             }
             Question::Deferred => PeerReply::Ok,
-            Question::Decide => match self.store.keep_or_refuse(slot, key, version, now) {
-                Decided::Kept if self.defers_ack(key, version) => PeerReply::Unstable(version),
-                Decided::Kept => PeerReply::Ok,
-                Decided::Refused => PeerReply::Aborted,
-                Decided::Unknown => PeerReply::NotReverted,
-            },
-            Question::Adopted => self.adoptions.report(version, Instant::now()),
-            Question::Abandon => self.adoptions.abandon(version, Instant::now()),
+            Question::Decide | Question::Adopted | Question::Abandon => PeerReply::NotReverted,
         }
     }
 
@@ -169,6 +163,7 @@ impl Replica {
     fn accept_received(
         &self,
         writes: &[TransactionWrite<'_>],
+        entry: &[u8],
         ballot: Version,
         values: &[ArrivedValue],
         now: UnixMs,
@@ -187,7 +182,13 @@ impl Replica {
         let mut resolved = SmallVec::<[UpdateWrite<'_>; 4]>::with_capacity(writes.len());
         for (&TransactionWrite { record, base }, value) in writes.iter().zip(&received) {
             let value = value.as_ref().map(ReceivedValue::as_new);
-            resolved.push(UpdateWrite { slot: Slot::of_key(record.key), record: record.with_value(value), base });
+            let entry = if resolved.is_empty() { entry } else { &[] };
+            resolved.push(UpdateWrite {
+                slot: Slot::of_key(record.key),
+                record: record.with_value(value),
+                base,
+                entry,
+            });
         }
         let reply = self.accept_all(&resolved, ballot, now);
         if reply.has_conflict() {
@@ -277,14 +278,16 @@ impl Replica {
         }
     }
 
-    /// Tells by ballot, beginning and number of keys whether the proposer of a transaction has restarted, or has used
-    /// up its time. One that can be reached has `sending_ms` more.
+    /// Tells by ballot, beginning and number of keys whether the proposer of a transaction is gone, or has used up its time. One that can be reached has `sending_ms` more.
     fn is_abandoned(&self, patience_ms: u64, sending_ms: u64, now: UnixMs) -> impl Fn(Version, UnixMs, usize) -> bool {
         move |ballot, begun_at, keys| {
             let proposer = ballot.node();
             let is_reachable = proposer == self.number || self.is_linked(proposer);
             let allowed_ms = patience_ms + keys as u64 / KEYS_PER_MS + if is_reachable { sending_ms } else { 0 };
-            self.check_incarnation(ballot).is_err() || now.0.abs_diff(begun_at.0) >= allowed_ms
+            // A large transaction goes on without this node, as long as it renews its intent.
+            let is_gone = !is_reachable
+                && self.forwarded.last_renewal(proposer).is_none_or(|at| at.elapsed() > self.config.request_timeout());
+            is_gone || self.check_incarnation(ballot).is_err() || now.0.abs_diff(begun_at.0) >= allowed_ms
         }
     }
 }

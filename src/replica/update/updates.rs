@@ -13,7 +13,7 @@ use crate::store::{
 };
 use crate::time::UnixMs;
 use crate::value::Value;
-use crate::version::{Incarnation, Version};
+use crate::version::{Hlc, Incarnation, Version};
 
 /// Up to this length, sending a value costs no more than leaving it out.
 const SMALL_VALUE_BYTES: usize = 1 << 10;
@@ -32,22 +32,25 @@ impl Replica {
         out: &mut Vec<u8>,
     ) -> Option<(&'r [u8], LargeRecord)> {
         match request {
-            UpdateRequest::Prepare { key, ballot, force, omitted } => {
-                return self.reply_to_prepare(key, (ballot, force), omitted, now, out).map(|large| (key, large));
+            UpdateRequest::Prepare { key, ballot, force, omitted, oldest_id } => {
+                return self
+                    .reply_to_prepare(key, (ballot, force, oldest_id), omitted, now, out)
+                    .map(|large| (key, large));
             }
-            UpdateRequest::Accept { record, ballot, base } => {
+            UpdateRequest::Accept { record, ballot, base, entry } => {
                 let reply =
                     match record.value.map(|value| self.written_value((record.key, base), value, values)).transpose() {
                         Ok(value) => self.accept(
                             record.with_value(value.as_ref().map(ReceivedValue::as_new)),
                             (ballot, base),
+                            entry,
                             now,
                         ),
                         Err(UnknownValue::NoBase) => self.refuse_delta(record.key, (ballot, base), now),
                         Err(UnknownValue::Malformed(refusal)) => refusal,
                     };
                 if reply.has_conflict() {
-                    self.repair_unless_hinted(record, values, ballot);
+                    self.repair_unless_hinted(*record, values, ballot);
                 }
                 reply.encode(out);
             }
@@ -66,6 +69,7 @@ impl Replica {
                 self.write_each(&writes, |write| write.record.key, |slot, write| self.write_if(slot, write, now))
                     .encode(out);
             }
+
             UpdateRequest::Forward { id, protocol, command } => {
                 let command = command.iter().map(|word| share(word, values));
                 self.forwarded.enqueue(from, id, protocol, command).encode(out);
@@ -136,7 +140,7 @@ impl Replica {
         &self,
         slot: Slot,
         key: &[u8],
-        (ballot, force): (Version, bool),
+        (ballot, force, oldest_id): (Version, bool, Option<Hlc>),
         now: UnixMs,
         f: impl FnOnce(Lookup<'_>) -> T,
     ) -> Result<T, PeerReply> {
@@ -152,7 +156,12 @@ impl Replica {
         self.check_promises_allowed(now)?;
         self.assert_clock_has_reached(ballot);
         match self.store.prepare(slot, key, (ballot, force), now, f) {
-            PrepareResult::Granted(shown) => Ok(shown),
+            PrepareResult::Granted(shown) => {
+                // Looked at after the promise, which keeps an earlier decision from raising the fence.
+                let fence = self.store.ledger_view().fence(slot);
+                let is_fenced = oldest_id.is_some_and(|id| id <= fence) && !is_on(Mutation::PrepareIgnoresFence);
+                if is_fenced { Err(PeerReply::Stale(Version::of_writer(fence, 0))) } else { Ok(shown) }
+            }
             PrepareResult::Unstable(unstable) => Err(PeerReply::Unstable(unstable)),
             PrepareResult::Conflict(other) => {
                 self.settle_conflicts(key, ballot, now);
@@ -177,7 +186,7 @@ impl Replica {
     }
 
     /// The latest incarnation of `peer` that this node knows.
-    fn last_incarnation_of(&self, peer: NodeNumber) -> Incarnation {
+    pub(super) fn last_incarnation_of(&self, peer: NodeNumber) -> Incarnation {
         Incarnation::new(self.peers[peer.as_usize()].latest_incarnation.load(Ordering::Acquire))
     }
 
@@ -199,13 +208,13 @@ impl Replica {
     fn reply_to_prepare(
         &self,
         key: &[u8],
-        ballot_and_force: (Version, bool),
+        terms: (Version, bool, Option<Hlc>),
         omitted: OmittedValues,
         now: UnixMs,
         out: &mut Vec<u8>,
     ) -> Option<LargeRecord> {
         let begin = out.len();
-        let prepared = self.prepare(Slot::of_key(key), key, ballot_and_force, now, |lookup| match (lookup, omitted) {
+        let prepared = self.prepare(Slot::of_key(key), key, terms, now, |lookup| match (lookup, omitted) {
             (Lookup::Live(record), OmittedValues::Known(known)) if record.version() == known => {
                 PeerReply::Ok.encode(out);
                 None
@@ -231,14 +240,20 @@ impl Replica {
     }
 
     /// Accepts an update's write under its ballot, if nothing newer than its base came in between.
-    pub(crate) fn accept(&self, record: NewRecord<'_>, (ballot, base): (Version, Version), now: UnixMs) -> PeerReply {
+    pub(crate) fn accept(
+        &self,
+        record: NewRecord<'_>,
+        (ballot, base): (Version, Version),
+        entry: &[u8],
+        now: UnixMs,
+    ) -> PeerReply {
         if let Err(refusal) =
             self.observe_version(ballot, record.expires_at, now).and_then(|()| self.check_incarnation(ballot))
         {
             return refusal;
         }
         let slot = Slot::of_key(record.key);
-        let write = UpdateWrite { slot, record, base };
+        let write = UpdateWrite { slot, record, base, entry };
         accept_reply(self.store.accept(&write, ballot, now), self.may_ack(slot))
     }
 
@@ -249,7 +264,7 @@ impl Replica {
         }
         let slot = Slot::of_key(key);
         self.request_repair(key, base, ballot.node());
-        let write = UpdateWrite { slot, record: Record::new(key, None, None), base };
+        let write = UpdateWrite { slot, record: Record::new(key, None, None), base, entry: &[] };
         accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
     }
 

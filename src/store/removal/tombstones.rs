@@ -69,7 +69,10 @@ impl LocalKvStore {
                 }
                 let end = policy.grace_end(record, context);
                 // A `gc_before` in the future was determined before the clock was set back.
-                if end > policy.gc_before || policy.gc_before > context.now {
+                if end > policy.gc_before
+                    || policy.gc_before > context.now
+                    || self.ledger.needs_tombstone(record.version())
+                {
                     dropped.next = Some(dropped.next.map_or(end, |next| next.min(end)));
                     return true;
                 }
@@ -106,6 +109,7 @@ impl LocalKvStore {
             let is_due = |record: &&StoredRecord| {
                 record.is_tombstone()
                     && Duration::from_millis(now.0.abs_diff(record.received_at().0)) >= age
+                    && !self.ledger.needs_tombstone(record.version())
                     && (pending.is_empty() || !pending.contains(&context.hash(record.key())))
             };
             let (records, next) = local_page(table, from, context);
@@ -135,6 +139,7 @@ impl LocalKvStore {
                 let is_it =
                     |record: &StoredRecord| record.is_tombstone() && record.version() == version && record.key() == key;
                 if !pending.contains(&hash)
+                    && !self.ledger.needs_tombstone(version)
                     && let Some(tombstone) = table.records.remove(hash, is_it)
                 {
                     table.extras.count(&tombstone, -1);

@@ -10,7 +10,11 @@ fn prepare(bench: &Bench, ballot: Version, now: UnixMs) -> PrepareResult<Option<
 
 fn accept(bench: &Bench, value: &str, ballot: Version, base: Version, now: UnixMs) -> AcceptResult {
     let value = Some(NewValue::Copied(value.as_bytes()));
-    bench.store.accept(&UpdateWrite { slot: bench.slot, record: Record::new(b"k", value, None), base }, ballot, now)
+    bench.store.accept(
+        &UpdateWrite { slot: bench.slot, record: Record::new(b"k", value, None), base, entry: &[] },
+        ballot,
+        now,
+    )
 }
 
 /// The smallest version above the minimum ballot that `v(hlc)` has become.
@@ -336,7 +340,12 @@ fn a_write_that_comes_after_its_promise_has_timed_out_leaves_a_minimum_ballot() 
     for serve in [LocalKvStore::accept, LocalKvStore::refuse] {
         let bench = Bench::new();
         prepare(&bench, v(10), NOW);
-        let write = UpdateWrite { slot: bench.slot, record: Record::new(b"k", None, None), base: Version::default() };
+        let write = UpdateWrite {
+            slot: bench.slot,
+            record: Record::new(b"k", None, None),
+            base: Version::default(),
+            entry: &[],
+        };
         assert!(matches!(serve(&bench.store, &write, v(10), late), AcceptResult::Refused(_)));
         assert_eq!(bench.set("k", "older", v(7)), WriteResult::Conflict(min_ballot(10)));
     }

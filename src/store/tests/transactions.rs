@@ -26,7 +26,7 @@ fn is_promised(store: &LocalKvStore, key: &[u8], ballot: Version) -> bool {
 fn accept(store: &LocalKvStore, ballot: Version) -> AcceptResult {
     let write = |key: &'static [u8]| {
         let value = Some(NewValue::Copied(b"new"));
-        UpdateWrite { slot: slot(key), record: Record::new(key, value, None), base: Version::default() }
+        UpdateWrite { slot: slot(key), record: Record::new(key, value, None), base: Version::default(), entry: &[] }
     };
     store.accept_all(&KEYS.map(write), ballot, NOW)
 }
@@ -166,7 +166,7 @@ fn serve_random_request(store: &LocalKvStore, ballot: Version, now: UnixMs, rand
     let write = |&key: &&'static [u8]| {
         let value = random.bool().then_some(NewValue::Copied(b"new"));
         let base = v((ballot.hlc().0 + 1).saturating_sub(random.u64(..6)));
-        UpdateWrite { slot: slot(key), record: Record::new(key, value, None), base }
+        UpdateWrite { slot: slot(key), record: Record::new(key, value, None), base, entry: &[] }
     };
     let writes: Vec<_> = keys.iter().map(write).collect();
     let key = keys[0];

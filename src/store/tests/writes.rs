@@ -228,7 +228,7 @@ fn a_write_that_comes_again_is_refused_where_it_was_reverted_or_a_flush_or_an_up
     let prepared = bench.store.prepare(bench.slot, b"k", (v(20), true), NOW, |_| ());
     assert_eq!(prepared, PrepareResult::Granted(()));
     let value = Some(NewValue::Copied(b"updated"));
-    let write = UpdateWrite { slot: bench.slot, record: Record::new(b"k", value, None), base: v(10) };
+    let write = UpdateWrite { slot: bench.slot, record: Record::new(b"k", value, None), base: v(10), entry: &[] };
     let accepted = bench.store.accept(&write, v(20), NOW);
     assert_eq!(accepted, AcceptResult::Written(applied(v(10), true)));
     assert_eq!(set_again(&bench, "v", v(15)), WriteResult::Stale(v(20)), "the update has not seen it");

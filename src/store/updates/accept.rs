@@ -28,6 +28,8 @@ pub struct UpdateWrite<'a> {
     pub record: NewRecord<'a>,
     /// The newest version that the update has read.
     pub base: Version,
+    /// The encoded entry of the ledger that is stored with it, or nothing.
+    pub entry: &'a [u8],
 }
 
 /// What becomes of an update's write.
@@ -133,7 +135,12 @@ impl LocalKvStore {
             let LockedSlot { table, context, .. } = &locked[find_slot(&locked, slot)];
             table.may_revert(self.hashed(key), version, context)
         };
-        let result = if keys.iter().all(may_revert) { RevertResult::Confirmed } else { RevertResult::Refused };
+        let withdraw = |&(_, key): &(Slot, &[u8])| self.ledger.withdraw(self.hashed(key).hash, version);
+        let result = if keys.iter().all(may_revert) && keys.iter().all(withdraw) {
+            RevertResult::Confirmed
+        } else {
+            RevertResult::Refused
+        };
         if result == RevertResult::Confirmed {
             let _group = self.journal().map(Journal::group);
             for &(slot, key) in keys {
@@ -249,6 +256,7 @@ impl LocalKvStore {
         };
         if is_applied(accepted) {
             table.pending.mark_update(key.hash, ballot);
+            self.ledger_view().add_accepted(write.entry, ballot);
             self.observers().note_base(key.bytes, write.base, ballot);
             self.awaited_keys.note_change(key.bytes);
             self.promises.remove(key.hash, ballot, PromiseEnd::Written);

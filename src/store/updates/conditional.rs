@@ -98,6 +98,7 @@ impl LocalKvStore {
                 return false;
             }
             table.copy(key, record, CopyOrigin::Sent, context);
+            self.ledger_view().add_accepted(write.entry, ballot);
             self.observers().note_base(key.bytes, base.version, ballot);
             self.awaited_keys.note_change(key.bytes);
             let reserved = self.promises.reservations.remove(key.hash);
@@ -138,7 +139,8 @@ impl LocalKvStore {
             let newest = table.newest(key);
             let is_acceptable = (table.shows(key.bytes, newest, base, now) || is_on(Mutation::AnyBaseIsAccepted))
                 && (self.is_free_for(ballot, slot, key, now) || is_on(Mutation::OneRoundIgnoresPromises))
-                && !table.pending.is_aborted(key.hash, ballot, context);
+                && !table.pending.is_aborted(key.hash, ballot, context)
+                && !self.ledger_view().has_fenced_request(slot, write.entry);
             let replace = |below: Version, newest: Option<&StoredRecord>| {
                 newest.inspect(|base| base.mark_observed());
                 (ballot > below).then_some(record)
@@ -152,6 +154,7 @@ impl LocalKvStore {
                 "a write in one round is stored only while its key is neither promised nor reserved"
             );
             table.pending.mark_update(key.hash, ballot);
+            self.ledger_view().add_accepted(write.entry, ballot);
             self.promises.raise_max_promised(slot, ballot);
             self.awaited_keys.note_change(key.bytes);
             true

@@ -3,10 +3,12 @@
 pub(super) mod accept;
 mod conditional;
 pub(super) mod edit;
+pub(super) mod fences;
 pub(super) mod further_slots;
 mod intent_lists;
 pub(super) mod intents;
 pub(super) mod large_intents;
+pub(super) mod ledger;
 mod min_ballots;
 mod peek;
 pub(super) mod promise;

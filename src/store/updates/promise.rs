@@ -144,7 +144,7 @@ impl Promises {
             false => self
                 .key_min_ballot(slot, hash, now)
                 .max(self.reservations.ballot(hash))
-                .max(min_ballot(Hlc(self.global_min_ballot.load(Ordering::Acquire))))
+                .max(min_ballot(self.global_min_ballot()))
                 .filter(|&limit| version < limit),
         }
     }
@@ -173,6 +173,11 @@ impl Promises {
             }
         }
         self.reservations.ballot(hash).is_none() && self.conflict_with(slot, hash, ballot, now).is_none()
+    }
+
+    /// The time up to which an earlier incarnation of this node, or an earlier replica of its slots, may have made promises.
+    pub(super) fn global_min_ballot(&self) -> Hlc {
+        Hlc(self.global_min_ballot.load(Ordering::Acquire))
     }
 
     /// Whether `version` is above all that was ever promised.
@@ -217,7 +222,7 @@ impl Promises {
     /// Whether this node, in this incarnation or an earlier one, may have promised a ballot of at least `version` in a
     /// slot.
     pub(in crate::store) fn may_have_promised_above(&self, slot: Slot, version: Version) -> bool {
-        let earlier = Hlc(self.global_min_ballot.load(Ordering::Acquire));
+        let earlier = self.global_min_ballot();
         self.promised_above(slot, version).is_some() || earlier >= version.hlc() && earlier > Hlc::default()
     }
 

@@ -10,35 +10,12 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
 use crate::store::changes::entry::Entry;
-use crate::store::outcome::Decided;
 use crate::store::records::max_hlc::MaxHlc;
 use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_table::{HashedKey, SlotTable};
-use crate::time::UnixMs;
 use crate::version::Version;
 
 impl LocalKvStore {
-    /// Decides whether a write counts here. If it was never the newest record of its key, it never will be, unless an update
-    /// brings it as its base.
-    pub fn keep_or_refuse(&self, slot: Slot, key: &[u8], version: Version, now: UnixMs) -> Decided {
-        let key = self.hashed(key);
-        self.change(slot, now, |table, context| {
-            let newest = table.newest(key).filter(|newest| newest.version() >= version);
-            let was_newest = newest.is_some_and(|newest| table.was_newest(key, version, newest.version()));
-            if !was_newest && !table.has_accepted(key, version) && !table.may_revert(key, version, context) {
-                return Decided::Unknown;
-            }
-            // The write itself must not be reverted any more, nor a newer record that hides it.
-            newest.inspect(|newest| newest.mark_observed());
-            if was_newest {
-                table.pending.undo_of(key.bytes, version).inspect(|below| below.mark_observed());
-                return Decided::Kept;
-            }
-            self.promises.raise_min_ballot(slot, key.hash, version);
-            Decided::Refused
-        })
-    }
-
     /// Whether a key holds `version`, which is decided, or something newer. No revert takes it back below that then.
     #[must_use]
     pub fn has_reached(&self, slot: Slot, key: &[u8], version: Version) -> bool {

@@ -3,7 +3,10 @@
 use bytes::{Buf, BytesMut};
 use ringkv::codec::reply;
 use ringkv::peer::MemorySocket;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 
 use super::{ClientReply, TestCluster, text};
 
@@ -13,6 +16,19 @@ pub(crate) struct Client {
     input: BytesMut,
     /// The pushes of RESP3 that have arrived before a reply.
     pushes: Vec<String>,
+    node: usize,
+    connected_at: Instant,
+    quorum_errors: Arc<Mutex<Vec<QuorumErrorReply>>>,
+    /// Whether it has chosen its own quorum, which may need every replica.
+    has_own_quorum: AtomicBool,
+}
+
+/// A NOQUORUM or INDETERMINATE that a client with the cluster's quorums has got.
+pub(crate) struct QuorumErrorReply {
+    pub(crate) node: usize,
+    pub(crate) connected_at: Instant,
+    pub(crate) at: Instant,
+    pub(crate) text: String,
 }
 
 impl Client {
@@ -21,6 +37,7 @@ impl Client {
         let mut out = Vec::new();
         for command in commands {
             let words = words_of(command.as_ref());
+            self.has_own_quorum.fetch_or(words.first() == Some(&"QUORUM"), Ordering::Relaxed);
             reply::array(&mut out, words.len());
             for word in words {
                 reply::bulk(&mut out, word.as_bytes());
@@ -74,6 +91,17 @@ impl Client {
             if let Some(end) = frame_end(&self.input, 0) {
                 let frame = text(&self.input[..end - 2]);
                 self.input.advance(end);
+                if (frame.contains("NOQUORUM") || frame.contains("INDETERMINATE"))
+                    && !self.has_own_quorum.load(Ordering::Relaxed)
+                {
+                    let error = QuorumErrorReply {
+                        node: self.node,
+                        connected_at: self.connected_at,
+                        at: Instant::now(),
+                        text: frame.clone(),
+                    };
+                    self.quorum_errors.lock().unwrap().push(error);
+                }
                 return Some(frame);
             }
             if self.socket.read_buf(&mut self.input).await.unwrap() == 0 {
@@ -110,7 +138,15 @@ impl TestCluster {
     /// A new client of `node`. If that is down, the connection is closed.
     pub(crate) fn connect(&self, node: usize) -> Client {
         let socket = self.find(node).map_or_else(|| MemorySocket::pair().0, |node| node.instance.connect());
-        Client { socket, input: BytesMut::new(), pushes: Vec::new() }
+        Client {
+            socket,
+            input: BytesMut::new(),
+            pushes: Vec::new(),
+            node,
+            connected_at: Instant::now(),
+            quorum_errors: Arc::clone(&self.quorum_errors),
+            has_own_quorum: AtomicBool::new(false),
+        }
     }
 
     /// Sends a pipeline on a new connection.

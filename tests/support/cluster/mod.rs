@@ -74,6 +74,7 @@ impl ClusterNode {
 
 /// The cluster. Nodes are named by their index.
 pub(crate) struct TestCluster {
+    pub(crate) quorum_errors: Arc<std::sync::Mutex<Vec<client::QuorumErrorReply>>>,
     pub(crate) network: InMemoryNetwork,
     pub(crate) config: ClusterConfig,
     settings: ServerConfig,

@@ -118,12 +118,15 @@ impl Setup {
     pub(crate) fn build(mut self) -> Arc<TestCluster> {
         run_threads_in_lockstep();
         fastrand::seed(self.seed);
+        // Beside a node without a ledger, refused writes end as reverted and are not finished as updates.
+        self.old_release.extend(self.refusing);
         self.skews_ms.extend([0; SPARE_MACHINES]);
         let nodes = self.skews_ms.iter().map(|_| None).collect();
         let origin = Instant::now();
         Arc::new(TestCluster {
             network: InMemoryNetwork::new(self.seed),
             saved_states: Mutex::default(),
+            quorum_errors: Arc::default(),
             disks: self.skews_ms.iter().map(|_| TestDisk::new(self.disks.is_some())).collect(),
             appendfsync: self.disks.unwrap_or_default(),
             config: self.config,

@@ -106,7 +106,8 @@ impl TestCluster {
                 self.network.cut(index(node), index(other));
             }
         });
-        assert!(matches!(reply, ClientReply::Indeterminate(_)), "{reply:?}");
+        // The reply is known if the first key and the commit record still have their quorums.
+        assert!(matches!(reply, ClientReply::Indeterminate(_)) || reply == ClientReply::value("- -"), "{reply:?}");
     }
 
     /// Gives the engine of `node` several updates at the same time, so that they can form a group.

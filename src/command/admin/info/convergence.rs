@@ -49,6 +49,9 @@ impl Report<'_> {
         self.counter("reverted_writes", &convergence.reverted_writes);
         self.counter("one_round_updates", &convergence.one_round_updates);
         self.counter("one_round_fallbacks", &convergence.one_round_fallbacks);
+        self.counter("decided_requests", &convergence.decided_requests);
+        self.counter("undecided_requests", &convergence.undecided_requests);
+        self.field("ledger_bytes", self.server.replica.store.ledger.bytes());
         let cache = &self.server.replica.value_cache;
         let (keys, bytes) = cache.size();
         self.field("value_cache_keys", keys);
@@ -132,6 +135,9 @@ mod tests {
             "reverted_writes:0",
             "one_round_updates:0",
             "one_round_fallbacks:0",
+            "decided_requests:0",
+            "undecided_requests:0",
+            "ledger_bytes:0",
             "value_cache_keys:0",
             "value_cache_bytes:0",
             "value_cache_hits:0",

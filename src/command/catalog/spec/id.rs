@@ -84,4 +84,5 @@ pub enum CommandId {
     RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions, RBarrier, RFollow,
     RPublish, RSubs,
     RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire, RPace,
+    RLedger,
 }

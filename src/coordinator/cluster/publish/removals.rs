@@ -88,7 +88,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// Publishes the removals that need no confirmation.
-    pub(super) fn publish_certain_removals(&self) {
+    pub(in crate::coordinator) fn publish_certain_removals(&self) {
         for (key, version, event) in self.replica.store.observers().take_removed() {
             if self.tells_of(&key) {
                 self.publish_removal(&key, version, event);

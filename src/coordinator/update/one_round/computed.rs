@@ -19,6 +19,8 @@ use crate::version::{Base, Version};
 /// The longest value or delta that shares the message of a round.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 32 << 10;
 
+/// The most bytes of the replies of one key that is written.
+const REPLY_BYTES_MAX: usize = 256 << 10;
 /// The clock is read after so many members of a series.
 const MEMBERS_PER_TIME_CHECK: usize = 8;
 
@@ -50,6 +52,7 @@ impl Computed {
         replies: &mut Replies,
     ) -> Option<Self> {
         let (replica, first) = (&engine.replica, &updates.first()?.command);
+        let replies_before = replies.bytes.len();
         let (base, record) = replica.store.base(first.slot, &first.keys[0], now);
         let (mut copy, listings) = (WorkingCopy::of_record(record.clone()), KeyListings::default());
         for Submitted { command, .. } in updates {
@@ -79,6 +82,10 @@ impl Computed {
             replies.ends.push((replies.bytes.len(), has_changed));
         }
         let content = copy.into_change();
+        // The replies travel with the write.
+        if content.is_some() && replies.bytes.len() - replies_before > REPLY_BYTES_MAX {
+            return None;
+        }
         // Where two proposers meet, a replica misses a write, and would need all of a large value.
         let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value.as_ref()));
         if is_large && !engine.is_preferred_proposer(first.slot, &first.keys[0], now) {
@@ -104,7 +111,12 @@ impl Computed {
     }
 
     /// What the other replicas are sent.
-    pub(super) fn request<'a>(&'a self, key: &'a [u8], ballot: Option<Version>) -> ConditionalWrite<'a> {
+    pub(super) fn request<'a>(
+        &'a self,
+        key: &'a [u8],
+        ballot: Option<Version>,
+        entry: &'a [u8],
+    ) -> ConditionalWrite<'a> {
         let value = match (&self.encoded, &self.content) {
             (Some(encoded), _) => Some(Payload::as_ref(encoded)),
             (None, Some((Some(Value::String(bytes)), _))) => Some(Payload::string(bytes)),
@@ -118,6 +130,7 @@ impl Computed {
             base: self.base,
             ballot,
             is_large: self.is_large,
+            entry,
         }
     }
 }

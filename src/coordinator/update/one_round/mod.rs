@@ -20,12 +20,14 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::queued_update::{KeyClaims, QueuedUpdate, ReplyTo};
+use super::request::RequestId;
 use super::{Action, Traits, Update};
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::key_write::fits_in_hint;
 use crate::coordinator::writes::write_coalescer::gather;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
+use crate::version::Version;
 
 use schedule::Admitted;
 use submission::{Caller, SessionResults, Submitted};
@@ -37,28 +39,36 @@ impl UpdateEngine {
     /// Tries updates in one round, as far as they may be, after those of their keys that are under way.
     pub(super) async fn try_one_round(self: &Arc<Self>, commands: Vec<Update>) -> Vec<Resolution> {
         let (results, resolved) = SessionResults::new(commands.len());
+        let replica = &*self.replica;
+        let has_ids = replica.decides_doubts();
+        let now = replica.wall.now();
         self.submit_updates(commands.into_iter().enumerate().map(move |(position, command)| Submitted {
             is_eligible: self.is_eligible_for_one_round(&command),
+            id:
+                has_ids.then(|| {
+                    RequestId::new(Version::new(replica.clock.tick(now), replica.number, replica.incarnation()))
+                }),
             caller: Caller::Session(Arc::clone(&results), position),
             command,
         }));
         resolved.await.unwrap_or_default()
     }
 
-    /// Carries out updates that peers have forwarded, each with its sender and its id there.
-    pub(super) fn update_for_peers(self: &Arc<Self>, forwarded: Vec<(Update, NodeNumber, u64)>) {
+    /// Carries out updates that peers have forwarded, each with its id, its sender and its number there.
+    pub(super) fn update_for_peers(self: &Arc<Self>, forwarded: Vec<(Update, Option<RequestId>, NodeNumber, u64)>) {
         if !self.allows_one_round() {
-            let queued = |(command, from, id)| QueuedUpdate::new(command, ReplyTo::Peer(from, id));
+            let queued =
+                |(command, id, from, number)| QueuedUpdate::new(command, ReplyTo::Peer(from, number)).with_id(id);
             return self.enqueue_updates(forwarded.into_iter().map(queued).collect());
         }
         let now = self.replica.wall.now();
-        let submitted = |(command, from, id): (Update, _, _)| {
+        let submitted = |(command, id, from, number): (Update, _, _, _)| {
             // A replica has to get the write before it passes the reply on. Two rounds see to that; of a large value, it
             // notices itself that it has refused the write.
             let is_eligible = self.is_eligible_for_one_round(&command)
                 && (!self.replica.topology.replicas(command.slot).contains(from)
                     || self.changes_large_value(&command, now));
-            Submitted { is_eligible, caller: Caller::Peer(from, id), command }
+            Submitted { is_eligible, caller: Caller::Peer(from, number), command, id }
         };
         // The store is not looked at under the lock of the schedule.
         self.submit_updates(forwarded.into_iter().map(submitted).collect::<Vec<_>>().into_iter());
@@ -110,13 +120,13 @@ impl UpdateEngine {
 
     fn fall_back(&self, updates: Vec<(Submitted, KeyClaims)>) {
         let mut queued = Vec::new();
-        for (Submitted { command, caller, .. }, claims) in updates {
+        for (Submitted { command, id, caller, .. }, claims) in updates {
             match caller {
                 Caller::Session(results, position) => {
                     results.set(position, Resolution::TwoRounds(Box::new(command), claims));
                 }
-                Caller::Peer(from, id) => {
-                    queued.push(QueuedUpdate::new(command, ReplyTo::Peer(from, id)).holding(claims));
+                Caller::Peer(from, number) => {
+                    queued.push(QueuedUpdate::new(command, ReplyTo::Peer(from, number)).with_id(id).holding(claims));
                 }
             }
         }

@@ -5,6 +5,7 @@
 //! if that refuses or is slow.
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,18 +13,20 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::computed::{Computed, Replies};
 use super::schedule::KeyUpdates;
 use super::submission::{Caller, Resolution, Submitted};
 use super::votes::{Decision, Vote, decide};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::silence::Silence;
 use crate::coordinator::update::key_write::add_hint;
 use crate::coordinator::update::replies::PeerReplies;
 use crate::coordinator::update::result::failed;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{QuorumError, UpdateEngine};
+use crate::ledger::{Entry, KeyUse, Receipt};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ChangedSlots, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateResult};
 use crate::record::Record;
@@ -34,7 +37,7 @@ use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, Version};
 
 /// The size of an entry with a short key and value.
-const ENTRY_BYTES: usize = 80;
+const ENTRY_BYTES: usize = 192;
 /// The second peer is asked to check a base after this fraction of `request_timeout`.
 const CHECK_DELAY_DIVISOR: u32 = 100;
 
@@ -48,6 +51,8 @@ struct Round<'a> {
     undecided: usize,
     replies: Bytes,
     reply_ends: Vec<(usize, bool)>,
+    /// The entries of the ledger for all keys that are written, back to back.
+    ledger_entries: Vec<u8>,
     peers: SmallVec<[RoundPeer; 2]>,
     in_flight: SmallVec<[InFlight; 2]>,
 }
@@ -61,6 +66,8 @@ struct RoundKey {
     ballot: Option<Version>,
     /// The number of the reply of its first update.
     first_reply: usize,
+    /// Where its entry of the ledger is among those of the round.
+    ledger_entry: Range<usize>,
     /// Those of the other replicas.
     votes: [Vote; 2],
     is_committed: bool,
@@ -110,7 +117,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>, updates: Vec<KeyUpdates>) {
     round.advance(now);
     while round.undecided > 0 {
         if round.peers.iter().all(|peer| peer.unasked.is_empty()) {
-            round.receive().await;
+            round.receive_or_give_up().await;
         } else {
             let ask_at = round.began + engine.replica.config.request_timeout() / CHECK_DELAY_DIVISOR;
             if timeout_at(ask_at, round.receive()).await.is_err() {
@@ -139,6 +146,7 @@ impl<'a> Round<'a> {
             updates,
             replies: Bytes::new(),
             reply_ends: Vec::new(),
+            ledger_entries: Vec::new(),
             peers: SmallVec::new(),
             in_flight: SmallVec::new(),
         }
@@ -167,6 +175,7 @@ impl<'a> Round<'a> {
                 name: updates[0].command.keys[0].clone(),
                 first_reply: replies.ends.len(),
                 computed: Computed::new(self.engine, updates, (self.began, now), &mut replies),
+                ledger_entry: 0..0,
                 ballot: None,
                 votes: [Vote::Absent; 2],
                 is_committed: false,
@@ -181,18 +190,32 @@ impl<'a> Round<'a> {
         let (mut plan, mut stamps) = (ReplicaPlan::new(&engine.coordinator), None::<(Hlc, Hlc)>);
         // The peer that checks bases: the same one for all keys, as far as it is their replica.
         let mut checker = None;
-        let mut entry = Vec::with_capacity(ENTRY_BYTES);
+        self.ledger_entries.reserve(count * ENTRY_BYTES / 2);
         let mut stamp_lock = engine.coordinator.stamp_lock.lock();
         for (place, key) in self.keys.iter_mut().enumerate() {
             let is_sent = engine.coordinator.is_replica(key.slot)
                 && plan.eligible_count(key.slot) >= 2
                 && key.reserve(engine, now);
+            let updates = &self.updates[place].updates;
+            let is_sent = is_sent && !key.is_fenced(engine, updates);
             let Some(computed) = key.computed.as_ref().filter(|_| is_sent) else { continue };
             if let Some(last) = key.ballot.map(Version::hlc) {
                 stamps = Some((stamps.map_or(last, |(first, _)| first), last));
             }
-            entry.clear();
-            computed.request(&key.name, key.ballot).encode(&mut entry);
+            if let Some(ballot) = key.ballot {
+                let mut entry = Entry { ballot, ..Entry::default() };
+                entry.keys.push(KeyUse::written(&key.name, computed.base.version));
+                for (number, update) in (key.first_reply..).zip(updates) {
+                    if let (Some(id), (range, true)) = (update.id, reply_at(&self.reply_ends, number))
+                        && !is_on(Mutation::NoReceipts)
+                    {
+                        entry.receipts.push(Receipt { id: id.version, reply: &self.replies[range] });
+                    }
+                }
+                key.ledger_entry.start = self.ledger_entries.len();
+                entry.encode(&mut self.ledger_entries);
+                key.ledger_entry.end = self.ledger_entries.len();
+            }
             // Where all slots have the same replicas, looking them up would only miss the cache.
             let slot = if engine.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
             let others = plan.replicas(slot).iter().copied().filter(|&node| node != engine.replica.number);
@@ -219,7 +242,8 @@ impl<'a> Round<'a> {
                 }
                 peer.votes.push((place, vote));
                 if peer.incarnation.is_some() {
-                    peer.entries.extend_from_slice(&entry);
+                    let entry = engine.replica.for_ledger_of(node, &self.ledger_entries[key.ledger_entry.clone()]);
+                    computed.request(&key.name, key.ballot, entry).encode(&mut peer.entries);
                     key.votes[vote] = Vote::Awaited;
                 }
             }
@@ -233,6 +257,25 @@ impl<'a> Round<'a> {
         drop(stamp_lock);
         engine.coordinator.peers.send_now();
         batch.map(|batch| WatermarkGuard::new(&engine.coordinator, batch, now))
+    }
+
+    /// As [`Self::receive`], but the votes of a silent peer count as lost.
+    async fn receive_or_give_up(&mut self) {
+        let silence = Silence(&self.engine.coordinator);
+        if timeout(silence.check_interval(), self.receive()).await.is_ok() {
+            return;
+        }
+        for InFlight { peer, request, .. } in
+            self.in_flight.iter().filter(|message| silence.may_give_up(self.peers[message.peer].node))
+        {
+            let places = match request {
+                Request::First => &self.peers[*peer].votes,
+                Request::Checks(places) | Request::Reverts(places) => places,
+            };
+            for &(key, vote) in places {
+                self.keys[key].votes[vote] = Vote::Kept;
+            }
+        }
     }
 
     /// Waits for a response, and notes its votes.
@@ -279,7 +322,11 @@ impl<'a> Round<'a> {
                 self.keys[place].ballot.is_some() && self.keys[place].votes.contains(&Vote::Accepted)
             });
             let (key, KeyUpdates { hash, updates }) = (&mut self.keys[place], &mut self.updates[place]);
-            match if updates.is_empty() { Decision::Wait } else { key.decide(engine, now) } {
+            match if updates.is_empty() {
+                Decision::Wait
+            } else {
+                key.decide(engine, &self.ledger_entries[key.ledger_entry.clone()], now)
+            } {
                 Decision::Wait => continue,
                 Decision::Ask => {
                     must_ask = true;
@@ -293,18 +340,19 @@ impl<'a> Round<'a> {
                 Decision::Commit => {
                     committed += updates.len() as u64;
                     for (number, update) in (key.first_reply..).zip(&*updates) {
-                        let begin = number.checked_sub(1).map_or(0, |before| self.reply_ends[before].0);
-                        let (end, has_changed) = self.reply_ends[number];
+                        let (range, has_changed) = reply_at(&self.reply_ends, number);
                         let mut changed_slots = ChangedSlots::new();
                         if has_changed {
                             changed_slots.push(key.slot);
                         }
-                        let result = UpdateResult::Done { reply: self.replies.slice(begin..end), changed_slots };
+                        let result = UpdateResult::Done { reply: self.replies.slice(range), changed_slots };
                         key.answer(replica, update, result, &mut for_peers);
                     }
                 }
                 Decision::Indeterminate => {
-                    engine.coordinator.indeterminate_keys.insert(&key.name);
+                    if updates.iter().any(|update| update.id.is_none()) {
+                        engine.coordinator.indeterminate_keys.insert(&key.name);
+                    }
                     let reason = Some("a replica has not confirmed the revert".to_owned());
                     let error = failed(&QuorumError::Indeterminate { acks: 0, needed: 2, reason }, Reason::Refused);
                     updates.iter().for_each(|update| key.answer(replica, update, error.clone(), &mut for_peers));
@@ -340,7 +388,7 @@ impl<'a> Round<'a> {
             for &(place, vote) in &checks {
                 let key = &mut self.keys[place];
                 key.votes[vote] = Vote::Awaited;
-                key.computed.as_ref().expect("it was sent").request(&key.name, None).encode(&mut entries);
+                key.computed.as_ref().expect("it was sent").request(&key.name, None, &[]).encode(&mut entries);
             }
             if !checks.is_empty() {
                 let exchange =
@@ -421,14 +469,22 @@ impl RoundKey {
         let is_reserved =
             replica.may_vote(self.slot, now) && replica.store.reserve(self.slot, &self.name, *base, ballot, now);
         self.ballot = is_reserved.then_some(ballot);
-        is_reserved && (!is_on(Mutation::ProposerStoresFirst) || self.commit(engine, now))
+        is_reserved && (!is_on(Mutation::ProposerStoresFirst) || self.commit(engine, &[], now))
+    }
+
+    /// Whether one of its updates may have been decided. The reservation keeps the fence from rising.
+    fn is_fenced(&self, engine: &UpdateEngine, updates: &[Submitted]) -> bool {
+        let fence = engine.replica.store.ledger_view().fence(self.slot);
+        updates.iter().filter_map(|update| update.id).any(|id| id.version.hlc() <= fence)
+            && !is_on(Mutation::OneRoundIgnoresFence)
     }
 
     /// Decides by the votes, and changes the store accordingly.
-    fn decide(&mut self, engine: &UpdateEngine, now: UnixMs) -> Decision {
+    fn decide(&mut self, engine: &UpdateEngine, entry: &[u8], now: UnixMs) -> Decision {
         let decision = decide(self.votes, self.ballot.is_some());
         match decision {
-            Decision::Commit if self.commit(engine, now) => self.is_committed = true,
+            Decision::Commit if self.commit(engine, entry, now) => self.is_committed = true,
+            Decision::Commit if self.ballot.is_none() => return Decision::FallBack,
             Decision::Commit => {
                 self.votes = self.votes.map(|vote| if vote == Vote::Accepted { Vote::Unknown } else { vote });
                 return decide(self.votes, true);
@@ -443,7 +499,15 @@ impl RoundKey {
     /// Passes on the result of one of its updates.
     fn answer(&self, replica: &Replica, update: &Submitted, result: UpdateResult, for_peers: &mut PeerReplies) {
         match &update.caller {
-            Caller::Session(results, position) => results.set(*position, Resolution::Ended(result)),
+            Caller::Session(results, position) => results.set(
+                *position,
+                match update.id {
+                    Some(id) if !result.is_done() => {
+                        Resolution::InDoubt(Box::new((update.command.clone(), id, result)))
+                    }
+                    _ => Resolution::Ended(result),
+                },
+            ),
             &Caller::Peer(node, id) => {
                 let computed = self.computed.as_ref().filter(|_| self.is_committed);
                 let version =
@@ -453,17 +517,27 @@ impl RoundKey {
         }
     }
 
-    /// Stores the write here, if there is one. False if this replica cannot count for it any more.
-    fn commit(&self, engine: &UpdateEngine, now: UnixMs) -> bool {
+    /// Stores the write here, or marks the base if there is none. False if this replica cannot count for it any more.
+    fn commit(&self, engine: &UpdateEngine, entry: &[u8], now: UnixMs) -> bool {
         let (Some(ballot), Some(Computed { base, content: Some((value, expires_at)), .. })) =
             (self.ballot, &self.computed)
         else {
-            return true;
+            return self
+                .computed
+                .as_ref()
+                .is_some_and(|computed| engine.replica.rely_on(self.slot, &self.name, computed.base.version));
         };
         let (slot, value) = (self.slot, value.as_ref().map(NewValue::from));
-        let write = UpdateWrite { slot, record: Record::new(&self.name, value, *expires_at), base: base.version };
+        let write =
+            UpdateWrite { slot, record: Record::new(&self.name, value, *expires_at), base: base.version, entry };
         engine.replica.may_ack(slot) && engine.replica.store.commit_reserved(&write, *base, ballot, now)
     }
+}
+
+/// Where the reply with this number is, and whether its update has changed the key.
+fn reply_at(ends: &[(usize, bool)], number: usize) -> (Range<usize>, bool) {
+    let (end, has_changed) = ends[number];
+    (number.checked_sub(1).map_or(0, |before| ends[before].0)..end, has_changed)
 }
 
 fn conditional_writes(count: usize, entries: &[u8]) -> PeerMessage {

@@ -176,6 +176,7 @@ mod tests {
     fn admit(schedule: &mut Schedule, updates: &[(u64, &'static str)], now: Instant) -> Admitted {
         let submitted = |&(number, keys): &(u64, &'static str)| Submitted {
             command: command(keys),
+            id: None,
             caller: Caller::Peer(NodeNumber(1), number),
             is_eligible: !keys.contains(' '),
         };

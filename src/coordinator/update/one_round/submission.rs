@@ -7,12 +7,14 @@ use tokio::sync::oneshot;
 
 use crate::coordinator::Update;
 use crate::coordinator::update::queued_update::KeyClaims;
+use crate::coordinator::update::request::RequestId;
 use crate::peer::UpdateResult;
 use crate::ring::NodeNumber;
 
 /// An update and who waits for it.
 pub(super) struct Submitted {
     pub(super) command: Update,
+    pub(super) id: Option<RequestId>,
     pub(super) caller: Caller,
     /// Whether it may be tried in one round. Others only wait for the rounds of their keys.
     pub(super) is_eligible: bool,
@@ -31,6 +33,8 @@ pub(in crate::coordinator::update) enum Resolution {
     Ended(UpdateResult),
     /// It has had no effect and needs two rounds, during which the session holds the claims.
     TwoRounds(Box<Update>, KeyClaims),
+    /// Its write has been neither accepted nor reverted. It has this result unless it can be decided.
+    InDoubt(Box<(Update, RequestId, UpdateResult)>),
     /// Its round has panicked.
     Lost,
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use foldhash::HashSet;
 use tokio::time::Instant;
 
+use super::proof::receipts;
 use super::{Effect, KeyState, Pace, Proposal, ProposalKey, StepContext};
 use crate::coordinator::Action;
 use crate::coordinator::update::prepare::PrepareOptions;
@@ -98,6 +99,10 @@ impl Proposal {
                 *is_changed = !*is_settled_alone;
             }
         }
+        for (name, _) in receipts(&self.updates, &workspace) {
+            let position = self.position_of(name).expect("a group has the keys that its updates name");
+            self.keys[position].has_receipt = true;
+        }
         self.computation.latest = Some(workspace);
         true
     }
@@ -172,7 +177,7 @@ impl Proposal {
     }
 
     /// Puts the updates from `place` on back into their queues, where they are the next.
-    fn put_back_from(&mut self, context: &mut StepContext<'_>, place: usize) {
+    pub(super) fn put_back_from(&mut self, context: &mut StepContext<'_>, place: usize) {
         self.computation.latest = None;
         context.effects.push(Effect::PutBack(self.updates.drain(place..).collect()));
     }

@@ -4,11 +4,13 @@ use bytes::Bytes;
 
 use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, StepContext};
 use crate::coordinator::QuorumError;
+use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::queued_update::QueuedUpdate;
-use crate::coordinator::update::result::{CONTENDED, failed};
+use crate::coordinator::update::request::Action;
+use crate::coordinator::update::result::{CONTENDED, failed, fenced};
 use crate::coordinator::update::workspace::{Output, Workspace};
 use crate::peer::{Reason, UpdateResult};
-use crate::replica::AdoptionEnd;
+
 use crate::version::Version;
 
 /// A large transaction gets so many attempts, however long they take.
@@ -22,7 +24,9 @@ impl Proposal {
     pub(super) fn finish_attempt(&mut self, context: &mut StepContext<'_>) -> Next {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle);
         context.effects.extend(self.end_of_intent());
-        self.end_adoptions(context);
+        if self.refuse_fenced(context) {
+            return Next::Reply(Vec::new());
+        }
         if self.is_done() {
             self.cache_writes(context);
             if phase != Phase::RewritingBase {
@@ -37,16 +41,47 @@ impl Proposal {
         Next::Retry
     }
 
+    /// Returns the updates whose ids are fenced to their clients' nodes, and puts the others back. False if no key has met a fence.
+    fn refuse_fenced(&mut self, context: &mut StepContext<'_>) -> bool {
+        let fences =
+            self.keys.iter().filter_map(|key| if let KeyState::Fenced(fence) = key.state { Some(fence) } else { None });
+        let Some(fence) = fences.max() else { return false };
+        for update in std::mem::take(&mut self.updates) {
+            match update.id {
+                Some(id) if id.version.hlc() <= fence => {
+                    context.effects.push(Effect::Refuse(update.into(), fenced(fence)));
+                }
+                _ => self.updates.push(update),
+            }
+        }
+        self.put_back_from(context, 0);
+        true
+    }
+
+    /// Takes what has to be published before the updates are answered.
+    pub(in crate::coordinator::update) fn take_publications(&mut self) -> Vec<Publication> {
+        if self.is_done() && !self.updates.is_empty() {
+            std::mem::take(&mut self.proof.publications)
+        } else {
+            Vec::new()
+        }
+    }
+
     /// Ends with the outputs of the updates, if any update is left.
     fn succeed(&mut self, context: &mut StepContext<'_>) -> Next {
         let Some(Workspace { outputs, messages, .. }) = self.computation.latest.take() else {
             return Next::Reply(Vec::new());
         };
-        if !messages.is_empty() {
+        if !messages.is_empty() && !self.proof.has_own_publication {
             context.effects.push(Effect::Publish(messages));
         }
-        let result = |(Output { reply, changed_slots, further_keys }, update): (Output, &QueuedUpdate)| {
+        let result = |(Output { reply, changed_slots, further_keys, .. }, update): (Output, &QueuedUpdate)| {
             let versions = self.versions_of(update.command.keys.iter().chain(&further_keys));
+            if let Action::Decide(doubt) = update.command.action
+                && let Some((decision, written)) = self.proof.decisions.get(&doubt.id)
+            {
+                return (decision.clone().into_result(), written.iter().cloned().chain(versions).collect());
+            }
             (UpdateResult::Done { reply: reply.into(), changed_slots }, versions)
         };
         Next::Reply(outputs.into_iter().zip(&self.updates).map(result).collect())
@@ -64,9 +99,7 @@ impl Proposal {
         {
             return Next::Reply(Vec::new());
         }
-        let needed = context.cluster.topology.quorum.write;
-        let result = |update: &QueuedUpdate| (update.failure(failed(error, reason), needed), KeyVersions::new());
-        Next::Reply(self.updates.iter().map(result).collect())
+        Next::Reply(vec![(failed(error, reason), KeyVersions::new()); self.updates.len()])
     }
 
     /// The versions with which the attempt has left those of these keys that have any.
@@ -106,30 +139,10 @@ impl Proposal {
             return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended));
         }
         let other = above?.node();
-        if self.updates.iter().all(|update| update.may_forward && !update.has_left_write) {
+        if self.updates.iter().all(|update| update.may_forward) {
             return Some((reverted(NOT_PROPOSER), Reason::Unavailable));
         }
         self.gives_way_to(other, context).then(|| (reverted(CONTENDED), Reason::InUseAt(other)))
-    }
-
-    /// Notes what has become of the writes that the attempt has adopted.
-    fn end_adoptions(&mut self, context: &StepContext<'_>) {
-        if self.adopted.is_empty() {
-            return;
-        }
-        let has_no_effect = |key: &ProposalKey| match &key.state {
-            KeyState::Failed(error) => !matches!(error, QuorumError::Indeterminate { .. }),
-            state => matches!(state, KeyState::Conflict(_)),
-        };
-        let end = match self.is_done() {
-            // A commit record may have taken the place of the base.
-            _ if self.settles() => AdoptionEnd::Unknown,
-            true => AdoptionEnd::Succeeded,
-            false if self.updates.iter().any(|update| update.has_left_write) => AdoptionEnd::Unknown,
-            false if self.keys.iter().all(has_no_effect) => AdoptionEnd::Failed,
-            false => AdoptionEnd::Unknown,
-        };
-        context.adoptions.end(&std::mem::take(&mut self.adopted), end, context.now.instant);
     }
 
     /// The version or ballot that was in the way; `None` if the prepares only need force.
@@ -137,7 +150,9 @@ impl Proposal {
         let conflicts = self.keys.iter().filter_map(|key| match key.state {
             KeyState::Conflict(version) => Some(version),
             KeyState::Unstable { contested } => contested,
-            KeyState::Unknown | KeyState::Seen { .. } | KeyState::Done | KeyState::Failed(_) => None,
+            KeyState::Unknown | KeyState::Seen { .. } | KeyState::Done | KeyState::Fenced(_) | KeyState::Failed(_) => {
+                None
+            }
         });
         conflicts.max()
     }

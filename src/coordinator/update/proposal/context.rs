@@ -13,7 +13,7 @@ use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::peer::UpdateResult;
 use crate::pubsub::OwnedMessage;
-use crate::replica::Adoptions;
+
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{StoredRecord, ValueCache};
 use crate::time::UnixMs;
@@ -29,7 +29,7 @@ pub(in crate::coordinator::update) struct StepContext<'a> {
     /// The counter from which this node draws versions. It reads no time itself.
     pub clock: &'a HybridClock,
     pub cache: &'a ValueCache,
-    pub adoptions: &'a Adoptions,
+
     pub host: &'a dyn Host,
     /// The caller carries these out in order, before it acts on what the step returns.
     pub effects: Vec<Effect>,
@@ -76,8 +76,8 @@ pub(in crate::coordinator::update) trait Host {
     /// Whether a node, which may be this one, is often late.
     fn is_slow(&self, node: NodeNumber) -> bool;
 
-    /// Whether some member does not count toward quorums at present.
-    fn is_degraded(&self) -> bool;
+    /// Whether a reply may rely on this version of a key only after W replicas have marked it.
+    fn is_open_write(&self, key: &[u8], version: Version) -> bool;
 
     /// What a client is told if so many nodes are down that transactions may stay undecided.
     fn blocked_by_dead_nodes(&self) -> Option<String>;

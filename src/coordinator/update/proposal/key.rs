@@ -1,6 +1,7 @@
 //! One key of a proposal: what the replicas have shown of it, and whether it has to be written.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::key_write::KeyContent;
@@ -8,7 +9,10 @@ use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::peer::ReadValue;
 use crate::ring::Slot;
-use crate::version::Version;
+use crate::version::{Hlc, Version};
+
+/// Keys, each with its slot and a version.
+pub(in crate::coordinator::update) type KeyVersions = SmallVec<[(Slot, Bytes, Version); 1]>;
 
 /// A key of a proposal.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
@@ -23,6 +27,12 @@ pub(super) struct ProposalKey {
     /// In a large transaction: whether other writes were in its way in an earlier attempt, and whether it is settled by itself.
     pub(super) is_contended: bool,
     pub(super) is_settled_alone: bool,
+    /// The version on which the current attempt builds: the one that was shown, or that of a recorded write.
+    pub(super) base: Version,
+    /// The encoded verdict of that attempt, or nothing.
+    pub(super) verdict: Vec<u8>,
+    /// Whether the ledgers have to find a receipt of that attempt by this key.
+    pub(super) has_receipt: bool,
     /// The version with which the current attempt leaves it.
     pub(super) version: Version,
     /// How many attempts have found a long value that this node does not have.
@@ -40,7 +50,7 @@ pub(super) enum Rewrite {
     Never,
     /// A replica has asked for the value.
     IfLacking,
-    /// An abandoned write, or one of unknown outcome, has to be superseded.
+    /// A write of unknown outcome has to be superseded.
     Always,
 }
 
@@ -57,6 +67,8 @@ pub(super) enum KeyState {
     /// Nothing was done, because replicas withheld a record that may still be reverted: the next prepare needs force,
     /// after a pause if a version is contested.
     Unstable { contested: Option<Version> },
+    /// Nothing was done, because the id of an update is not above this fence.
+    Fenced(Hlc),
     /// The updates of it have failed.
     Failed(QuorumError),
 }
@@ -74,6 +86,9 @@ impl ProposalKey {
             is_contended: false,
             is_settled_alone: false,
             version,
+            base: version,
+            verdict: Vec::new(),
+            has_receipt: false,
             misses: 0,
             uses_cache: false,
             to_fetch: None,
@@ -119,7 +134,8 @@ impl From<Completion> for KeyState {
                 Self::Seen { prepared, content }
             }
             Completion::Outcome(Outcome::Written(_)) => Self::Done,
-            Completion::Conflict(above) | Completion::Abandoned(above) => Self::Conflict(above),
+            Completion::Conflict(above) => Self::Conflict(above),
+            Completion::Fenced(fence) => Self::Fenced(fence),
             Completion::Unstable { contested } => Self::Unstable { contested },
             Completion::Outcome(Outcome::Failed(error)) => Self::Failed(error),
             Completion::Outcome(Outcome::Read(_)) => unreachable!("a write ends as a write"),

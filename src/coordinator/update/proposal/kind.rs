@@ -48,6 +48,8 @@ pub(super) enum Phase {
     Idle,
     /// The replicas are asked for their promises and their records.
     Preparing,
+    /// The ledgers are reviewed, before one of the next two phases.
+    Reviewing { rewrites_base: bool },
     /// The results of the updates are written.
     Writing,
     /// A long value that too few replicas have shown is written again. The updates follow in the next attempt.

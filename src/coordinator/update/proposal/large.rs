@@ -103,7 +103,7 @@ impl Parts {
             let key = &mut proposal.keys[position];
             key.is_contended |=
                 !matches!(&key.state, KeyState::Seen { prepared, .. } if prepared.base() < self.intent.ballot);
-            if let KeyState::Failed(_) = key.state {
+            if let KeyState::Failed(_) | KeyState::Fenced(_) = key.state {
                 self.stage = Stage::Failed;
             }
         }

@@ -8,7 +8,8 @@
 //! | [`Proposal::find_keys`] | predicts which keys it needs | goes on, unless it has become slow or empty |
 //! | [`Proposal::begin_attempt`] | chooses the [`Kind`] of the attempt | sends the prepares, at once or in [`Parts`] |
 //! | [`Proposal::complete`] | notes the result of each prepare | goes on after the last one |
-//! | [`Proposal::advance`] | computes the updates | sends the writes, unless the attempt has ended |
+//! | [`Proposal::advance`] | computes the updates | sends the writes, unless the attempt has ended or needs a review |
+//! | [`Proposal::reviewed`] | notes the result of a review | has it advance again |
 //! | [`Proposal::complete`] | notes the result of each write | goes on after the last one |
 //! | [`Proposal::advance`] | ends the attempt | replies, or begins again after a pause |
 //!
@@ -22,6 +23,7 @@ mod context;
 mod key;
 mod kind;
 mod large;
+mod proof;
 mod recording;
 #[cfg(test)]
 mod testing;
@@ -41,18 +43,23 @@ use super::queued_update::{Company, QueuedUpdate, ReplyTo};
 use super::time_readings::TimeReadings;
 use super::workspace::Workspace;
 use crate::coordinator::batch::operation_state::Completion;
+use crate::coordinator::ledger::review::Review;
 use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{Action, Traits, Update};
+use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
 use crate::ring::{NodeNumber, Slot};
+use crate::store::is_commit_record;
 use crate::time::UnixMs;
 use crate::version::Version;
 
 pub(super) use context::{Effect, Host, KeysToSettle, Moment, PeerState, StepContext};
+pub(super) use key::KeyVersions;
 pub(super) use large::Parts;
+use proof::{Proof, receipts};
 
 use attempts::Attempts;
 use key::{KeyState, ProposalKey, Rewrite};
@@ -73,8 +80,7 @@ pub(super) struct Proposal {
     first_members: usize,
     computation: Computation,
     attempts: Attempts,
-    /// The bases of the current attempt that too few replicas have shown.
-    adopted: SmallVec<[Version; 1]>,
+    proof: Proof,
     /// How many operations of the current phase are not done.
     awaited: usize,
 }
@@ -94,11 +100,10 @@ struct Computation {
 /// The write of one key, with its position in the proposal.
 pub(super) type SeparateWrite = (usize, KeyWrite);
 
-/// Keys, each with its slot and a version.
-pub(super) type KeyVersions = SmallVec<[(Slot, Bytes, Version); 1]>;
-
 /// What the caller does after [`Proposal::advance`].
 pub(super) enum Next {
+    /// It reviews the ledgers.
+    Review(Box<Review>),
     /// It writes these keys, each by itself.
     WriteEach(Vec<SeparateWrite>),
     /// It writes these keys all at once.
@@ -146,7 +151,7 @@ impl Proposal {
             updates,
             computation: Computation::default(),
             attempts: Attempts::new(request_timeout, now),
-            adopted: SmallVec::new(),
+            proof: Proof::default(),
             awaited: 0,
         }
     }
@@ -182,11 +187,6 @@ impl Proposal {
 
     pub(super) fn key_count(&self) -> usize {
         self.keys.len()
-    }
-
-    /// Whether it has only one key.
-    pub(super) fn is_of_one_key(&self) -> bool {
-        self.keys.len() == 1
     }
 
     /// The other nodes that have forwarded these updates.
@@ -248,7 +248,7 @@ impl Proposal {
         self.kind = self.choose_kind(context);
         self.attempts.begin(context);
         self.awaited = self.keys.len();
-        let has_left_write = self.updates.iter().any(|update| update.has_left_write);
+        self.proof = Proof::default();
         let awaits_holders = self.records_writes();
         // The keys of a large transaction would only push all others out of the cache.
         let fills_cache = matches!(self.kind, Kind::SameReplicas(_) | Kind::Distributed(_));
@@ -256,17 +256,27 @@ impl Proposal {
             key.state = KeyState::Unknown;
             key.is_changed = false;
             key.version = Version::default();
-            if has_left_write {
-                key.rewrite = Rewrite::Always;
-            }
+            key.verdict.clear();
+            key.has_receipt = false;
+            key.options.oldest_id = None;
             key.options.awaits_holders = awaits_holders;
             key.plan_cache(context, fills_cache);
+        }
+        for update in &self.updates {
+            let Some(id) = update.id else { continue };
+            let position =
+                self.position_of(&update.command.keys[id.key]).expect("a group has the keys that its updates name");
+            let oldest = self.keys[position].options.oldest_id.get_or_insert(id.version.hlc());
+            *oldest = id.version.hlc().min(*oldest);
         }
     }
 
     /// Has the keys of updates with [`Traits::REWRITE`] written in any case.
     fn plan_rewrites(&mut self) {
-        let updates = self.updates.iter().filter(|update| update.command.traits.contains(Traits::REWRITE));
+        let updates = self.updates.iter().filter(|update| {
+            update.command.traits.contains(Traits::REWRITE)
+                && (update.command.has_effect() || !is_on(Mutation::DecisionOnlyReads))
+        });
         for name in updates.flat_map(|update| &update.command.keys) {
             let position = self.position_of(name).expect("a group has the keys that its updates name");
             let key = &mut self.keys[position];
@@ -292,10 +302,11 @@ impl Proposal {
             self.complete_together(&completion.into());
             return true;
         };
-        if matches!(completion, Completion::Abandoned(_)) {
-            self.updates.iter_mut().for_each(|update| update.has_left_write = true);
-        }
+
         let key = &mut self.keys[key];
+        if let Completion::Prepared(prepared) = &completion {
+            key.base = prepared.base();
+        }
         key.state = KeyState::from(completion);
         // The tentative prepare was in vain.
         key.options.force |= matches!(key.state, KeyState::Unstable { .. });
@@ -306,16 +317,45 @@ impl Proposal {
     /// Goes on after all prepares or all writes have ended.
     pub(super) fn advance(&mut self, context: &mut StepContext<'_>) -> Next {
         debug_assert!(self.phase != Phase::Idle && self.awaited == 0, "an attempt goes on only when it awaits nothing");
-        if self.phase == Phase::Preparing {
-            let needed = usize::from(context.cluster.topology.quorum.update_quorum());
-            if self.compute_values(context, needed)
-                && self.may_write(context, needed)
-                && let Some(writes) = self.make_writes(context, needed)
-            {
-                return self.begin_writes(writes);
+        let needed = usize::from(context.cluster.topology.quorum.update_quorum());
+        let may_write = match self.phase {
+            Phase::Preparing => {
+                let is_computed = self.compute_values(context, needed) && self.may_write(context, needed);
+                if is_computed && let Some(review) = self.begin_review(context) {
+                    return Next::Review(review);
+                }
+                is_computed
             }
+            Phase::Reviewing { rewrites_base } => {
+                self.phase = if rewrites_base { Phase::RewritingBase } else { Phase::Writing };
+                true
+            }
+            Phase::Idle | Phase::Writing | Phase::RewritingBase => false,
+        };
+        if may_write && let Some(writes) = self.make_writes(context, needed) {
+            return self.begin_writes(writes);
         }
         self.finish_attempt(context)
+    }
+
+    /// The review that has to precede the writes and the replies, if any.
+    fn begin_review(&mut self, context: &StepContext<'_>) -> Option<Box<Review>> {
+        let is_atomic = self.keys.len() == 1 || self.transaction().is_some();
+        let settles = self.settles();
+        let review = self.proof.plan(&self.keys, &self.updates, (is_atomic, settles), context)?;
+        self.phase = Phase::Reviewing { rewrites_base: self.phase == Phase::RewritingBase };
+        Some(review)
+    }
+
+    /// Notes what the review of the attempt under `ballot` has found, or that it has failed.
+    pub(super) fn reviewed(&mut self, ballot: Version, found: Option<&Excerpt>) {
+        if let Some(found) = found {
+            let settles = self.settles();
+            self.proof.conclude(found, &mut self.keys, &self.updates, settles);
+        } else {
+            self.phase = Phase::Writing;
+            self.complete_together(&KeyState::Conflict(ballot));
+        }
     }
 
     /// Gives the keys the values that they have to hold, if all were read. `needed` replicas have to show a record before
@@ -374,21 +414,21 @@ impl Proposal {
     /// `None`: the attempt has ended, perhaps because no key needs a write.
     fn make_writes(&mut self, context: &StepContext<'_>, needed: usize) -> Option<Vec<SeparateWrite>> {
         let may_block = self.is_slow();
+        let mut ballot = Version::default();
         let mut writes = Vec::with_capacity(self.keys.len());
-        let mut adopted = SmallVec::new();
+
         for (position, key) in self.keys.iter_mut().enumerate() {
             let KeyState::Seen { prepared, content } = std::mem::replace(&mut key.state, KeyState::Done) else {
                 continue;
             };
+            ballot = prepared.ballot;
             if !key.must_be_written(&prepared, needed) {
                 key.version = prepared.base();
                 continue;
             }
             key.version = prepared.ballot;
             key.to_cache = key.uses_cache.then(|| content.clone());
-            if prepared.holder_count() < needed {
-                adopted.push(prepared.base());
-            }
+
             let Some(write) =
                 KeyWrite::new(&context.cluster, (key.slot, key.name.clone()), content, &prepared, may_block)
             else {
@@ -397,18 +437,25 @@ impl Proposal {
             };
             writes.push((position, write));
         }
-        if !adopted.is_empty()
-            && let Err(abandoned) = context.adoptions.begin(&adopted, context.now.instant)
-        {
-            self.complete_together(&KeyState::Conflict(abandoned));
-            return None;
+        if let (Phase::Writing, Some(computed)) = (self.phase, &self.computation.latest) {
+            self.proof.keep_messages(ballot, &self.updates, computed);
         }
-        self.adopted = adopted;
         (!writes.is_empty()).then_some(writes)
     }
 
     /// Says how these writes are sent, and awaits their results.
-    fn begin_writes(&mut self, writes: Vec<SeparateWrite>) -> Next {
+    fn begin_writes(&mut self, mut writes: Vec<SeparateWrite>) -> Next {
+        // The write of a commit record decides the transaction, so it carries the entry.
+        if let Some(record) = writes.iter().position(|(_, write)| is_commit_record(&write.key)) {
+            writes[..=record].rotate_right(1);
+        }
+        let ballot = writes[0].1.ballot;
+        let written = writes.iter().map(|&(position, _)| &self.keys[position]);
+        let read = self.keys.iter().filter(|key| key.has_receipt && key.version != ballot);
+        let computed = if self.phase == Phase::Writing { self.computation.latest.as_ref() } else { None };
+        let receipts =
+            computed.into_iter().flat_map(|computed| receipts(&self.updates, computed)).map(|(_, receipt)| receipt);
+        writes[0].1.entry = self.proof.entry(ballot, written.chain(read), receipts);
         let Some(ballot) = self.kind.ballot() else {
             self.awaited = writes.len();
             return Next::WriteEach(writes);
@@ -419,6 +466,20 @@ impl Proposal {
             true => Next::WriteInSteps(writes),
             false => Next::WriteTogether(writes),
         }
+    }
+
+    /// Gives writes that a settling attempt has accepted together an entry of their own.
+    pub(super) fn add_settling_entry(&self, writes: &mut [KeyWrite]) {
+        for write in &mut *writes {
+            write.entry.clear();
+        }
+        let keys = writes.iter().filter_map(|write| self.position_of(&write.key)).map(|position| &self.keys[position]);
+        writes[0].entry = self.proof.entry(writes[0].ballot, keys, std::iter::empty());
+    }
+
+    /// The entry with the verdicts on the keys that the settling attempt under `ballot` does not write.
+    pub(super) fn entry_of_unwritten(&self, ballot: Version) -> Vec<u8> {
+        self.proof.entry(ballot, self.keys.iter().filter(|key| key.version != ballot), std::iter::empty())
     }
 
     /// Whether all keys of the attempt are written or needed no write.

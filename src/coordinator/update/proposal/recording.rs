@@ -79,10 +79,11 @@ impl Proposal {
             }
             _ => None,
         });
-        let needs_record = match self.is_large() {
-            true => written.clone().next().is_some(),
-            false => !context.cluster.have_same_replicas(written.clone().map(|(key, ..)| key.slot)),
-        };
+        // The entry of the ledger has to reach the replicas of the keys by which its receipts are found.
+        let with_receipts = self.keys.iter().filter(|key| key.has_receipt);
+        let slots = written.clone().map(|(key, ..)| key).chain(with_receipts).map(|key| key.slot);
+        let needs_record =
+            written.clone().next().is_some() && (self.is_large() || !context.cluster.have_same_replicas(slots));
         if !needs_record {
             self.keys[place].state = KeyState::Done;
             return true;
@@ -178,6 +179,7 @@ impl ProposalKey {
     fn apply_recorded(&mut self, write: &RecordedWrite<'_>) -> bool {
         let KeyState::Seen { prepared, content } = &mut self.state else { return true };
         let shown = prepared.base();
+        self.base = self.base.max(write.ballot);
         let base = match write.base() {
             _ if shown >= write.ballot => return true,
             Some(base) if shown > base && !is_on(Mutation::RecordedDeltaOnAnyBase) => {

@@ -19,13 +19,15 @@ use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::prepare::PreparedKey;
 use crate::coordinator::update::queue::UpdateGroup;
 use crate::coordinator::update::queued_update::{QueuedUpdate, ReplyTo};
+use crate::coordinator::update::request::RequestId;
 use crate::coordinator::update::time_readings::TimeReadings;
 use crate::coordinator::update::workspace::{Output, Stop, Workspace};
 use crate::coordinator::update::{Action, GroupKeys, Keys, Traits, Update};
 use crate::coordinator::{Outcome, QuorumError, ReplacedRecord};
 use crate::handler::Change;
+use crate::ledger::Excerpt;
 use crate::peer::{ReadRecord, UpdateResult};
-use crate::replica::{Adoptions, UpdateLimits};
+use crate::replica::UpdateLimits;
 use crate::ring::{NodeId, NodeNumber, Slot};
 use crate::store::{Body, StoredRecord, ValueCache, is_commit_record};
 use crate::time::UnixMs;
@@ -43,11 +45,12 @@ pub(super) struct TestNode {
     pub(super) traits: Traits,
     /// The member that cannot be reached.
     pub(super) down: Option<NodeNumber>,
+    /// The version of a plain write that its coordinator has not finished.
+    pub(super) open_write: Option<u64>,
     topology: Topology,
     now: Moment,
     clock: HybridClock,
     cache: ValueCache,
-    adoptions: Adoptions,
 }
 
 /// A transcript that is being played.
@@ -73,11 +76,11 @@ impl TestNode {
             limits: UpdateLimits::default(),
             traits: Traits::empty(),
             down: None,
+            open_write: None,
             topology: topology_of(count),
             now,
             clock,
             cache: ValueCache::default(),
-            adoptions: Adoptions::new(now.instant),
         }
     }
 
@@ -114,7 +117,8 @@ impl TestNode {
             let action = if name == "settle" { Action::Refresh } else { Action::Command(vec![name.to_owned().into()]) };
             group.keys.extend(keys.clone());
             let update = Update::new(action, keys, self.traits, Protocol::Resp2);
-            group.updates.push(QueuedUpdate::new(update, ReplyTo::Discard));
+            let id = update.has_effect().then(|| RequestId::new(parse_version(&(group.updates.len() + 1).to_string())));
+            group.updates.push(QueuedUpdate::new(update, ReplyTo::Discard).with_id(id));
         }
         group.keys.sort();
         group.keys.dedup();
@@ -135,7 +139,7 @@ impl Player {
             incarnation: Incarnation::FIRST,
             clock: &node.clock,
             cache: &node.cache,
-            adoptions: &node.adoptions,
+
             host: node,
             effects: Vec::new(),
         };
@@ -185,6 +189,9 @@ impl Player {
     fn take(&mut self, input: &str) {
         if let Some(millis) = input.strip_suffix(" ms pass") {
             self.node.now.instant += Duration::from_millis(millis.parse().unwrap());
+        } else if let Some(end) = input.strip_prefix("the review ") {
+            self.proposal.reviewed(self.ballot, (end == "succeeds").then(Excerpt::default).as_ref());
+            self.advance();
         } else if let Some((mut parts, part)) = self.parts.take() {
             let unconfirmed = input.strip_suffix("; not confirmed");
             let completions = self.parse_prepares(unconfirmed.unwrap_or(input), part.positions.iter().copied());
@@ -220,6 +227,12 @@ impl Player {
                 for (position, write) in writes {
                     self.send_writes("write", Some(position), &[write]);
                 }
+            }
+            Next::Review(review) => {
+                let keys = review.keys.iter().map(|key| show_key(&key.name));
+                let marks = review.marks.iter().map(|write| format!("mark:{}", show_key(&write.key)));
+                let forgetting = review.unrecorded.first().map(|_| "forget".to_owned());
+                self.output.push_back(format!("review {}", join(keys.chain(marks).chain(forgetting))));
             }
             Next::WriteTogether(all) => self.send_writes("write together", None, &all.writes),
             Next::WriteInSteps(all) => self.send_writes("write in steps", None, &all.writes),
@@ -286,8 +299,8 @@ impl Host for TestNode {
         false
     }
 
-    fn is_degraded(&self) -> bool {
-        self.down.is_some()
+    fn is_open_write(&self, _: &[u8], version: Version) -> bool {
+        self.open_write == Some(version.hlc().0)
     }
 
     fn blocked_by_dead_nodes(&self) -> Option<String> {
@@ -386,6 +399,7 @@ fn parse_completion(result: &str, ballot: Version) -> Completion {
         })
     };
     match result.split(' ').collect::<Vec<_>>()[..] {
+        ["is", "fenced", "at", time] => Completion::Fenced(parse_version(time).hlc()),
         ["is", "absent"] => promised(None, true),
         ["is", "withheld"] => Completion::Unstable { contested: None },
         ["is", record, "on", "one", "replica"] => promised(Some(parse_record(record)), false),
@@ -393,7 +407,7 @@ fn parse_completion(result: &str, ballot: Version) -> Completion {
         ["has", "no", "quorum"] => Outcome::Failed(QuorumError::TooFewForWrite { reachable: 1, needed: 2 }).into(),
         ["written"] => Outcome::Written(ReplacedRecord::default()).into(),
         ["refused", "for", version] => Completion::Conflict(parse_version(version)),
-        ["abandoned", "for", version] => Completion::Abandoned(parse_version(version)),
+
         ["outcome", "unknown"] => {
             Outcome::Failed(QuorumError::Indeterminate { acks: 1, needed: 2, reason: None }).into()
         }

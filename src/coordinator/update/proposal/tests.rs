@@ -3,6 +3,7 @@
 //! A line with `>` is input: first the group of updates, then the results of prepares and writes, and the passing of time.
 //! The other lines are all that the proposal does. `5@3` is the value 5 with the version 3, `k!` is a prepare with force, and
 //! `record` is the commit record. `request_timeout` is 1000 ms. Among four nodes, `a` and `b` have different replicas.
+//! The ids of the updates are 1, 2 and so on.
 
 use super::testing::TestNode;
 use crate::coordinator::Traits;
@@ -45,6 +46,8 @@ fn a_value_that_one_replica_shows_is_written_before_a_reply_relies_on_it() {
           ballot 11: no transaction
           prepare k
         > k is 5@3 on one replica
+        review k
+        > the review succeeds
           write k=5
         > written
           reply [5]
@@ -142,43 +145,6 @@ fn a_write_of_unknown_outcome_is_not_repeated() {
           write k=1
         > outcome unknown
           reply unknown
-        ",
-    );
-}
-
-#[test]
-fn the_outcome_is_unknown_if_no_later_write_covers_an_abandoned_one() {
-    TestNode::one_of(3).play(
-        "
-        > incr k
-          ballot 11: no transaction
-          prepare k
-        > k is absent
-          write k=1
-        > abandoned for 20
-          retry after a pause
-          ballot 21: no transaction
-          prepare k
-        > k has no quorum
-          reply unknown
-        ",
-    );
-}
-
-#[test]
-fn one_key_gets_an_intent_while_a_member_is_down() {
-    let mut node = TestNode::one_of(3);
-    node.down = Some(NodeNumber(2));
-    node.play(
-        "
-        > incr k
-          ballot 12: transaction at nodes 0 1 2
-          prepare k record
-        > k is 5@3, record is absent
-          write together k=6
-        > written
-          resolve 12
-          reply [6]
         ",
     );
 }
@@ -298,7 +264,9 @@ fn keys_that_are_written_one_by_one_are_not_tried_again_once_one_is_written() {
           ballot 11: no transaction
           prepare a b
         > a is 5@3, b is absent
-          write a=6
+        review forget
+        > the review succeeds
+        write a=6
           write b=1
         > written, refused for 20
           reply unknown
@@ -314,6 +282,8 @@ fn settling_applies_a_commit_record_to_the_keys_that_are_older() {
           ballot 11: distributed transaction at nodes 0 1 2 3
           prepare a! b! record!
         > a is 5@3, b is 40@9, record is [a=6 b=1]@7
+        review a b record
+        > the review succeeds
           write in steps a=6 b=40 record=[a=6 b=1]
         > written
           resolve 11 and what it has settled
@@ -330,7 +300,9 @@ fn settling_writes_a_tombstone_for_a_missing_commit_record() {
           ballot 11: distributed transaction at nodes 0 1 2 3
           prepare a! b! record!
         > a is 5@3, b is absent, record is absent
-          write in steps a=5 b=nil record=nil
+        review a b record
+        > the review succeeds
+        write in steps a=5 b=nil record=nil
         > written
           resolve 11 and what it has settled
           reply []
@@ -377,6 +349,43 @@ fn a_part_that_is_not_confirmed_ends_the_attempt_and_comes_first_in_the_next() {
           retry after a pause
           ballot 14: large transaction at nodes 0 1 2
           prepare b c, after 0 of 5 keys
+        ",
+    );
+}
+
+#[test]
+fn a_reply_relies_on_an_open_plain_write_only_once_that_is_marked() {
+    let mut node = TestNode::one_of(3);
+    node.open_write = Some(3);
+    node.play(
+        "
+        > get k
+        ballot 11: no transaction
+        prepare k
+        > k is 5@3
+        review mark:k
+        > the review fails
+        retry after a pause
+        ballot 12: no transaction
+        prepare k
+        > k is 5@3
+        review mark:k
+        > the review succeeds
+        reply [5]
+        ",
+    );
+}
+
+#[test]
+fn fenced_updates_leave_their_group() {
+    TestNode::one_of(3).play(
+        "
+        > incr k, incr k, incr k
+        ballot 11: no transaction
+        prepare k
+        > k is fenced at 1
+        reply not done: Fenced(Hlc(1))
+        put back 2 updates
         ",
     );
 }

@@ -30,12 +30,12 @@ impl Proposal {
     pub(super) fn choose_kind(&mut self, context: &StepContext<'_>) -> Kind {
         let cluster = &context.cluster;
         let key_count = self.keys.len() - usize::from(self.own_record.is_some());
-        let locks_only_key = self.must_lock_only_key(context);
+
         let is_divided = || {
             matches!(self.purpose, Purpose::UpdateKeyByKey)
                 || cluster.check_key_count(key_count).is_err() && self.is_divisible()
         };
-        if self.keys.len() == 1 && !locks_only_key || is_divided() {
+        if self.keys.len() == 1 || is_divided() {
             self.remove_own_record();
             return Kind::Separate;
         }
@@ -49,7 +49,7 @@ impl Proposal {
         }
         let is_distributed =
             is_large || !self.purpose.left_out().is_empty() || !cluster.have_same_replicas(self.slots());
-        if (is_distributed || locks_only_key) && !self.settles() && self.own_record.is_none() {
+        if is_distributed && !self.settles() && self.own_record.is_none() {
             self.add_own_record(context, is_large);
         }
         let keys = Arc::new(TransactionKeys {
@@ -103,17 +103,6 @@ impl Proposal {
             participants.retain(|&mut node| node == context.cluster.own || confirms_parts(node));
         }
         participants
-    }
-
-    /// Whether it has one key, and needs an intent for it. Without one, another proposer may take its promises away, and then
-    /// only an inquiry of all members can tell what has become of its write. The intent also names a commit record, which is
-    /// never written, because only intents of several keys are settled.
-    fn must_lock_only_key(&self, context: &StepContext<'_>) -> bool {
-        let quorum = context.cluster.topology.quorum;
-        matches!(&self.keys[..], [key] if !key.is_commit_record())
-            && !self.settles()
-            && 2 * quorum.write > quorum.replicas
-            && context.host.is_degraded()
     }
 
     /// Whether its keys may be written one by one if they cannot be a transaction.
@@ -214,10 +203,7 @@ impl Proposal {
         is_time
             && other != cluster.own
             && self.attempts.next_pause >= cluster.request_timeout() / GIVE_WAY_DIVISOR
-            && self
-                .updates
-                .iter()
-                .all(|update| !matches!(update.reply_to, super::ReplyTo::Discard) && !update.has_left_write)
+            && self.updates.iter().all(|update| !matches!(update.reply_to, super::ReplyTo::Discard))
             && context.host.peer_state(other) != PeerState::Unreachable
     }
 

@@ -15,10 +15,12 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
 
 use super::rate_limiter::RateLimiter;
+use crate::ledger::Excerpt;
+use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
-    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, Release,
-    SlotContent, SlotOverview, TransactionRequest,
+    DiskRequest, Intent, LedgerRequest, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
+    PeerResponse, Release, SlotContent, SlotOverview, TransactionRequest,
 };
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
@@ -87,6 +89,7 @@ pub(in crate::node) struct Fetcher {
     slots: AdaptiveBatchSize,
     records: AdaptiveBatchSize,
     limiter: RateLimiter,
+
     began: Instant,
 }
 
@@ -107,6 +110,7 @@ impl Fetcher {
             slots,
             records,
             limiter: RateLimiter::default(),
+
             began: Instant::now(),
         }
     }
@@ -129,7 +133,7 @@ impl Fetcher {
     }
 
     /// Which slots `node` has records of, and which of its processes says so; `None` if it does not reply. Its promises and
-    /// intents are taken over as by [`Self::fetch_slots`], since a slot without records may have both.
+    /// intents are taken over as by [`Self::fetch_slots`], since a slot without records may have both. So is its ledger.
     pub(super) async fn fetch_overview(&self, node: NodeNumber) -> Option<(SlotOverview, Incarnation)> {
         if !self.replica.peer_has(node, Release::Fourth) {
             return Some((SlotOverview::new(|_| SlotContent::Records), self.peers.incarnation(node)));
@@ -141,7 +145,7 @@ impl Fetcher {
         let PeerReply::Integer(clock) = replies.pop()? else { return None };
         let overview = SlotOverview::from_reply(replies.pop()?)?;
         self.replica.restore_promises(Hlc(clock), self.replica.wall.now());
-        self.fetch_intents(node).await.then_some((overview, incarnation))
+        (self.fetch_ledger(node).await && self.fetch_intents(node).await).then_some((overview, incarnation))
     }
 
     /// Merges what `node` holds of `slots`. With each comes the incarnation of an earlier [`FetchResult::Syncing`], or 0.
@@ -204,6 +208,31 @@ impl Fetcher {
                 records.extend(lacking);
             }
         }
+    }
+
+    /// Copies the whole ledger of `node`. Returns whether it has replied.
+    pub(in crate::node) async fn fetch_ledger(&self, node: NodeNumber) -> bool {
+        if !self.replica.peer_has(node, Release::Fourth) || is_on(Mutation::LedgerIsNotFetched) {
+            return true;
+        }
+        let mut from = 0;
+        loop {
+            let mut message = PeerMessage::new();
+            message.push(&PeerRequest::Ledger(LedgerRequest::List(from)));
+            match self.merge_excerpt(self.peers.exchange(node, message).await.replies.pop()) {
+                None => return false,
+                Some(0) => return true,
+                Some(next) => from = next,
+            }
+        }
+    }
+
+    /// Stores the excerpt of a ledger that a reply has, if any, and returns where its next page begins.
+    fn merge_excerpt(&self, reply: Option<PeerReply>) -> Option<usize> {
+        let PeerReply::Text(bytes) = reply? else { return None };
+        let excerpt = Excerpt::decode(&bytes)?;
+        self.replica.store.ledger_view().merge(&excerpt);
+        Some(excerpt.next)
     }
 
     /// Notes the transactions that may not be decided at `node`, whose records may be among those that were merged.

@@ -7,8 +7,12 @@ use bytes::Bytes;
 
 use super::sizes::{fitting, value_bytes};
 use super::{Fetcher, MergedPage, Purpose, Source};
+use crate::ledger::LedgerQuery;
+use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
-use crate::peer::{ListedRecord, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord, ReadValue};
+use crate::peer::{
+    LedgerRequest, ListedRecord, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord, ReadValue, Release,
+};
 use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::sort;
@@ -44,8 +48,7 @@ impl Fetcher {
         Some(merged)
     }
 
-    /// Fetches records at once. Returns whether all could be stored; `None` if not all were answered. What arrived is
-    /// stored in any case, and before the rate limit applies: the tombstone GC relies on a limit for how long a record
+    /// Fetches records at once. Returns whether all could be stored; `None` if not all were answered. What arrived is stored before the rate limit applies: the tombstone GC relies on a limit for how long a record
     /// is in flight.
     async fn fetch(&mut self, source: Source, wanted: &[ListedRecord]) -> Option<bool> {
         let local = Arc::clone(&self.local);
@@ -57,7 +60,17 @@ impl Fetcher {
                 false => PeerRequest::ReadWhole { key },
             });
         }
-        let PeerResponse { incarnation, replies, .. } = self.peers.exchange(source.node, batch).await;
+        // No record is stored without the entries of its key.
+        let has_ledger = self.replica.peer_has(source.node, Release::Fourth) && !is_on(Mutation::FetchHasNoEntry);
+        if has_ledger {
+            let queries =
+                wanted.iter().map(|record| LedgerQuery { key: &record.key, ..LedgerQuery::default() }).collect();
+            batch.push(&PeerRequest::Ledger(LedgerRequest::Show { queries, ballot: None }));
+        }
+        let PeerResponse { incarnation, mut replies, .. } = self.peers.exchange(source.node, batch).await;
+        if has_ledger && self.merge_excerpt(replies.pop()).is_none() {
+            replies.clear();
+        }
         // A later process may have lost what was listed, or have loaded an outdated directory.
         if (source.is_syncing || self.purpose == Purpose::Move) && incarnation != source.incarnation {
             return None;

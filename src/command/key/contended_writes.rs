@@ -1,7 +1,4 @@
-//! While a member is down or syncing, plain writes are carried out as updates.
-//!
-//! A plain write that another write overtakes at one replica needs the word of the others, or an inquiry of all nodes.
-//! Without one of them it would end INDETERMINATE. Updates of a key are put in order before any replica shows them.
+//! For a while after a plain write was left in doubt, those of its slot are carried out as updates (`coordinator/writes/contended_slots.rs`).
 
 use bytes::Bytes;
 
@@ -12,13 +9,14 @@ use crate::ring::Slot;
 
 /// Whether the plain write of the key at this argument has to be an update.
 #[inline]
-pub(super) fn is_degraded_write(context: &Context<'_>, key: usize) -> bool {
-    context.batch.is_degraded && may_write_as_update(context, key)
+pub(super) fn is_contended_write(context: &Context<'_>, key: usize) -> bool {
+    context.batch.has_contended_slots && may_write_as_update(context, key)
 }
 
 #[cold]
 fn may_write_as_update(context: &Context<'_>, key: usize) -> bool {
-    context.write_way(Motive::Degraded, std::iter::once(key)) == WriteWay::Update
+    context.server.coordinator.contended_slots.contains(Slot::of_key(context.request.arg(key)), context.now)
+        && context.write_way(Motive::Contention, std::iter::once(key)) == WriteWay::Update
 }
 
 /// Serves SET, SETEX or PSETEX as an update.

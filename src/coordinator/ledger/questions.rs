@@ -1,0 +1,137 @@
+//! Sends requests to the ledgers of several nodes, and takes their replies as they come.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use super::serve::serve;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::silence::Silence;
+use crate::ledger::{Excerpt, LedgerQuery, Standing};
+use crate::peer::{Exchange, LedgerRequest, PeerMessage, PeerReply, PeerRequest, Release};
+use crate::ring::{NodeNumber, Slot};
+use crate::version::Version;
+
+/// What has come of a request.
+pub(super) enum Answer {
+    Reply(PeerReply),
+    /// The node runs a release without a ledger. No request is decided while it is a member, so it agrees to everything.
+    NoLedger,
+}
+
+/// Requests whose answers were not taken yet.
+pub(super) struct Questions<'a> {
+    coordinator: &'a ConsistentHashingKvStore,
+    answered: Vec<(NodeNumber, Answer)>,
+    in_flight: Vec<(NodeNumber, Exchange)>,
+}
+
+impl<'a> Questions<'a> {
+    /// Sends a request to each of these nodes that can be reached. This node may be among them.
+    pub(super) fn ask<'r>(
+        coordinator: &'a ConsistentHashingKvStore,
+        nodes: impl IntoIterator<Item = NodeNumber>,
+        request_for: impl Fn(NodeNumber) -> LedgerRequest<'r>,
+    ) -> Self {
+        let mut questions = Self { coordinator, answered: Vec::new(), in_flight: Vec::new() };
+        for node in nodes.into_iter().filter(|&node| coordinator.incarnation_of(node).is_some()) {
+            if node == coordinator.replica.number {
+                questions.answered.push((node, Answer::Reply(serve(coordinator, node, &request_for(node)))));
+            } else if coordinator.replica.peer_has(node, Release::Fourth) {
+                let mut message = PeerMessage::new();
+                message.push(&PeerRequest::Ledger(request_for(node)));
+                questions.in_flight.push((node, coordinator.peers.exchange(node, message)));
+            } else {
+                questions.answered.push((node, Answer::NoLedger));
+            }
+        }
+        questions
+    }
+
+    /// The next answer; `None` once the nodes that are left have failed or are silent.
+    pub(super) async fn next(&mut self) -> Option<(NodeNumber, Answer)> {
+        let silence = Silence(self.coordinator);
+        while self.answered.is_empty() && !self.in_flight.is_empty() {
+            match timeout(silence.check_interval(), self.receive()).await {
+                Ok(()) => {}
+                Err(_) => self.in_flight.retain(|&(node, _)| !silence.may_give_up(node)),
+            }
+        }
+        self.answered.pop()
+    }
+
+    /// Waits until an exchange has ended.
+    fn receive(&mut self) -> impl Future<Output = ()> {
+        poll_fn(|context| {
+            let before = self.in_flight.len();
+            self.in_flight.retain_mut(|(node, exchange)| {
+                let Poll::Ready(mut response) = Pin::new(exchange).poll(context) else { return true };
+                self.answered.extend(response.replies.pop().map(|reply| (*node, Answer::Reply(reply))));
+                false
+            });
+            if self.in_flight.len() < before { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+}
+
+impl Answer {
+    /// The excerpt for so many queries. A node without a ledger has forgotten everything up to `version`.
+    pub(super) fn into_excerpt(self, queries: usize, version: Version) -> Option<Excerpt> {
+        match self {
+            Self::Reply(PeerReply::Text(bytes)) => {
+                Excerpt::decode(&bytes).filter(|excerpt| excerpt.standings.len() == queries)
+            }
+            Self::Reply(_) => None,
+            Self::NoLedger => Some(Excerpt {
+                forgotten: version.hlc(),
+                standings: vec![Standing::Counted; queries],
+                ..Excerpt::default()
+            }),
+        }
+    }
+}
+
+/// Sends an excerpt to the replicas of these slots at once. The future says whether a quorum of each has stored it.
+pub(in crate::coordinator) fn spread<'a>(
+    coordinator: &'a ConsistentHashingKvStore,
+    excerpt: &Excerpt,
+    slots: &'a [Slot],
+) -> impl Future<Output = bool> + use<'a> {
+    let bytes = excerpt.encode();
+    let nodes = coordinator.replicas_of(slots.iter().copied());
+    let mut questions = Questions::ask(coordinator, nodes, |_| LedgerRequest::Store(&bytes));
+    async move {
+        let mut holders = Vec::new();
+        while !slots.iter().all(|&slot| are_quorum(coordinator, &holders, slot)) {
+            match questions.next().await {
+                Some((node, Answer::Reply(PeerReply::Ok) | Answer::NoLedger)) => holders.push(node),
+                Some(_) => {}
+                None => return false,
+            }
+        }
+        true
+    }
+}
+
+/// Whether a write quorum of a slot is among these nodes.
+pub(super) fn are_quorum(coordinator: &ConsistentHashingKvStore, nodes: &[NodeNumber], slot: Slot) -> bool {
+    let replicas = coordinator.replica.topology.replicas(slot);
+    replicas.iter().filter(|node| nodes.contains(node)).count() >= coordinator.quorum().write.into()
+}
+
+/// What a replica has to store before a copy of the record that `holder` has shown; `None` if that does not answer.
+pub(in crate::coordinator) async fn excerpt_for_copy(
+    coordinator: &ConsistentHashingKvStore,
+    holder: NodeNumber,
+    key: Bytes,
+    version: Version,
+) -> Option<Excerpt> {
+    let query = LedgerQuery { key: &key, since: version, ..LedgerQuery::default() };
+    let request = |_| LedgerRequest::Show { queries: vec![query.clone()], ballot: None };
+    let (_, answer) = Questions::ask(coordinator, [holder], request).next().await?;
+    let excerpt = answer.into_excerpt(1, version).filter(|excerpt| excerpt.standings != [Standing::Uncounted])?;
+    Some(Excerpt { forgotten: excerpt.forgotten.min(version.hlc()), ..excerpt })
+}

@@ -1,0 +1,149 @@
+//! The *review*: what an attempt asks the ledgers between its prepare and its write. Most attempts need none.
+//!
+//! | the attempt | it has to |
+//! |---|---|
+//! | decides requests in doubt, or settles transactions | read the entries of a quorum, and put those on a quorum that too few have |
+//! | builds on an update that too few replicas have shown | put the entry of that on a quorum |
+//! | builds on an open plain write that too few have shown | see that a quorum has not gone past it, for what it has instead may have ended before that write began |
+//! | relies on an open plain write, and leaves the key as it is | mark that write |
+//! | has too many keys for an entry | have a quorum forget all up to its ballot |
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+use smallvec::SmallVec;
+
+use super::marks::{OpenWrite, mark};
+use super::questions::{Questions, are_quorum, spread};
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::ledger::{Doubt, Entry, Excerpt, LedgerQuery, Standing};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::LedgerRequest;
+use crate::ring::{NodeNumber, Slot};
+use crate::store::ascending_slots;
+use crate::version::{Hlc, Version};
+
+type Nodes = SmallVec<[NodeNumber; 5]>;
+
+/// What one attempt has to do.
+#[derive(Default)]
+pub(in crate::coordinator) struct Review {
+    pub ballot: Version,
+    pub keys: Vec<ReviewedKey>,
+    pub marks: Vec<OpenWrite>,
+    /// The slots that it uses without leaving an entry.
+    pub unrecorded: Vec<Slot>,
+}
+
+/// A key whose entries it reads.
+pub(in crate::coordinator) struct ReviewedKey {
+    pub slot: Slot,
+    pub name: Bytes,
+    pub base: Version,
+    /// The replicas that have shown the base, if they are too few.
+    pub few_holders: Option<Nodes>,
+    pub since: Version,
+    pub doubts: Vec<Doubt>,
+}
+
+/// What the replicas of one key have answered.
+#[derive(Clone, Default)]
+struct Tally {
+    counted: u16,
+    /// Those of them that have not gone past the base.
+    admitting: u16,
+    has_holder: bool,
+    has_entry_of_base: bool,
+}
+
+/// What all replicas have answered.
+#[derive(Default)]
+struct Answers {
+    /// Each entry, and the nodes that have it.
+    entries: BTreeMap<Bytes, Nodes>,
+    forgotten: Hlc,
+}
+
+impl Tally {
+    fn is_enough(&self, key: &ReviewedKey, needed: u16, is_base_open: impl FnOnce() -> bool) -> bool {
+        let admits_base = || self.admitting >= needed || !is_base_open() || is_on(Mutation::BaseIsNotRechecked);
+        self.counted >= needed
+            && (key.few_holders.is_none() || self.has_entry_of_base || self.has_holder && admits_base())
+    }
+}
+
+impl Review {
+    /// Carries it out, and returns the entries of its keys. `None`: the attempt must not go on.
+    pub(in crate::coordinator) async fn run(self, coordinator: &ConsistentHashingKvStore) -> Option<Excerpt> {
+        let positions = self.keys.iter().enumerate().map(|(position, key)| (&key.name[..], position)).collect();
+        let Answers { entries, mut forgotten } = self.collect(coordinator, &positions).await?;
+        let is_rare = |(bytes, nodes): &(&Bytes, &Nodes)| {
+            let keys = Entry::decode(bytes).into_iter().filter(|entry| !entry.is_mark).flat_map(|entry| entry.keys);
+            keys.filter_map(|key| positions.get(key.name))
+                .any(|&position| !are_quorum(coordinator, nodes, self.keys[position].slot))
+        };
+        let rare: Vec<Bytes> = entries.iter().filter(is_rare).map(|(bytes, _)| bytes.clone()).collect();
+        let mut slots = self.unrecorded.clone();
+        if !slots.is_empty() {
+            forgotten = self.ballot.hlc();
+        }
+        if !is_on(Mutation::RareEntryIsNotSpread) {
+            let is_concerned = |key: &&ReviewedKey| !rare.is_empty() || key.since.hlc() <= forgotten;
+            slots.extend(self.keys.iter().filter(is_concerned).map(|key| key.slot));
+        }
+        let slots = ascending_slots(slots.into_iter());
+        let is_spread = spread(coordinator, &Excerpt { forgotten, entries: rare, ..Excerpt::default() }, &slots);
+        let is_done = !mark(coordinator, &self.marks).await.contains(&false) && is_spread.await;
+        is_done.then(|| Excerpt { forgotten, entries: entries.into_keys().collect(), ..Excerpt::default() })
+    }
+
+    /// Asks the replicas of the keys, until their answers are enough.
+    async fn collect(
+        &self,
+        coordinator: &ConsistentHashingKvStore,
+        positions: &HashMap<&[u8], usize>,
+    ) -> Option<Answers> {
+        let replica = &coordinator.replica;
+        let kept_by = |node: NodeNumber| {
+            self.keys.iter().enumerate().filter(move |(_, key)| replica.topology.replicas(key.slot).contains(node))
+        };
+        let request = |node| {
+            let queries = kept_by(node).map(|(_, key)| LedgerQuery {
+                key: &key.name,
+                since: key.since,
+                base: key.base,
+                doubts: key.doubts.clone(),
+            });
+            LedgerRequest::Show { queries: queries.collect(), ballot: Some(self.ballot) }
+        };
+        let mut questions =
+            Questions::ask(coordinator, coordinator.replicas_of(self.keys.iter().map(|key| key.slot)), request);
+        let is_enough = |(key, tally): (&ReviewedKey, &Tally)| {
+            tally.is_enough(key, coordinator.quorum().write, || replica.is_open_write(&key.name, key.base))
+        };
+        let mut tallies = vec![Tally::default(); self.keys.len()];
+        let mut answers = Answers::default();
+        while !self.keys.iter().zip(&tallies).all(is_enough) {
+            let (node, answer) = questions.next().await?;
+            let Some(excerpt) = answer.into_excerpt(kept_by(node).count(), self.ballot) else { continue };
+            for ((position, key), standing) in kept_by(node).zip(excerpt.standings) {
+                if standing != Standing::Uncounted {
+                    let tally = &mut tallies[position];
+                    tally.counted += 1;
+                    tally.admitting += u16::from(standing == Standing::Counted);
+                    tally.has_holder |= key.few_holders.as_ref().is_some_and(|holders| holders.contains(&node));
+                    answers.forgotten = answers.forgotten.max(excerpt.forgotten);
+                }
+            }
+            for bytes in &excerpt.entries {
+                let entry = Entry::decode(bytes)?;
+                for &position in entry.keys.iter().filter_map(|key| positions.get(key.name)) {
+                    tallies[position].has_entry_of_base |= !entry.is_mark && entry.ballot == self.keys[position].base;
+                }
+                answers.entries.entry(bytes.clone()).or_default().push(node);
+            }
+        }
+        Some(answers)
+    }
+}

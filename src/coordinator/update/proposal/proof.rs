@@ -1,0 +1,209 @@
+//! The proof that an attempt leaves in the ledgers (`crate::ledger`): what it has to review first, what follows from that, and its entries.
+
+use bytes::Bytes;
+use foldhash::HashMap;
+use smallvec::SmallVec;
+
+use super::context::StepContext;
+use super::key::{KeyState, KeyVersions, ProposalKey};
+use crate::coordinator::ledger::marks::OpenWrite;
+use crate::coordinator::ledger::publications::Publication;
+use crate::coordinator::ledger::review::{Review, ReviewedKey};
+use crate::coordinator::update::decision::Decision;
+use crate::coordinator::update::queued_update::QueuedUpdate;
+use crate::coordinator::update::request::Action;
+use crate::coordinator::update::workspace::{STORED_BYTES_MAX, Workspace};
+use crate::ledger::{Doubt, Entry, Excerpt, Fate, History, KeyUse, Receipt, Verdict};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::UpdateResult;
+use crate::ring::Slot;
+use crate::store::{ascending_slots, is_commit_record};
+use crate::version::Version;
+
+/// An entry has so many times the keys that a transaction can send at once, and so many bytes of their names.
+const KEYS_FACTOR_MAX: usize = 4;
+const NAME_BYTES_MAX: usize = 8 << 20;
+/// It has so many bytes of replies. Further receipts have none.
+const REPLY_BYTES_MAX: usize = (8 << 20) + STORED_BYTES_MAX;
+
+/// What the current attempt has found in the ledgers, and what it leaves there.
+#[derive(Default)]
+pub(super) struct Proof {
+    /// Whether the attempt leaves entries.
+    pub(super) is_recorded: bool,
+    /// The decisions by the ids of their requests, each with the versions that its request has written.
+    pub(super) decisions: HashMap<Version, (Decision, KeyVersions)>,
+    /// What has to be published if the attempt succeeds: by requests that it decides, then by its own.
+    pub(super) publications: Vec<Publication>,
+    pub(super) has_own_publication: bool,
+}
+
+/// The requests that these updates decide. Such updates are in groups of one key.
+fn doubts(updates: &[QueuedUpdate]) -> impl Iterator<Item = Doubt> {
+    updates
+        .iter()
+        .filter_map(|update| if let Action::Decide(doubt) = update.command.action { Some(doubt) } else { None })
+}
+
+/// From which version on an attempt gives a verdict on its keys, if it does.
+fn verdict_since(updates: &[QueuedUpdate], settles: bool) -> Option<Version> {
+    if settles && !is_on(Mutation::SettlingHasNoVerdict) {
+        Some(Version::default())
+    } else {
+        doubts(updates).map(|doubt| doubt.id).min()
+    }
+}
+
+/// The receipts of the updates that have an id and an effect, each with the key by which it has to be found.
+pub(super) fn receipts<'a>(
+    updates: &'a [QueuedUpdate],
+    computed: &'a Workspace,
+) -> impl Iterator<Item = (&'a Bytes, Receipt<'a>)> {
+    updates.iter().zip(&computed.outputs).filter_map(|(update, output)| {
+        let id = update.id?;
+
+        (output.has_effect() && !is_on(Mutation::NoReceipts))
+            .then(|| (&update.command.keys[id.key], Receipt { id: id.version, reply: &output.reply }))
+    })
+}
+
+impl Proof {
+    /// Begins the proof of an attempt whose keys were read and computed. Returns its review if it needs one.
+    pub(super) fn plan(
+        &mut self,
+        keys: &[ProposalKey],
+        updates: &[QueuedUpdate],
+        (is_atomic, settles): (bool, bool),
+        context: &StepContext<'_>,
+    ) -> Option<Box<Review>> {
+        let topology = context.cluster.topology;
+        if !topology.quorum.keeps_ledgers() {
+            return None;
+        }
+        self.is_recorded = is_atomic
+            && keys.len() <= context.cluster.keys_at_once().saturating_mul(KEYS_FACTOR_MAX)
+            && keys.iter().map(|key| key.name.len()).sum::<usize>() <= NAME_BYTES_MAX;
+        let needed = usize::from(topology.quorum.write);
+        let since = verdict_since(updates, settles);
+        let mut review = Review::default();
+        for key in keys {
+            let KeyState::Seen { prepared, .. } = &key.state else { continue };
+            let &ProposalKey { slot, ref name, base, .. } = key;
+            review.ballot = review.ballot.max(prepared.ballot);
+            let is_rare = prepared.holder_count() < needed && base == prepared.base();
+            if !self.is_recorded {
+                review.unrecorded.push(slot);
+            } else if since.is_some() || is_rare {
+                let replicas = topology.replicas(slot).as_slice().iter().zip(&prepared.holders);
+                let few_holders =
+                    is_rare.then(|| replicas.filter(|(_, holds)| **holds).map(|(node, _)| *node).collect());
+                let since = since.into_iter().chain(is_rare.then_some(base)).min().unwrap_or(base);
+                review.keys.push(ReviewedKey {
+                    slot,
+                    name: name.clone(),
+                    base,
+                    few_holders,
+                    since,
+                    doubts: doubts(updates).collect(),
+                });
+            } else if !key.must_be_written(prepared, needed)
+                && context.host.is_open_write(name, base)
+                && !is_on(Mutation::UnchangedLeavesNoMark)
+            {
+                review.marks.push(OpenWrite { slot, key: name.clone(), version: base });
+            }
+        }
+        let is_empty = review.keys.is_empty() && review.marks.is_empty() && review.unrecorded.is_empty();
+        (!is_empty).then(|| Box::new(review))
+    }
+
+    /// Takes the entries that the review has found: gives the keys their verdicts, and decides the requests in doubt.
+    pub(super) fn conclude(
+        &mut self,
+        found: &Excerpt,
+        keys: &mut [ProposalKey],
+        updates: &[QueuedUpdate],
+        settles: bool,
+    ) {
+        let (Some(since), true) = (verdict_since(updates, settles), self.is_recorded) else { return };
+        let entries: Vec<Entry<'_>> = found.entries.iter().filter_map(|bytes| Entry::decode(bytes)).collect();
+        let history = History::new(keys.iter().map(|key| (&key.name[..], key.base)), &entries, found.forgotten);
+        for doubt in doubts(updates) {
+            let decision = match history.fate(&keys[0].name, doubt) {
+                Fate::Done(entry, reply) => self.replay(entry, reply),
+                Fate::Written => (Decision::TookEffect(UpdateResult::unchanged("")), KeyVersions::new()),
+                Fate::NoEffect => (Decision::NoEffect, KeyVersions::new()),
+                Fate::Forgotten => continue,
+            };
+            self.decisions.insert(doubt.id, decision);
+        }
+        self.publications.sort();
+        let verdicts: Vec<_> = keys.iter().map(|key| history.verdict(&key.name, since)).collect();
+        for (key, verdict) in keys.iter_mut().zip(verdicts) {
+            key.verdict = verdict;
+        }
+    }
+
+    /// The decision for a request that has taken effect in an earlier attempt, whose messages are published again.
+    fn replay(&mut self, entry: &Entry<'_>, reply: &[u8]) -> (Decision, KeyVersions) {
+        let is_known = self.publications.iter().any(|known| known.ballot == entry.ballot);
+        if !entry.messages.is_empty() && !is_known && !is_on(Mutation::MessagesDieWithProposer) {
+            self.publications
+                .push(Publication { ballot: entry.ballot, messages: Bytes::copy_from_slice(entry.messages) });
+        }
+        let written = entry.keys.iter().filter(|key| key.is_written && !is_commit_record(key.name));
+        let versions: KeyVersions =
+            written.map(|key| (Slot::of_key(key.name), Bytes::copy_from_slice(key.name), entry.ballot)).collect();
+        let changed_slots = ascending_slots(versions.iter().map(|(slot, ..)| *slot));
+        (Decision::TookEffect(UpdateResult::Done { reply: Bytes::copy_from_slice(reply), changed_slots }), versions)
+    }
+
+    /// Notes the messages of a group that has a transaction or a script. Keyspace events of single commands are not worth the wait.
+    pub(super) fn keep_messages(&mut self, ballot: Version, updates: &[QueuedUpdate], computed: &Workspace) {
+        let has_program = |update: &QueuedUpdate| {
+            update.id.is_some()
+                && update
+                    .command
+                    .members()
+                    .iter()
+                    .any(|member| matches!(member.action, Action::Script(_) | Action::Transaction(_)))
+        };
+        if !computed.messages.is_empty()
+            && updates.iter().any(has_program)
+            && let Some(publication) = Publication::of(ballot, &computed.messages)
+        {
+            self.publications.push(publication);
+            self.has_own_publication = true;
+        }
+    }
+
+    /// The encoded entry of these keys, whose first one carries it. It is empty if the attempt leaves none.
+    pub(super) fn entry<'a>(
+        &'a self,
+        ballot: Version,
+        keys: impl Iterator<Item = &'a ProposalKey>,
+        receipts: impl Iterator<Item = Receipt<'a>>,
+    ) -> Vec<u8> {
+        let used = |key: &'a ProposalKey| KeyUse {
+            name: &key.name,
+            base: key.base,
+            is_written: key.version == ballot,
+            verdict: Verdict(&key.verdict),
+        };
+        let keys: SmallVec<_> = if self.is_recorded { keys.map(used).collect() } else { SmallVec::new() };
+        if keys.is_empty() {
+            return Vec::new();
+        }
+        let mut room = REPLY_BYTES_MAX;
+        let fitting = |receipt: Receipt<'a>| {
+            let reply = if receipt.reply.len() <= room { receipt.reply } else { &[] };
+            room -= reply.len();
+            Receipt { reply, ..receipt }
+        };
+        let messages = match self.publications.last() {
+            Some(own) if self.has_own_publication => &own.messages[..],
+            _ => &[],
+        };
+        Entry { is_mark: false, ballot, keys, receipts: receipts.map(fitting).collect(), messages }.to_vec()
+    }
+}

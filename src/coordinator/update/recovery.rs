@@ -1,0 +1,172 @@
+//! What the client's node does so that a request takes effect exactly once, whichever other node fails.
+//!
+//! A request in doubt is *decided*: an update of its first key reads the ledgers, and returns its stored reply or shuts it out.
+//! A request that has had no effect is sent again under a new id. Both go on for as long as a quorum can be reached, within a limit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::UpdateEngine;
+use super::decision::Decision;
+use super::request::{Action, Traits, Update};
+use super::result::INTERRUPTED;
+use crate::codec::Protocol;
+use crate::coordinator::writes::deferral::pause;
+use crate::coordinator::writes::unfinished::{UnfinishedWrite, WriteFinisher};
+use crate::coordinator::{Outcome, QuorumError, ReplacedRecord};
+use crate::ledger::Doubt;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Reason, UpdateResult};
+use crate::ring::Slot;
+use crate::task::{self, BoxedFuture};
+
+/// For how many `request_timeout`s after its first failure an update is sent again.
+const REPEAT_TIMEOUTS: u32 = 4;
+/// The pauses between the repetitions begin with this one of those of a deferred ack, which is a millisecond by default.
+const FIRST_PAUSE: u32 = 3;
+
+/// Forwards updates until each is done, is refused, lacks a quorum or has used up its time.
+pub(super) async fn forward_until_done(engine: &UpdateEngine, updates: &[Update]) -> Vec<UpdateResult> {
+    let mut results = engine.forward(updates).await;
+    let request_timeout = engine.replica.config.request_timeout();
+    let mut failed_at = None;
+    let mut were_fenced = BTreeSet::new();
+    for repetition in FIRST_PAUSE.. {
+        let left: Vec<usize> =
+            (0..updates.len()).filter(|&position| may_repeat(engine, &updates[position], &results[position])).collect();
+        if left.is_empty() || failed_at.get_or_insert_with(Instant::now).elapsed() >= request_timeout * REPEAT_TIMEOUTS
+        {
+            break;
+        }
+        sleep(pause(repetition, request_timeout)).await;
+        let repeated: Vec<Update> = left.iter().map(|&position| updates[position].clone()).collect();
+        for (position, result) in left.into_iter().zip(Box::pin(engine.forward(&repeated)).await) {
+            if let UpdateResult::NotDone { reason: Reason::Fenced(_), .. } =
+                std::mem::replace(&mut results[position], result)
+            {
+                were_fenced.insert(position);
+            }
+        }
+    }
+    for position in were_fenced {
+        reword_after_doubt(&mut results[position]);
+    }
+    results
+}
+
+/// An update that was in doubt is not called reverted or unwritten: a read of one replica may have shown an attempt of it.
+pub(super) fn reword_after_doubt(result: &mut UpdateResult) {
+    if let UpdateResult::NotDone { reason, message } = result
+        && is_passing(*reason)
+    {
+        *message = INTERRUPTED.into();
+    }
+}
+
+fn is_passing(reason: Reason) -> bool {
+    matches!(reason, Reason::Unavailable | Reason::InUseAt(_) | Reason::Contended | Reason::Fenced(_))
+}
+
+/// Whether an update with this result can safely be sent again, and may succeed then.
+fn may_repeat(engine: &UpdateEngine, update: &Update, result: &UpdateResult) -> bool {
+    let is_safe = match result {
+        UpdateResult::Done { .. } => false,
+        UpdateResult::NotDone { reason, .. } => is_passing(*reason),
+        UpdateResult::Unknown { .. } => !update.has_effect(),
+    };
+    is_safe && engine.replica.reaches_quorums(update.keys.iter().map(|key| &key[..]))
+        // The keys that it does not name may be those without a quorum.
+        && !(update.is_open() && engine.coordinator.blocked_by_dead_nodes().is_some())
+}
+
+/// Decides requests, each of which comes with its first key.
+pub(super) fn decide(engine: &UpdateEngine, doubts: Vec<(Bytes, Doubt)>) -> BoxedFuture<'_, Vec<Decision>> {
+    task::boxed(async move {
+        let replica = &engine.replica;
+        let mut decisions = vec![Decision::Unknown; doubts.len()];
+        let is_decidable = |(_, (key, _)): &(usize, (Bytes, Doubt))| {
+            replica.decides_doubts()
+                && replica.reaches_quorums([&key[..]].into_iter())
+                && !is_on(Mutation::DoubtIsNotDecided)
+        };
+        let decidable = doubts.into_iter().enumerate().filter(is_decidable);
+        let (positions, updates): (Vec<_>, Vec<_>) =
+            decidable.map(|(position, (key, doubt))| (position, Update::decision(key, doubt))).unzip();
+        for (position, result) in positions.into_iter().zip(forward_until_done(engine, &updates).await) {
+            decisions[position] = Decision::of(&result);
+        }
+        for decision in &decisions {
+            let counter = match decision {
+                Decision::Unknown => &replica.convergence.undecided_requests,
+                Decision::TookEffect(_) | Decision::NoEffect => &replica.convergence.decided_requests,
+            };
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+        decisions
+    })
+}
+
+impl WriteFinisher for UpdateEngine {
+    fn finish_writes(self: Arc<Self>, writes: Vec<UnfinishedWrite>) -> BoxedFuture<'static, Vec<Outcome>> {
+        task::boxed(async move {
+            let doubt = |write: &UnfinishedWrite| {
+                Some((write.key.clone(), Doubt { id: write.in_doubt?, is_plain_write: true }))
+            };
+            let mut decisions = decide(&self, writes.iter().filter_map(doubt).collect()).await.into_iter();
+            let mut outcomes = Vec::with_capacity(writes.len());
+            let mut left = Vec::new();
+            for (position, write) in writes.iter().enumerate() {
+                outcomes.push(Outcome::Failed(write.error.clone()));
+                match write.in_doubt.and_then(|_| decisions.next()) {
+                    None | Some(Decision::NoEffect) => left.push(position),
+                    Some(Decision::TookEffect(_)) => outcomes[position] = Outcome::Written(ReplacedRecord::default()),
+                    Some(Decision::Unknown) => {}
+                }
+            }
+            let results = self.update(left.iter().map(|&position| update_of(&writes[position])).collect()).await;
+            if results.iter().any(|result| matches!(result, UpdateResult::Unknown { .. })) {
+                // Such a repetition may take effect late. So the first stamp stays open until the reads that have found it are over.
+                sleep(self.replica.config.request_timeout()).await;
+            }
+            for (position, result) in left.into_iter().zip(results) {
+                match result {
+                    UpdateResult::Done { changed_slots, .. } => {
+                        outcomes[position] = Outcome::Written(ReplacedRecord {
+                            live: !changed_slots.is_empty(),
+                            ..ReplacedRecord::default()
+                        });
+                    }
+                    UpdateResult::NotDone { .. } => {}
+                    UpdateResult::Unknown { .. } => {
+                        let needed = self.coordinator.quorum().write;
+                        outcomes[position] =
+                            Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed, reason: None });
+                    }
+                }
+            }
+            // The next read of these clients does not follow the writes on the same links.
+            let slots = writes.iter().map(|write| Slot::of_key(&write.key));
+            let elsewhere: Vec<Slot> = slots.filter(|&slot| !self.coordinator.is_replica(slot)).collect();
+            if !elsewhere.is_empty() {
+                self.coordinator.wait_for_updates(elsewhere).await;
+            }
+            outcomes
+        })
+    }
+}
+
+/// The update that does what a plain write does.
+fn update_of(UnfinishedWrite { key, value, expires_at, .. }: &UnfinishedWrite) -> Update {
+    let words = match (value.clone(), expires_at) {
+        (None, _) => vec!["DEL".into(), key.clone()],
+        (Some(value), None) => vec!["SET".into(), key.clone(), value],
+        (Some(value), Some(at)) => {
+            vec!["SET".into(), key.clone(), value, "PXAT".into(), at.0.max(1).to_string().into()]
+        }
+    };
+    Update::new(Action::Command(words), [key.clone()].into(), Traits::empty(), Protocol::Resp2)
+}

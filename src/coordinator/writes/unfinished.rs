@@ -1,0 +1,29 @@
+//! Plain writes that have missed their quorum although one can be reached. The update engine finishes them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::coordinator::error::QuorumError;
+use crate::coordinator::operation::Outcome;
+use crate::task::BoxedFuture;
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// One such write.
+#[derive(Clone)]
+pub(in crate::coordinator) struct UnfinishedWrite {
+    pub key: Bytes,
+    pub value: Option<Bytes>,
+    pub expires_at: Option<UnixMs>,
+    /// Its last stamp, if that could not be reverted.
+    pub in_doubt: Option<Version>,
+    /// What its client is told if it cannot be finished.
+    pub error: QuorumError,
+}
+
+/// The way from a batch up to the update engine.
+pub(in crate::coordinator) trait WriteFinisher: Send + Sync {
+    /// Has writes of different keys take effect once, and returns their outcomes in order.
+    fn finish_writes(self: Arc<Self>, writes: Vec<UnfinishedWrite>) -> BoxedFuture<'static, Vec<Outcome>>;
+}

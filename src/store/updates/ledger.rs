@@ -1,0 +1,293 @@
+//! The entries of this node's ledger (`crate::ledger`), found by their keys and dropped by their ballots.
+//!
+//! Entries may be dropped at any time. The ledger remembers up to which time it has done so, and no request up to then is decided by it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use foldhash::HashSet;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+
+use crate::ledger::{Entry, Excerpt};
+use crate::mutation::{Mutation, is_on};
+use crate::version::{Hlc, Version};
+
+/// The most memory of a ledger. Under a `maxmemory` it is less.
+const LEDGER_BYTES_MAX: usize = 128 << 20;
+/// An entry that takes more than this fraction of it is kept without its replies, so that it does not push all others out.
+const ENTRY_DIVISOR: usize = 4;
+/// How many locks the rows are spread over.
+const SHARDS: usize = 256;
+/// A page of the whole ledger ends with the shard with which it has so many bytes.
+const PAGE_BYTES: usize = 1 << 20;
+/// An entry with a short key and a short reply needs no allocation of its own.
+const INLINE_BYTES: usize = 128;
+
+/// The states of an entry. One that was shown cannot be withdrawn, and one that was withdrawn is not shown.
+const UNSEEN: u8 = 0;
+const SHOWN: u8 = 1;
+const WITHDRAWN: u8 = 2;
+
+/// The ledger of one node.
+pub struct Ledger {
+    /// By the hash of the key. Each shard is sorted by [`RowId`], so rows come at its end and go at its front.
+    shards: Box<[Mutex<VecDeque<Row>>]>,
+    bytes: AtomicUsize,
+    bytes_max: AtomicUsize,
+    forgotten: AtomicU64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RowId {
+    ballot: Version,
+    hash: u64,
+    is_mark: bool,
+}
+
+/// One key of an entry.
+struct Row {
+    id: RowId,
+    is_first: bool,
+    entry: Arc<HeldEntry>,
+}
+
+struct HeldEntry {
+    state: AtomicU8,
+    bytes: SmallVec<[u8; INLINE_BYTES]>,
+}
+
+/// Collects the entries of several keys, each once.
+#[derive(Default)]
+pub(in crate::store) struct ShownEntries {
+    entries: Vec<Arc<HeldEntry>>,
+    addresses: HashSet<usize>,
+    bytes: usize,
+}
+
+impl HeldEntry {
+    /// Gives it this state, unless it has the other final one. Returns whether it has it now.
+    fn enter(&self, state: u8) -> bool {
+        let changed = self.state.compare_exchange(UNSEEN, state, Ordering::AcqRel, Ordering::Acquire);
+        changed.is_ok() || changed == Err(state)
+    }
+}
+
+impl Row {
+    fn bytes(&self) -> usize {
+        let spilled = if self.entry.bytes.spilled() { self.entry.bytes.len() } else { 0 };
+        size_of::<Self>() + if self.is_first { size_of::<HeldEntry>() + spilled } else { 0 }
+    }
+}
+
+impl ShownEntries {
+    fn add(&mut self, entry: &Arc<HeldEntry>) {
+        if entry.enter(SHOWN) && self.addresses.insert(Arc::as_ptr(entry).addr()) {
+            self.bytes += entry.bytes.len();
+            self.entries.push(Arc::clone(entry));
+        }
+    }
+}
+
+impl Ledger {
+    pub(in crate::store) fn new() -> Self {
+        Self {
+            shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            bytes: AtomicUsize::new(0),
+            bytes_max: LEDGER_BYTES_MAX.into(),
+            forgotten: AtomicU64::new(0),
+        }
+    }
+
+    /// The memory of its entries.
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Sets the memory beyond which the oldest entries are dropped although they may be needed.
+    pub fn set_bytes_max(&self, bytes: usize) {
+        self.bytes_max.store(bytes.min(LEDGER_BYTES_MAX), Ordering::Relaxed);
+    }
+
+    /// The time up to which entries may be missing.
+    pub(crate) fn forgotten(&self) -> Hlc {
+        Hlc(self.forgotten.load(Ordering::Acquire))
+    }
+
+    /// Notes that entries up to this time may be missing.
+    pub fn forget_up_to(&self, time: Hlc) {
+        self.forgotten.fetch_max(time.0, Ordering::AcqRel);
+    }
+
+    /// Whether a tombstone of this version has to stay. Without it, the next base of its key would step over the entries before.
+    pub(in crate::store) fn needs_tombstone(&self, version: Version) -> bool {
+        self.bytes() > 0 && version.hlc() > self.forgotten() && !is_on(Mutation::TombstoneGoesBeforeLedger)
+    }
+
+    /// Adds the entry that `bytes` encode, unless it is here. One that `was_shown` by another node cannot be withdrawn.
+    pub(in crate::store) fn insert(
+        &self,
+        entry: &Entry<'_>,
+        bytes: &[u8],
+        was_shown: bool,
+        hash: impl Fn(&[u8]) -> u64,
+    ) {
+        if entry.ballot.hlc() <= self.forgotten() {
+            return;
+        }
+        let state = AtomicU8::new(if was_shown { SHOWN } else { UNSEEN });
+        let is_too_long = bytes.len() > INLINE_BYTES.max(self.bytes_max.load(Ordering::Relaxed) / ENTRY_DIVISOR);
+        let bytes = if is_too_long { entry.without_replies().to_vec().into() } else { SmallVec::from_slice(bytes) };
+        let held = Arc::new(HeldEntry { state, bytes });
+        for (position, key) in entry.keys.iter().enumerate() {
+            let id = RowId { ballot: entry.ballot, hash: hash(key.name), is_mark: entry.is_mark };
+            self.insert_row(Row { id, is_first: position == 0, entry: Arc::clone(&held) }, was_shown);
+        }
+        if self.bytes() > self.bytes_max.load(Ordering::Relaxed) {
+            self.make_room();
+        }
+    }
+
+    fn insert_row(&self, row: Row, was_shown: bool) {
+        let mut shard = self.shard(row.id.hash).lock();
+        let bytes = row.bytes();
+        if shard.back().is_none_or(|last| last.id < row.id) {
+            shard.push_back(row);
+        } else {
+            match shard.binary_search_by_key(&row.id, |known| known.id) {
+                Err(position) => shard.insert(position, row),
+                // Its revert has failed elsewhere.
+                Ok(position) if was_shown => return shard[position].entry.state.store(SHOWN, Ordering::Release),
+                Ok(_) => return,
+            }
+        }
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether this version of a key is known to be the write of an update.
+    pub(in crate::store) fn has_attempt(&self, hash: u64, ballot: Version) -> bool {
+        self.with_attempt(hash, ballot, |_| ()).is_some()
+    }
+
+    /// Withdraws the entry that the write of a key has carried, if any. False if it was shown, so that the write has to stay.
+    pub(in crate::store) fn withdraw(&self, hash: u64, ballot: Version) -> bool {
+        is_on(Mutation::RevertKeepsEntry)
+            || self.with_attempt(hash, ballot, |row| !row.is_first || row.entry.enter(WITHDRAWN)).unwrap_or(true)
+    }
+
+    fn with_attempt<T>(&self, hash: u64, ballot: Version, look: impl FnOnce(&Row) -> T) -> Option<T> {
+        let shard = self.shard(hash).lock();
+        let position = shard.binary_search_by_key(&RowId { ballot, hash, is_mark: false }, |row| row.id).ok()?;
+        Some(look(&shard[position]))
+    }
+
+    /// Adds the entries of a key from `since` on to `shown`.
+    pub(in crate::store) fn show(&self, hash: u64, since: Version, shown: &mut ShownEntries) {
+        let shard = self.shard(hash).lock();
+        for row in shard.iter().rev().take_while(|row| row.id.ballot >= since).filter(|row| row.id.hash == hash) {
+            shown.add(&row.entry);
+        }
+    }
+
+    /// The page of all entries that begins at this position.
+    pub(crate) fn page(&self, from: usize) -> Excerpt {
+        let mut shown = ShownEntries::default();
+        let mut next = from.min(SHARDS);
+        while next < SHARDS && shown.bytes < PAGE_BYTES {
+            self.shards[next].lock().iter().filter(|row| row.is_first).for_each(|row| shown.add(&row.entry));
+            next += 1;
+        }
+        Excerpt { next: next % SHARDS, ..self.excerpt(&shown) }
+    }
+
+    /// The excerpt with these entries, by their ballots.
+    pub(in crate::store) fn excerpt(&self, shown: &ShownEntries) -> Excerpt {
+        let mut entries: Vec<Bytes> = shown.entries.iter().map(|entry| Bytes::copy_from_slice(&entry.bytes)).collect();
+        entries.sort_unstable();
+        // Read last, so that it covers what was dropped while the entries were collected.
+        Excerpt { forgotten: self.forgotten(), entries, ..Excerpt::default() }
+    }
+
+    /// Drops the entries below this time.
+    pub fn drop_below(&self, time: Hlc) {
+        for shard in &self.shards {
+            let mut shard = shard.lock();
+            let len = shard.len();
+            let count = shard.partition_point(|row| row.id.ballot.hlc() < time);
+            if count > 0 {
+                self.forget_up_to(shard[count - 1].id.ballot.hlc());
+                self.bytes.fetch_sub(shard.drain(..count).map(|row| row.bytes()).sum(), Ordering::Relaxed);
+                let capacity = if count == len { 0 } else { 2 * len };
+                shard.shrink_to(capacity);
+            }
+        }
+    }
+
+    /// Drops the oldest eighth of the time that the entries span, until they fit.
+    #[cold]
+    fn make_room(&self) {
+        let span_of = |shard: &Mutex<VecDeque<Row>>| {
+            let shard = shard.lock();
+            Some((shard.front()?.id.ballot.hlc().0, shard.back()?.id.ballot.hlc().0))
+        };
+        let join = |one: (u64, u64), other: (u64, u64)| (one.0.min(other.0), one.1.max(other.1));
+        while self.bytes() > self.bytes_max.load(Ordering::Relaxed)
+            && let Some((oldest, newest)) = self.shards.iter().filter_map(span_of).reduce(join)
+            && oldest < u64::MAX
+        {
+            self.drop_below(Hlc(oldest + (newest - oldest) / 8).next());
+        }
+    }
+
+    fn shard(&self, hash: u64) -> &Mutex<VecDeque<Row>> {
+        &self.shards[usize::from(hash.to_le_bytes()[7]) % SHARDS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::KeyUse;
+
+    fn at(time: u64) -> Version {
+        Version::of_writer(Hlc(time), 1)
+    }
+
+    /// Adds an attempt whose keys have the hashes 1 and 2.
+    fn add(ledger: &Ledger, time: u64) {
+        let keys = [&[1], &[2]].map(|name| KeyUse::written(name, at(0))).into();
+        let entry = Entry { ballot: at(time), keys, ..Entry::default() };
+        ledger.insert(&entry, &entry.to_vec(), false, |name| name[0].into());
+    }
+
+    fn ballots(ledger: &Ledger) -> Vec<u64> {
+        ledger.page(0).entries.iter().map(|entry| Entry::decode(entry).unwrap().ballot.hlc().0).collect()
+    }
+
+    #[test]
+    fn an_entry_is_either_shown_or_withdrawn() {
+        let ledger = Ledger::new();
+        for time in [7, 5, 6, 5] {
+            add(&ledger, time);
+        }
+        assert!(ledger.withdraw(1, at(6)) && ledger.withdraw(2, at(7)));
+        assert_eq!(ballots(&ledger), [5, 7]);
+        assert!(!ledger.withdraw(1, at(5)));
+    }
+
+    #[test]
+    fn a_full_ledger_drops_its_oldest_entries_and_says_so() {
+        let ledger = Ledger::new();
+        ledger.set_bytes_max(10_000);
+        for time in 1..=1000 {
+            add(&ledger, time);
+            assert!(ledger.bytes() <= 10_000);
+        }
+        assert!(ledger.bytes() > 8000);
+        assert_eq!(ballots(&ledger), Vec::from_iter(ledger.forgotten().0 + 1..=1000));
+        ledger.drop_below(Hlc(5000));
+        assert_eq!((ledger.bytes(), ledger.forgotten()), (0, Hlc(1000)));
+    }
+}
