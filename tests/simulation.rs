@@ -29,6 +29,8 @@ mod fixed_scenarios;
 mod jobs;
 #[path = "simulation/large_transaction_scenarios.rs"]
 mod large_transaction_scenarios;
+#[path = "simulation/ledger_scenarios/mod.rs"]
+mod ledger_scenarios;
 #[path = "simulation/member_scenarios.rs"]
 mod member_scenarios;
 #[path = "simulation/mutations.rs"]

@@ -1,0 +1,40 @@
+//! What a decision needs is kept, and a request stays in doubt if it is not.
+
+use std::time::Duration;
+
+use super::steps::{TIMEOUT_MS, attempt, crash, drop_entries, increment_across, majorities, mute, resume, start};
+use crate::support::cluster::{ClientReply, Setup};
+
+/// The replicas ask for the floors several times before the origin gives up on the proposer.
+#[tokio::test(start_paused = true)]
+pub(super) async fn an_entry_stays_while_its_client_waits() {
+    let (cluster, [proposer, _, _, origin]) = start(majorities(4, 3)).await;
+    mute(&cluster, proposer, &[origin]);
+    assert_eq!(cluster.call(origin, "INCR k").await, ClientReply::value(":1"));
+}
+
+#[tokio::test(start_paused = true)]
+pub(super) async fn an_update_whose_entry_was_dropped_is_not_repeated() {
+    let (cluster, [proposer, second, third, origin]) = start(majorities(4, 3).with_two_rounds()).await;
+    let client = attempt(&cluster, [origin, proposer], "INCR k", &[second, third]).await;
+    crash(&cluster, proposer).await;
+    drop_entries(&cluster, &[second, third]);
+    let counted = resume(&cluster, origin, client).await;
+    assert_eq!(cluster.get(origin, "k").await, ClientReply::value("1"));
+    assert!(matches!(counted, ClientReply::Indeterminate(_)), "{counted:?}");
+}
+
+/// In between, there is time to drop the tombstone.
+#[tokio::test(start_paused = true)]
+pub(super) async fn an_update_whose_key_was_deleted_and_made_again_is_not_repeated() {
+    let setup = Setup { anti_entropy: Some(Duration::from_secs(1)), ..majorities(4, 3).with_two_rounds() };
+    let (cluster, [proposer, holder, _, origin]) = start(setup).await;
+    let deletion = async {
+        assert_eq!(cluster.call(holder, "GETDEL k").await, ClientReply::value("1"));
+        cluster.start(proposer);
+        cluster.until_in_sync().await;
+        cluster.sleep_ms(2 * TIMEOUT_MS).await;
+        assert_eq!(cluster.call(holder, "INCR k").await, ClientReply::value(":1"));
+    };
+    assert_eq!(increment_across(&cluster, [origin, proposer, holder], deletion).await, ":1");
+}
