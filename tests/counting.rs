@@ -17,21 +17,14 @@ const PIPELINE: usize = 20;
 #[derive(Default)]
 struct ReplyCounts {
     counted: AtomicUsize,
-    /// Errors of unknown outcome, and commands without a reply.
-    indeterminate: AtomicUsize,
-    /// Errors that say that nothing was written.
-    refused: AtomicUsize,
+    /// Commands whose node died before it replied.
+    unanswered: AtomicUsize,
 }
 
 impl ReplyCounts {
     fn record(&self, reply: &Reply) {
-        let counter = match reply {
-            Reply::Integer(_) => &self.counted,
-            reply if reply.is_error("NOQUORUM") => &self.refused,
-            reply if reply.is_error("INDETERMINATE") => &self.indeterminate,
-            other => panic!("a counter answers a number or says what became of it: {other:?}"),
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
+        assert!(matches!(reply, Reply::Integer(_)), "no increment fails while a quorum is up: {reply:?}");
+        self.counted.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -46,7 +39,7 @@ fn count(mut client: RawClient, counts: &ReplyCounts) {
             match client.try_reply() {
                 Ok(reply) => counts.record(&reply),
                 Err(_) => {
-                    counts.indeterminate.fetch_add(PIPELINE - answered, Ordering::Relaxed);
+                    counts.unanswered.fetch_add(PIPELINE - answered, Ordering::Relaxed);
                     return;
                 }
             }
@@ -94,10 +87,10 @@ fn killing_a_node_neither_loses_nor_repeats_increments() {
         cluster.kill(0);
     });
 
-    let (counted, perhaps) = (counts.counted.into_inner(), counts.indeterminate.into_inner());
+    let (counted, perhaps) = (counts.counted.into_inner(), counts.unanswered.into_inner());
     let sum = sum(&cluster, 1);
     assert!((counted..=counted + perhaps).contains(&sum), "{counted} <= {sum} <= {counted} + {perhaps}");
-    assert!(counted >= 2 * CLIENTS / 3 * TIMES * 9 / 10, "the living nodes go on: {counted}");
+    assert!(counted >= 2 * CLIENTS / 3 * TIMES, "the living nodes count everything: {counted}");
 }
 
 #[test]

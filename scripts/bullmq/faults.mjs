@@ -4,8 +4,7 @@
 //
 // Each node has producers and a worker, which stay with it and connect again when it is back. At the end:
 //   * every job has run, and the queue's events say that it was added once and has ended once;
-//   * a job has ended as failed only if the report of its completion was answered with INDETERMINATE, because the node that carried
-//     it out died. BullMQ takes any error of that report for a failure of the job;
+//   * no job has failed, although BullMQ takes any error in the report of its completion for a failure of the job;
 //   * no job was handed out again after its worker was told that it is completed, and no two workers got the same attempt at a job.
 //     A worker whose node dies keeps the jobs that it has got, and may begin one after it has stalled and was completed elsewhere;
 //   * a job has run more than once only after BullMQ had declared it stalled. That is BullMQ's own rule for a worker that could
@@ -115,7 +114,7 @@ async function check() {
   none('are lost', id => !ended.has(id) || !runs.has(id))
   none('were not added exactly once', id => times('added', id) !== 1)
   none('have not ended exactly once', id => times('completed', id) + times('failed', id) !== 1)
-  none('have failed for another reason than INDETERMINATE', id => failed.has(id) && !failed.get(id).startsWith('INDETERMINATE '))
+  assert.deepEqual([...failed], [], 'jobs that have failed')
   none('were handed out after their completion', id => completed.has(id) && Math.max(...attempts.get(id)) > completed.get(id))
   none('ran twice as the same attempt', id => new Set(attempts.get(id)).size < runs.get(id))
   none('ran again without having stalled', id => runs.get(id) > 1 + times('stalled', id))
@@ -123,7 +122,7 @@ async function check() {
   const stalled = [...added].filter(id => times('stalled', id) > 0)
   const repeated = stalled.filter(id => runs.get(id) > 1)
   console.log(`BullMQ: ${added.size} jobs and ${kills} kills; none is lost, and each has ended once`)
-  console.log(`  ${failed.size} are marked as failed after INDETERMINATE; ${stalled.length} have stalled, of which ${repeated.length} ran again`)
+  console.log(`  ${stalled.length} have stalled, of which ${repeated.length} ran again`)
   for (const [text, times] of errors) console.log(`  ${times} times: ${text}`)
 }
 

@@ -47,8 +47,7 @@ fn transfers_keep_the_total_beside_single_updates_and_when_their_proposer_is_kil
                             0 => client.ask(&["INCRBY", &from, "0"]),
                             _ => client.ask(&["EVAL", TRANSFER, "2", &from, &to]),
                         };
-                        let has_failed = reply.is_error("INDETERMINATE") || reply.is_error("NOQUORUM");
-                        assert!(matches!(reply, Reply::Integer(_)) || is_killed && has_failed, "{reply:?}");
+                        assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
                         if turn == 30 {
                             half_done.send(()).unwrap();
                         }
@@ -61,8 +60,7 @@ fn transfers_keep_the_total_beside_single_updates_and_when_their_proposer_is_kil
             }
         });
         let mut client = cluster.node(1).client();
-        let total = (0..10).map(|_| client.ask(&["EVAL", TOTAL, "0"])).find(|reply| matches!(reply, Reply::Integer(_)));
-        assert_eq!(total, Some(Reply::Integer(0)));
+        assert_eq!(client.ask(&["EVAL", TOTAL, "0"]), Reply::Integer(0));
     }
 }
 
