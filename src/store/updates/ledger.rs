@@ -286,7 +286,7 @@ mod tests {
             assert!(ledger.bytes() <= 10_000);
         }
         assert!(ledger.bytes() > 8000);
-        assert_eq!(ballots(&ledger), Vec::from_iter(ledger.forgotten().0 + 1..=1000));
+        assert_eq!(ballots(&ledger), (ledger.forgotten().0 + 1..=1000).collect::<Vec<_>>());
         ledger.drop_below(Hlc(5000));
         assert_eq!((ledger.bytes(), ledger.forgotten()), (0, Hlc(1000)));
     }
