@@ -11,7 +11,7 @@ use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
-        Mutation::DeferredWriteIsRead => {
+        Mutation::AckIsNotDeferred | Mutation::DeferredWriteIsRead => {
             Some(a_write_is_neither_acknowledged_nor_read_before_the_transaction_that_it_follows)
         }
         Mutation::ReadKeyMayBeNewer => Some(a_slow_transaction_shows_no_later_write_without_an_earlier_one),
@@ -178,7 +178,10 @@ async fn a_released_key_is_not_written_again_when_the_others_return() {
     assert_eq!(cluster.call(0, &format!("DEL {near}")).await, ClientReply::value(":1"));
     cluster.wait_until("its tombstone is gone", |_| (0..3).all(|node| cluster.version_at(node, &near).is_none())).await;
     cluster.network.heal_all();
-    // Until then node 2 would settle the other key alone.
+    // The links come up together, or node 2 would settle the other key alone.
+    for from in cluster.indices() {
+        cluster.indices().for_each(|to| cluster.node(from).coordinator.peers.dial_now(index(to)));
+    }
     cluster.until_linked().await;
     let (_, _, keys) = cluster.node(3).replica().store.undecided_transactions().remove(0);
     let keys = keys.iter().map(|key| &key[..]).collect();
