@@ -110,7 +110,8 @@ async fn hints_survive_repeated_cuts() {
     }
     let mut left = vec![cluster.hints(0, 2).count];
     while *left.last().unwrap() > 0 {
-        heal(&cluster).await;
+        cluster.network.heal_all();
+        cluster.wait_until("node 0 has its link", |cluster| cluster.is_linked(0, 2)).await;
         cluster.sleep_ms(10).await;
         cluster.isolate(2);
         cluster.until_unlinked(2).await;

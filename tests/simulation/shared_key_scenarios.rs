@@ -179,9 +179,7 @@ async fn a_released_key_is_not_written_again_when_the_others_return() {
     cluster.wait_until("its tombstone is gone", |_| (0..3).all(|node| cluster.version_at(node, &near).is_none())).await;
     cluster.network.heal_all();
     // The links come up together, or node 2 would settle the other key alone.
-    for from in cluster.indices() {
-        cluster.indices().for_each(|to| cluster.node(from).coordinator.peers.dial_now(index(to)));
-    }
+    cluster.dial_all();
     cluster.until_linked().await;
     let (_, _, keys) = cluster.node(3).replica().store.undecided_transactions().remove(0);
     let keys = keys.iter().map(|key| &key[..]).collect();

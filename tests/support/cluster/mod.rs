@@ -360,6 +360,13 @@ impl TestCluster {
         .await;
     }
 
+    /// Has all running nodes dial each other now, and not after their random pauses.
+    pub(crate) fn dial_all(&self) {
+        for from in self.running() {
+            self.indices().for_each(|to| self.node(from).coordinator.peers.dial_now(index(to)));
+        }
+    }
+
     /// Waits until all running nodes are linked and in sync, and know that of each other.
     pub(crate) async fn until_in_sync(&self) {
         self.until_linked().await;
