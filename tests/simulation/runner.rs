@@ -44,13 +44,12 @@ impl SeedResult {
 }
 
 /// Runs one seed on this thread.
-fn run_here(seed: u64) -> SeedResult {
+fn run_here(seed: u64, history: &Arc<History>) -> SeedResult {
     capture_panics();
     PANICS.set(Some(Vec::new()));
-    let history = Arc::new(History::default());
     let ended = panic::catch_unwind(AssertUnwindSafe(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        runtime.expect("a runtime without I/O").block_on(Simulation::run(seed, Arc::clone(&history)))
+        runtime.expect("a runtime without I/O").block_on(Simulation::run(seed, Arc::clone(history)))
     }));
     // This includes the panics of tasks that are not joined.
     let panics = PANICS.take().unwrap_or_default();
@@ -68,14 +67,16 @@ pub(crate) fn run(seed: u64) -> SeedResult {
     let themes = theme::selection();
     let broken_rule = mutation::get();
     let (sender, result) = mpsc::sync_channel(1);
+    let history = Arc::new(History::default());
+    let growing = Arc::clone(&history);
     // Sessions keep some state for each thread, which must not pass from one seed to the next.
     thread::spawn(move || {
         theme::select_themes(themes);
         mutation::set(broken_rule);
-        sender.send(run_here(seed))
+        sender.send(run_here(seed, &growing))
     });
     result.recv_timeout(SEED_TIME_USUAL_MAX).unwrap_or_else(|_| {
-        print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}"));
+        print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}:\n{}", history.render()));
         result.recv().expect("the panics of a seed are caught")
     })
 }

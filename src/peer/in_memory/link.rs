@@ -224,6 +224,8 @@ impl MemoryLink {
             let mut bytes = Vec::new();
             PeerRequest::Watermark(watermark).encode(&mut bytes);
             bytes.extend_from_slice(&outbound.bytes);
+            self.network.show(&outbound.bytes);
+            trace!(from = self.local.0, to = self.status_cell.peer().0, requests = %outbound.bytes.escape_ascii());
             let requests = Payload::Requests { to, bytes: bytes.into(), count: outbound.count };
             self.send(transit, outbound.id, process_id, &requests);
         }
@@ -287,6 +289,7 @@ impl MemoryLink {
     /// Ends the exchange that the replies belong to, if it still waits. If the replies are invalid, closes the
     /// connection.
     fn handle_replies(&self, id: ExchangeId, Replies { replies, fault }: Replies) {
+        trace!(from = self.status_cell.peer().0, to = self.local.0, ?replies);
         let mut queue = self.queue.lock();
         let Some(connection) = queue.connection.as_mut().filter(|connection| connection.is_pending(id)) else { return };
         connection.finish(id, replies, fault.clone(), &self.status_cell);

@@ -33,6 +33,9 @@ pub(super) type ProcessId = u64;
 /// Starts a session of a node, and returns the other end of its connection; `None` if the node takes no connections.
 type Listener = Arc<dyn Fn() -> Option<MemorySocket> + Send + Sync>;
 
+/// Is shown the encoded requests of each message.
+type Watcher = Box<dyn FnMut(&[u8]) + Send>;
+
 /// The network that the nodes of a test share. Clones are the same network.
 #[derive(Clone)]
 pub struct InMemoryNetwork(Arc<SimNetwork>);
@@ -52,6 +55,7 @@ struct NetworkState {
     /// Delays that are not zero.
     delays: VecMap<(NodeNumber, NodeNumber), Duration>,
     faults: FaultRates,
+    watcher: Option<Watcher>,
     rng: Rng,
 }
 
@@ -85,6 +89,7 @@ impl InMemoryNetwork {
             cuts: BTreeSet::new(),
             delays: VecMap::new(),
             faults: FaultRates::default(),
+            watcher: None,
             rng: Rng::new(seed),
         };
         Self(Arc::new(SimNetwork { state: Mutex::new(state), changed: Notify::new() }))
@@ -158,6 +163,17 @@ impl InMemoryNetwork {
     /// Every link is as unreliable as `faults` says from now on.
     pub fn set_faults(&self, faults: FaultRates) {
         self.change(|state| state.faults = faults);
+    }
+
+    /// From now on `watcher` is shown the encoded requests of each message that a node sends. It must not use the network.
+    pub fn watch(&self, watcher: impl FnMut(&[u8]) + Send + 'static) {
+        self.0.state.lock().watcher = Some(Box::new(watcher));
+    }
+
+    pub(super) fn show(&self, requests: &[u8]) {
+        if let Some(watcher) = &mut self.0.state.lock().watcher {
+            watcher(requests);
+        }
     }
 
     /// Waits for the first change after this call.
