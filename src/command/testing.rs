@@ -65,6 +65,7 @@ impl NodeCommunicator for Links {
             oldest_request_age: None,
             last_reply_age: None,
             clock_offset_ms: -7,
+            round_trip: Duration::ZERO,
         })
     }
 }

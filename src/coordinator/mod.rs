@@ -14,6 +14,7 @@ mod ledger;
 mod operation;
 mod reads;
 mod silence;
+mod throttle;
 mod update;
 mod writes;
 
@@ -53,6 +54,7 @@ pub(crate) use ledger::floors::run as trim_ledger;
 pub(crate) use ledger::serve::serve as serve_ledger;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
+pub(crate) use throttle::{Cost, Ticket, run as run_throttle};
 pub use update::transaction::TransactionError;
 pub use update::{
     Action, ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Keys, LocalResult, Reading, RunScope,
@@ -88,6 +90,7 @@ pub struct ConsistentHashingKvStore {
     open_updates: Mutex<InFlightWrites>,
     pub(crate) contended_slots: ContendedSlots,
     delivered: Delivered,
+    pub(crate) throttle: throttle::Throttle,
     /// The update engine, once it runs.
     write_finisher: OnceLock<Weak<dyn WriteFinisher>>,
 }
@@ -109,6 +112,7 @@ impl ConsistentHashingKvStore {
             open_updates: Mutex::default(),
             contended_slots: ContendedSlots::default(),
             delivered: Delivered::default(),
+            throttle: throttle::Throttle::new(config.request_timeout()),
             write_finisher: OnceLock::new(),
             read_sampler,
             replica,

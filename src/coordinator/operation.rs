@@ -35,6 +35,11 @@ impl Operation {
         }
     }
 
+    #[inline]
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.value().map_or(0, Bytes::len)
+    }
+
     pub(crate) fn is_read(&self) -> bool {
         !matches!(self.kind, OperationKind::Write { .. })
     }

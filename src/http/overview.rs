@@ -31,10 +31,11 @@ use super::response::HttpError;
 const SECTIONS: [&str; 8] =
     ["server", "clients", "memory", "persistence", "commandstats", "latencystats", "ring", "convergence"];
 /// The numbers of INFO that are passed on as they are.
-const NUMBERS: [&str; 13] = [
+const NUMBERS: [&str; 14] = [
     "server_time_usec",
     "uptime_in_seconds",
     "connected_clients",
+    "throttled_clients",
     "used_memory",
     "used_memory_dataset",
     "maxmemory",

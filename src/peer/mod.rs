@@ -212,4 +212,6 @@ pub struct LinkStatus {
     pub last_reply_age: Option<Duration>,
     /// How far the peer's wall clock is ahead of this node's by the latest measurements, in milliseconds.
     pub clock_offset_ms: i64,
+    /// The shortest round trip of these measurements.
+    pub round_trip: Duration,
 }

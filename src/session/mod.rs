@@ -17,6 +17,7 @@ mod read_ahead;
 mod slow_reader;
 mod tls;
 mod transport;
+mod turns;
 mod wait;
 mod worker;
 
@@ -251,8 +252,13 @@ impl Session {
 
     /// Dispatches what has arrived, waits for the operations that this starts, and sends the replies.
     async fn serve_batch(&mut self, killed: &KillToken) -> std::io::Result<BatchEnd> {
-        let store = &self.server.replica.store;
-        if self.requests.refill(self.connection.input(), store) == 1 && self.is_likely_served_here() {
+        let is_alone = self.requests.refill(self.connection.input(), &self.server.replica.store) == 1;
+        if turns::must_queue() && !self.is_urgent(is_alone) {
+            Box::pin(turns::wait()).await;
+            if killed.is_killed() && !self.may_finish_command() {
+                return Ok(BatchEnd::Close);
+            }
+        } else if is_alone && self.is_likely_served_here() {
             self.prefetch_single().await;
             if killed.is_killed() {
                 return Ok(BatchEnd::Close);
@@ -271,14 +277,16 @@ impl Session {
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }
+        self.batch.share_with(self.server.coordinator.throttle.waiting());
         let mut end = self.dispatch_batch(now);
+        let has_pending = self.batch.has_pending();
         let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
         if let Some(operation) = self.batch.take_single() {
             self.await_single(operation, quorum, began, now).await;
-        } else if self.batch.has_pending() {
+        } else if has_pending {
             self.await_batch(quorum, began, now).await;
         }
-        self.record_metrics(began);
+        self.record_metrics(began, has_pending);
         if self.closes_for_quorum_error() {
             end = BatchEnd::Close;
         }
@@ -312,6 +320,13 @@ impl Session {
         }
         buffers::release_output(out);
         sent.map(|()| end)
+    }
+
+    /// Whether the next batch is served before those of the clients that wait for their turns.
+    #[cold]
+    fn is_urgent(&self, is_alone: bool) -> bool {
+        self.state.peer.is_some()
+            || is_alone && self.requests.current().is_some_and(|(request, _)| turns::is_urgent(&request))
     }
 
     /// Whether the connection is to be closed in place of a NOQUORUM or INDETERMINATE among the batch's replies. If so, only
@@ -355,11 +370,14 @@ impl Session {
     /// Adds the batch to the node's statistics, and to the slow log if it was slow. A command that was alone in its
     /// batch took all the time; the commands of a pipeline share the time that none of them took alone.
     #[inline(never)]
-    fn record_metrics(&mut self, began: Instant) {
+    fn record_metrics(&mut self, began: Instant, has_waited: bool) {
         let timer = &mut self.batch.timer;
         let commands = timer.command_count();
         if commands > 0 {
             let elapsed = began.elapsed();
+            if !has_waited && self.state.peer.is_none() {
+                turns::count_batch(elapsed);
+            }
             let shared = timer.finish(elapsed, &self.server.metrics);
             let waited = if commands == 1 { elapsed } else { shared };
             if let Some((position, spec)) = timer.longest_request()

@@ -21,13 +21,14 @@ use smallvec::smallvec;
 use tokio::time::Instant;
 
 use crate::command::catalog::spec::Flags;
-use crate::coordinator::{ConsistentHashingKvStore, Operation};
+use crate::coordinator::{ConsistentHashingKvStore, Cost, Operation};
 use crate::store::PrefetchedKey;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
 use super::Session;
 use super::lookahead::first_argument;
+use super::wait::pass_throttle;
 
 /// Sessions of a thread that can wait for a prefetch. Each holds a buffer of its own in the meantime.
 const WAITING_MAX: usize = 64;
@@ -35,6 +36,9 @@ const WAITING_MAX: usize = 64;
 /// Requests that do not wait after a session had a long batch: more are likely to follow, and waiting for one costs
 /// more than a prefetch saves.
 const SKIPPED_REQUESTS: usize = 256;
+
+/// A lone operation with a shorter value is not throttled: one of each client that a node allows ends in time.
+const THROTTLED_BYTES_MIN: usize = 4 << 10;
 
 thread_local! {
     static PREFETCH_QUEUE: PrefetchQueue<PrefetchedKey> = const { PrefetchQueue::new() };
@@ -133,6 +137,13 @@ impl Session {
     pub(super) async fn await_single(&mut self, operation: Operation, quorum: Quorum, began: Instant, now: UnixMs) {
         let Self { server, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
+        let (_ticket, began, now) = if operation.value_bytes() < THROTTLED_BYTES_MIN {
+            (None, began, now)
+        } else {
+            let cost = Cost::of(std::slice::from_ref(&operation), &[]);
+            let (ticket, began, now) = Box::pin(pass_throttle(coordinator, cost)).await;
+            (Some(ticket), began, now)
+        };
         let outcome = if decide_to_coalesce(coordinator, quorum, &operation) {
             coordinator.submit(operation).await
         } else {

@@ -13,7 +13,7 @@ use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss};
 use crate::codec::reply;
 use crate::command::{self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, WaitRequest};
-use crate::coordinator::Outcomes;
+use crate::coordinator::{ConsistentHashingKvStore, Cost, Outcomes, Ticket};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
@@ -24,6 +24,11 @@ impl Session {
         let coordinator = &server.coordinator;
         let (updates_wait, is_open) = (batch.order.waits, batch.order.is_open);
         let (operations, (updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
+        let cost = Cost::of(&operations, &updates);
+        let (_ticket, began, now) = match coordinator.throttle.try_enter(cost, began) {
+            Some(ticket) => (ticket, began, now),
+            None => Box::pin(pass_throttle(coordinator, cost)).await,
+        };
         let pending = (!operations.is_empty()).then(|| coordinator.start_with(quorum, operations, now));
         speculative_retry.set_start(began);
         let operation_outcomes = async {
@@ -149,6 +154,13 @@ impl Session {
             () = until_left(&connection, limits, killed) => BatchEnd::Close,
         }
     }
+}
+
+/// Waits until work may begin, and returns that moment by both clocks.
+pub(super) async fn pass_throttle(coordinator: &ConsistentHashingKvStore, cost: Cost) -> (Ticket<'_>, Instant, UnixMs) {
+    let ticket = coordinator.throttle.enter(cost).await;
+    let began = Instant::now();
+    (ticket, began, coordinator.replica.wall.now_at(began))
 }
 
 /// Reads ahead for a client that waits, until it leaves, exceeds a limit or is killed. The lock lets one wait ask several times.

@@ -150,6 +150,8 @@ impl<'a> Report<'a> {
         self.field("maxclients", server.runtime_config.max_clients());
         self.field("blocked_clients", self.server.clients.blocked.count());
         self.field("tracking_clients", self.server.replica.store.observers().tracker_count());
+        self.field("throttled_clients", server.coordinator.throttle.waiting());
+        self.field("throttled_batches", server.coordinator.throttle.waits());
     }
 
     /// Allocated memory is not counted, so `used_memory` is what the operating system counts: the resident pages of the

@@ -52,6 +52,8 @@ pub(crate) use replies::ReplyKind;
 /// Maximum number of operations in one batch. The remaining requests wait for the next batch, so that one client's
 /// pipeline cannot occupy the node, nor its replies the memory.
 const OPERATIONS_MAX: usize = 1024;
+/// While clients are throttled they share that number, but each gets so many.
+const SHARED_OPERATIONS_MIN: usize = 64;
 
 /// Size of a short reply, to estimate the size of all replies.
 const SHORT_REPLY_BYTES: usize = 8;
@@ -96,6 +98,8 @@ pub struct RequestBatch {
     pub(crate) timer: BatchTimer,
     replies: Vec<PendingReply>,
     pub(super) operations: Operations,
+    /// The part of its room that is left to other clients.
+    unused_room: usize,
     /// Reads that are answered by writes of the same batch.
     own_reads: ReadYourWrites,
     /// Updates, in order.
@@ -333,9 +337,18 @@ impl RequestBatch {
         OPERATIONS_MAX.saturating_sub(self.operations.len() + self.own_reads.len() + self.updates.len())
     }
 
+    /// Shortens the batch if so many clients are throttled, so that each gets its turn soon.
+    #[inline]
+    pub(crate) fn share_with(&mut self, clients: usize) {
+        self.unused_room = match clients {
+            0 => 0,
+            _ => OPERATIONS_MAX - SHARED_OPERATIONS_MIN.max(OPERATIONS_MAX / clients),
+        };
+    }
+
     /// Whether the batch should end before the next command.
     pub(crate) fn is_full(&self) -> bool {
-        self.room() == 0
+        self.room() <= self.unused_room
             || self.read_slots.len() >= self.read_window.reads_max()
             || self.out.len() + self.large_bytes + self.own_reads.value_bytes() >= REPLY_BYTES_MAX
     }

@@ -8,7 +8,7 @@ use crate::codec::reply;
 use crate::command::client::own_writes::OwnWrites;
 use crate::command::metrics::ScriptTrace;
 use crate::command::server::Server;
-use crate::coordinator::{LocalResult, Traits, Update, UpdateEngine};
+use crate::coordinator::{Cost, LocalResult, Traits, Update, UpdateEngine};
 use crate::peer::UpdateResult;
 use crate::time::UnixMs;
 
@@ -45,6 +45,7 @@ pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
         LocalResult::Done => UpdateResult::Done { reply: out.into(), changed_slots: update.slots() },
         LocalResult::Failed(result) => *result,
         LocalResult::NotHere => {
+            let _ticket = server.coordinator.throttle.enter(Cost::of(&[], std::slice::from_ref(&update))).await;
             let mut result = run_in_cluster(&server.updates, update).await;
             take_trace(server, &mut result);
             result

@@ -46,6 +46,7 @@ mod query;
 mod queue;
 mod queued_update;
 mod recovery;
+mod renewals;
 mod repair;
 mod replies;
 mod request;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster_view::ClusterView;
 use super::driver;
 use super::proposal::{Parts, Proposal};
+use super::renewals::keep_renewing;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
@@ -19,9 +19,6 @@ use crate::ring::NodeNumber;
 use crate::store::IntentPart;
 use crate::task;
 use crate::version::Version;
-
-/// How often a large transaction is renewed in each `request_timeout`.
-const RENEWALS_PER_TIMEOUT: u32 = 8;
 
 /// Keeps the watermark below the ballot of a large transaction, and renews its intents, until it is dropped.
 pub(super) struct LargeAttempt<'a> {
@@ -41,7 +38,8 @@ impl<'a> LargeAttempt<'a> {
         let transaction = Arc::clone(proposal.transaction().expect("a large proposal is a transaction"));
         let (ballot, guard) = draw_ballot(coordinator);
         let ballot = *transaction.ballot.get_or_init(|| ballot);
-        let renewals = AbortOnDropHandle::new(tokio::spawn(task::boxed(renew(Arc::clone(coordinator), ballot))));
+        let renewals =
+            AbortOnDropHandle::new(tokio::spawn(task::boxed(keep_renewing(Arc::clone(coordinator), ballot))));
         let cluster = ClusterView::of(&coordinator.replica);
         let mut parts = Parts::new(proposal, ballot, &cluster);
         while let Some(part) = parts.next_part(proposal, &cluster) {
@@ -108,15 +106,4 @@ fn draw_ballot(coordinator: &ConsistentHashingKvStore) -> (Version, WatermarkGua
     let time = replica.clock.tick(now);
     let batch = in_flight.begin(time, time);
     (Version::new(time, replica.number, replica.incarnation()), WatermarkGuard::new(coordinator, batch, now))
-}
-
-/// Tells all nodes again and again that the transaction under `ballot` goes on: its replicas, and those whose clients wait for it.
-async fn renew(coordinator: Arc<ConsistentHashingKvStore>, ballot: Version) {
-    let replica = &coordinator.replica;
-    loop {
-        sleep(replica.config.request_timeout() / RENEWALS_PER_TIMEOUT).await;
-        replica.renew_transaction(ballot, replica.wall.now());
-        let nodes: Vec<NodeNumber> = replica.topology.numbers().collect();
-        coordinator.tell_participants(&nodes, TransactionRequest::Renew { ballot });
-    }
 }

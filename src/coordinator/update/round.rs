@@ -17,6 +17,7 @@ use super::driver;
 use super::parts::LargeAttempt;
 use super::proposal::{KeyVersions, Next, Proposal};
 use super::queued_update::ReplyTo;
+use super::renewals::report_progress;
 use super::replies::PeerReplies;
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::batch::Batch;
@@ -212,7 +213,7 @@ impl Round<'_> {
                         ));
                     }
                     Next::Retry => self.retry(place),
-                    Next::Reply(replies) => self.reply(place, replies),
+                    Next::Reply(replies) => self.reply(place, replies, began),
                 }
             }
             if !keys.is_empty() {
@@ -230,12 +231,15 @@ impl Round<'_> {
     }
 
     /// Answers a proposal's updates, and releases its keys.
-    fn reply(&mut self, place: usize, replies: Vec<(UpdateResult, KeyVersions)>) {
+    fn reply(&mut self, place: usize, replies: Vec<(UpdateResult, KeyVersions)>, began: Instant) {
         let Some(mut proposal) = self.proposals[place].take() else { return };
         let settles = proposal.settles();
         let arrivals: Vec<_> =
             proposal.take_publications().iter().map(|messages| messages.publish(&self.engine.coordinator)).collect();
         let (keys, updates) = proposal.into_parts();
+        if let (Some(first), Some((UpdateResult::Done { .. }, _))) = (updates.first(), replies.first()) {
+            report_progress(&self.engine.coordinator, began.saturating_duration_since(first.arrived_at));
+        }
         let answers = updates.into_iter().map(|update| update.reply_to).zip(replies);
         if arrivals.is_empty() {
             self.answer(answers);

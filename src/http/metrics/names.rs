@@ -71,6 +71,8 @@ pub(super) const NODE: &[Mapping] = &[
     ("one_round_fallbacks", "ringkv_one_round_fallbacks_total", "Updates that were tried in one round and needed two."),
     ("decided_requests", "ringkv_decided_requests_total", "Requests that were in doubt and have been decided."),
     ("undecided_requests", "ringkv_undecided_requests_total", "Requests in doubt that could not be decided."),
+    ("throttled_clients", "ringkv_throttled_clients", "Clients that are held back because the cluster is overloaded."),
+    ("throttled_batches", "ringkv_throttled_batches_total", "How often the requests of a client were held back."),
     ("ledger_bytes", "ringkv_ledger_bytes", "Memory of the stored replies and other entries of the ledger."),
     (
         "value_cache_bytes",

@@ -132,6 +132,7 @@ function describeNode(node, index) {
     Memory: bytes(node.used_memory),
     ...(node.maxmemory > 0 && { "Of the limit": `${count((100 * node.used_memory_dataset) / (node.maxmemory_dataset ?? node.maxmemory))}%` }),
     Clients: count(node.connected_clients),
+    ...(node.throttled_clients > 0 && { "Throttled clients": count(node.throttled_clients) }),
     "Commands/s": count(throughput(node.rates)),
     Latency: duration(latency(node.rates)),
   });

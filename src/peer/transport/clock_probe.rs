@@ -89,6 +89,11 @@ impl ClockFilter {
         self.samples.push_front(sample);
     }
 
+    /// The shortest round trip of the samples; 0 if there is none.
+    pub(in crate::peer) fn round_trip(&self) -> Duration {
+        self.samples.iter().map(|sample| sample.round_trip).min().unwrap_or_default()
+    }
+
     /// How far the peer's clock is ahead of this machine's, by the sample with the shortest round trip, the newest of
     /// equals; 0 if there is none.
     pub(in crate::peer) fn offset_ms(&self) -> i64 {

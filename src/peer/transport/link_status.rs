@@ -217,6 +217,7 @@ impl LinkStatusCell {
             oldest_request_age: liveness.and_then(|queues| queues.oldest_request_ticks).map(lasting),
             last_reply_age: liveness.map_or(before, |queues| Some(lasting(queues.last_reply_ticks))),
             clock_offset_ms: history.clock.offset_ms(),
+            round_trip: history.clock.round_trip(),
         }
     }
 }

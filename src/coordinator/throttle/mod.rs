@@ -1,0 +1,142 @@
+//! The throttle: a node begins only as much work with other nodes as ends in time.
+//!
+//! The rest waits here in the order of its arrival, before any timeout has begun. Each class of sizes has a window of its own, so a
+//! single command does not wait behind a large transaction.
+
+mod cost;
+mod window;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep};
+
+use super::ConsistentHashingKvStore;
+use crate::peer::Health;
+use cost::CLASSES;
+use window::{Charge, Window};
+
+pub(crate) use cost::Cost;
+
+/// A period is this fraction of `request_timeout`, plus the round trips that a distributed transaction takes in any case.
+const PERIOD_DIVISOR: u32 = 16;
+const PERIOD_ROUND_TRIPS: u32 = 6;
+
+/// The work of this node's clients that needs other nodes.
+pub(crate) struct Throttle {
+    state: Mutex<State>,
+    waiting: AtomicUsize,
+    waits: AtomicU64,
+    has_waiters: Notify,
+}
+
+struct State {
+    windows: [Window<oneshot::Sender<Charge>>; CLASSES],
+    period: Duration,
+    period_ends_at: Instant,
+}
+
+/// Counts work as in flight until it is dropped.
+pub(crate) struct Ticket<'a> {
+    throttle: &'a Throttle,
+    charge: Charge,
+}
+
+impl Throttle {
+    pub(super) fn new(request_timeout: Duration) -> Self {
+        let state = State {
+            windows: std::array::from_fn(|class| Window::new(2 << class)),
+            period: request_timeout / PERIOD_DIVISOR,
+            period_ends_at: Instant::now(),
+        };
+        Self { state: Mutex::new(state), waiting: 0.into(), waits: 0.into(), has_waiters: Notify::new() }
+    }
+
+    /// How many clients wait now.
+    #[inline]
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.load(Ordering::Relaxed)
+    }
+
+    /// How often one has had to.
+    pub(crate) fn waits(&self) -> u64 {
+        self.waits.load(Ordering::Relaxed)
+    }
+
+    /// Lets work begin, unless it would have to wait.
+    pub(crate) fn try_enter(&self, cost: Cost, now: Instant) -> Option<Ticket<'_>> {
+        let mut state = self.state.lock();
+        self.advance(&mut state, now);
+        let charge = state.windows[cost.class()].try_enter(cost)?;
+        Some(Ticket { throttle: self, charge })
+    }
+
+    /// Waits until work may begin. If the future is dropped, the work counts like any that does not end.
+    pub(crate) async fn enter(&self, cost: Cost) -> Ticket<'_> {
+        if let Some(ticket) = self.try_enter(cost, Instant::now()) {
+            return ticket;
+        }
+        let charge = self.enqueue(cost).await.expect("each waiter is let in");
+        Ticket { throttle: self, charge }
+    }
+
+    fn enqueue(&self, cost: Cost) -> oneshot::Receiver<Charge> {
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        self.waits.fetch_add(1, Ordering::Relaxed);
+        self.has_waiters.notify_one();
+        let window = &mut self.state.lock().windows[cost.class()];
+        window.wait(cost, sender);
+        self.wake(window);
+        receiver
+    }
+
+    fn advance(&self, state: &mut State, now: Instant) {
+        if now < state.period_ends_at {
+            return;
+        }
+        let missed =
+            u32::try_from((now - state.period_ends_at).as_nanos() / state.period.as_nanos()).unwrap_or(u32::MAX);
+        state.period_ends_at = now + state.period;
+        for window in &mut state.windows {
+            window.advance(u64::from(missed) + 1);
+            self.wake(window);
+        }
+    }
+
+    fn wake(&self, window: &mut Window<oneshot::Sender<Charge>>) {
+        while let Some((waiter, charge)) = window.next_waiter() {
+            self.waiting.fetch_sub(1, Ordering::Relaxed);
+            // The session may have ended.
+            let _ = waiter.send(charge);
+        }
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let window = &mut self.throttle.state.lock().windows[self.charge.cost.class()];
+        window.end(self.charge);
+        self.throttle.wake(window);
+    }
+}
+
+/// Lets the periods pass while clients wait, until the future is dropped.
+pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
+    let ConsistentHashingKvStore { throttle, replica, peers, .. } = &*coordinator;
+    loop {
+        throttle.has_waiters.notified().await;
+        while throttle.waiting() > 0 {
+            let links = replica.topology.numbers().filter_map(|node| peers.status(node));
+            let round_trip = links.filter(|link| link.health == Health::Alive).map(|link| link.round_trip).max();
+            let request_timeout = replica.config.request_timeout();
+            let travel = (round_trip.unwrap_or_default() * PERIOD_ROUND_TRIPS).min(request_timeout / 2);
+            throttle.state.lock().period = request_timeout / PERIOD_DIVISOR + travel;
+            sleep(request_timeout / PERIOD_DIVISOR).await;
+            throttle.advance(&mut throttle.state.lock(), Instant::now());
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Keeps the clients of a thread from making its peers wait.
+//!
+//! A runtime serves all ready tasks in order. Behind a thousand clients with long batches, a peer would wait for seconds and take this
+//! node for dead. So once such batches have used up a slice of time, clients queue here. They then run one at a time, and the sockets
+//! are polled after each slice. Peers and health checks never queue.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+
+use crate::codec::Request;
+use crate::peer::HELLO_COMMAND;
+
+/// Shorter batches are not counted: one of each client that a node allows takes a fraction of the timeout.
+const LONG_BATCH: Duration = Duration::from_micros(25);
+/// How much time long batches get between two polls of the sockets.
+const SLICE: Duration = Duration::from_millis(2);
+/// What a health check or a new link begins with.
+const URGENT_COMMANDS: [&str; 6] = ["PING", "READY", "INFO", "AUTH", "HELLO", HELLO_COMMAND];
+
+thread_local! {
+    /// The part of the current slice that is used.
+    static USED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static MUST_QUEUE: Cell<bool> = const { Cell::new(false) };
+    /// A fair lock. Each client in the queue has a reference to it.
+    static QUEUE: Arc<Mutex<()>> = Arc::default();
+}
+
+/// Counts a batch of a client that has had the thread for so long.
+#[inline]
+pub(super) fn count_batch(elapsed: Duration) {
+    if elapsed >= LONG_BATCH {
+        USED.set(USED.get() + elapsed);
+        MUST_QUEUE.set(MUST_QUEUE.get() || USED.get() >= SLICE);
+    }
+}
+
+/// Whether a client has to call [`wait`] before its next batch.
+#[inline]
+pub(super) fn must_queue() -> bool {
+    MUST_QUEUE.get()
+}
+
+/// Whether a request that has arrived alone is served at once all the same.
+pub(super) fn is_urgent(request: &Request<'_>) -> bool {
+    URGENT_COMMANDS.iter().any(|name| request.arg(0).eq_ignore_ascii_case(name.as_bytes()))
+}
+
+/// Waits for the turn of a client.
+pub(super) async fn wait() {
+    let turn = QUEUE.with(Arc::clone).lock_owned().await;
+    if USED.get() >= SLICE {
+        tokio::task::yield_now().await;
+        USED.set(Duration::ZERO);
+    }
+    drop(turn);
+    MUST_QUEUE.set(QUEUE.with(Arc::strong_count) > 1);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn another_task_runs_between_the_long_batches_of_many_clients() {
+        const CLIENTS: usize = 200;
+        let served = Arc::new(parking_lot::Mutex::new(Vec::new()));
+        for client in 0..CLIENTS {
+            let served = Arc::clone(&served);
+            tokio::spawn(async move {
+                if must_queue() {
+                    wait().await;
+                }
+                served.lock().push(client);
+                count_batch(SLICE);
+            });
+        }
+        let mut seen = 0;
+        while seen < CLIENTS {
+            tokio::task::yield_now().await;
+            let count = served.lock().len();
+            assert!(count - seen <= 2, "{} clients were served in a row", count - seen);
+            seen = count;
+        }
+        assert!(served.lock().is_sorted());
+        wait().await;
+        assert!(!must_queue());
+    }
+}
