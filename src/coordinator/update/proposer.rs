@@ -34,7 +34,8 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
 
     loop {
-        let (forwarded, to_refresh) = (engine.replica.forwarded.drain(), engine.replica.forwarded.drain_refreshes());
+        let forwarded = engine.replica.forwarded.drain();
+        let to_refresh = engine.replica.forwarded.drain_refreshes(engine.settling.room());
         engine.update_for_peers(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
         let (single, several): (Vec<_>, Vec<_>) = to_refresh.into_iter().partition(|keys| keys.len() == 1);
         let groups = engine.queues.next(single.into_iter().map(refresh), engine.group_keys_max());

@@ -5,9 +5,12 @@
 //! attempt of the transaction that has it.
 
 use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::cluster_view::ClusterView;
 use crate::coordinator::UpdateEngine;
@@ -67,42 +70,76 @@ impl UpdateEngine {
     }
 }
 
+/// How many transactions of a node may settle others at a time. More would make each other late.
+const RUNNING_MAX: usize = 256;
+
 /// The transactions of this node that settle others.
 #[derive(Default)]
-pub(super) struct Settling(Mutex<Vec<Keys>>);
+pub(super) struct Settling(Mutex<Running>);
 
-struct Keys {
+#[derive(Default)]
+struct Running {
+    /// The keys of the next attempt of each, by its first key. No other can begin with that key meanwhile.
+    next: HashMap<Bytes, NextKeys>,
+    /// For each of these keys, the first keys of the transactions that have it.
+    owners: HashMap<Bytes, SmallVec<[Bytes; 1]>>,
+}
+
+struct NextKeys {
     /// Those of the current attempt, sorted.
     current: Vec<Bytes>,
-    /// Those of the next one.
-    next: BTreeSet<Bytes>,
+    all: BTreeSet<Bytes>,
+}
+
+impl Running {
+    /// The first key of the transaction whose current attempt has these.
+    fn find(&self, current: &[Bytes]) -> Option<Bytes> {
+        self.owners.get(current.first()?)?.iter().find(|owner| self.next[*owner].current == current).cloned()
+    }
 }
 
 impl Settling {
+    /// How many more may begin.
+    pub(super) fn room(&self) -> usize {
+        RUNNING_MAX.saturating_sub(self.0.lock().next.len())
+    }
+
     /// Has these sorted keys settled. Returns whether they need a transaction of their own.
     pub(super) fn begin(&self, keys: &[Bytes]) -> bool {
-        let mut all = self.0.lock();
-        if let Some(known) = all.iter_mut().find(|known| keys.iter().any(|key| known.next.contains(key))) {
-            known.next.extend(keys.iter().cloned());
-            return false;
+        let Running { next, owners } = &mut *self.0.lock();
+        let known = keys.iter().find_map(|key| owners.get(key)?.first().cloned());
+        let owner = known.as_ref().unwrap_or(&keys[0]);
+        let next =
+            next.entry(owner.clone()).or_insert_with(|| NextKeys { current: keys.to_vec(), all: BTreeSet::new() });
+        for key in keys {
+            if next.all.insert(key.clone()) {
+                owners.entry(key.clone()).or_default().push(owner.clone());
+            }
         }
-        all.push(Keys { current: keys.to_vec(), next: keys.iter().cloned().collect() });
-        true
+        known.is_none()
     }
 
     /// The keys of the next attempt of the transaction that has `current`, sorted.
     pub(super) fn next_attempt(&self, current: Vec<Bytes>) -> Vec<Bytes> {
-        let mut all = self.0.lock();
-        let Some(known) = all.iter_mut().find(|known| known.current == current) else { return current };
-        known.current = known.next.iter().cloned().collect();
-        known.current.clone()
+        let mut running = self.0.lock();
+        let Some(next) = running.find(&current).and_then(|owner| running.next.get_mut(&owner)) else { return current };
+        next.current = next.all.iter().cloned().collect();
+        next.current.clone()
     }
 
     /// Forgets a transaction that has ended. Replicas ask again for what it has left unsettled.
     pub(super) fn end(&self, current: &[Bytes]) {
-        let mut all = self.0.lock();
-        if let Some(place) = all.iter().position(|known| known.current == current) {
-            all.swap_remove(place);
+        let mut running = self.0.lock();
+        let Some((owner, next)) = running.find(current).and_then(|owner| running.next.remove_entry(&owner)) else {
+            return;
+        };
+        for key in next.all {
+            if let Entry::Occupied(mut owners) = running.owners.entry(key) {
+                owners.get_mut().retain(|other| *other != owner);
+                if owners.get().is_empty() {
+                    owners.remove();
+                }
+            }
         }
     }
 }
@@ -119,5 +156,11 @@ mod tests {
         assert_eq!(settling.next_attempt(keys("b c")), keys("a b c"));
         settling.end(&keys("a b c"));
         assert!(settling.begin(&keys("a b")) && !settling.begin(&keys("x y")));
+        assert!(!settling.begin(&keys("b x")));
+        assert_eq!(settling.room(), RUNNING_MAX - 2);
+        settling.end(&keys("x y"));
+        assert!(!settling.begin(&keys("x z")), "the other one has that key, too");
+        settling.end(&keys("a b"));
+        assert!(settling.room() == RUNNING_MAX && settling.0.lock().owners.is_empty());
     }
 }

@@ -181,8 +181,10 @@ impl ForwardedUpdates {
         }
     }
 
-    pub(crate) fn drain_refreshes(&self) -> BTreeSet<Vec<Bytes>> {
-        std::mem::take(&mut self.needs_refresh.lock())
+    /// Takes the next so many at most.
+    pub(crate) fn drain_refreshes(&self, count: usize) -> Vec<Vec<Bytes>> {
+        let mut needs_refresh = self.needs_refresh.lock();
+        std::iter::from_fn(|| needs_refresh.pop_first()).take(count).collect()
     }
 
     /// Has this node's coordinator ask `proposer` for the whole value of a key, unless that is under way.

@@ -256,6 +256,7 @@ impl Replica {
     pub(crate) fn settle_abandoned(&self, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms;
         self.store.large_intents().drop_incomplete(self.is_abandoned(patience_ms, 0, now));
+        self.store.drop_refused_intents();
         for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
         }
@@ -287,7 +288,7 @@ impl Replica {
             // A large transaction goes on without this node, as long as it renews its intent.
             let is_gone = !is_reachable
                 && self.forwarded.last_renewal(proposer).is_none_or(|at| at.elapsed() > self.config.request_timeout());
-            is_gone || self.check_incarnation(ballot).is_err() || now.0.abs_diff(begun_at.0) >= allowed_ms
+            is_gone || now.0.abs_diff(begun_at.0) >= allowed_ms || self.check_incarnation(ballot).is_err()
         }
     }
 }

@@ -190,11 +190,25 @@ impl IntentLists {
         }
     }
 
+    /// The ballots of the intents that have a key of this one, in order.
+    pub(super) fn sharing_keys_with(&self, intent: &Intent) -> Vec<Version> {
+        let ballots: FnvHashSet<Version> =
+            intent.keys.iter().filter_map(|(hash, _)| self.by_key.get(hash)).flatten().copied().collect();
+        let mut ballots = Vec::from_iter(ballots);
+        ballots.sort_unstable();
+        ballots
+    }
+
+    /// Whether an intent was refused, and another one of its keys still stands. Settling them together would take more keys,
+    /// and so more replicas, with each client that tries in vain.
+    pub(super) fn is_behind_another(&self, intent: &Intent) -> bool {
+        intent.refused_for.is_some() && intent.keys.iter().any(|(hash, _)| self.standing(*hash).next().is_some())
+    }
+
     /// Removes the intents that the transaction under `ballot` has settled, and returns them in the order of their ballots.
     pub(super) fn remove_settled(&mut self, ballot: Version, settling: &Intent) -> Vec<(Version, Intent)> {
-        let others = self.by_ballot.iter().filter(|(other, intent)| **other < ballot && settling.covers(intent));
-        let mut ballots: Vec<Version> = others.map(|(other, _)| *other).collect();
-        ballots.sort_unstable();
+        let mut ballots = self.sharing_keys_with(settling);
+        ballots.retain(|other| *other < ballot && settling.covers(&self.by_ballot[other]));
         let remove = |other| {
             let intent = self.remove(other)?;
             debug_assert!(

@@ -17,7 +17,8 @@
 //!   was stored, which a read prevents; and it could be refused again and again.
 //!
 //! A transaction that meets another one's intent gets no promise from that replica for any key. So its own intent need not be
-//! in anybody's way there, and clients that try again and again do not keep the other one from being settled.
+//! in anybody's way there, and clients that try again and again do not keep the other one from being settled. Such a *refused*
+//! intent stands for no write, so it is neither logged nor given to other nodes, and is dropped when its attempt is over.
 //!
 //! A node that catches up gets such records all the same, and the intents with them: it counts only when it has both.
 //!
@@ -158,7 +159,9 @@ impl LocalKvStore {
 
     pub(super) fn log_intent(&self, ballot: Version, intent: &Intent) {
         debug_assert!(intent.is_complete(), "only a complete intent is logged");
-        if let Some(journal) = self.journal() {
+        if let Some(journal) = self.journal()
+            && intent.refused_for.is_none()
+        {
             let keys = intent.keys.iter().map(|(_, key)| &key[..]).collect();
             journal.append(&Entry::Intent { ballot, settles: intent.settles, keys });
         }
@@ -233,8 +236,9 @@ impl LocalKvStore {
                 }
             }
             // What one intent knows of another may be out of date.
-            for intent in lists.by_ballot.values_mut() {
-                (intent.covered, intent.reported) = Default::default();
+            for other in lists.sharing_keys_with(&settling) {
+                lists.by_ballot[&other].covered.take();
+                lists.by_ballot[&other].reported.take();
             }
             log_resolved(ballot);
         });
@@ -275,8 +279,25 @@ impl LocalKvStore {
     #[must_use]
     pub fn undecided_transactions(&self) -> Vec<(Version, bool, Vec<Bytes>)> {
         let lists = self.intents.lists.lock();
-        let complete = lists.by_ballot.iter().filter(|(_, intent)| intent.is_complete());
+        let complete =
+            lists.by_ballot.iter().filter(|(_, intent)| intent.is_complete() && intent.refused_for.is_none());
         complete.map(|(ballot, intent)| (*ballot, intent.settles, intent.all_keys())).collect()
+    }
+
+    /// Drops the refused intents that their proposers' watermarks have passed.
+    pub(crate) fn drop_refused_intents(&self) {
+        if !self.intents.may_exist() {
+            return;
+        }
+        self.intents.change(|lists| {
+            let refused =
+                lists.by_ballot.iter().filter(|(_, intent)| intent.refused_for.is_some()).map(|(ballot, _)| *ballot);
+            let ended: Vec<Version> =
+                refused.filter(|&ballot| self.commit_rules.watermarks.is_committed(ballot)).collect();
+            for ballot in ended {
+                lists.remove(ballot);
+            }
+        });
     }
 
     /// The keys of all transactions that `is_abandoned` names, by ballot, beginning and number of keys.
@@ -286,7 +307,9 @@ impl LocalKvStore {
             return Vec::new();
         }
         let lists = self.intents.lists.lock();
-        let abandoned = lists.by_ballot.iter().filter(|(ballot, _)| lists.needs_settling(**ballot, &is_abandoned));
+        let abandoned = lists.by_ballot.iter().filter(|(ballot, intent)| {
+            !lists.is_behind_another(intent) && lists.needs_settling(**ballot, &is_abandoned)
+        });
         abandoned.map(|(_, intent)| intent.keys_to_settle()).collect()
     }
 
