@@ -69,7 +69,8 @@ impl UpdateEngine {
     ) -> bool {
         let &UpdateRef { slot, keys, args, protocol, .. } = update;
         self.replica.store.edit(slot, now, |editor| {
-            if !self.coordinator.is_only_replica(slot) || !self.replica.is_disk_well() {
+            if !self.coordinator.is_only_replica(slot) || !self.replica.is_disk_well() || self.replica.awaits_flush(now)
+            {
                 return false;
             }
             let mut changes = Changes::new();
@@ -204,6 +205,10 @@ impl UpdateEngine {
     fn commit(&self, keys: &[&[u8]], result: &RunResult, editor: &mut impl KeyEditor, now: UnixMs) -> Run {
         if !self.replica.is_disk_well() && !result.changes.is_empty() {
             return Run::Ended(LocalResult::Failed(Box::new(refused_with(DISK_UNWELL))));
+        }
+        // Its version might be above the flush marker, and keep what it has read from before.
+        if self.replica.awaits_flush(now) && !result.changes.is_empty() {
+            return Run::Ended(LocalResult::NotHere);
         }
         editor.atomically(|editor| {
             for (key, change) in &result.changes {

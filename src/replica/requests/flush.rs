@@ -39,12 +39,18 @@ impl Replica {
         self.pause_promises(from, now).map_or_else(|refusal| refusal, |reading| PeerReply::Integer(reading.0))
     }
 
+    /// Whether a flush has read this node's clock, and its marker has not arrived yet.
+    #[inline]
+    pub(crate) fn awaits_flush(&self, now: UnixMs) -> bool {
+        self.promise_pauses.is_any_active(now) && !is_on(Mutation::FlushIgnoresPromises)
+    }
+
     /// Checks that promises are not paused.
     ///
     /// # Errors
     /// The reply to a request for a promise if they are.
     pub(in crate::replica) fn check_promises_allowed(&self, now: UnixMs) -> Result<(), PeerReply> {
-        match self.promise_pauses.is_any_active(now) && !is_on(Mutation::FlushIgnoresPromises) {
+        match self.awaits_flush(now) {
             true => Err(PeerReply::Promised(version_at(self.clock.last()))),
             false => Ok(()),
         }

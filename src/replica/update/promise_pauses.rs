@@ -73,6 +73,7 @@ impl PromisePauses {
         self.count.store(pauses.len(), Ordering::SeqCst);
     }
 
+    #[inline]
     pub(in crate::replica) fn is_any_active(&self, now: UnixMs) -> bool {
         self.count.load(Ordering::SeqCst) > 0 && self.pauses.lock().iter().any(|pause| self.is_active(pause, now))
     }
