@@ -25,6 +25,11 @@ pub const SYNC_TIMEOUT_MS: NumericSetting = NumericSetting::new("sync_timeout_ms
 pub const HINT_TTL_MS: NumericSetting = NumericSetting::new("hint_ttl_ms", 1000, 86_400_000);
 /// `transaction_keys_max` of `[server]`: as many as a replica keeps promises for; 0 stands for as many as can be carried out.
 pub const TRANSACTION_KEYS_MAX: NumericSetting = NumericSetting::new("transaction_keys_max", 0, 1_000_000);
+/// `transaction_bytes_max` of `[server]`: a commit record is no longer than any other string.
+pub(super) const TRANSACTION_BYTES_MAX: NumericSetting =
+    NumericSetting::new("transaction_bytes_max", 1 << 20, 512 << 20);
+/// Its default.
+pub const TRANSACTION_BYTES_DEFAULT: usize = 512 << 20;
 /// `script_time_limit_ms` of `[server]`: up to an hour, which 0 stands for, too. The default is Redis' `busy-reply-threshold`.
 pub const SCRIPT_TIME_LIMIT_MS: NumericSetting = NumericSetting::new("script_time_limit_ms", 0, 3_600_000);
 /// Its default.

@@ -13,8 +13,8 @@ use std::time::Duration;
 use super::input_limits::parse_query_buffer_limit;
 use super::numeric_setting::{
     HINT_TTL_MS, MAX_CLOCK_DRIFT_MS, REQUEST_TIMEOUT_MS, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS,
-    SCRIPT_TIME_LIMIT_MS_DEFAULT, SENTINEL_PORT, SYNC_TIMEOUT_MS, TLS_PORT, TRANSACTION_KEYS_MAX,
-    VALUE_CACHE_BYTES_DEFAULT, VIRTUAL_NODES,
+    SCRIPT_TIME_LIMIT_MS_DEFAULT, SENTINEL_PORT, SYNC_TIMEOUT_MS, TLS_PORT, TRANSACTION_BYTES_DEFAULT,
+    TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_CACHE_BYTES_DEFAULT, VIRTUAL_NODES,
 };
 use super::setting::Effect::{
     Disk, Events, Inherited, Live, MemoryLimit, MemoryPolicy, MixedView, OpenFiles, Password, Shared, Tls,
@@ -199,6 +199,9 @@ server_settings! {
     /// The most keys of one transaction or script that this node carries out. 0 means 1,000,000, or 25 per millisecond
     /// of `request_timeout_ms` if 2 W ≤ N.
     transaction_keys_max: usize = 0, Number::of(&TRANSACTION_KEYS_MAX).with_units(),
+        effect(Live), page("transactions.md#limits");
+    /// How many bytes a large or distributed transaction that this node carries out may change.
+    transaction_bytes_max: usize = TRANSACTION_BYTES_DEFAULT, Number::of(&TRANSACTION_BYTES_MAX).with_units(),
         effect(Live), page("transactions.md#limits");
     /// How long a script may run here. Less than 1000 counts as 1000, and 0 as an hour.
     script_time_limit_ms: u64 = SCRIPT_TIME_LIMIT_MS_DEFAULT, Number::of(&SCRIPT_TIME_LIMIT_MS).with_units().clamped(),

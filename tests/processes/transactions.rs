@@ -25,6 +25,9 @@ fn commands_take_keys_of_any_nodes_and_any_size() {
     assert_eq!(client.ask(&["SET", "a", &"x".repeat(9 << 20)]), Reply::ok());
     assert_eq!(ask(&mut client, "BITOP OR g a b c d e f"), Reply::Integer(9 << 20));
     let write_to_all = "for _, key in ipairs(KEYS) do redis.call('SETRANGE', key, 12e6, 'x') end";
+    for node in 0..NODES {
+        assert_eq!(ask(&mut cluster.node(node).client(), "CONFIG SET transaction-bytes-max 64mb"), Reply::ok());
+    }
     let refusal = client.ask(&["EVAL", write_to_all, "6", "h", "i", "j", "k", "l", "m"]);
     assert!(refusal.is_error("CROSSSLOT") && refusal.text().contains("64 MiB"), "{refusal:?}");
     assert_eq!(ask(&mut client, "INCR b"), Reply::Integer(3));

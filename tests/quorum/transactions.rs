@@ -96,6 +96,7 @@ async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
 #[tokio::test(start_paused = true)]
 async fn msetnx_may_change_more_than_a_large_transaction_only_in_one_slot() {
     let cluster = three().with(|config| config.request_timeout_ms = 40).start().await;
+    assert_eq!(cluster.call(0, "CONFIG SET transaction-bytes-max 64mb").await, ClientReply::value("+OK"));
     let value = "v".repeat(70_000);
     let msetnx = |prefix: &str| {
         let pairs: Vec<String> = (0..1001).map(|key| format!("{prefix}{key} {value}")).collect();

@@ -28,6 +28,7 @@ pub(crate) fn apply_settings(server: &Server) {
 /// Hands the `new` settings to the parts that only have to store them.
 pub(super) fn hand_out(Server { replica, metrics, .. }: &Server, mut old: ServerConfig, mut new: ServerConfig) {
     replica.limits.databases.store(new.databases, Ordering::Relaxed);
+    replica.limits.bytes_max.store(new.transaction_bytes_max, Ordering::Relaxed);
     replica.limits.keys_max.store(new.transaction_keys_max, Ordering::Relaxed);
     replica.limits.script_ms.store(new.script_time_limit_ms, Ordering::Relaxed);
     replica.limits.script_bytes.store(new.script_memory_bytes_max, Ordering::Relaxed);
@@ -74,6 +75,7 @@ fn of_server(server: &Server) -> ServerConfig {
         dir: Some(std::path::absolute(&disk.dir).unwrap_or(disk.dir)),
         maxmemory: server.node.memory.limit() as u64,
         databases: server.replica.limits.databases(),
+        transaction_bytes_max: server.replica.limits.bytes_max.load(Ordering::Relaxed),
         transaction_keys_max: server.replica.limits.keys_max.load(Ordering::Relaxed),
         script_time_limit_ms: server.replica.limits.script_ms.load(Ordering::Relaxed),
         script_memory_bytes_max: server.replica.limits.script_bytes.load(Ordering::Relaxed),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use super::request::Update;
 use super::transaction::TransactionError;
 use crate::config::TRANSACTION_KEYS_MAX;
 use crate::replica::{Replica, UpdateLimits};
@@ -15,6 +16,9 @@ use crate::topology::Topology;
 /// How many keys a transaction may send at once for each millisecond of `request_timeout`. Each of its rounds has to end within
 /// that time, and one that never does could not be settled either. With more keys it is *large*, and travels in parts.
 const KEYS_PER_TIMEOUT_MS: usize = 25;
+/// The same for the bytes of its writes. However short the timeout, so many may be sent at once.
+const BYTES_PER_TIMEOUT_MS: usize = 16 << 10;
+const BYTES_AT_ONCE_MIN: usize = 4 << 20;
 /// The most keys of a part. They take a node a few milliseconds.
 const PART_KEYS_MAX: usize = 1024;
 /// A part ends with the key or write with which it has so many bytes.
@@ -79,6 +83,18 @@ impl<'a> ClusterView<'a> {
             keys => keys,
         };
         keys > small_keys_max && self.allows_commit_records()
+    }
+
+    /// Whether a transaction that writes so many bytes travels in parts.
+    pub(super) fn is_large_by_bytes(&self, bytes: usize) -> bool {
+        bytes > BYTES_AT_ONCE_MIN
+            && (bytes / BYTES_PER_TIMEOUT_MS) as u64 > self.request_timeout_ms
+            && self.allows_commit_records()
+    }
+
+    /// Whether an update is a transaction whose arguments alone have so many bytes.
+    pub(super) fn has_large_arguments(&self, update: &Update) -> bool {
+        update.keys.len() > 1 && self.is_large_by_bytes(update.argument_bytes()) && !update.has_one_key()
     }
 
     /// How many of the next items, which have these sizes, make a part.

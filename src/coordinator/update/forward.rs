@@ -6,6 +6,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::cluster_view::ClusterView;
 use super::forwarding::{Forwarding, Proposers};
 use super::result::{failed, refused};
 use super::{Update, UpdateEngine, attempt};
@@ -37,6 +38,13 @@ impl Proposers for View<'_> {
     }
 
     fn preferred(&self, update: &Update, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
+        // Forwarding it would take one message, behind which the link would stand still.
+        if ClusterView::of(&self.engine.replica).has_large_arguments(update)
+            && !refused_by.contains(&self.own())
+            && self.may_stand_in(update.slot)
+        {
+            return Some(self.own());
+        }
         let slots = update.slots();
         let is_shared = slots.len() > 1 || self.in_transactions.binary_search(&update.slot).is_ok();
         let replica = slots

@@ -140,6 +140,11 @@ impl KeyWrite {
         base.into_iter().chain(self.payload_for(node)).any(|payload| payload.bytes.len() >= LARGE_BULK_BYTES)
     }
 
+    /// How many bytes of the value a replica is sent that has the base.
+    pub(super) fn changed_bytes(&self) -> usize {
+        self.delta.as_ref().or(self.whole.as_ref()).map_or(0, |payload| payload.bytes.len())
+    }
+
     /// About how many bytes a replica is sent at most.
     pub(super) fn sent_bytes(&self) -> usize {
         let base = self.base_record.as_ref().and_then(|base| base.payload.as_ref());

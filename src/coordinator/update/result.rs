@@ -27,7 +27,7 @@ pub(super) fn failed(error: &QuorumError, reason: Reason) -> UpdateResult {
 pub(super) fn refused(error: &TransactionError, action: &Action) -> UpdateResult {
     let reason = match (action, error) {
         (Action::Series(_), _) => Reason::TooMuchAtOnce,
-        (_, TransactionError::TooLarge) => Reason::TooLarge,
+        (_, TransactionError::TooLarge(_)) => Reason::TooLarge,
         _ => Reason::Refused,
     };
     UpdateResult::NotDone { reason, message: error.to_string().into() }

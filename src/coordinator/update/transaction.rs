@@ -16,9 +16,6 @@ use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
 
-/// How much a distributed transaction may send in its commit record: the deltas of long values, and other values whole.
-pub(super) const RECORDED_BYTES_MAX: usize = 64 << 20;
-
 /// The keys of a transaction that is being prepared.
 #[derive(Debug)]
 pub(in crate::coordinator) struct TransactionKeys {
@@ -48,18 +45,16 @@ pub enum TransactionError {
          {{hash tag}}, or make replication_factor at least 2 and write_quorum more than half of it"
     )]
     DifferentReplicas,
-    /// The keys are on different nodes, and their changes are too large for that.
+    /// The keys are on different nodes, and their changes are more than so many MiB.
     #[error(
-        "CROSSSLOT Keys in request are kept by different nodes, and more than {} MiB of them would change at once: divide the \
-         request, or give the keys a common {{hash tag}}",
-        RECORDED_BYTES_MAX >> 20
+        "CROSSSLOT Keys in request are kept by different nodes, and more than {0} MiB of them would change at once: divide the \
+         request (the limit is the setting transaction-bytes-max)"
     )]
-    TooLarge,
-    /// It has more keys than this, and its changes are too large for that.
+    TooLarge(usize),
+    /// It travels in parts, and its changes are more than so many MiB.
     #[error(
-        "ERR not done: a transaction or script of more than {0} keys may change {mib} MiB at most; divide it, use a pipeline \
-         without MULTI, or raise request_timeout_ms",
-        mib = RECORDED_BYTES_MAX >> 20
+        "ERR not done: a transaction or script may change {0} MiB at most; divide it, or use a pipeline without MULTI (the limit \
+         is the setting transaction-bytes-max)"
     )]
     TooLargeForItsKeys(usize),
     /// There are more keys than `transaction_keys_max` allows, which is this.

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS, SCRIPT_TIME_LIMIT_MS_DEFAULT};
+use crate::config::{
+    SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS, SCRIPT_TIME_LIMIT_MS_DEFAULT, TRANSACTION_BYTES_DEFAULT,
+};
 use crate::database::Database;
 
 /// In Redis the setting only says when other clients are told BUSY. So a small value must not end scripts that early.
@@ -17,6 +19,8 @@ const SCRIPT_MS_MIN: u64 = 1000;
 pub struct UpdateLimits {
     /// `transaction_keys_max`; 0 for as many as can be carried out.
     pub keys_max: AtomicUsize,
+    /// `transaction_bytes_max`.
+    pub bytes_max: AtomicUsize,
     /// Unless it is 0, a transaction of more keys is large and has parts of so many. With it, simulations need only a few keys.
     pub part_keys: AtomicUsize,
     /// `script_time_limit_ms`.
@@ -33,6 +37,7 @@ impl Default for UpdateLimits {
     fn default() -> Self {
         Self {
             keys_max: AtomicUsize::new(0),
+            bytes_max: TRANSACTION_BYTES_DEFAULT.into(),
             part_keys: AtomicUsize::new(0),
             script_ms: SCRIPT_TIME_LIMIT_MS_DEFAULT.into(),
             script_bytes: SCRIPT_MEMORY_BYTES_DEFAULT.into(),

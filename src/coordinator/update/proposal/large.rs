@@ -1,4 +1,4 @@
-//! Large transactions: those with more keys than one message can carry within `request_timeout`.
+//! Large transactions: those with more keys or bytes than one message can carry within `request_timeout`.
 //!
 //! Their keys are noted and prepared in *parts*, each of which is sent when all replicas have answered the one before. So other
 //! requests pass between the parts. These rules keep a large transaction atomic:
@@ -62,7 +62,7 @@ impl Parts {
         let is_urgent = |key: &ProposalKey| key.is_commit_record() || key.is_contended && !settles;
         Self {
             stage: if settles { Stage::Note } else { Stage::NoteAndPrepare },
-            unsent: divide(&proposal.keys, 0..total, is_urgent, cluster),
+            unsent: divide(&proposal.keys, 0..total, is_urgent, proposal.computation.bytes / total, cluster),
             intent: IntentPart { ballot, settles, before: 0, total },
             together: Vec::new(),
         }
@@ -141,25 +141,26 @@ impl Parts {
             key.is_settled_alone = !is_together && !key.is_commit_record();
         }
         let (alone, at_once): (Vec<_>, Vec<_>) = (0..keys.len()).partition(|&position| keys[position].is_settled_alone);
-        self.unsent = divide(keys, alone.into_iter(), |key| key.is_contended, cluster);
+        self.unsent = divide(keys, alone.into_iter(), |key| key.is_contended, 0, cluster);
         // What is written together needs the promises of the same replicas, so it is prepared in one message.
         self.unsent.push_front(at_once);
         self.stage = Stage::Prepare;
     }
 }
 
-/// Divides positions of keys into parts, with the urgent keys first.
+/// Divides positions of keys into parts, with the urgent keys first. The reply for each is expected to have `value_bytes`.
 fn divide(
     keys: &[ProposalKey],
     positions: impl Iterator<Item = usize>,
     is_urgent: impl Fn(&ProposalKey) -> bool,
+    value_bytes: usize,
     cluster: &ClusterView<'_>,
 ) -> VecDeque<Vec<usize>> {
     let (urgent, others): (Vec<_>, Vec<_>) = positions.partition(|&position| is_urgent(&keys[position]));
     let mut left = [urgent, others].concat().into_iter();
     let mut parts = VecDeque::new();
     while left.len() > 0 {
-        let len = cluster.part_len(left.as_slice().iter().map(|&position| keys[position].name.len()));
+        let len = cluster.part_len(left.as_slice().iter().map(|&position| keys[position].name.len() + value_bytes));
         parts.push_back(left.by_ref().take(len).collect());
     }
     parts

@@ -90,6 +90,8 @@ pub(super) struct Proposal {
 struct Computation {
     /// The latest one. Its outputs count once its changes are written.
     latest: Option<Workspace>,
+    /// The most bytes that the updates were found to write, or else those of their arguments.
+    bytes: usize,
     /// How often keys were added.
     extensions: usize,
     /// The time of the latest one, if the next one has to use it again.
@@ -232,6 +234,13 @@ impl Proposal {
 
     /// Before an attempt: finds out which keys it needs. False: no attempt follows here, because it is slow or no update is left.
     pub(super) fn find_keys(&mut self, context: &mut StepContext<'_>) -> bool {
+        if self.keys.len() > 1
+            && self.computation.bytes == 0
+            && self.turns_out_large(self.updates[0].command.argument_bytes(), context)
+        {
+            self.become_slow(context.now.instant);
+            return false;
+        }
         let goes_on = if self.settles() { self.choose_keys_to_settle(context) } else { self.predict(context) };
         if goes_on && !self.pace.allows_keys(self.keys.len()) {
             self.become_slow(context.now.instant);
@@ -436,6 +445,13 @@ impl Proposal {
                 return None;
             };
             writes.push((position, write));
+        }
+        let changes = writes.iter().filter(|(position, _)| self.keys[*position].is_changed);
+        if self.transaction().is_some()
+            && self.turns_out_large(changes.map(|(_, write)| write.changed_bytes()).sum(), context)
+        {
+            self.repeat_slowly(context.now.instant);
+            return None;
         }
         if let (Phase::Writing, Some(computed)) = (self.phase, &self.computation.latest) {
             self.proof.keep_messages(ballot, &self.updates, computed);

@@ -9,6 +9,8 @@
 //!   not applied to it, and it is not copied over the base.
 //! * The base does not expire before the new value, unless it is large and has a while left.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 
 use super::{Effect, KeyState, Proposal, ProposalKey, Purpose, Settlement, StepContext};
@@ -18,7 +20,6 @@ use crate::coordinator::update::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::key_write::{KeyContent, delta_of};
 use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
 use crate::coordinator::update::result::refused;
-use crate::coordinator::update::transaction::RECORDED_BYTES_MAX;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Format, Payload, ReadRecord, ReadValue};
 use crate::store::Body;
@@ -28,6 +29,9 @@ use crate::value::Value;
 /// A value whose expiry is put off is recorded whole, unless it is larger than this and has at least this long to live anyway.
 const PROLONGED_BYTES_MAX: usize = 64 << 10;
 const PROLONGED_LIFE_MS_MIN: u64 = 60_000;
+
+/// What a write takes in a commit record at most, beside its key and value.
+const WRITE_OVERHEAD_BYTES: usize = 64;
 
 impl Proposal {
     /// Whether the current attempt may put its writes into a commit record.
@@ -96,15 +100,16 @@ impl Proposal {
             Some(delta) => key.name.len() + delta.bytes.len(),
             None => key.name.len() + value.as_ref().map_or(0, |value| value.as_ref().byte_len()),
         });
-        let bytes: usize = sizes.sum();
-        if bytes > RECORDED_BYTES_MAX && self.is_divisible() {
+        let bytes = sizes.sum::<usize>() + writes.len() * WRITE_OVERHEAD_BYTES;
+        let bytes_max = context.cluster.limits.bytes_max.load(Ordering::Relaxed);
+        if bytes > bytes_max && self.is_divisible() {
             self.purpose = Purpose::UpdateKeyByKey;
             self.repeat_slowly(context.now.instant);
             return false;
-        } else if bytes > RECORDED_BYTES_MAX {
-            let error = match self.is_large() {
-                true => TransactionError::TooLargeForItsKeys(context.cluster.keys_at_once()),
-                false => TransactionError::TooLarge,
+        } else if bytes > bytes_max {
+            let error = match context.cluster.have_same_replicas(self.keys.iter().map(|key| key.slot)) {
+                true => TransactionError::TooLargeForItsKeys(bytes_max >> 20),
+                false => TransactionError::TooLarge(bytes_max >> 20),
             };
             self.refuse(context, &error);
             return false;

@@ -41,7 +41,7 @@ impl Proposal {
         }
         let is_large = match self.settles() {
             true => self.keys.iter().any(|key| is_large_record(&key.name)),
-            false => cluster.is_large(key_count),
+            false => cluster.is_large(key_count) || cluster.is_large_by_bytes(self.computation.bytes),
         };
         // The commit record of a large transaction stands for the keys of one attempt.
         if is_large || self.own_record.as_deref().is_some_and(is_large_record) {
@@ -66,6 +66,12 @@ impl Proposal {
         } else {
             Kind::SameReplicas(keys)
         }
+    }
+
+    /// Notes that it writes so many bytes. Returns whether its further attempts have to be large for that reason.
+    pub(super) fn turns_out_large(&mut self, bytes: usize, context: &StepContext<'_>) -> bool {
+        self.computation.bytes = self.computation.bytes.max(bytes);
+        context.cluster.is_large_by_bytes(bytes) && !self.is_large() && !self.settles()
     }
 
     fn slots(&self) -> impl Iterator<Item = Slot> {
