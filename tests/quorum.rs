@@ -32,6 +32,8 @@ mod large_values;
 mod members;
 #[path = "quorum/one_round.rs"]
 mod one_round;
+#[path = "quorum/overload.rs"]
+mod overload;
 #[path = "quorum/probed_engine.rs"]
 mod probed_engine;
 #[path = "quorum/read_repair.rs"]

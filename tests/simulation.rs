@@ -35,6 +35,8 @@ mod ledger_scenarios;
 mod member_scenarios;
 #[path = "simulation/mutations.rs"]
 mod mutations;
+#[path = "simulation/quiet.rs"]
+mod quiet;
 #[path = "simulation/quorum_scenarios.rs"]
 mod quorum_scenarios;
 #[path = "simulation/recorded_delta_scenarios.rs"]

@@ -310,3 +310,21 @@ async fn a_flush_of_the_only_database_in_use_needs_no_marker_of_its_own() {
     cluster.sleep_ms(10).await;
     assert!(!cluster.node(1).replica().store.flush_markers().started.has_databases(), "FLUSHALL supersedes it");
 }
+
+/// An update after the reading of the clocks would have a version above the marker, and a value from before it.
+#[tokio::test(start_paused = true)]
+async fn an_update_at_the_only_replica_does_not_carry_a_value_past_a_flush() {
+    let cluster = Setup::new(2, (1, 1, 1)).start().await;
+    let replica = cluster.replicas_of("k")[0];
+    cluster.network.set_delay(index(1 - replica), index(replica), std::time::Duration::from_millis(20));
+    for update in ["INCR k", r#"EVAL "return redis.call('INCR', KEYS[1])" 1 k"#] {
+        assert!(cluster.set(replica, "k", "100").await.is_done());
+        let in_between = async {
+            cluster.sleep_ms(30).await;
+            cluster.call(replica, update).await
+        };
+        let (flushed, updated) = tokio::join!(cluster.flush(1 - replica), in_between);
+        assert!(flushed.is_done());
+        assert_eq!(updated, ClientReply::value(":1"));
+    }
+}

@@ -144,10 +144,10 @@ impl Simulation {
         simulation.check_reads().await?;
         simulation.check_other_database().await?;
         simulation.check_history()?;
-        match &simulation.sessions {
-            Some(sessions) => sessions.check(&simulation).await,
-            None => Ok(()),
+        if let Some(sessions) = &simulation.sessions {
+            sessions.check(&simulation).await?;
         }
+        crate::quiet::check(&simulation.cluster).await
     }
 
     /// Makes the settings and the keys that the clients begin with.

@@ -1,4 +1,4 @@
-//! One node after the other fails and returns, in the midst of requests. No client of another node may notice.
+//! One node after the other fails or is slow, and returns, in the midst of requests. No client of another node may notice.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl FaultInjector {
             cluster.network.set_delay(index(node), index(other), self.rng.millis(20..60));
         }
         self.wake_clients_often().await;
-        match self.rng.index(7) {
+        match self.rng.index(9) {
             0..=2 => {
                 self.log(format!("crash {node}"));
                 cluster.crash(node);
@@ -48,6 +48,8 @@ impl FaultInjector {
                 cluster.network.freeze(index(node));
             }
             5 => self.isolate_node(node),
+            6 => self.slow_down(node),
+            7 => self.run_rarely(node).await,
             _ => {
                 self.log(format!("stop {node}"));
                 cluster.shut_down(node).await;
@@ -69,6 +71,21 @@ impl FaultInjector {
         cluster.until_in_sync().await;
         self.log(format!("{node} is back"));
         self.simulation.outages.lock().unwrap().last_mut().unwrap().ended = Some(Instant::now());
+    }
+
+    /// For a while the node runs only for moments, like one whose processor is taken by others.
+    async fn run_rarely(&mut self, node: usize) {
+        let pause_ms_max = self.rng.pick(&[30, 80, 200]);
+        self.log(format!("{node} pauses again and again, for up to {pause_ms_max} ms"));
+        for _ in 0..self.rng.within(3..20) {
+            self.cluster().network.freeze(index(node));
+            sleep(self.rng.millis(10..pause_ms_max)).await;
+            self.cluster().network.thaw(index(node));
+            if self.rng.happens(30) {
+                self.simulation.client_wakeup.notify_waiters();
+            }
+            sleep(self.rng.millis(1..4)).await;
+        }
     }
 
     async fn wake_clients_often(&mut self) {
