@@ -7,7 +7,7 @@
 //!
 //! The allocator (jemalloc) keeps freed memory for a while in case it is needed again. By default it checks whether
 //! that time is over only when memory is allocated or freed. On a node that served a few huge values and then no
-//! requests, that would be never. So `Cargo.toml` turns on a background thread for it, which sleeps while there is
+//! requests, that would be never. So on Linux `Cargo.toml` turns on a background thread for it, which sleeps while there is
 //! nothing to give back. `src/main/allocator.rs` sets the time to a second, so that a value that is overwritten again and
 //! again reuses the pages of the one before.
 
