@@ -12,11 +12,13 @@
 //! tells damage from a torn tail: a power cut can tear only what was not synced.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crc32c::{crc32c, crc32c_append};
 
 use super::File;
+use crate::store::{EntryBuffer, Pieces};
 
 const MAGIC: &[u8; 4] = b"RKVB";
 pub(super) const HEAD_BYTES: usize = 28;
@@ -24,6 +26,8 @@ pub(super) const HEAD_BYTES: usize = 28;
 const SEARCH_BYTES: usize = 64 << 10;
 /// A payload up to this size is copied behind its head, which saves a system call.
 const JOINED_BYTES_MAX: usize = 16 << 10;
+/// A longer payload is read twice and in pieces of this size: for its checksum, and then for its entries.
+pub(super) const READ_BYTES: usize = 1 << 20;
 
 fn head_checksum(number: u64, offset: u64, fields: &[u8]) -> [u8; 4] {
     crc32c_append(crc32c([number.to_le_bytes(), offset.to_le_bytes()].as_flattened()), fields).to_le_bytes()
@@ -34,34 +38,98 @@ fn head_checksum(number: u64, offset: u64, fields: &[u8]) -> [u8; 4] {
 pub(super) struct BlockWriter {
     file: Arc<dyn File>,
     pub(super) number: u64,
+    /// Where the last complete block ends, and how much follows it.
     pub(super) bytes: u64,
+    open_bytes: u64,
     pub(super) synced_bytes: u64,
 }
 
 impl BlockWriter {
     pub(super) fn new(file: Box<dyn File>, number: u64) -> Self {
-        Self { file: file.into(), number, bytes: 0, synced_bytes: 0 }
+        Self { file: file.into(), number, bytes: 0, open_bytes: 0, synced_bytes: 0 }
     }
 
     pub(super) fn append(&mut self, payload: &[u8]) -> io::Result<()> {
         let (joined, rest) = payload.split_at(if payload.len() <= JOINED_BYTES_MAX { payload.len() } else { 0 });
-        let mut block = Vec::with_capacity(HEAD_BYTES + joined.len());
-        block.extend(MAGIC);
-        block.extend((payload.len() as u64).to_le_bytes());
-        block.extend(self.synced_bytes.to_le_bytes());
-        block.extend(crc32c(payload).to_le_bytes());
-        block.extend(head_checksum(self.number, self.bytes, &block));
-        block.extend(joined);
-        self.file.append(&block)?;
-        self.file.append(rest)?;
-        self.bytes += (HEAD_BYTES + payload.len()) as u64;
+        self.write_head(payload.len(), crc32c(payload), joined)?;
+        self.write(rest)?;
+        self.end_block();
         Ok(())
     }
 
+    /// Appends one block of entries, which may be taken from their buffer.
+    pub(super) fn append_entries(&mut self, entries: &mut EntryBuffer) -> io::Result<()> {
+        let Some(mut block) = entries.take_pieces().map(LargeBlock::new) else { return self.append(&entries.tail) };
+        while !block.is_written() {
+            block.advance(self)?;
+        }
+        Ok(())
+    }
+
+    /// Begins a block, and writes the first bytes of its payload.
+    fn write_head(&mut self, payload_bytes: usize, checksum: u32, first: &[u8]) -> io::Result<()> {
+        let mut block = Vec::with_capacity(HEAD_BYTES + first.len());
+        block.extend(MAGIC);
+        block.extend((payload_bytes as u64).to_le_bytes());
+        block.extend(self.synced_bytes.to_le_bytes());
+        block.extend(checksum.to_le_bytes());
+        block.extend(head_checksum(self.number, self.bytes, &block));
+        block.extend(first);
+        self.write(&block)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.append(bytes)?;
+        self.open_bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    fn end_block(&mut self) {
+        self.bytes += std::mem::take(&mut self.open_bytes);
+    }
+
+    /// How much has been appended, also of a block that is not complete.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.bytes + self.open_bytes
+    }
+
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        if self.synced_bytes < self.bytes {
+        if self.synced_bytes < self.written_bytes() {
             self.file.sync()?;
-            self.synced_bytes = self.bytes;
+            self.synced_bytes = self.written_bytes();
+        }
+        Ok(())
+    }
+}
+
+/// A block with large values, while it is written. Its checksum stands before them, so they are encoded twice.
+pub(super) struct LargeBlock {
+    /// What the checksum does not cover yet; `None` once the head is written.
+    unchecked: Option<Pieces>,
+    checksum: u32,
+    unwritten: Pieces,
+}
+
+impl LargeBlock {
+    pub(super) fn new(pieces: Pieces) -> Self {
+        Self { unchecked: Some(pieces.clone()), checksum: 0, unwritten: pieces }
+    }
+
+    pub(super) fn is_written(&self) -> bool {
+        self.unwritten.remaining() == 0
+    }
+
+    /// Does the work of one piece. Nothing else may be appended to `file` until the block is written.
+    pub(super) fn advance(&mut self, file: &mut BlockWriter) -> io::Result<()> {
+        if let Some(piece) = self.unchecked.as_mut().and_then(Pieces::next) {
+            self.checksum = crc32c_append(self.checksum, &piece);
+        } else if self.unchecked.take().is_some() {
+            file.write_head(self.unwritten.remaining(), self.checksum, &[])?;
+        } else if let Some(piece) = self.unwritten.next() {
+            file.write(&piece)?;
+        }
+        if self.is_written() {
+            file.end_block();
         }
         Ok(())
     }
@@ -75,13 +143,20 @@ pub(super) struct Block {
     pub(super) synced_bytes: u64,
 }
 
+impl Block {
+    /// Where its payload is in the file.
+    pub(super) fn payload(self) -> Range<u64> {
+        self.begin + HEAD_BYTES as u64..self.end
+    }
+}
+
 /// Reads the blocks of a file. It allocates no more than the file has bytes.
 pub(super) struct BlockReader {
-    file: Box<dyn File>,
+    pub(super) file: Box<dyn File>,
     number: u64,
     /// Nothing is read from here on.
     pub(super) limit: u64,
-    /// The payload of the block that was returned last.
+    /// The payload of the block that was returned last, up to [`READ_BYTES`].
     pub(super) payload: Vec<u8>,
     /// The first error of the disk. What it cannot read counts as invalid.
     pub(super) error: Option<io::Error>,
@@ -102,9 +177,23 @@ impl BlockReader {
         let (&length, rest) = fields.strip_prefix(MAGIC)?.split_first_chunk()?;
         let (&synced_bytes, rest) = rest.split_first_chunk()?;
         let checksum = u32::from_le_bytes(*rest.first_chunk()?);
-        let end = self.read(payload_at, u64::from_le_bytes(length))?;
+        let end = payload_at.checked_add(u64::from_le_bytes(length))?;
         let block = Block { begin, end, synced_bytes: u64::from_le_bytes(synced_bytes) };
-        (crc32c(&self.payload) == checksum).then_some(block)
+        (self.read_payload(block.payload())? == checksum).then_some(block)
+    }
+
+    /// Returns the checksum of a payload, and keeps its first piece.
+    fn read_payload(&mut self, Range { start, end }: Range<u64>) -> Option<u32> {
+        let piece_bytes = |offset: u64| (end - offset).min(READ_BYTES as u64);
+        let mut offset = self.read(start, piece_bytes(start))?;
+        let first = std::mem::take(&mut self.payload);
+        let mut checksum = crc32c(&first);
+        while offset < end {
+            offset = self.read(offset, piece_bytes(offset))?;
+            checksum = crc32c_append(checksum, &self.payload);
+        }
+        self.payload = first;
+        Some(checksum)
     }
 
     /// The first valid block that begins at `from` or later.

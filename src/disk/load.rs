@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::block::BlockReader;
+use super::block::{Block, BlockReader};
+use super::entry_reader::{Item, ReadError, read_entries};
 use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin};
 use super::{Directory, OpenError};
 use crate::mutation::{Mutation, is_on};
@@ -205,38 +206,42 @@ impl Loader<'_> {
                 block = reader.find(offset);
             }
             let Some(block) = block else { return offset };
-            if block.begin > 0 && !self.apply(&reader.payload) {
-                self.report(name, &format!("has an invalid entry in the block at byte {}", block.begin));
+            if block.begin > 0
+                && let Err(error) = self.apply(reader, block)
+            {
+                let what = match error {
+                    ReadError::Invalid => format!("has an invalid entry in the block at byte {}", block.begin),
+                    ReadError::Io(error) => format!("is damaged at byte {} ({error})", block.begin),
+                };
+                self.report(name, &what);
             }
             // A log gets its name only when its header is synced, and an empty block follows a sync.
             let is_header = block.begin == 0;
             self.loaded.unconfirmed = if is_header { block.end } else { block.synced_bytes }..block.end;
-            self.loaded.has_unconfirmed_changes = !is_header && !reader.payload.is_empty();
+            self.loaded.has_unconfirmed_changes = !is_header && !block.payload().is_empty();
             offset = block.end;
         }
     }
 
-    /// Applies the entries of a block. Returns whether all were valid.
-    fn apply(&mut self, mut payload: &[u8]) -> bool {
+    /// Applies the entries of the block that `reader` has returned last.
+    fn apply(&mut self, reader: &mut BlockReader, block: Block) -> Result<(), ReadError> {
         let mut is_valid = true;
-        while !payload.is_empty() {
-            match Entry::decode(&mut payload) {
-                None => return false,
-                Some(Entry::End { log_bytes }) => self.stated_log_bytes = Some(log_bytes),
-                Some(Entry::Position { node, position }) => {
-                    let is_own = node == self.identity.node;
-                    if is_own {
-                        self.loaded.incarnation = self.loaded.incarnation.max(position.incarnation);
-                    }
-                    if !is_own || is_valid && !self.has_gap {
-                        let known = self.loaded.positions.get_or_insert_default(node);
-                        *known = position.max(*known);
-                    }
+        read_entries(reader, block, |item| match item {
+            Item::Entry(Entry::End { log_bytes }) => self.stated_log_bytes = Some(log_bytes),
+            Item::Entry(Entry::Position { node, position }) => {
+                let is_own = node == self.identity.node;
+                if is_own {
+                    self.loaded.incarnation = self.loaded.incarnation.max(position.incarnation);
                 }
-                Some(entry) => is_valid &= self.replay.apply(entry).is_ok(),
+                if !is_own || is_valid && !self.has_gap {
+                    let known = self.loaded.positions.get_or_insert_default(node);
+                    *known = position.max(*known);
+                }
             }
-        }
-        is_valid
+            Item::Entry(entry) => is_valid &= self.replay.apply(entry).is_ok(),
+            Item::Decoded(record, version) => self.replay.put(record, version),
+        })?;
+        if is_valid { Ok(()) } else { Err(ReadError::Invalid) }
     }
 
     fn report(&mut self, name: FileName, what: &str) {

@@ -8,10 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Disk;
 use super::block::{BlockWriter, HEAD_BYTES};
-use crate::store::{Changes, DiskFormat, NotTaken};
+use crate::store::{Changes, DiskFormat, EntryBuffer, NotTaken};
 
 /// Between blocks each buffer keeps memory for the largest recent block, within these bounds.
-pub(super) const SPARE_BYTES_MIN: usize = 512 << 10;
+const SPARE_BYTES_MIN: usize = 512 << 10;
 const SPARE_BYTES_MAX: usize = 16 << 20;
 /// With each block, and each step of an idle writer, that block counts less by this fraction.
 const SPARE_DECAY_DIVISOR: usize = 32;
@@ -34,7 +34,7 @@ pub(super) struct Log {
     /// How much longer than their size the latest blocks take to load, until the writer takes it.
     pub(super) delta_cost: u64,
     /// The entries of the next block.
-    pub(super) payload: Vec<u8>,
+    pub(super) payload: EntryBuffer,
     changes: Changes,
     /// The size of the largest recent block.
     recent_bytes: usize,
@@ -59,7 +59,7 @@ impl Log {
         }
         disk.set_written(last);
         self.payload.clear();
-        self.payload.shrink_to(self.spare_bytes());
+        self.payload.tail.shrink_to(self.spare_bytes());
         self.recent_bytes -= self.recent_bytes / SPARE_DECAY_DIVISOR;
         Ok(())
     }
@@ -76,7 +76,7 @@ impl Log {
     }
 
     fn write_block(&mut self) -> io::Result<()> {
-        let written = self.file.as_mut().map_or(Ok(()), |file| file.append(&self.payload));
+        let written = self.file.as_mut().map_or(Ok(()), |file| file.append_entries(&mut self.payload));
         self.needs_seal = false;
         self.is_shared &= written.is_ok();
         written

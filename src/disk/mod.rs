@@ -8,6 +8,7 @@
 //! `docs/internals/disk.md` has the rules and the format.
 
 mod block;
+mod entry_reader;
 mod files;
 mod header;
 mod load;

@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::block::BlockWriter;
+use super::block::{BlockWriter, LargeBlock};
 use super::header::{FileName, Header};
 use super::schedule::{PACE, SinceSnapshot, is_snapshot_due, retry_delay};
 use super::{NodeState, Writer};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{SLOT_COUNT, Slot};
-use crate::store::{Entry, SnapshotCursor};
+use crate::store::{Entry, EntryBuffer, SnapshotCursor};
 
 /// A block ends with this many bytes, or after this many records and slots.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -60,6 +60,12 @@ struct Snapshot {
     /// The size of the parts before it.
     finished_bytes: u64,
     cursor: SnapshotCursor,
+    /// The entries of the next block.
+    payload: EntryBuffer,
+    /// The block that is being written, if it takes several steps.
+    large_block: Option<LargeBlock>,
+    /// The slot before which the file ends with that block, if it does.
+    end: Option<u16>,
     /// The entries that belong to no slot, as of the beginning. They go into the last file.
     common: Vec<u8>,
 }
@@ -85,32 +91,40 @@ impl Snapshots {
 }
 
 impl Snapshot {
-    /// Writes a block. Returns the slot before which the file ends, if it does.
-    fn advance(&mut self, payload: &mut Vec<u8>, node: &NodeState<'_>) -> io::Result<Option<u16>> {
-        let mut end = None;
+    /// Writes a block, or a piece of a large one. Returns the slot before which the file ends, if it does.
+    fn advance(&mut self, node: &NodeState<'_>) -> io::Result<Option<u16>> {
+        match &mut self.large_block {
+            Some(block) => block.advance(&mut self.file)?,
+            None => self.begin_block(node)?,
+        }
+        self.large_block.take_if(|block| block.is_written());
+        if self.file.written_bytes() - self.file.synced_bytes >= SYNC_BYTES {
+            self.file.sync()?;
+        }
+        Ok(if self.large_block.is_some() { None } else { self.end.take() })
+    }
+
+    /// Collects the entries of a block, and writes it unless it is large.
+    fn begin_block(&mut self, node: &NodeState<'_>) -> io::Result<()> {
+        let payload = &mut self.payload;
         payload.clear();
         for _ in 0..BLOCK_ITEMS {
             if !self.cursor.advance(node.store, payload) {
-                end = Some(SLOT_COUNT);
+                self.end = Some(SLOT_COUNT);
             } else if self.entry_bytes + payload.len() as u64 >= self.part_bytes {
-                end = self.cursor.next_whole_slot().map(Slot::number);
+                self.end = self.cursor.next_whole_slot().map(Slot::number);
             }
-            if end.is_some() || payload.len() >= BLOCK_BYTES {
+            if self.end.is_some() || payload.len() >= BLOCK_BYTES {
                 break;
             }
         }
-        if !payload.is_empty() {
-            self.file.append(payload)?;
-            self.entry_bytes += payload.len() as u64;
-        }
-        if self.file.bytes - self.file.synced_bytes >= SYNC_BYTES {
-            self.file.sync()?;
-        }
-        Ok(end)
+        self.entry_bytes += payload.len() as u64;
+        self.large_block = payload.take_pieces().map(LargeBlock::new);
+        if payload.is_empty() { Ok(()) } else { self.file.append(&payload.tail) }
     }
 
     fn bytes(&self) -> u64 {
-        self.finished_bytes + self.file.bytes
+        self.finished_bytes + self.file.written_bytes()
     }
 }
 
@@ -129,7 +143,7 @@ impl Writer {
             for block in 0..STEP_BLOCKS_MAX {
                 let is_due = |snapshot: &mut Snapshot| block == 0 || snapshot.bytes() < due_bytes;
                 let Some(mut snapshot) = self.snapshots.running.take_if(is_due) else { break };
-                let advanced = snapshot.advance(&mut self.payload, node);
+                let advanced = snapshot.advance(node);
                 self.snapshots.written_bytes = snapshot.bytes();
                 self.disk.note_snapshot_bytes(snapshot.bytes());
                 result = match advanced {
@@ -179,8 +193,18 @@ impl Writer {
         let cursor = SnapshotCursor::begin(node.store, &mut common);
         let part_bytes = (self.disk.status().snapshot_bytes / PARTS).max(self.snapshots.part_bytes_min);
         self.snapshots.replaced = (number, 0);
-        self.snapshots.running =
-            Some(Snapshot { file, first_slot: 0, entry_bytes: 0, part_bytes, finished_bytes: 0, cursor, common });
+        self.snapshots.running = Some(Snapshot {
+            file,
+            first_slot: 0,
+            entry_bytes: 0,
+            part_bytes,
+            finished_bytes: 0,
+            cursor,
+            payload: EntryBuffer::default(),
+            large_block: None,
+            end: None,
+            common,
+        });
         Ok(())
     }
 

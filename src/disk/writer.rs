@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::block::BlockWriter;
 use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin, TEMPORARY};
-use super::log::{Log, SPARE_BYTES_MIN};
+use super::log::Log;
 use super::schedule::sync_interval;
 use super::snapshot::Snapshots;
 use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
@@ -64,8 +64,6 @@ pub struct Writer {
     position: LogPosition,
     synced_at: Instant,
     pub(super) snapshots: Snapshots,
-    /// The next block of the snapshot.
-    pub(super) payload: Vec<u8>,
 }
 
 impl Writer {
@@ -102,7 +100,6 @@ impl Writer {
                 instant,
                 disk.loaded.files.iter().filter(|name| matches!(name, FileName::Log(_))).count(),
             ),
-            payload: Vec::new(),
             disk,
             directory,
             identity,
@@ -160,8 +157,6 @@ impl Writer {
         if let Err(error) = stepped {
             self.fail(&error, node);
         }
-        self.payload.clear();
-        self.payload.shrink_to(SPARE_BYTES_MIN);
         self.disk.update(|shared| {
             shared.silence = Duration::ZERO;
             if self.is_logging || !shared.config.persists() {
@@ -223,7 +218,7 @@ impl Writer {
         let has_origin = self.logged_origin == Some(node.origin) || self.position.incarnation == node.incarnation;
         if syncs && node.is_in_sync && has_origin && (position > self.position || !self.is_logging) {
             self.position = position;
-            Entry::Position { node: self.identity.node, position }.encode(&mut log.payload);
+            Entry::Position { node: self.identity.node, position }.encode(&mut log.payload.tail);
         }
         let syncs = syncs && (!log.payload.is_empty() || self.written > disk.synced());
         log.append(self.written, &disk)?;

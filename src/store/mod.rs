@@ -36,7 +36,8 @@ use crate::value::Value;
 use crate::version::{Hlc, Incarnation, Version};
 
 pub use changes::awaited_keys::AwaitedKeys;
-pub(crate) use changes::entry::{Body, DiskFormat, Entry};
+pub(crate) use changes::entry::{Body, DiskFormat, Entry, ValueHead};
+pub(crate) use changes::entry_buffer::{EntryBuffer, Pieces};
 pub(crate) use changes::feed::Feed;
 pub(crate) use changes::journal::{Changes, Journal, NotTaken};
 pub use changes::observers::Observers;

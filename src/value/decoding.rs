@@ -72,6 +72,14 @@ impl TreeDecoder {
         self.decode(bytes).or_else(|error| if error == TRUNCATED { Ok(()) } else { Err(error) })
     }
 
+    /// Removes from the front of `bytes` what is not needed any more. Later calls get what is left, and what follows it.
+    pub fn discard_decoded(&mut self, bytes: &mut Vec<u8>) {
+        let discarded = self.last_key.as_ref().map_or(self.offset, |key| key.start);
+        bytes.drain(..discarded);
+        self.offset -= discarded;
+        self.last_key = self.last_key.take().map(|key| 0..key.len());
+    }
+
     /// Decodes the rest.
     ///
     /// # Errors

@@ -270,6 +270,56 @@ fn small_changes_of_large_values_take_little_room() {
     }
 }
 
+/// A hash, a string in one block and one in pages, each of 2.5 MB.
+fn large_values() -> [Value; 3] {
+    let mut hash = Hash::default();
+    for field in 0..2500 {
+        hash.insert(field.to_string().as_bytes(), &[b'v'; 1000]);
+    }
+    let mut paged = StringEditor::open(None).unwrap();
+    paged.write(2_500_000, b"end");
+    [hash.into_value().unwrap(), text(&"12345".repeat(500_000)), paged.into_value()]
+}
+
+#[test]
+fn a_snapshot_writes_a_large_value_in_pieces_and_it_is_loaded_whole_or_not_at_all() {
+    for value in large_values() {
+        let directory = SimulatedDirectory::default();
+        let mut node = TestNode::open(&directory).unwrap();
+        set_keys(&node.local.replica, &["large"], &value);
+        node.step();
+        node.disk().request_snapshot();
+        let mut before = size(&directory);
+        while node.step() {
+            assert!(size(&directory) < before + 300_000);
+            before = size(&directory);
+            node.set(&text("logged meanwhile"));
+        }
+        node.stop();
+        let mut files = directory.files();
+        assert!(TestNode::open(&directory).unwrap().value("large") == Some(value));
+
+        files.get_mut("snapshot-00000002").unwrap()[2_200_000] ^= 1;
+        assert!(matches!(TestNode::open(&SimulatedDirectory::with_files(files)), Err(OpenError::Damaged(_))));
+    }
+}
+
+#[test]
+fn one_block_of_the_log_holds_values_of_all_sizes() {
+    let directory = SimulatedDirectory::default();
+    let node = TestNode::open(&directory).unwrap();
+    let with_others = |large| [text("small"), large, text(&"m".repeat(700_000)), text(&"n".repeat(700_000))];
+    let values: Vec<Value> = large_values().into_iter().flat_map(with_others).collect();
+    for (key, value) in values.iter().enumerate() {
+        set_keys(&node.local.replica, &[&key.to_string()], value);
+    }
+    node.stop();
+    let node = TestNode::open(&directory).unwrap();
+    for (key, value) in values.into_iter().enumerate() {
+        assert!(node.value(&key.to_string()) == Some(value), "{key}");
+    }
+}
+
 /// A snapshot with `1`, a log with `2`, and the last log with `3`.
 fn small_directory() -> BTreeMap<String, Vec<u8>> {
     let directory = SimulatedDirectory::default();

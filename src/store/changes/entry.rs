@@ -183,6 +183,36 @@ impl<'a> Entry<'a> {
     }
 }
 
+/// An [`Entry::Record`] with a whole value, up to where the bytes of that value begin.
+#[derive(Clone, Copy)]
+pub(crate) struct ValueHead<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) version: Version,
+    pub(crate) expires_at: Option<UnixMs>,
+    pub(crate) is_string: bool,
+    pub(crate) value_bytes: usize,
+}
+
+impl<'a> ValueHead<'a> {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let tag = if self.is_string { STRING } else { COLLECTION };
+        put_record_head(tag, self.key, self.version, self.expires_at, out);
+        put_number(out, self.value_bytes);
+    }
+
+    /// Takes one from the front of `input`; `None` if it does not begin with one.
+    pub(crate) fn decode(input: &mut &'a [u8]) -> Option<Self> {
+        let [tag] = take(input).filter(|[tag]| matches!(tag & !EXPIRES, STRING | COLLECTION))?;
+        Some(Self {
+            is_string: tag & !EXPIRES == STRING,
+            version: take_version(input)?,
+            expires_at: if tag & EXPIRES == 0 { None } else { Some(UnixMs(take_word(input)?)) },
+            key: take_bytes(input)?,
+            value_bytes: take_length(input)?,
+        })
+    }
+}
+
 /// Appends an [`Entry::Record`].
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "once per write, where the kind of the body is known")]
@@ -199,11 +229,7 @@ pub(super) fn encode_record(
         Body::Delta { .. } => DELTA,
         Body::Tombstone => TOMBSTONE,
     };
-    put_head(if expires_at.is_some() { tag | EXPIRES } else { tag }, version, out);
-    if let Some(at) = expires_at {
-        out.extend_from_slice(&at.0.to_le_bytes());
-    }
-    put_bytes(out, key);
+    put_record_head(tag, key, version, expires_at, out);
     match body {
         Body::String(bytes) | Body::Collection(bytes) => put_bytes(out, bytes),
         Body::Delta { base, delta } => {
@@ -212,6 +238,16 @@ pub(super) fn encode_record(
         }
         Body::Tombstone => {}
     }
+}
+
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "it is a part of `encode_record`")]
+fn put_record_head(tag: u8, key: &[u8], version: Version, expires_at: Option<UnixMs>, out: &mut Vec<u8>) {
+    put_head(if expires_at.is_some() { tag | EXPIRES } else { tag }, version, out);
+    if let Some(at) = expires_at {
+        out.extend_from_slice(&at.0.to_le_bytes());
+    }
+    put_bytes(out, key);
 }
 
 #[inline]

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::entry::{Body, DiskFormat, Entry, encode_record};
+use super::entry_buffer::{EntryBuffer, copy_record};
 use crate::database::Database;
 use crate::prefetch::prefetch;
 use crate::store::records::record::StoredRecord;
@@ -101,7 +102,7 @@ impl Journal {
         };
         self.change(|changes| {
             if bytes < REFERENCED_BYTES_MIN {
-                return record.encode_entry(&mut changes.encoded);
+                return copy_record(record, &mut changes.encoded);
             }
             changes.large_bytes += bytes.min(COUNTED_BYTES_MAX);
             let at = changes.encoded.len();
@@ -195,25 +196,26 @@ impl Journal {
 impl Changes {
     /// Replaces `out` by the changes as entries, and keeps no more than `spare_bytes` of memory. Returns how much longer
     /// than their size they take to load, in bytes of small records.
-    pub(crate) fn drain_into(&mut self, out: &mut Vec<u8>, spare_bytes: usize) -> usize {
+    pub(crate) fn drain_into(&mut self, out: &mut EntryBuffer, spare_bytes: usize) -> usize {
         out.clear();
         if self.large.is_empty() {
-            std::mem::swap(out, &mut self.encoded);
+            std::mem::swap(&mut out.tail, &mut self.encoded);
         }
         let (mut from, mut copied_bytes) = (0, 0);
         for LargeChange { at, before, record } in std::mem::take(&mut self.large) {
-            out.extend_from_slice(&self.encoded[from..at]);
+            out.tail.extend_from_slice(&self.encoded[from..at]);
             from = at;
             let difference = |before: StoredRecord| {
                 Some((before.version(), delta::diff_in_steps(before.value()?, record.value()?)?))
             };
             let Some((mut base, steps)) = before.and_then(difference) else {
-                record.encode_entry(out);
+                out.push_record(&record);
                 continue;
             };
             // Each step is an entry that every release can read. They are written in one block, and so all or not at all.
             for delta in &steps {
-                encode_record(record.key(), record.version(), record.expires_at(), Body::Delta { base, delta }, out);
+                let body = Body::Delta { base, delta };
+                encode_record(record.key(), record.version(), record.expires_at(), body, &mut out.tail);
                 base = record.version();
             }
             copied_bytes += match record.value() {
@@ -221,27 +223,10 @@ impl Changes {
                 _ => TREE_CHANGE_BYTES,
             };
         }
-        out.extend_from_slice(&self.encoded[from..]);
+        out.tail.extend_from_slice(&self.encoded[from..]);
         self.encoded.clear();
         self.encoded.shrink_to(spare_bytes);
         self.large_bytes = 0;
         copied_bytes / COPY_SPEEDUP
-    }
-}
-
-impl StoredRecord {
-    /// Appends the entry that holds the whole record.
-    pub(super) fn encode_entry(&self, out: &mut Vec<u8>) {
-        let mut encoded = Vec::new();
-        let body = match self.value() {
-            None => Body::Tombstone,
-            Some(ValueRef::String(bytes)) => Body::String(bytes),
-            Some(ValueRef::Flat(bytes)) => Body::Collection(bytes),
-            Some(tree) => {
-                tree.encode(&mut encoded);
-                if tree.is_paged() { Body::String(&encoded) } else { Body::Collection(&encoded) }
-            }
-        };
-        encode_record(self.key(), self.version(), self.expires_at(), body, out);
     }
 }

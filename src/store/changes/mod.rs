@@ -2,6 +2,7 @@
 
 pub(super) mod awaited_keys;
 pub(super) mod entry;
+pub(super) mod entry_buffer;
 pub(super) mod feed;
 pub(super) mod journal;
 pub(super) mod observers;

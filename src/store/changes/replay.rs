@@ -10,13 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::entry::{Body, Entry};
+use super::entry_buffer::EntryBuffer;
 use super::journal::Journal;
 use crate::flush::FlushMarkers;
 use crate::prefetch::prefetch;
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::listing::digest::local_page;
-use crate::store::records::external::{NewValue, build_record};
+use crate::store::records::external::{NewRecord, NewValue, build_record};
 use crate::store::records::prefetch::LAST_LINE_OFFSET;
 use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_table::DroppedRecords;
@@ -90,11 +91,15 @@ impl<'a> Replay<'a> {
                 Some(NewValue::from(&decoded))
             }
         };
-        let record = build_record(Record { key, value, expires_at }, self.now, |content| {
-            StoredRecord::committed(content, version)
-        });
-        self.replace(key, Some(record));
+        self.put(Record { key, value, expires_at }, version);
         Ok(())
+    }
+
+    /// Applies the entry of a record whose value is decoded.
+    pub(crate) fn put(&mut self, record: NewRecord<'_>, version: Version) {
+        self.newest = self.newest.max(version);
+        let stored = build_record(record, self.now, |content| StoredRecord::committed(content, version));
+        self.replace(record.key, Some(stored));
     }
 
     fn replace(&self, key: &[u8], record: Option<StoredRecord>) {
@@ -147,16 +152,16 @@ impl SnapshotCursor {
 
     /// Appends one more record, or turns to the next page. False at the end. A slot is locked only while references to
     /// about a thousand records are taken, and these do not count as read.
-    pub(crate) fn advance(&mut self, store: &LocalKvStore, out: &mut Vec<u8>) -> bool {
+    pub(crate) fn advance(&mut self, store: &LocalKvStore, out: &mut EntryBuffer) -> bool {
         if let Some(record) = self.records.pop() {
-            record.encode_entry(out);
+            out.push_record(&record);
             return true;
         }
         let Some((slot, from)) = self.next else { return false };
         self.next = Slot::new(slot.number() + 1).map(|next| (next, 0));
         let table = store.slots[slot.as_usize()].lock();
         if table.gc_version() != Version::default() {
-            Entry::Collected { slot, up_to: table.gc_version() }.encode(out);
+            Entry::Collected { slot, up_to: table.gc_version() }.encode(&mut out.tail);
         }
         if table.records.len() > 0 {
             let (records, next) = local_page(&table, from, &store.context(slot, UnixMs::default()));
