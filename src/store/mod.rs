@@ -47,6 +47,7 @@ pub use listing::digest::{RecordMeta, RecordPage, SlotDigest};
 pub use listing::scan::{RECORDS_PER_CALL, ScanEntry, ScanPage, TableCursor};
 pub use outcome::{AcceptResult, CopyResult, Lookup, PrepareResult, Prior, RevertResult, WriteResult};
 pub use records::external::{NewRecord, NewValue};
+pub(crate) use records::memory::key_memory;
 pub use records::prefetch::{PREFETCH_KEYS_MAX, PrefetchedKey};
 pub use records::record::{LARGE_BYTES, StoredRecord};
 pub use records::slot_table::DroppedRecords;

@@ -23,12 +23,15 @@ const OTHER_RESULT: &str = "the delta does not give the result that it states";
 /// The delta from `base` to `new`, if they are strings or have the same kind and representation, and it is at most half as
 /// long as `new`.
 ///
-/// For a tree that was made from `base` the time is proportional to what changed; an unrelated tree is given up at
+/// For a tree that was made from `base` the time is proportional to what changed; a large unrelated tree is given up at
 /// once.
 #[must_use]
 pub fn diff(base: ValueRef<'_>, new: ValueRef<'_>) -> Option<Vec<u8>> {
-    if tag_of(base) != tag_of(new) {
-        return None;
+    match (base, new) {
+        (ValueRef::Packed(base), _) => return diff(base.unpack().as_ref(), new),
+        (_, ValueRef::Packed(new)) => return diff(base, new.unpack().as_ref()),
+        _ if tag_of(base) != tag_of(new) => return None,
+        _ => {}
     }
     let max_bytes = new.byte_len() / 2;
     let mut out = Vec::with_capacity(128);
@@ -92,11 +95,14 @@ pub fn copied_bytes(base: ValueRef<'_>, delta: &[u8]) -> usize {
 /// # Errors
 /// If the delta is malformed, or the base or the result does not have the kind and sizes that it states.
 pub fn apply(base: ValueRef<'_>, delta: &[u8]) -> Result<Value, DecodeError> {
+    if let ValueRef::Packed(base) = base {
+        return apply(base.unpack().as_ref(), delta);
+    }
     let mut reader = Reader(delta);
     ensure(reader.byte()? == tag_of(base), OTHER_BASE)?;
     let value = match base {
         _ if let Ok(string) = StringEditor::open(Some(base)) => apply_string(string, &mut reader)?,
-        ValueRef::String(_) => unreachable!("it has been opened"),
+        ValueRef::String(_) | ValueRef::Packed(_) => unreachable!("it has been opened or unpacked"),
         ValueRef::Flat(old) => {
             ensure(old.starts_with(reader.take(flat::HEADER)?), OTHER_BASE)?;
             let (header, old) = (reader.take(flat::HEADER)?, &old[flat::HEADER..]);

@@ -17,10 +17,11 @@ impl ValueRef<'_> {
                 out.reserve(self.encoded_len());
                 Position::default().encode(value, out, usize::MAX);
             }
+            Self::Packed(packed) => packed.unpack().as_ref().encode(out),
         }
     }
 
-    /// How many bytes [`Self::encode`] appends, in constant time.
+    /// How many bytes [`Self::encode`] appends for a value that is not packed, in constant time.
     fn encoded_len(self) -> usize {
         let value = match self {
             Self::Tree(value) if !self.is_paged() => value,

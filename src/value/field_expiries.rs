@@ -50,19 +50,23 @@ impl ValueRef<'_> {
     #[must_use]
     #[inline]
     pub fn has_field_expiries(self) -> bool {
-        matches!(self, Self::Tree(value) if value.has_field_expiries())
+        match self {
+            Self::Tree(value) => value.has_field_expiries(),
+            Self::Packed(packed) => packed.kind() == Kind::Hash,
+            Self::String(_) | Self::Flat(_) => false,
+        }
     }
 
     /// When a key with this value and this expiry ceases to exist. A hash does so with its last field.
     #[must_use]
     #[inline]
     pub fn ends_at(self, expires_at: Option<UnixMs>) -> Option<UnixMs> {
-        match self {
-            Self::Tree(value) if let Some(FieldTimes { last: Some(last), .. }) = value.field_times() => {
-                Some(expires_at.map_or(last, |at| at.min(last)))
-            }
-            _ => expires_at,
-        }
+        let last = match self {
+            Self::Tree(value) => value.field_times().and_then(|times| times.last),
+            Self::Packed(packed) => packed.last_expiry(),
+            Self::String(_) | Self::Flat(_) => return expires_at,
+        };
+        last.map(|last| expires_at.map_or(last, |at| at.min(last))).or(expires_at)
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) fn fingerprint(value: Option<ValueRef<'_>>, expires_at: Option<UnixMs
     let head = add(expires_at.map_or(0, |time| time.0), &[super::wire::tag_of(value.kind())]);
     NonZeroU64::new(match value {
         _ if value.byte_len() > BYTES_MAX => return None,
+        ValueRef::Packed(packed) => return fingerprint(Some(packed.unpack().as_ref()), expires_at),
         ValueRef::String(bytes) | ValueRef::Flat(bytes) => add(head, bytes),
         ValueRef::Tree(value) if value.trees.iter().map(Tree::len).sum::<usize>() > ENTRIES_MAX => return None,
         ValueRef::Tree(value) => value

@@ -15,6 +15,10 @@ pub(super) const HEADER: usize = 3;
 const MAX_COMPACT_BYTES: usize = 16 * 1024;
 /// The size limit of any other flat collection: about a leaf, which is the least that a tree takes.
 const MAX_BYTES: usize = 1024;
+/// A hash of up to so many fields is searched quickly at any size, and often has a document as one value. So its size limit
+/// is that from which on the leaf of a tree would add little.
+pub(super) const SMALL_HASH_FIELDS: usize = 64;
+pub(super) const SMALL_HASH_BYTES: usize = 8 * 1024;
 /// The most that the lengths of an entry take.
 const MAX_ENTRY_OVERHEAD: usize = 4;
 
@@ -36,6 +40,11 @@ impl<'a> Flat<'a> {
     /// Borrows bytes that are known to be well formed.
     pub(super) fn open(bytes: &'a [u8]) -> Self {
         Self(Cow::Borrowed(bytes))
+    }
+
+    /// Takes bytes that are known to be well formed.
+    pub(super) fn from_bytes(bytes: Vec<u8>) -> Self {
+        Self(Cow::Owned(bytes))
     }
 
     /// Borrows bytes if they have the layout of a flat collection. What the entries say is not checked.
@@ -129,10 +138,11 @@ impl<'a> Flat<'a> {
     #[must_use]
     pub(super) fn try_put(&mut self, span: &Span, (key, value): Entry<'_>) -> bool {
         let added = MAX_ENTRY_OVERHEAD + key.len() + value.len();
-        if self.0.len() - span.bytes.len() + added > if self.is_compact() { MAX_COMPACT_BYTES } else { MAX_BYTES } {
+        let len = self.len() - span.positions.len() + 1;
+        if self.0.len() - span.bytes.len() + added > self.bytes_max(len) {
             return false;
         }
-        let (len, has_values) = (self.len() - span.positions.len() + 1, self.has_values());
+        let has_values = self.has_values();
         let size = |bytes: &[u8]| wire::number_len(bytes.len()) + bytes.len();
         self.splice(span, len, size(key) + if has_values { size(value) } else { 0 }, |bytes| {
             wire::put_bytes(bytes, key);
@@ -141,6 +151,17 @@ impl<'a> Flat<'a> {
             }
         });
         true
+    }
+
+    /// The size limit with `len` entries.
+    fn bytes_max(&self, len: usize) -> usize {
+        if self.is_compact() {
+            MAX_COMPACT_BYTES
+        } else if self.kind() == Kind::Hash && len <= SMALL_HASH_FIELDS {
+            SMALL_HASH_BYTES
+        } else {
+            MAX_BYTES
+        }
     }
 
     pub(super) fn remove(&mut self, span: &Span) {

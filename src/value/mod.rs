@@ -4,6 +4,7 @@
 //! they write to, and return a new one. `docs/internals/values.md` describes the representations and their bytes.
 
 mod affix;
+mod allocation;
 mod decoding;
 pub mod delta;
 mod encoding;
@@ -11,10 +12,12 @@ mod field_expiries;
 pub(crate) mod fingerprint;
 mod flat;
 mod hash;
+mod integers;
 mod kind;
 pub mod limits;
 mod list;
 mod members;
+mod packed;
 mod rules;
 mod set;
 mod sorted_set;
@@ -29,9 +32,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use self::allocation::ARC_BYTES;
+pub(crate) use self::allocation::allocated;
 pub use self::field_expiries::FieldTimes;
 use self::flat::Flat;
 pub use self::kind::{DecodeError, Kind, WrongType};
+pub use self::packed::Packed;
 pub use self::string::{PAGED_BYTES_MIN, StringEditor, StringRef};
 pub use self::{decoding::TreeDecoder, encoding::Encoder};
 pub use self::{hash::Hash, list::List, set::Set, sorted_set::SortedSet, stream::Stream, tree::Tree};
@@ -48,6 +54,13 @@ impl TreeValue {
     /// A collection of `count` empty trees.
     fn new(kind: Kind, count: usize) -> Self {
         Self { kind, trees: (0..count).map(|_| Tree::new()).collect() }
+    }
+
+    /// The memory of its trees, and its own behind an [`Arc`].
+    fn memory_len(&self) -> usize {
+        let spilled = if self.trees.spilled() { self.trees.capacity() * size_of::<Tree>() } else { 0 };
+        let nodes: usize = self.trees.iter().map(Tree::memory_len).sum();
+        allocated(ARC_BYTES + size_of::<Self>()) + allocated(spilled) + nodes
     }
 }
 
@@ -111,6 +124,8 @@ pub enum ValueRef<'a> {
     Flat(&'a [u8]),
     /// A large collection, a stream, or a string in pages.
     Tree(&'a Arc<TreeValue>),
+    /// A small collection of either form, as a record keeps it.
+    Packed(Packed<'a>),
 }
 
 impl PartialEq for ValueRef<'_> {
@@ -118,6 +133,7 @@ impl PartialEq for ValueRef<'_> {
         match (self, other) {
             (Self::Flat(one), Self::Flat(other)) => one == other,
             (Self::Tree(one), Self::Tree(other)) => one == other,
+            (Self::Packed(packed), value) | (value, Self::Packed(packed)) => packed.unpack().as_ref() == *value,
             _ => self.as_string().is_some_and(|string| Some(string) == other.as_string()),
         }
     }
@@ -126,13 +142,14 @@ impl PartialEq for ValueRef<'_> {
 impl Eq for ValueRef<'_> {}
 
 impl<'a> ValueRef<'a> {
-    /// An owned value: bytes are copied, trees are shared.
+    /// An owned value: bytes are copied or unpacked, trees are shared.
     #[must_use]
     pub fn to_value(self) -> Value {
         match self {
             Self::String(bytes) => Value::String(Bytes::copy_from_slice(bytes)),
             Self::Flat(bytes) => Value::Flat(Bytes::copy_from_slice(bytes)),
             Self::Tree(value) => Value::Tree(Arc::clone(value)),
+            Self::Packed(packed) => packed.unpack(),
         }
     }
 
@@ -143,6 +160,7 @@ impl<'a> ValueRef<'a> {
             Self::String(_) => Kind::String,
             Self::Flat(bytes) => Flat::open(bytes).kind(),
             Self::Tree(value) => value.kind,
+            Self::Packed(packed) => packed.kind(),
         }
     }
 
@@ -153,7 +171,7 @@ impl<'a> ValueRef<'a> {
         match self {
             Self::String(bytes) => Some(StringRef::Block(bytes)),
             Self::Tree(value) if value.kind == Kind::String => Some(StringRef::Pages(&value.trees[0])),
-            Self::Flat(_) | Self::Tree(_) => None,
+            Self::Flat(_) | Self::Tree(_) | Self::Packed(_) => None,
         }
     }
 
@@ -166,7 +184,11 @@ impl<'a> ValueRef<'a> {
     /// The reply of `OBJECT ENCODING` for a collection; `None` for a string.
     #[must_use]
     pub fn encoding(self) -> Option<&'static str> {
-        let is_compact = matches!(self, Self::Flat(bytes) if Flat::open(bytes).is_compact());
+        let is_compact = match self {
+            Self::Flat(bytes) => Flat::open(bytes).is_compact(),
+            Self::Packed(packed) => packed.kind() == Kind::Set,
+            Self::String(_) | Self::Tree(_) => false,
+        };
         Some(match (self.kind(), is_compact) {
             (Kind::String, _) => return None,
             (Kind::Hash | Kind::SortedSet, true) => "listpack",
@@ -178,12 +200,13 @@ impl<'a> ValueRef<'a> {
         })
     }
 
-    /// About how much memory it takes, in constant time.
+    /// The length of its block of bytes, or all that its trees have allocated, in constant time.
     #[must_use]
     pub fn memory_len(self) -> usize {
         match self {
             Self::String(bytes) | Self::Flat(bytes) => bytes.len(),
-            Self::Tree(value) => value.trees.iter().map(Tree::memory_len).sum(),
+            Self::Tree(value) => value.memory_len(),
+            Self::Packed(packed) => packed.memory_len(),
         }
     }
 
@@ -195,6 +218,7 @@ impl<'a> ValueRef<'a> {
             Self::String(bytes) | Self::Flat(bytes) => bytes.len(),
             Self::Tree(value) if value.kind == Kind::String => StringRef::Pages(&value.trees[0]).len(),
             Self::Tree(value) => value.trees.iter().map(Tree::byte_len).sum(),
+            Self::Packed(packed) => packed.byte_len(),
         }
     }
 }

@@ -1,23 +1,31 @@
 //! A set: distinct members. A compact one holds only integers, in ascending order.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::flat::{self, Flat};
+use super::integers::{self, Gaps};
 use super::limits::SET_INTEGERS;
 use super::members::{self, BY_MEMBER};
 use super::storage::Storage;
-use super::{Kind, TreeValue, Value, ValueRef, WrongType};
+use super::{Kind, Packed, TreeValue, Value, ValueRef, WrongType};
 
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Set);
 
 /// A set that borrows a value until it is written to.
 #[derive(Clone, Debug)]
-pub struct Set<'a>(Storage<'a>);
+pub struct Set<'a>(Form<'a>);
+
+#[derive(Clone, Debug)]
+enum Form<'a> {
+    Open(Storage<'a>),
+    /// Members can be counted and looked up as they are. For all else they are unpacked, once.
+    Packed(Packed<'a>, OnceLock<Storage<'static>>),
+}
 
 impl Default for Set<'_> {
     fn default() -> Self {
-        Self(Storage::Flat(Flat::open(&EMPTY)))
+        Self(Form::Open(Storage::Flat(Flat::open(&EMPTY))))
     }
 }
 
@@ -27,7 +35,10 @@ impl<'a> Set<'a> {
     /// # Errors
     /// If the value is not a set.
     pub fn open(value: Option<ValueRef<'a>>) -> Result<Self, WrongType> {
-        Storage::open(value, &EMPTY).map(Self)
+        Ok(Self(match value {
+            Some(ValueRef::Packed(packed)) if packed.kind() == Kind::Set => Form::Packed(packed, OnceLock::new()),
+            _ => Form::Open(Storage::open(value, &EMPTY)?),
+        }))
     }
 
     /// Opens trees so that writes change them where they are.
@@ -35,19 +46,22 @@ impl<'a> Set<'a> {
     /// # Errors
     /// If they are not a set.
     pub fn in_place(value: &'a mut Arc<TreeValue>) -> Result<Self, WrongType> {
-        Storage::in_place(value, Kind::Set).map(Self)
+        Storage::in_place(value, Kind::Set).map(Form::Open).map(Self)
     }
 
     /// The value to store, or `None` if the set is empty.
     #[must_use]
     pub fn into_value(self) -> Option<Value> {
-        self.0.into_value()
+        match self.0 {
+            Form::Open(storage) => storage.into_value(),
+            Form::Packed(packed, _) => Some(packed.unpack()),
+        }
     }
 
     /// The number of members.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.gaps().map_or_else(|| self.storage().len(), Gaps::len)
     }
 
     /// Whether there is no member.
@@ -59,31 +73,35 @@ impl<'a> Set<'a> {
     /// Whether `member` is in the set.
     #[must_use]
     pub fn contains(&self, member: &[u8]) -> bool {
-        members::get(&self.0, member).is_some()
+        match self.gaps() {
+            Some(gaps) => gaps.contains(member),
+            None => members::get(self.storage(), member).is_some(),
+        }
     }
 
     /// The member at `position` in the order of [`Self::iter`].
     #[must_use]
     pub fn get_at(&self, position: usize) -> Option<&[u8]> {
-        members::range(&self.0, position..self.len()).next().map(|(member, _)| member)
+        members::range(self.storage(), position..self.storage().len()).next().map(|(member, _)| member)
     }
 
     /// All members.
     #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
-        members::range(&self.0, 0..self.len()).map(|(member, _)| member)
+        members::range(self.storage(), 0..self.len()).map(|(member, _)| member)
     }
 
     /// The next cursor, which is zero at the end, and about `count` members from `cursor` on.
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl ExactSizeIterator<Item = &[u8]> + Clone) {
-        let (next, positions) = members::page(&self.0, cursor, count);
-        (next, members::range(&self.0, positions).map(|(member, _)| member))
+        let (next, positions) = members::page(self.storage(), cursor, count);
+        (next, members::range(self.storage(), positions).map(|(member, _)| member))
     }
 
     /// Adds `member`, and returns whether it is new.
     pub fn insert(&mut self, member: &[u8]) -> bool {
-        match &mut self.0 {
+        let storage = self.storage_mut();
+        match storage {
             Storage::Trees(trees) => trees.get_mut(BY_MEMBER).insert(&members::key_of(member), &[]),
             Storage::Flat(flat) => {
                 let (mut span, None) = flat.find(member) else { return false };
@@ -94,7 +112,7 @@ impl<'a> Set<'a> {
                     flat.clear_compact();
                 }
                 if !flat.try_put(&span, (member, &[])) {
-                    self.0 = members::grow(flat, (member, &[]));
+                    *storage = members::grow(flat, (member, &[]));
                 }
                 true
             }
@@ -103,7 +121,29 @@ impl<'a> Set<'a> {
 
     /// Removes `member`, and returns whether it was there.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        members::remove(&mut self.0, member)
+        members::remove(self.storage_mut(), member)
+    }
+
+    fn gaps(&self) -> Option<Gaps<'a>> {
+        match self.0 {
+            Form::Open(_) => None,
+            Form::Packed(packed, _) => packed.gaps(),
+        }
+    }
+
+    fn storage(&self) -> &Storage<'a> {
+        match &self.0 {
+            Form::Open(storage) => storage,
+            Form::Packed(packed, unpacked) => unpacked.get_or_init(|| packed.to_storage()),
+        }
+    }
+
+    fn storage_mut(&mut self) -> &mut Storage<'a> {
+        if let Form::Packed(packed, unpacked) = &mut self.0 {
+            self.0 = Form::Open(unpacked.take().unwrap_or_else(|| packed.to_storage()));
+        }
+        let Form::Open(storage) = &mut self.0 else { unreachable!("the set has been unpacked") };
+        storage
     }
 }
 
@@ -125,8 +165,7 @@ pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
 
 /// Whether `text` is the shortest decimal form of a 64-bit integer.
 fn is_integer(text: &[u8]) -> bool {
-    matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..])
-        && str::from_utf8(text).is_ok_and(|text| text.parse::<i64>().is_ok())
+    integers::parse(text).is_some()
 }
 
 /// Compares two such integers without parsing them.

@@ -22,6 +22,7 @@ impl<'a> Storage<'a> {
             Some(ValueRef::String(_)) => Err(WrongType),
             Some(ValueRef::Flat(bytes)) => Ok(Self::Flat(Flat::open(bytes))),
             Some(ValueRef::Tree(value)) => Ok(Self::Trees(Trees::Borrowed(value))),
+            Some(ValueRef::Packed(packed)) => Ok(packed.to_storage()),
         }
     }
 

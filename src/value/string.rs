@@ -175,7 +175,7 @@ impl<'a> StringEditor<'a> {
             None => Edited::Block(Cow::Borrowed(&[])),
             Some(ValueRef::String(bytes)) => Edited::Block(Cow::Borrowed(bytes)),
             Some(ValueRef::Tree(value)) if value.kind == Kind::String => Edited::Pages(Trees::Borrowed(value)),
-            Some(ValueRef::Flat(_) | ValueRef::Tree(_)) => return Err(WrongType),
+            Some(ValueRef::Flat(_) | ValueRef::Tree(_) | ValueRef::Packed(_)) => return Err(WrongType),
         }))
     }
 

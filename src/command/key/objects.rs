@@ -100,11 +100,11 @@ mod tests {
     #[test]
     fn usage_grows_with_key_and_value_by_our_own_figures() {
         let mut bench = TestBench::single_node();
-        bench.ask("MSET k v key value");
-        assert_eq!(bench.ask("MEMORY USAGE k"), ":46\r\n");
-        assert_eq!(bench.ask("memory usage key samples 0 SAMPLES 9"), ":52\r\n");
-        bench.ask("SET timed v EX 100");
-        assert_eq!(bench.ask("MEMORY USAGE timed"), ":58\r\n", "the time takes eight bytes");
+        bench.ask("MSET k v key a-longer-value");
+        assert_eq!(bench.ask("MEMORY USAGE k"), ":64\r\n");
+        assert_eq!(bench.ask("memory usage key samples 0 SAMPLES 9"), ":80\r\n");
+        bench.ask("SET timed value EX 100");
+        assert_eq!(bench.ask("MEMORY USAGE timed"), ":80\r\n", "the time takes eight bytes");
         for (options, error) in [
             ("SAMPLES", "syntax error"),
             ("SAMPLES -5", "syntax error"),
@@ -112,6 +112,26 @@ mod tests {
             ("FOO 1", "syntax error"),
         ] {
             assert_eq!(bench.ask(&format!("MEMORY USAGE nope {options}")), format!("-ERR {error}\r\n"), "{options}");
+        }
+    }
+
+    /// The first three take 343, 1,584 and 156 bytes in Valkey 9, and the stream takes 4,455.
+    #[test]
+    fn usage_is_what_small_collections_allocate() {
+        let integers: Vec<String> = (0..20).map(|number| (100_000 + 1000 * number).to_string()).collect();
+        for (requests, expected) in [
+            ("HSET k name ann mail ann@example.com age 30 city rome token 0123456789|HEXPIRE k 99 FIELDS 1 token", 208),
+            (&format!("HSET k name send data {} opts none timestamp 1700000000000", "d".repeat(1200)), 1552),
+            (&format!("SADD k {}", integers.join(" ")), 96),
+            ("XADD k * a b", 2592),
+        ] {
+            let mut bench = TestBench::single_node();
+            bench.ask("CONFIG SET maxmemory 1gb");
+            for request in requests.split('|') {
+                bench.ask(request);
+            }
+            assert_eq!(bench.ask("MEMORY USAGE k"), format!(":{expected}\r\n"), "{requests}");
+            assert_eq!(bench.server.replica.store.used_bytes(), expected);
         }
     }
 

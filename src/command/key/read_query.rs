@@ -7,7 +7,7 @@ use crate::command::string::value_query::ValueQuery;
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
 use crate::rdb;
-use crate::store::{Lookup, StoredRecord};
+use crate::store::{Lookup, StoredRecord, key_memory};
 use crate::time::UnixMs;
 use crate::value::{Kind, StringRef, ValueRef};
 
@@ -41,11 +41,6 @@ pub(crate) enum ReadQuery {
     IdleTime,
     /// OBJECT REFCOUNT: how many keys share the value.
     References,
-    /// MEMORY USAGE: the size of the record in memory.
-    Footprint {
-        /// The length of the key.
-        key_bytes: usize,
-    },
 }
 
 /// The unit of a time in a reply.
@@ -159,9 +154,6 @@ pub(crate) fn write_metadata(
         ReadQuery::IdleTime => reply::error(out, &CommandError::IdleTimeNotTracked.to_string()),
         ReadQuery::Length if kind == Kind::String => reply::integer(out, saturating_i64(bytes as u64)),
         ReadQuery::References => reply::integer(out, 1),
-        ReadQuery::Footprint { key_bytes } => {
-            reply::integer(out, saturating_i64(StoredRecord::footprint(key_bytes, bytes, expires_at.is_some()) as u64));
-        }
         ReadQuery::ValueOrNil => reply::null(out, protocol),
         ReadQuery::Value | ReadQuery::Length | ReadQuery::Part(_) | ReadQuery::Payload(_) | ReadQuery::Encoding => {
             reply::error(out, &CommandError::WrongType.to_string());
@@ -181,14 +173,20 @@ pub(crate) fn encoding(value: &[u8]) -> &'static str {
     }
 }
 
-/// MEMORY USAGE key [SAMPLES count]. A string needs no sampling.
-pub(crate) fn memory_usage(args: &[&[u8]]) -> Result<ReadQuery, CommandError> {
-    let mut options = args[3..].iter();
+/// MEMORY USAGE key [SAMPLES count]. Values know their memory, so nothing is sampled.
+pub(crate) fn memory_usage(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let mut options = context.args[3..].iter();
     while let Some(option) = options.next() {
         let count = options.next().filter(|_| option.eq_ignore_ascii_case(b"SAMPLES")).ok_or(CommandError::Syntax)?;
         if parse_i64(count).ok_or(CommandError::NotAnInteger)? < 0 {
             return Err(CommandError::Syntax);
         }
     }
-    Ok(ReadQuery::Footprint { key_bytes: args[2].len() })
+    match context.current[0] {
+        Some(current) => {
+            reply::count(context.out, key_memory(context.args[2].len(), current.value, current.expires_at.is_some()))
+        }
+        None => reply::null(context.out, context.protocol),
+    }
+    Ok(())
 }

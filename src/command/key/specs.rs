@@ -262,7 +262,7 @@ const MEMORY: &[CommandSpec] = &[
         .flags(Flags::READONLY)
         .keys(KeySpec::second(&["RO"]))
         .arguments(&[Argument::key(), Argument::integer("count").token("SAMPLES").optional()])
-        .read(|args, _| read_query::memory_usage(args)),
+        .handler(read_query::memory_usage),
 ];
 
 const PATTERN: Argument = Argument::new("pattern", ArgumentKind::Pattern);

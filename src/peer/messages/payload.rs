@@ -116,6 +116,7 @@ impl<'a> PayloadRef<'a> {
         match value {
             ValueRef::String(bytes) => send(Payload::string(bytes)),
             ValueRef::Flat(bytes) => send(Payload { format: Format::Collection, bytes }),
+            ValueRef::Packed(packed) => send(Payload::of(&packed.unpack()).as_ref()),
             ValueRef::Tree(_) => send(ReadValue::Whole(value.to_value()).to_brief().as_ref()),
         }
     }

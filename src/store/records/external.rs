@@ -16,7 +16,7 @@ use crate::ring::Slot;
 use crate::store::LocalKvStore;
 use crate::store::outcome::{Prior, WriteResult};
 use crate::time::UnixMs;
-use crate::value::{TreeValue, Value};
+use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
 
 /// A record to be stored.
@@ -29,7 +29,7 @@ pub enum NewValue<'a> {
     Copied(&'a [u8]),
     /// A string in a buffer that is kept as it is, with whatever else lies in its memory.
     Shared(&'a Bytes),
-    /// A flat collection, which is copied.
+    /// A flat collection, which is copied or packed.
     Flat(&'a [u8]),
     /// A large collection or a string in pages, which is shared.
     Tree(&'a Arc<TreeValue>),
@@ -59,7 +59,10 @@ pub(in crate::store) fn build_record(
         Some(NewValue::Shared(value)) => {
             make(record.with_value(None)).with_external_value(Value::String(value.clone()))
         }
-        Some(NewValue::Flat(flat)) => make(arriving(record.with_value(Some(flat)), now)).into_flat(),
+        Some(NewValue::Flat(flat)) => {
+            let packed = ValueRef::Flat(flat).pack();
+            make(record.with_value(Some(packed.as_deref().unwrap_or(flat)))).into_flat()
+        }
         Some(NewValue::Tree(hash)) if hash.has_field_expiries() => {
             field_times::build_record(record.with_value(hash), make)
         }

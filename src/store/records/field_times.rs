@@ -1,8 +1,8 @@
 //! The times of a record whose hash has expiring fields.
 //!
 //! Such a record has three times, and all others have one at most. The word before the key is the earliest at which anything
-//! in the record expires, so lookups and the sweep treat all records alike until then. The other two stand behind the key,
-//! where a record of trees has no value. They stay right while the trees are changed in place.
+//! in the record expires, so lookups and the sweep treat all records alike until then. The other two end the block: they follow
+//! the key, or a packed hash. They stay right while the trees are changed in place.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::value::{TreeValue, Value, ValueRef};
 /// Stands for no time.
 const NEVER: u64 = u64::MAX;
 
-/// The times behind the key.
+/// The times at the end of the block.
 #[derive(Clone, Copy)]
 pub(super) struct KeyTimes {
     /// The expiry of the key itself.
@@ -25,7 +25,7 @@ pub(super) struct KeyTimes {
 }
 
 impl KeyTimes {
-    /// Reads the bytes behind the key of a record of trees. Other hashes have none.
+    /// Reads the bytes behind the key and any packed value. Other hashes have none.
     #[inline]
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let ([expires_at, ends_at], []) = bytes.as_chunks::<WORD_BYTES>() else { return None };
@@ -43,5 +43,9 @@ pub(super) fn build_record(
     let words =
         [expires_at, ValueRef::Tree(hash).ends_at(expires_at)].map(|at| at.map_or(NEVER, |at| at.0).to_ne_bytes());
     let due_at = expires_at.into_iter().chain(hash.field_times().and_then(|times| times.first)).min();
+    if let Some(mut packed) = ValueRef::Tree(hash).pack() {
+        packed.extend(words.as_flattened());
+        return make(Record::new(key, Some(&packed[..]), due_at)).into_flat();
+    }
     make(Record::new(key, Some(words.as_flattened()), due_at)).with_external_value(Value::Tree(Arc::clone(hash)))
 }

@@ -5,6 +5,7 @@ mod extras;
 mod field_times;
 mod header;
 pub(super) mod max_hlc;
+pub(super) mod memory;
 pub(super) mod prefetch;
 pub(super) mod record;
 pub(super) mod slot_table;

@@ -127,7 +127,7 @@ impl StoredRecord {
         self
     }
 
-    /// Marks the bytes in the block as a flat collection.
+    /// Marks the bytes in the block as a flat or packed collection.
     pub(super) fn into_flat(self) -> Self {
         self.set_flag(COLLECTION);
         self
@@ -288,7 +288,7 @@ impl StoredRecord {
         match &self.0.header.header {
             BlockHeader::Inline(header) => match header.flags.load(Ordering::Relaxed) & (TOMBSTONE | COLLECTION) {
                 0 => Some(ValueRef::String(&self.0.slice[header.key_end()..])),
-                COLLECTION => Some(ValueRef::Flat(&self.0.slice[header.key_end()..])),
+                COLLECTION => Some(ValueRef::split_collection(&self.0.slice[header.key_end()..]).0),
                 _ => None,
             },
             BlockHeader::External(external) => Some(external.value.as_ref()),
@@ -379,8 +379,11 @@ impl StoredRecord {
 
     #[inline]
     fn key_times(&self) -> Option<KeyTimes> {
-        let BlockHeader::External(external) = &self.0.header.header else { return None };
-        KeyTimes::parse(&self.0.slice[external.header.key_end()..])
+        KeyTimes::parse(match &self.0.header.header {
+            BlockHeader::Inline(_) if !self.is_collection() => return None,
+            BlockHeader::Inline(header) => ValueRef::split_collection(&self.0.slice[header.key_end()..]).1,
+            BlockHeader::External(external) => &self.0.slice[external.header.key_end()..],
+        })
     }
 
     /// When a tombstone came here, by this node's clock.
@@ -544,7 +547,7 @@ fn external_bytes(value: &Value) -> usize {
 }
 
 /// Bytes of a block before its slice: the reference count, the slice's length, the header.
-const HEAD_BYTES: usize = size_of::<usize>() * 2 + size_of::<BlockHeader>();
+pub(super) const HEAD_BYTES: usize = size_of::<usize>() * 2 + size_of::<BlockHeader>();
 
 /// How many blocks a thread keeps for its next records: as many as a burst of writes frees and needs again.
 const SPARES_MAX: usize = 1024;

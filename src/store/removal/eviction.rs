@@ -11,16 +11,12 @@ use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
 use crate::store::listing::digest::local_page;
+use crate::store::records::memory::record_memory;
 use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_table::SlotTable;
-use crate::store::records::table::ITEM_BYTES;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::Version;
-
-/// A key's share of its slot's table. A table keeps the size of its fullest moment, so where keys come and go that is a
-/// third more than on average.
-const TABLE_BYTES: usize = ITEM_BYTES * 4 / 3;
 
 /// A slot's share of the memory of all keys.
 pub(in crate::store) struct SlotUsage {
@@ -66,22 +62,11 @@ impl SlotUsage {
 /// The memory of a record with a value.
 fn used_bytes(record: &StoredRecord) -> usize {
     let Some(value) = record.value() else { return 0 };
-    let bytes = StoredRecord::footprint(record.key().len(), value.memory_len(), record.expires_at().is_some());
-    if matches!(value, ValueRef::Tree(_)) {
-        return bytes;
-    }
-    allocated(bytes)
+    record_memory(record.key().len(), value, record.expires_at().is_some())
 }
 
 fn tombstone_bytes(tombstone: &StoredRecord) -> usize {
-    allocated(StoredRecord::footprint(tombstone.key().len(), 0, true))
-}
-
-/// A record's footprint, rounded as the allocator does: to one of four sizes between two powers of two.
-#[inline]
-fn allocated(footprint: usize) -> usize {
-    let block = footprint - ITEM_BYTES;
-    block.next_multiple_of((block.next_power_of_two() / 8).max(16)) + TABLE_BYTES
+    record_memory(tombstone.key().len(), ValueRef::String(b""), true)
 }
 
 /// A key that may be evicted.

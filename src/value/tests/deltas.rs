@@ -58,7 +58,7 @@ fn a_string_sends_what_lies_between_its_common_ends() {
 
 #[test]
 fn unrelated_values_have_no_delta() {
-    let (flat, tree) = (collection(Kind::Hash, 100, 1), collection(Kind::Hash, 600, 1));
+    let (flat, tree) = (collection(Kind::Hash, 100, 1), collection(Kind::Hash, 2000, 1));
     for (base, new) in [
         (&flat, &tree),
         (&tree, &transferred(&tree)),

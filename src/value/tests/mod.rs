@@ -4,6 +4,7 @@ mod deltas;
 mod field_expiries;
 mod formats;
 mod models;
+mod packed;
 mod strings;
 
 use super::*;
@@ -62,9 +63,9 @@ fn with_member(value: &Value, member: &[u8]) -> Value {
 
 /// A tree of a few short members, which is what remains of a collection that has shrunk.
 fn small_tree(kind: Kind, len: u32) -> Value {
-    let Value::Tree(mut value) = with_member(&collection(kind, len, 1), &[0; 2000]) else { panic!("not a tree") };
+    let Value::Tree(mut value) = with_member(&collection(kind, len, 1), &[0; 9000]) else { panic!("not a tree") };
     for tree in &mut Arc::make_mut(&mut value).trees {
-        let long = tree.iter().position(|(key, value)| key.len() + value.len() >= 2000).unwrap();
+        let long = tree.iter().position(|(key, value)| key.len() + value.len() >= 9000).unwrap();
         tree.remove_range(long..long + 1);
     }
     Value::Tree(value)

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use super::leaf::{CommonEnds, Entries};
 use super::node::{Node, Subtree};
 use super::{Entry, Iter, Tree};
+use crate::value::flat::SMALL_HASH_BYTES;
 
 /// How far ahead an element of a list is sought before it counts as removed.
 const LOOKAHEAD: usize = 32;
@@ -32,8 +33,10 @@ impl Tree {
     /// The splices from `base` to this tree in ascending order, or `None` if they insert more than about `max_bytes`.
     pub(in crate::value) fn splices_from<'a>(&'a self, base: &'a Self, max_bytes: usize) -> Option<Vec<Splice<'a>>> {
         let mut diff = Diff { base, new: self, base_at: 0, new_at: 0, bytes_left: max_bytes, splices: Vec::new() };
+        // Trees that were unpacked share no node, even if they come from the same record.
+        let are_small = || base.byte_len().max(self.byte_len()) <= SMALL_HASH_BYTES;
         match (&base.root, &self.root) {
-            (Some(old), Some(new)) if base.origin == self.origin => diff.pair(old, new)?,
+            (Some(old), Some(new)) if base.origin == self.origin || are_small() => diff.pair(old, new)?,
             _ => diff.splice(base.len(), self.len(), self.byte_len())?,
         }
         Some(diff.splices)

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::Entry;
 use crate::value::affix::{common_prefix, common_suffix};
+use crate::value::allocation::{ARC_BYTES, allocated};
 use crate::value::wire::number_len;
 
 /// With the other fields and the reference count, a leaf takes 1024 bytes.
@@ -32,12 +33,6 @@ pub(super) fn prefix(key: &[u8]) -> u64 {
         padded[..key.len()].copy_from_slice(key);
         padded
     }))
-}
-
-/// The memory of entries with `bytes` in all, in leaves that are two thirds full.
-pub(super) fn memory_len(entries: usize, bytes: usize) -> usize {
-    let unused = bytes.min(entries * MAX_SHORT) / 2;
-    (bytes + unused).max((entries * 3 / 2).div_ceil(MAX_ENTRIES) * size_of::<Leaf>())
 }
 
 /// The header of an entry, if it is short.
@@ -88,15 +83,17 @@ impl Leaf {
         self.len.into()
     }
 
-    pub(super) fn byte_len(&self) -> usize {
-        self.used + self.long.iter().map(|entry| HEADER + entry.bytes.len() - PLACEHOLDER).sum::<usize>()
-    }
-
-    pub(super) fn encoded_len(&self) -> usize {
-        let of_long = |LongEntry { key_len, bytes }: &LongEntry| {
-            number_len(*key_len) + number_len(bytes.len() - key_len) + bytes.len() - PLACEHOLDER
-        };
-        self.used + usize::from(self.wide) + self.long.iter().map(of_long).sum::<usize>()
+    /// The number of its entries, and their size, the size of their encoding and their memory as a tree counts them.
+    pub(super) fn sizes(&self) -> [usize; 4] {
+        let mut byte_len = self.used;
+        let mut encoded_len = self.used + usize::from(self.wide);
+        let mut memory_len = allocated(size_of::<Self>()) + self.long.capacity() * size_of::<LongEntry>();
+        for LongEntry { key_len, bytes } in &self.long {
+            byte_len += HEADER + bytes.len() - PLACEHOLDER;
+            encoded_len += number_len(*key_len) + number_len(bytes.len() - key_len) + bytes.len() - PLACEHOLDER;
+            memory_len += allocated(ARC_BYTES + bytes.len());
+        }
+        [self.len(), byte_len, encoded_len, memory_len]
     }
 
     pub(super) fn first(&self) -> Entry<'_> {

@@ -66,10 +66,10 @@ impl Tree {
         self.root.as_ref().map_or(0, |root| root.encoded_len)
     }
 
-    /// About how much memory the entries take. Equal trees give equal figures, whatever their shapes.
+    /// The memory of its nodes and long entries, shared or not. It depends on the shape, so equal trees may differ in it.
     #[must_use]
     pub fn memory_len(&self) -> usize {
-        leaf::memory_len(self.len(), self.byte_len())
+        self.root.as_ref().map_or(0, |root| root.memory_len)
     }
 
     /// The number of keys below `key`, and the value of `key` if it is there.

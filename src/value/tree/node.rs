@@ -13,6 +13,7 @@ use super::Entry;
 use super::leaf::{self, Leaf};
 use super::reclaim::Reclaimer;
 use crate::prefetch::prefetch;
+use crate::value::allocation::allocated;
 
 const CACHE_LINE: usize = 64;
 
@@ -22,8 +23,11 @@ pub(super) const MAX_CHILDREN: usize = 16;
 /// There is room for one more child, which a node has just before it is split.
 pub(super) type Children = SmallVec<[Subtree; MAX_CHILDREN + 1]>;
 
-/// The three lengths of a [`Subtree`].
-type Sizes = [usize; 3];
+/// The four lengths of a [`Subtree`].
+type Sizes = [usize; 4];
+
+/// What an inner node adds to the sizes of its children.
+const INNER_SIZES: Sizes = [0, 0, 0, allocated(size_of::<Children>())];
 
 #[derive(Clone)]
 pub(super) enum Node {
@@ -39,6 +43,7 @@ pub(super) struct Subtree {
     pub(super) len: usize,
     pub(super) byte_len: usize,
     pub(super) encoded_len: usize,
+    pub(super) memory_len: usize,
     pub(super) node: Node,
 }
 
@@ -74,17 +79,17 @@ impl Subtree {
     }
 
     fn new(node: Node) -> Self {
-        let mut subtree = Self { prefix: 0, len: 0, byte_len: 0, encoded_len: 0, node };
+        let mut subtree = Self { prefix: 0, len: 0, byte_len: 0, encoded_len: 0, memory_len: 0, node };
         subtree.summarize();
         subtree
     }
 
     fn summarize(&mut self) {
-        (self.prefix, [self.len, self.byte_len, self.encoded_len]) = match &self.node {
-            Node::Leaf(leaf) => (leaf.first_prefix(), [leaf.len(), leaf.byte_len(), leaf.encoded_len()]),
+        (self.prefix, [self.len, self.byte_len, self.encoded_len, self.memory_len]) = match &self.node {
+            Node::Leaf(leaf) => (leaf.first_prefix(), leaf.sizes()),
             Node::Inner(children) => {
                 let add = |sum: Sizes, child: &Self| array::from_fn(|index| sum[index] + child.sizes()[index]);
-                (children[0].prefix, children.iter().fold(Sizes::default(), add))
+                (children[0].prefix, children.iter().fold(INNER_SIZES, add))
             }
         };
     }
@@ -93,12 +98,12 @@ impl Subtree {
     fn summarize_child(&mut self, child: usize, before: Sizes) {
         let after = self.children()[child].sizes();
         self.prefix = self.children()[0].prefix;
-        [self.len, self.byte_len, self.encoded_len] =
+        [self.len, self.byte_len, self.encoded_len, self.memory_len] =
             array::from_fn(|index| self.sizes()[index] - before[index] + after[index]);
     }
 
     fn sizes(&self) -> Sizes {
-        [self.len, self.byte_len, self.encoded_len]
+        [self.len, self.byte_len, self.encoded_len, self.memory_len]
     }
 
     /// Becomes the parent of itself and its right neighbour.

@@ -34,12 +34,14 @@ fn check(subtree: &Subtree) -> usize {
             subtree.byte_len,
             leaf.entries_from(0).map(|(key, value)| 2 + key.len() + value.len()).sum::<usize>()
         );
+        assert_eq!(subtree.memory_len, leaf.sizes()[3]);
         return 1;
     }
     assert!(children.len() <= MAX_CHILDREN);
     assert!(children.iter().all(|child| child.height() + 1 == subtree.height()));
     assert_eq!(subtree.len, children.iter().map(|child| child.len).sum::<usize>());
     assert_eq!(subtree.byte_len, children.iter().map(|child| child.byte_len).sum::<usize>());
+    assert_eq!(subtree.memory_len, 1024 + children.iter().map(|child| child.memory_len).sum::<usize>());
     children.iter().map(check).sum()
 }
 

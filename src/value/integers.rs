@@ -1,0 +1,73 @@
+//! The members of a set of integers: as the texts that commands use, and as the gaps in which a record keeps them.
+//!
+//! A *gap* is the difference to the member before, or to zero, modulo 2^64 and in LEB128. The members ascend, so most
+//! gaps are far shorter than their texts.
+
+use super::Kind;
+use super::flat::{self, Flat};
+use super::wire;
+
+/// The integer of which `text` is the shortest decimal form, if it has 64 bits.
+pub(super) fn parse(text: &[u8]) -> Option<i64> {
+    let (sign, digits) = match text {
+        [b'0'] | [b'1'..=b'9', ..] => (1, text),
+        [b'-', b'1'..=b'9', ..] => (-1, &text[1..]),
+        _ => return None,
+    };
+    digits.iter().try_fold(0_i64, |number, &digit| {
+        number.checked_mul(10)?.checked_add(sign * i64::from(char::from(digit).to_digit(10)?))
+    })
+}
+
+/// The gaps of all members.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gaps<'a>(pub(super) &'a [u8]);
+
+impl Gaps<'_> {
+    /// Appends the gaps of a set; `None` if a member is no integer.
+    pub(super) fn write(set: &Flat<'_>, out: &mut Vec<u8>) -> Option<()> {
+        let mut before = 0;
+        for (member, _) in set.iter() {
+            let number = parse(member)?;
+            let mut gap = number.wrapping_sub(before).cast_unsigned();
+            while gap >= 0x80 {
+                out.push(gap.to_le_bytes()[0] | 0x80);
+                gap >>= 7;
+            }
+            out.push(gap.to_le_bytes()[0]);
+            before = number;
+        }
+        Some(())
+    }
+
+    pub(super) fn len(self) -> usize {
+        self.0.iter().filter(|&&byte| byte < 0x80).count()
+    }
+
+    pub(super) fn contains(self, member: &[u8]) -> bool {
+        parse(member).is_some_and(|wanted| self.numbers().find(|&number| number >= wanted) == Some(wanted))
+    }
+
+    /// The flat set, which has `byte_len` bytes.
+    pub(super) fn to_flat(self, byte_len: usize) -> Flat<'static> {
+        let mut bytes = Vec::with_capacity(byte_len);
+        bytes.extend(Flat::empty(Kind::Set));
+        bytes[1..flat::HEADER].copy_from_slice(&self.len().to_le_bytes()[..2]);
+        let mut text = itoa::Buffer::new();
+        for number in self.numbers() {
+            wire::put_bytes(&mut bytes, text.format(number).as_bytes());
+        }
+        Flat::from_bytes(bytes)
+    }
+
+    fn numbers(self) -> impl Iterator<Item = i64> {
+        let mut number = 0_i64;
+        let mut shift = 0;
+        self.0.iter().filter_map(move |&byte| {
+            number = number.wrapping_add(i64::from(byte & 0x7f) << shift);
+            let is_last = byte < 0x80;
+            shift = if is_last { 0 } else { shift + 7 };
+            is_last.then_some(number)
+        })
+    }
+}
