@@ -14,6 +14,8 @@ mod convergence;
 mod counting_peers;
 #[path = "quorum/deltas.rs"]
 mod deltas;
+#[path = "quorum/distant_repairs.rs"]
+mod distant_repairs;
 #[path = "quorum/expiry.rs"]
 mod expiry;
 #[path = "quorum/flushes.rs"]

@@ -165,7 +165,7 @@ async fn a_node_that_cannot_take_what_the_others_hold_does_not_count() {
 /// last write and is out of reach for a moment only.
 #[tokio::test(start_paused = true)]
 async fn the_sync_timeout_does_not_run_while_records_are_fetched() {
-    let cluster = Setup::new(3, (3, 2, 2)).with(|config| config.sync_timeout_ms = 3_000).start().await;
+    let cluster = Setup::new(3, (3, 2, 2)).with(|config| config.sync_timeout_ms = 1_000).start().await;
     let writes = (0..3_000).map(|number| write(&format!("k{number}"), Some("v"))).collect();
     assert!(cluster.batch(0, writes).await.iter().all(ClientReply::is_done));
     cluster.isolate(0);
@@ -178,7 +178,11 @@ async fn the_sync_timeout_does_not_run_while_records_are_fetched() {
     }
     cluster.network.cut(index(1), index(2));
     cluster.start(1);
-    cluster.sleep_ms(12_000).await;
+    let began = Instant::now();
+    let fetched = |cluster: &TestCluster| cluster.node(1).local().repairs.sync_progress().records_fetched;
+    cluster.wait_until("it has the records of node 0", |cluster| fetched(cluster) >= 3_000).await;
+    assert!(began.elapsed() > Duration::from_secs(1));
+    cluster.sleep_ms(300).await;
     assert!(cluster.is_syncing(1));
 
     cluster.network.heal_all();
@@ -199,7 +203,7 @@ async fn a_catch_up_lists_empty_slots_only_at_the_release_before() {
         cluster.start(2);
         cluster.wait_until("it has caught up", |cluster| !cluster.is_syncing(2)).await;
 
-        assert_eq!(began.elapsed() < Duration::from_secs(1), old_nodes.is_empty(), "{:?}", began.elapsed());
+        assert_eq!(began.elapsed() < Duration::from_millis(350), old_nodes.is_empty(), "{:?}", began.elapsed());
         assert!(["kept", "deleted"].iter().all(|key| cluster.version_at(2, key).is_some()));
     }
 }

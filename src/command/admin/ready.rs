@@ -46,6 +46,9 @@ pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
         let percent = 100 * slots_total.saturating_sub(slots_left) / slots_total.max(1);
         return Some(format!("LOADING {id} has not caught up with the other nodes yet, {percent} %"));
     }
+    if node.repairs.is_far_behind() {
+        return Some(format!("LOADING {id} is fetching many writes that it has missed"));
+    }
     if let Some(Slowness { cause, delay }) = node.pace.severe_slowness() {
         return Some(format!("ERR {id} is slow because of its {}, by {} ms or more", cause.word(), delay.as_millis()));
     }

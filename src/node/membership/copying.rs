@@ -33,7 +33,7 @@ const DOUBLING_DIVISOR: u32 = 8;
 const DOUBLINGS_BEFORE_SWITCH: u32 = 4;
 /// A batch has no more values than the rate allows in this fraction of a second.
 const BATCHES_PER_SECOND_MIN: u64 = 8;
-/// Of how many of its next slots a source is told the digests.
+/// Of how many of its next slots a source is told the digests, for each page of a batch.
 const DIGESTS_MAX: usize = 512;
 /// Records that are dropped before other tasks run.
 const DROPPED_AT_ONCE: usize = 2000;
@@ -222,13 +222,25 @@ impl Copier<'_> {
         let ((change, feed), is_final) = (self.began, finishing.is_some());
         let (store, now) = (&self.replica.store, self.replica.wall.now());
         let unlisted = &source.slots[source.slots.len().saturating_sub(source.slots_left.unwrap_or(0))..];
-        let digests =
-            unlisted.iter().take(DIGESTS_MAX).map(|&slot| (slot.number(), store.digest(slot, DigestKind::Keyed, now)));
+        let pages = self.fetcher.pages_at_once();
+        let digests = unlisted
+            .iter()
+            .take(DIGESTS_MAX * pages as usize)
+            .map(|&slot| (slot.number(), store.digest(slot, DigestKind::Keyed, now)));
         let digests = digests
             .filter(|(_, digest)| digest.sum != 0 && !digest.is_busy)
             .map(|(slot, digest)| (slot, digest.sum))
             .collect();
-        let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final, bytes, digests }).message();
+        let mut message = Request::Pull(Pull {
+            change,
+            feed,
+            batch: source.batch,
+            is_final,
+            bytes,
+            pages: (pages > 1).then_some(pages),
+            digests,
+        })
+        .message();
         // Its reply has the flush markers.
         message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST], kind: DigestKind::Versions });
         self.peers.exchange(source.node, message)
@@ -273,7 +285,9 @@ impl Copier<'_> {
         records.retain(|ListedRecord { key, version, .. }| store.needs_copy(Slot::of_key(key), key, *version, now));
         while !records.is_empty() {
             let rate = self.wait_for_pace().await;
-            let count = rate.map_or(records.len(), |rate| self.pace.take(&records, rate));
+            // What is fetched at once has to last for a round trip.
+            let pages = self.fetcher.pages_at_once().into();
+            let count = rate.map_or(records.len(), |rate| self.pace.take(&records, rate.saturating_mul(pages)));
             self.meter.add(&records[..count]);
             is_complete &= self.fetcher.fetch_listed(source, records.drain(..count).collect()).await;
         }

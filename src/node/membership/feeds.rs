@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::state::{OpenFeed, other_epoch};
 use crate::node::Node;
+use crate::node::repair::fetch::PAGES_MAX;
 use crate::peer::PeerReply;
 use crate::replica::listed;
 use crate::ring::{NodeNumber, Slot};
+use crate::store::Feed;
 
 /// Asks for a batch of a feed. The reply is [`PeerReply::Keys`], whose `next` is the number of slots that are not listed
 /// yet, or `None` if nothing at all is left for now.
@@ -25,6 +27,9 @@ pub(super) struct Pull {
     /// The batch ends with the page in which it exceeds so many bytes, so that a slow reader sees its progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bytes: Option<usize>,
+    /// A distant reader wants a batch of so many times the usual size. A node of 0.2.0 ignores that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pages: Option<u32>,
     /// The digests of what the reader has of the next slots.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) digests: BTreeMap<u16, u64>,
@@ -57,17 +62,23 @@ pub(super) fn serve_pull(local: &Node, from: NodeNumber, pull: &Pull) -> PeerRep
         return other_epoch();
     };
     if pull.batch == latest.0 + 1 {
-        let batch = local.replica.store.read_feed(
-            feed,
-            pull.is_final,
-            pull.bytes.unwrap_or(usize::MAX),
-            &pull.digests,
-            local.replica.wall.now(),
-        );
-        let next = batch.has_more.then(|| u32::try_from(feed.slots_left()).unwrap_or(u32::MAX));
-        *latest = (pull.batch, PeerReply::Keys { records: listed(batch.records), next });
+        *latest = (pull.batch, read_batch(local, feed, pull));
     }
     if pull.batch == latest.0 { latest.1.clone() } else { other_epoch() }
+}
+
+fn read_batch(local: &Node, feed: &mut Feed, pull: &Pull) -> PeerReply {
+    let replica = &local.replica;
+    let bytes = pull.bytes.unwrap_or(usize::MAX);
+    let mut records = Vec::new();
+    for _ in 0..pull.pages.unwrap_or(1).clamp(1, PAGES_MAX) {
+        let page = replica.store.read_feed(feed, pull.is_final, bytes, &pull.digests, replica.wall.now());
+        records.extend(listed(page.records));
+        if !page.has_more {
+            return PeerReply::Keys { records, next: None };
+        }
+    }
+    PeerReply::Keys { records, next: Some(u32::try_from(feed.slots_left()).unwrap_or(u32::MAX)) }
 }
 
 pub(super) fn close_feeds(local: &Node) {

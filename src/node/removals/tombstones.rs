@@ -61,10 +61,8 @@ pub(super) fn has_drained(local: &Node, generation: u64) -> bool {
     if is_on(Mutation::EarlyDropWithoutDrain) {
         return true;
     }
-    if local.repairs.is_fetching() {
-        return false;
-    }
     (0..GENERATIONS_PER_CALL).any(|_| replica.topology.advance_generation() >= generation)
+        && !local.repairs.has_fetch_before(generation)
 }
 
 /// Drops tombstones that are proven useless. From now on a directory from before the `positions` is outdated.

@@ -43,6 +43,8 @@ const GC_ROUND_RECORDS: usize = 200_000;
 pub async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, interval: Option<Duration>) {
     let replica = &local.replica;
     let Some(interval) = interval else { return };
+    // A new topology may have interrupted the last round.
+    local.repairs.end_round(0);
     if replica.topology.ring.replicas() == 1 {
         return LogReports { node: &local, peers: &*peers }.warn_if_outdated(interval).await;
     }
@@ -133,12 +135,14 @@ impl AntiEntropy {
 
     /// Compares with every reachable peer, and copies from each for `interval` at most.
     async fn round(&mut self, interval: Duration) {
+        let mut slots_left = 0;
         for other in 0..self.comparisons.len() {
             if let Some(findings) = self.compare(other).await {
                 self.publish(other, &findings);
-                self.exchange(other, &findings.due, Instant::now() + interval).await;
+                slots_left += self.exchange(other, &findings.due, Instant::now() + interval).await;
             }
         }
+        self.local.repairs.end_round(slots_left);
         // A node that copies slots may have a value whose tombstone it has yet to fetch.
         if self.local.membership.state().change.is_none() {
             self.gc_tombstones().await;
@@ -281,23 +285,20 @@ impl AntiEntropy {
     }
 
     /// Fetches missing records of the slots in `due` until `deadline`, beginning where the last round stopped.
-    async fn exchange(&mut self, other: usize, due: &[Slot], deadline: Instant) {
+    /// Returns how many slots are left.
+    async fn exchange(&mut self, other: usize, due: &[Slot], deadline: Instant) -> usize {
         let PeerComparison { node, resume, .. } = self.comparisons[other];
         let (earlier, later) = due.split_at(due.partition_point(|&slot| slot < resume));
         let slots = [later, earlier].concat();
-        let mut rest = slots.as_slice();
-        while !rest.is_empty() && Instant::now() < deadline && self.peers.link_state(node) == LinkState::Up {
-            let (part, left) = rest.split_at(self.fetcher.slots_at_once().min(rest.len()));
-            let wanted: Vec<_> = part.iter().map(|&slot| (slot, Incarnation::default())).collect();
-            let results = self.fetcher.fetch_slots(node, &wanted).await;
-            let PeerComparison { mismatches, resume, .. } = &mut self.comparisons[other];
-            for (slot, result) in part.iter().zip(results) {
-                let records = if let FetchResult::Merged(records) = result { records } else { 0 };
-                mismatches.entry(*slot).and_modify(|history| history.exchanged(records));
-            }
-            *resume = left.first().copied().unwrap_or(Slot::FIRST);
-            rest = left;
+        let wanted = slots.iter().map(|&slot| (slot, Incarnation::default()));
+        let results = self.fetcher.fetch_slots(node, wanted, deadline).await;
+        let PeerComparison { mismatches, resume, .. } = &mut self.comparisons[other];
+        for (slot, result) in slots.iter().zip(&results) {
+            let records = if let FetchResult::Merged(records) = *result { records } else { 0 };
+            mismatches.entry(*slot).and_modify(|history| history.exchanged(records));
         }
+        *resume = slots.get(results.len()).copied().unwrap_or(Slot::FIRST);
+        slots.len() - results.len()
     }
 
     /// Drops the tombstones that are proven useless by now, slot by slot.

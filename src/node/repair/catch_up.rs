@@ -1,7 +1,7 @@
 //! Catch-up after a start: fetches what the other replicas hold until every slot is in sync.
 //!
 //! A plain rule (`is_in_sync`) decides which slots are in sync; this task gathers what the rule needs. It asks a replica
-//! which slots have records, compares their lists of versions, a few slots at a time, and fetches only what is missing or older
+//! which slots have records, compares their lists of versions, and fetches only what is missing or older
 //! here (`fetch/mod.rs`).
 
 use std::collections::BTreeMap;
@@ -22,6 +22,8 @@ use crate::version::Incarnation;
 const REPEAT_ROUNDS: u32 = 10;
 /// How long to wait after a round that brought nothing.
 const RETRY: Duration = Duration::from_millis(100);
+/// For how long slots are fetched before those that are complete begin to count.
+const PORTION: Duration = Duration::from_secs(1);
 
 /// Runs until every slot of this node is in sync.
 pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) {
@@ -190,13 +192,7 @@ impl CatchUpState {
                 SlotContent::Records => to_list.push(slot),
             }
         }
-        let mut rest = to_list.as_slice();
-        while !rest.is_empty() {
-            let (slots, later) = rest.split_at(self.fetcher.slots_at_once().min(rest.len()));
-            changed |= self.fetch_slots(node, slots).await;
-            rest = later;
-        }
-        changed
+        self.fetch_slots(node, &to_list).await || changed
     }
 
     /// Whether `node` was not fetched yet, or was syncing: it may be in sync by now, and once all others were asked, it
@@ -219,8 +215,13 @@ impl CatchUpState {
             SourceState::Merged | SourceState::Unfetched => (slot, Incarnation::default()),
         };
         let wanted: Vec<_> = slots.iter().map(merged).collect();
-        for (&slot, result) in slots.iter().zip(self.fetcher.fetch_slots(node, &wanted).await) {
-            changed |= self.record(slot, node, result, Instant::now());
+        let mut rest = wanted.as_slice();
+        while !rest.is_empty() && self.peers.link_state(node) == LinkState::Up {
+            let results = self.fetcher.fetch_slots(node, rest.iter().copied(), Instant::now() + PORTION).await;
+            for (&(slot, _), &result) in rest.iter().zip(&results) {
+                changed |= self.record(slot, node, result, Instant::now());
+            }
+            rest = &rest[results.len()..];
         }
         changed
     }

@@ -5,6 +5,7 @@ pub(super) mod catch_up;
 mod compare;
 mod early_drop;
 pub(super) mod fetch;
+mod lag;
 mod progress;
 mod rate_limiter;
 pub(super) mod tombstone_gc;

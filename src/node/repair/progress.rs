@@ -1,14 +1,16 @@
 //! How far the repairs have come: the progress of the catch-up, the last comparisons, and the fetches in flight.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use super::compare::PeerAgreement;
+use super::lag::Lag;
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, NodeTable};
 use crate::time::UnixMs;
+use crate::version::Version;
 
 /// The progress of the catch-up after a start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,12 +38,16 @@ pub struct Repairs {
     bytes_fetched: AtomicU64,
     /// The result of the last comparison with each peer. Locked only for an assignment.
     agreements: NodeTable<Mutex<PeerAgreement>>,
-    /// The requests for records of other replicas whose replies are not stored yet.
-    fetches: AtomicUsize,
+    /// For each request for records whose reply is not stored yet, the generation of the first drain that waits for it.
+    fetches: Mutex<Vec<u64>>,
+    lag: Mutex<Lag>,
 }
 
-/// Keeps drains from ending while it exists.
-pub(super) struct FetchGuard<'a>(&'a AtomicUsize);
+/// Keeps later drains from ending while it exists.
+pub(super) struct FetchGuard<'a> {
+    fetches: &'a Mutex<Vec<u64>>,
+    generation: u64,
+}
 
 impl Repairs {
     pub(in crate::node) fn new(replica: Arc<Replica>) -> Self {
@@ -50,7 +56,8 @@ impl Repairs {
             records_fetched: AtomicU64::new(0),
             bytes_fetched: AtomicU64::new(0),
             agreements: NodeTable::new(replica.config.nodes.len()),
-            fetches: AtomicUsize::new(0),
+            fetches: Mutex::default(),
+            lag: Mutex::default(),
             replica,
         }
     }
@@ -86,23 +93,48 @@ impl Repairs {
         self.bytes_fetched.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    /// Counts a record that anti-entropy has fetched. One that may still have been on its way here was not missed.
+    pub(super) fn count_repaired(&self, version: Version, value_bytes: usize, now: UnixMs) {
+        let replica = &self.replica;
+        replica.convergence.repairs_by_anti_entropy.fetch_add(1, Ordering::Relaxed);
+        if version.hlc().wall().after(replica.config.request_timeout()) < now.max(replica.clock.last().wall()) {
+            self.lag.lock().add(value_bytes);
+        }
+    }
+
+    /// Ends a round of anti-entropy that has left so many slots to the next one.
+    pub(super) fn end_round(&self, slots_left: usize) {
+        self.lag.lock().end_round(slots_left);
+    }
+
+    /// Whether anti-entropy is bringing many writes that this node has missed.
+    pub(crate) fn is_far_behind(&self) -> bool {
+        self.lag.lock().is_far_behind()
+    }
+
     pub(super) fn end_sync(&self, now: UnixMs) {
         self.sync_ended.store(now.0.max(1), Ordering::Release);
     }
 
     /// To be held from before records are requested until they are stored.
     pub(super) fn begin_fetch(&self) -> FetchGuard<'_> {
-        self.fetches.fetch_add(1, Ordering::SeqCst);
-        FetchGuard(&self.fetches)
+        let mut fetches = self.fetches.lock();
+        let generation = self.replica.topology.generation_after_present_permits();
+        fetches.push(generation);
+        FetchGuard { fetches: &self.fetches, generation }
     }
 
-    pub(in crate::node) fn is_fetching(&self) -> bool {
-        self.fetches.load(Ordering::SeqCst) > 0
+    /// Whether a fetch is in flight that may have begun before a drain named `generation`.
+    pub(in crate::node) fn has_fetch_before(&self, generation: u64) -> bool {
+        self.fetches.lock().iter().any(|&of_fetch| of_fetch <= generation)
     }
 }
 
 impl Drop for FetchGuard<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+        let mut fetches = self.fetches.lock();
+        if let Some(place) = fetches.iter().position(|&generation| generation == self.generation) {
+            fetches.swap_remove(place);
+        }
     }
 }

@@ -2,17 +2,20 @@
 //!
 //! The peer lists the versions of some slots, and this node fetches and merges the records that it lacks (`records.rs`).
 //! Nothing is pushed, so each node needs to know only what it holds itself. The size of the last replies decides how much
-//! is requested at once (`sizes.rs`), and a rate limit how fast.
+//! one request asks for (`sizes.rs`), their delay how many requests are in flight (`window.rs`), and a rate limit how fast they follow.
 //!
 //! A node that has loaded its disk has only the records listed that are about as new as its own newest one, or newer. Of
 //! the older ones it gets a sum. If its own sum differs, the whole slot is listed, so the guess need not be right.
 
+mod plan;
 mod records;
 mod sizes;
+mod transfer;
+mod window;
 
 use std::sync::Arc;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::rate_limiter::RateLimiter;
 use crate::ledger::Excerpt;
@@ -24,19 +27,18 @@ use crate::peer::{
 };
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
+use crate::sort;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation};
-use sizes::{AdaptiveBatchSize, RECORDS_PER_REQUEST_MAX, listed, listed_bytes, value_bytes};
+use plan::{Plan, SlotProgress, WantedRecord};
+use sizes::{AdaptiveBatchSize, RECORDS_PER_REQUEST_MAX};
+pub(in crate::node) use window::PAGES_MAX;
+use window::Window;
 
 /// Slots whose versions are requested at once.
 const SLOTS_PER_REQUEST_MAX: usize = 64;
 /// The same for a node that has loaded its disk, to which most slots list nothing.
 const SUMMED_SLOTS_PER_REQUEST_MAX: usize = 1024;
-/// A record that is only summed up counts as so many bytes of a reply, which bounds the work of one request.
-const SUMMED_RECORD_BYTES: usize = 256;
-
-/// So many listed records cost as much as one that is fetched.
-const LISTED_PER_RECORD: usize = 4;
 
 /// What the copies are for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,22 +64,6 @@ pub(super) enum FetchResult {
     Failed,
 }
 
-/// The process that has listed records.
-#[derive(Clone, Copy)]
-struct Source {
-    node: NodeNumber,
-    incarnation: Incarnation,
-    is_syncing: bool,
-}
-
-/// The result of merging one page of a list.
-struct MergedPage {
-    /// How many of its records were missing here.
-    lacking: usize,
-    /// Whether none of them is missing any more.
-    is_complete: bool,
-}
-
 /// Fetches records from peers, within a rate limit.
 pub(in crate::node) struct Fetcher {
     local: Arc<Node>,
@@ -88,8 +74,10 @@ pub(in crate::node) struct Fetcher {
     since: Hlc,
     slots: AdaptiveBatchSize,
     records: AdaptiveBatchSize,
+    window: Window,
     limiter: RateLimiter,
-
+    /// No request is sent before this time.
+    throttled_until: Instant,
     began: Instant,
 }
 
@@ -102,6 +90,7 @@ impl Fetcher {
         let loaded_at = loaded.unwrap_or_default().hlc().wall();
         let since = Hlc::first_of(UnixMs(loaded_at.0.saturating_sub(replica.config.request_timeout_ms)));
         Self {
+            window: Window::new(replica.config.request_timeout()),
             local,
             replica,
             peers,
@@ -110,26 +99,19 @@ impl Fetcher {
             slots,
             records,
             limiter: RateLimiter::default(),
-
+            throttled_until: Instant::now(),
             began: Instant::now(),
         }
     }
 
-    /// How many slots to pass to [`Self::fetch_slots`] at once.
-    pub(super) fn slots_at_once(&self) -> usize {
-        self.slots.count
+    /// How many pages of a list it takes to fill a round trip to the last peer.
+    pub(in crate::node) fn pages_at_once(&self) -> u32 {
+        self.window.pages()
     }
 
     /// Expects no more that older records are here.
     pub(super) fn list_everything(&mut self) {
         self.since = Hlc::default();
-    }
-
-    fn list_request(&self, (slot, from): (Slot, u32), since: Hlc, merged: Incarnation) -> PeerRequest<'static> {
-        match self.purpose == Purpose::CatchUp {
-            true => PeerRequest::Disk(DiskRequest::Keys { slot, from, since, merged }),
-            false => PeerRequest::Keys { slot, from },
-        }
     }
 
     /// Which slots `node` has records of, and which of its processes says so; `None` if it does not reply. Its promises and
@@ -149,65 +131,62 @@ impl Fetcher {
     }
 
     /// Merges what `node` holds of `slots`. With each comes the incarnation of an earlier [`FetchResult::Syncing`], or 0.
-    pub(super) async fn fetch_slots(&mut self, node: NodeNumber, slots: &[(Slot, Incarnation)]) -> Vec<FetchResult> {
-        let mut batch = PeerMessage::new();
-        if self.purpose == Purpose::CatchUp {
-            batch.push(&PeerRequest::MaxPromise);
-        }
-        for &(slot, merged) in slots {
-            batch.push(&self.list_request((slot, 0), self.since, merged));
-        }
-        let PeerResponse { incarnation, mut replies, .. } = self.peers.exchange(node, batch).await;
-        if self.purpose == Purpose::CatchUp {
-            let clock = replies.drain(..replies.len().min(1)).next();
-            match clock {
-                Some(PeerReply::Integer(clock)) => self.replica.restore_promises(Hlc(clock), self.replica.wall.now()),
-                _ => replies.clear(),
-            }
-        }
-        let summed = slots
-            .iter()
-            .filter(|_| self.since > Hlc::default())
-            .map(|&(slot, _)| self.replica.store.record_count(slot));
-        self.slots.adjust(
-            slots.len(),
-            listed_bytes(&replies) + summed.sum::<usize>() * SUMMED_RECORD_BYTES,
-            replies.len() == slots.len(),
-        );
-        self.throttle(&replies).await;
-        if self.purpose == Purpose::CatchUp {
-            self.fetch_together(Source { node, incarnation, is_syncing: false }, slots, &mut replies).await;
-        }
-        let mut results = Vec::with_capacity(slots.len());
-        for (&(slot, _), reply) in slots.iter().zip(replies) {
-            results.push(self.merge_slot((node, incarnation), slot, reply).await);
-        }
-        if self.purpose == Purpose::CatchUp && !self.fetch_intents(node).await {
-            results.clear();
-        }
-        results.resize(slots.len(), FetchResult::Failed);
-        results
+    ///
+    /// Returns the results of the first slots: of at least one, and of all that it could begin before `deadline`. A record that
+    /// this node cannot accept does not stop the others from being fetched, since it may be refused for hours.
+    pub(super) async fn fetch_slots(
+        &mut self,
+        node: NodeNumber,
+        slots: impl Iterator<Item = (Slot, Incarnation)>,
+        deadline: Instant,
+    ) -> Vec<FetchResult> {
+        let mut plan = Plan::new(node, None);
+        plan.since = self.since;
+        plan.waiting.extend(slots);
+        self.transfer(&mut plan, Some(deadline)).await;
+        self.fetch_older_records(&mut plan).await;
+        let lacks_intents = self.purpose == Purpose::CatchUp && !self.fetch_intents(node).await;
+        let result = |progress: &SlotProgress| match plan.incarnation {
+            _ if progress.has_failed || lacks_intents => FetchResult::Failed,
+            Some(incarnation) if progress.is_syncing => FetchResult::Syncing(incarnation),
+            _ => FetchResult::Merged(progress.lacking),
+        };
+        plan.begun.iter().map(result).collect()
     }
 
-    /// Fetches at once what the lists of all `slots` have and this node lacks, and takes it off the lists. With a round trip for
-    /// each slot, a catch-up is slower than clients that make new keys.
-    ///
-    /// Unless all arrive, the lists keep them, and [`Self::merge_slot`] finds out which slots are complete.
-    async fn fetch_together(&mut self, source: Source, slots: &[(Slot, Incarnation)], replies: &mut [PeerReply]) {
-        let now = self.replica.wall.now();
-        let mut lists = Vec::new();
-        for (&(slot, _), reply) in slots.iter().zip(replies) {
-            if let PeerReply::Keys { records, .. } | PeerReply::Held { is_syncing: false, records, .. } = reply {
-                let lacking: Vec<_> = records.extract_if(.., |record| self.is_lacking(slot, record, now)).collect();
-                lists.push((records, lacking));
+    /// Has those slots of a finished plan listed whole whose older records have another sum here.
+    async fn fetch_older_records(&mut self, plan: &mut Plan) {
+        let mut differing = Vec::new();
+        for progress in plan.begun.iter_mut().filter(|progress| progress.older_sum != 0) {
+            if progress.older_sum != self.replica.store.sum_before(progress.slot, plan.since) {
+                differing.push(progress);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        let mut whole = Plan::new(plan.node, plan.incarnation);
+        whole.waiting.extend(differing.iter().map(|progress| (progress.slot, Incarnation::default())));
+        self.transfer(&mut whole, None).await;
+        for (place, progress) in differing.into_iter().enumerate() {
+            match whole.begun.get(place) {
+                Some(listed) => *progress = SlotProgress { lacking: progress.lacking + listed.lacking, ..*listed },
+                None => progress.has_failed = true,
             }
         }
-        let wanted = lists.iter().flat_map(|(_, lacking)| lacking.iter().cloned()).collect();
-        if !self.fetch_all(source, wanted).await.is_some_and(|page| page.is_complete) {
-            for (records, lacking) in lists {
-                records.extend(lacking);
-            }
-        }
+    }
+
+    /// Fetches records of any slots from the process that has listed them, at the caller's pace. Returns whether all are here.
+    pub(in crate::node) async fn fetch_listed(
+        &mut self,
+        (node, incarnation): (NodeNumber, Incarnation),
+        mut records: Vec<ListedRecord>,
+    ) -> bool {
+        // As in a catch-up, undecided transactions are copied with their intents if there is no quorum to decide them.
+        let reads_held = self.local.membership.is_recovering();
+        sort::by(&mut records, |one, other| one.key.cmp(&other.key));
+        let mut plan = Plan::new(node, Some(incarnation));
+        plan.wanted.extend(records.into_iter().map(|listed| WantedRecord { listed, place: None, reads_held }));
+        self.transfer(&mut plan, None).await;
+        plan.is_complete
     }
 
     /// Copies the whole ledger of `node`. Returns whether it has replied.
@@ -250,97 +229,5 @@ impl Fetcher {
             self.replica.restore_intent(intent, now);
         }
         true
-    }
-
-    /// Merges the list of a slot, page by page.
-    ///
-    /// A record that this node cannot accept does not stop the others from being fetched: it may be refused for hours.
-    async fn merge_slot(
-        &mut self,
-        (node, incarnation): (NodeNumber, Incarnation),
-        slot: Slot,
-        first: PeerReply,
-    ) -> FetchResult {
-        let (mut reply, mut merged, mut is_complete) = (first, 0, true);
-        let (mut source, mut since, mut sum) = (Source { node, incarnation, is_syncing: false }, self.since, 0_u64);
-        loop {
-            let (records, next) = match reply {
-                PeerReply::Keys { records, next } => {
-                    since = Hlc::default();
-                    (records, next)
-                }
-                PeerReply::Held { is_syncing, older_sum, records, next } => {
-                    source.is_syncing |= is_syncing;
-                    sum = sum.wrapping_add(older_sum);
-                    (records, next)
-                }
-                PeerReply::Syncing => return FetchResult::Syncing(incarnation),
-                _ => return FetchResult::Failed,
-            };
-            let Some(page) = self.merge(source, slot, records).await else { return FetchResult::Failed };
-            merged += page.lacking;
-            is_complete &= page.is_complete;
-            let from = match next {
-                Some(from) => from,
-                None if since > Hlc::default() && sum != 0 && sum != self.replica.store.sum_before(slot, since) => {
-                    since = Hlc::default();
-                    0
-                }
-                None if !is_complete => return FetchResult::Failed,
-                None if source.is_syncing => return FetchResult::Syncing(incarnation),
-                None => return FetchResult::Merged(merged),
-            };
-            let mut batch = PeerMessage::new();
-            batch.push(&self.list_request((slot, from), since, Incarnation::default()));
-            let mut response = self.peers.exchange(node, batch).await;
-            self.throttle(&response.replies).await;
-            // A position is valid only within one process.
-            let page = response.replies.pop().filter(|_| response.incarnation == incarnation);
-            reply = page.unwrap_or(PeerReply::Missing);
-        }
-    }
-
-    /// Fetches the listed records that are missing here; `None` if the peer stopped replying.
-    ///
-    /// An uncommitted record here counts as missing. It may be reverted here, and at the peer too unless it is read
-    /// there.
-    async fn merge(&mut self, source: Source, slot: Slot, listed: Vec<ListedRecord>) -> Option<MergedPage> {
-        let (now, store) = (self.replica.wall.now(), &self.replica.store);
-        let (stepped_at, drift_ms) = (self.replica.last_clock_step().time(), self.replica.config.max_clock_drift_ms);
-        // While the clocks are disputed, the record would expire again at once.
-        let may_revive = !self.replica.are_clocks_disputed();
-        // An expiry within the permitted drift counts as right: the clock may be a little ahead, and the value soon
-        // expires elsewhere, too.
-        let is_wrong = |expired: UnixMs| expired < stepped_at || expired.0.abs_diff(now.0) > drift_ms;
-        let has_expired =
-            |record: &ListedRecord| store.expired_at(slot, &record.key, record.version).is_some_and(is_wrong);
-        let is_wanted = |record: &ListedRecord| {
-            self.is_lacking(slot, record, now) || may_revive && !record.is_gone && has_expired(record)
-        };
-        let wanted = listed.into_iter().filter(is_wanted).collect();
-        self.fetch_all(source, wanted).await
-    }
-
-    fn is_lacking(&self, slot: Slot, record: &ListedRecord, now: UnixMs) -> bool {
-        let ListedRecord { key, version, is_gone, .. } = record;
-        let store = &self.replica.store;
-        match self.purpose {
-            Purpose::Repair if *is_gone => store.is_superseded_by(slot, key, *version),
-            Purpose::Repair | Purpose::CatchUp | Purpose::Move => store.needs_copy(slot, key, *version, now),
-        }
-    }
-
-    /// Waits until the rate limit allows more than `replies`.
-    async fn throttle(&mut self, replies: &[PeerReply]) {
-        let records = replies.iter().map(|reply| match reply {
-            PeerReply::Record(_) => 1,
-            reply => listed(reply).len() / LISTED_PER_RECORD,
-        });
-        let bytes = listed_bytes(replies) + value_bytes(replies);
-        if self.purpose != Purpose::Move
-            && let Some(until) = self.limiter.spend(records.sum(), bytes, self.began.elapsed())
-        {
-            sleep_until(self.began + until).await;
-        }
     }
 }

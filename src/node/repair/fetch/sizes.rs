@@ -14,17 +14,25 @@ const REPLY_BYTES: usize = 4 << 20;
 pub(super) struct AdaptiveBatchSize {
     pub(super) count: usize,
     max: usize,
+    /// The mean size of the items in the last reply.
+    item_bytes: usize,
 }
 
 impl AdaptiveBatchSize {
     pub(super) fn new(max: usize) -> Self {
-        Self { count: PER_REQUEST_FIRST, max }
+        Self { count: PER_REQUEST_FIRST, max, item_bytes: 0 }
+    }
+
+    /// The probable size of a reply with `count` items.
+    pub(super) fn expected_bytes(&self, count: usize) -> usize {
+        count * self.item_bytes
     }
 
     /// Adapts to `count` requested items of `bytes` in total: as many as fit by their mean size, but at most twice as
     /// many. Half as many if not all were answered.
     pub(super) fn adjust(&mut self, count: usize, bytes: usize, is_complete: bool) {
-        let fitting = REPLY_BYTES / (bytes / count.max(1)).max(1);
+        self.item_bytes = bytes / count.max(1);
+        let fitting = REPLY_BYTES / self.item_bytes.max(1);
         let next = if is_complete { fitting.min(2 * count) } else { count / 2 };
         // The end of a list is short and says nothing about the right size.
         let is_short = is_complete && count < self.count && next >= count;
@@ -33,13 +41,13 @@ impl AdaptiveBatchSize {
 }
 
 /// How many of `wanted`, from the first on, fit into one reply; at least one.
-pub(super) fn fitting(wanted: &[ListedRecord]) -> usize {
+pub(super) fn fitting<'a>(wanted: impl IntoIterator<Item = &'a ListedRecord>) -> usize {
     let mut bytes = 0_usize;
     let fits = |record: &&ListedRecord| {
         bytes = bytes.saturating_add(record.value_bytes);
         bytes <= REPLY_BYTES
     };
-    wanted.iter().take_while(fits).count().max(1)
+    wanted.into_iter().take_while(fits).count().max(1)
 }
 
 pub(super) fn listed(reply: &PeerReply) -> &[ListedRecord] {
@@ -67,7 +75,7 @@ mod tests {
     use super::*;
 
     fn after(before: usize, count: usize, bytes: usize, is_complete: bool) -> usize {
-        let mut batch_size = AdaptiveBatchSize { count: before, max: RECORDS_PER_REQUEST_MAX };
+        let mut batch_size = AdaptiveBatchSize { count: before, ..AdaptiveBatchSize::new(RECORDS_PER_REQUEST_MAX) };
         batch_size.adjust(count, bytes, is_complete);
         batch_size.count
     }
