@@ -36,6 +36,7 @@ pub use peers::slow_nodes::SlowNodes;
 pub use repair::convergence::Convergence;
 pub use repair::syncing_slots::SyncingSlots;
 pub(crate) use repair::syncing_slots::{SourceState, SyncingSpan, is_in_sync};
+pub(crate) use repair::whole_slot;
 pub use requests::payloads::{LargeRecord, Trees};
 pub(crate) use requests::writes::listed;
 

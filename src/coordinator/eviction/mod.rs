@@ -296,9 +296,15 @@ impl Evictor {
             drop(self.coordinator.peers.exchange(peer, message));
         }
         for slot in Slot::all() {
-            let (records, evicted) = replica.store.flush_slot(slot);
-            node.memory.evicted_keys.fetch_add(evicted.into(), Ordering::Relaxed);
-            self.pace(records).await;
+            let newest = self.new_horizon().unwrap_or(horizon);
+            loop {
+                let page = replica.store.evict_page(slot, newest);
+                node.memory.evicted_keys.fetch_add(page.values.into(), Ordering::Relaxed);
+                self.pace(page.visited).await;
+                if page.is_last {
+                    break;
+                }
+            }
         }
         drop(replica.flush_committed(horizon.into(), replica.wall.now()));
         self.has_kept = false;

@@ -14,6 +14,7 @@ use crate::database::Database;
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::node::Node;
 use crate::replica::Replica;
+use crate::ring::ScanPosition;
 use crate::store::LockingReader;
 use crate::value::Kind;
 
@@ -85,8 +86,8 @@ pub type KeyListings = Mutex<BTreeMap<(Database, Vec<Vec<u8>>), Arc<KeyListing>>
 pub struct KeyListing {
     /// The keys that match, each with whether it has the wanted type.
     pub keys: Vec<(Bytes, bool)>,
-    /// How many keys the slots have.
+    /// How many keys were counted or looked at.
     pub count: usize,
-    /// The number of the first slot that is not included.
-    pub end: u16,
+    /// The first position that is not included; `None` if it covers the rest of its range.
+    pub next: Option<ScanPosition>,
 }

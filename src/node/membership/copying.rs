@@ -16,7 +16,7 @@ use crate::node::repair::fetch::{Fetcher, Purpose};
 use crate::node::repair::tombstone_gc::{grace_ms, in_flight_ms};
 use crate::node::{LogReports, Node};
 use crate::peer::{Exchange, ListedRecord, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
-use crate::replica::Replica;
+use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::GcPolicy;
 use crate::topology::ClusterState;
@@ -223,10 +223,8 @@ impl Copier<'_> {
         let (store, now) = (&self.replica.store, self.replica.wall.now());
         let unlisted = &source.slots[source.slots.len().saturating_sub(source.slots_left.unwrap_or(0))..];
         let pages = self.fetcher.pages_at_once();
-        let digests = unlisted
-            .iter()
-            .take(DIGESTS_MAX * pages as usize)
-            .map(|&slot| (slot.number(), store.digest(slot, DigestKind::Keyed, now)));
+        let first = &unlisted[..unlisted.len().min(DIGESTS_MAX * pages as usize)];
+        let digests = first.iter().map(|slot| slot.number()).zip(store.digests(first, DigestKind::Keyed, now));
         let digests = digests
             .filter(|(_, digest)| digest.sum != 0 && !digest.is_busy)
             .map(|(slot, digest)| (slot, digest.sum))
@@ -336,10 +334,12 @@ async fn drop_unneeded(replica: &Replica, is_stable: bool) {
         let now = replica.wall.now();
         if !topology.replicas(slot).contains(replica.number) && !is_on(Mutation::LeftoversStay) {
             let above_all = Version::new(replica.clock.last().next(), replica.number, replica.incarnation());
-            dropped += replica.store.discard(slot, above_all, now).records();
+            let discarded = replica.store.discard(slot, above_all, now);
+            dropped += discarded.records();
+            whole_slot::free(discarded);
         } else if is_stable && topology.quorum.replicas == 1 {
             let policy = GcPolicy { grace_ms: grace_ms(&replica.config), gc_before: now };
-            dropped += replica.store.gc_tombstones(slot, policy, now).scanned;
+            dropped += whole_slot::gc_tombstones(replica, slot, policy).await.scanned;
         }
         if dropped >= DROPPED_AT_ONCE {
             dropped = 0;

@@ -27,7 +27,7 @@ use crate::peer::{
     Digest, DigestScope, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
     PeerResponse,
 };
-use crate::replica::Replica;
+use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Incarnation;
@@ -322,7 +322,7 @@ impl AntiEntropy {
                 break;
             }
             let gc_policy = self.tombstone_gc.gc_policy(slot);
-            let dropped = self.replica.store.gc_tombstones(slot, gc_policy, self.replica.wall.now());
+            let dropped = whole_slot::gc_tombstones(&self.replica, slot, gc_policy).await;
             self.tombstone_gc.record_dropped(slot, dropped, now);
             if dropped.tombstones > 0 && !std::mem::replace(&mut has_dropped, true) {
                 self.local.persistence.log_peer_positions();

@@ -35,7 +35,8 @@ pub struct PeerScanRequest {
     pub resume: Option<PeerTableCursor>,
 }
 
-/// What a reply left over of a page of a large slot. It means nothing to another process.
+/// What a reply left over of a page of a large slot. It means nothing to another process. Only nodes of 0.2.0 leave
+/// something over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerTableCursor {
     /// Where the receiver continues.

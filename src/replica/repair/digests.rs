@@ -19,30 +19,31 @@ impl Replica {
 
     /// The digests of the slots that this node shares with `peer`.
     pub(crate) fn digests(&self, peer: NodeNumber, scope: DigestScope, now: UnixMs) -> Vec<Digest> {
-        let term = |&slot: &Slot| self.digest(slot, DigestKind::Keyed, now);
-        let sum_of = |slots: &[Slot]| slots.iter().map(term).fold(Digest::default(), Digest::plus);
+        let terms = |slots| self.digests_of(slots, DigestKind::Keyed, now);
+        let sum_of = |slots| terms(slots).fold(Digest::default(), Digest::plus);
         match scope {
             DigestScope::All => vec![sum_of(self.shared_with(peer))],
             DigestScope::Groups => {
                 (0..DigestScope::GROUPS).map(|group| sum_of(self.shared_group(peer, group))).collect()
             }
-            DigestScope::Group(group) => self.shared_group(peer, group).iter().map(term).collect(),
+            DigestScope::Group(group) => terms(self.shared_group(peer, group)).collect(),
         }
     }
 
     /// The digests of these slots, which this node keeps.
     pub(crate) fn slot_digests(&self, slots: &[Slot], kind: DigestKind, now: UnixMs) -> PeerReply {
         let flush_markers = self.store.flush_markers();
-        PeerReply::Digests { flush_markers, digests: slots.iter().map(|&slot| self.digest(slot, kind, now)).collect() }
+        PeerReply::Digests { flush_markers, digests: self.digests_of(slots, kind, now).collect() }
     }
 
-    /// The digest of one slot; one that is still syncing has none.
+    /// The digest of each slot; one that is still syncing has none.
     #[inline]
-    fn digest(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> Digest {
-        if self.syncing.contains(slot) {
-            return Digest::SYNCING;
-        }
-        let SlotDigest { sum, is_busy } = self.store.digest(slot, kind, now);
-        Digest { sum, state: if is_busy { DigestState::Unstable } else { DigestState::Stable } }
+    fn digests_of(&self, slots: &[Slot], kind: DigestKind, now: UnixMs) -> impl Iterator<Item = Digest> {
+        // A slot is checked before its digest is read, since it may get its last record in between.
+        let are_syncing = slots.iter().map(|&slot| self.syncing.contains(slot));
+        are_syncing.zip(self.store.digests(slots, kind, now)).map(|(is_syncing, SlotDigest { sum, is_busy })| {
+            let state = if is_busy { DigestState::Unstable } else { DigestState::Stable };
+            if is_syncing { Digest::SYNCING } else { Digest { sum, state } }
+        })
     }
 }

@@ -4,3 +4,4 @@ pub(super) mod convergence;
 mod digests;
 pub(super) mod shared;
 pub(super) mod syncing_slots;
+pub(crate) mod whole_slot;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::replica::Replica;
+use crate::replica::{Replica, whole_slot};
 
 use crate::clock::ClockDrift;
 use crate::flush::{FlushMarker, FlushMarkers};
@@ -13,8 +13,6 @@ use crate::store::{DroppedRecords, FlushResult};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, Version};
 
-/// Up to this many flushed records are freed within the request.
-const FREED_INLINE_MAX: usize = 1000;
 /// Keys skipped by a flush that are refreshed at a time.
 const REFRESHED_AT_ONCE: usize = 256;
 
@@ -140,13 +138,7 @@ impl Replica {
         if is_complete && marker.database.is_none() {
             self.hints.drop_older_than(marker.version);
         }
-        // Freeing millions of records takes long: requests must not wait for it.
-        match tokio::runtime::Handle::try_current() {
-            Ok(_) if dropped.records() > FREED_INLINE_MAX => {
-                drop(crate::task::spawn_blocking(move || drop(dropped)));
-            }
-            Ok(_) | Err(_) => drop(dropped),
-        }
+        whole_slot::free(dropped);
         self.clock.observe(marker.version.hlc(), now)
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::peer::{PeerReply, PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, ScannedKey};
+use crate::peer::{PeerReply, PeerScanReply, PeerScanRequest, ScanStop, ScannedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
 use crate::store::{self, RECORDS_PER_CALL};
@@ -28,34 +28,21 @@ impl Replica {
             if self.syncing.contains(slot) {
                 return PeerReply::Syncing;
             }
-            let (from, rest) = match slot == first {
-                true => (request.from.hash(), request.resume),
-                false => (0, None),
-            };
+            let from = if slot == first { request.from.hash() } else { 0 };
             let wanted = request.count.saturating_sub(reply.keys.len());
             let is_enough = wanted == 0 || bytes >= REPLY_BYTES || left == 0;
             if is_enough && slot > first {
                 reply.stop = Some(ScanStop { position: ScanPosition::new(slot, 0), resume: None });
                 break;
             }
-            let rest = rest.map(|PeerTableCursor { position, end }| store::TableCursor { position, end });
-            let page = self.store.scan(slot, from, wanted, rest, now);
+            let page = self.store.scan(slot, from, wanted, now);
             left = left.saturating_sub(page.scanned + RECORDS_PER_SLOT);
             bytes += page.keys.iter().map(|found| found.key.len()).sum::<usize>();
             let to_scanned_key =
                 |found: store::ScanEntry| ScannedKey { key: found.key, version: found.version, is_gone: found.is_gone };
             reply.keys.extend(page.keys.into_iter().map(to_scanned_key));
-            reply.stop = match page.resume {
-                Some(store::TableCursor { position, end }) => Some(ScanStop {
-                    position: ScanPosition::new(slot, from),
-                    resume: Some(PeerTableCursor { position, end }),
-                }),
-                None if page.end < ScanPosition::HASHES => {
-                    Some(ScanStop { position: ScanPosition::new(slot, page.end), resume: None })
-                }
-                None => None,
-            };
-            if reply.stop.is_some() {
+            if page.end < ScanPosition::HASHES {
+                reply.stop = Some(ScanStop { position: ScanPosition::new(slot, page.end), resume: None });
                 break;
             }
         }

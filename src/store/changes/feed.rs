@@ -13,7 +13,6 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
 use crate::mutation::{Mutation, is_on};
-use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::store::listing::digest::select_page;
 use crate::store::records::slot_table::SlotTable;
@@ -137,8 +136,7 @@ impl LocalKvStore {
             let is_summed_up = table.pending.is_empty() && table.stats.live as usize == table.records.len();
             let is_copied = is_summed_up && digests.get(&slot.number()) == Some(&table.digest(slot, DigestKind::Keyed));
             if table.records.len() > 0 && !is_copied {
-                table.records.iter().take(BATCH_RECORDS).for_each(|record| prefetch(record.address()));
-                let (records, next) = select_page(&table, from, &self.context(slot, now));
+                let (records, next) = select_page(&table, from);
                 for record in records {
                     add(&mut batch, (slot, &table), record);
                 }

@@ -16,10 +16,10 @@ use crate::flush::FlushMarkers;
 use crate::prefetch::prefetch;
 use crate::record::Record;
 use crate::ring::Slot;
-use crate::store::listing::digest::local_page;
 use crate::store::records::external::{NewRecord, NewValue, build_record};
 use crate::store::records::prefetch::LAST_LINE_OFFSET;
 use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::DroppedRecords;
 use crate::store::{LocalKvStore, Lookup};
 use crate::time::UnixMs;
@@ -103,16 +103,18 @@ impl<'a> Replay<'a> {
     }
 
     fn replace(&self, key: &[u8], record: Option<StoredRecord>) {
-        let hash = self.store.hashed(key).hash;
+        let hashed = self.store.hashed(key);
         self.store.change(Slot::of_key(key), self.now, |table, context| {
-            let before = table.records.remove(hash, |record| record.key() == key);
+            let before = table.records.remove(hashed);
             let had_value =
                 before.is_some_and(|before| table.stats.remove(&before, before.version(), &mut table.extras));
             let mut has_value = false;
             if let Some(record) = record.filter(|record| context.keeps(record)) {
                 has_value = table.stats.add(&record, record.version(), &mut table.extras);
                 context.max_hlc.raise(record.version());
-                table.records.insert(hash, record, |record| context.hash(record.key()));
+                let due_at = record.due_at();
+                table.records.insert(hashed, record, context.hash_state);
+                table.note_expiry(key, due_at);
             }
             table.note_value(key, had_value, has_value);
         });
@@ -164,7 +166,7 @@ impl SnapshotCursor {
             Entry::Collected { slot, up_to: table.gc_version() }.encode(&mut out.tail);
         }
         if table.records.len() > 0 {
-            let (records, next) = local_page(&table, from, &store.context(slot, UnixMs::default()));
+            let Page { records, next, .. } = table.records.page(from);
             // The page has the heads of the records in the cache, but their values are needed, too.
             let prefetch_value = |record: &&StoredRecord| prefetch(record.address().wrapping_add(LAST_LINE_OFFSET));
             records.iter().for_each(prefetch_value);

@@ -1,24 +1,22 @@
 //! What replicas compare: a digest per slot, and the list of its records if the digests differ.
 //!
-//! A slot may hold a million records, so its list comes in pages. Records are unordered, and come and go between two
-//! pages; yet a record that stays must be on one of them. So a page is a range of the records' hashes: these do not
-//! change while the process runs, wherever the table keeps its records.
+//! A digest does not count expired records, so they are removed first. Millions may expire together, and then a request
+//! for digests removes only some. It reports the other slots as busy until the sweep has been there.
 
 use bytes::Bytes;
 
-use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
 use crate::store::records::record::StoredRecord;
+use crate::store::records::segments::{ExpiryPass, position_of};
+use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::SlotTable;
-use crate::store::records::table::POSITIONS;
-use crate::store::writes::commit::SlotContext;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::{DigestKind, Hlc, Version};
 
-/// Average number of records per page.
-const PAGE_RECORDS: u64 = 1024;
+/// Records that are checked for expiry, on average for each slot whose digest is requested: some milliseconds for all slots.
+const EXPIRY_RECORDS_PER_DIGEST: usize = 2;
 /// Bytes of keys after which a page ends.
 const PAGE_KEY_BYTES_MAX: usize = 1 << 20;
 
@@ -27,7 +25,7 @@ const PAGE_KEY_BYTES_MAX: usize = 1 << 20;
 pub struct SlotDigest {
     /// Equal on replicas with the same values.
     pub sum: u64,
-    /// A write may still be reverted or arrive late, so equal sums prove nothing.
+    /// A write may still be reverted or arrive late, or expired records may still count, so equal sums prove nothing.
     pub is_busy: bool,
 }
 
@@ -54,14 +52,29 @@ pub struct RecordPage {
 }
 
 impl LocalKvStore {
-    /// The digest of a slot at `now`. Expired records are turned into tombstones first.
-    #[must_use]
+    /// The digests of some slots at `now`.
     #[inline]
-    pub fn digest(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
-        if self.is_unused(slot) { SlotDigest { sum: 0, is_busy: false } } else { self.digest_of_used(slot, kind, now) }
+    pub fn digests(&self, slots: &[Slot], kind: DigestKind, now: UnixMs) -> impl Iterator<Item = SlotDigest> {
+        let mut budget = slots.len() * EXPIRY_RECORDS_PER_DIGEST;
+        slots.iter().map(move |&slot| self.digest_within(&mut budget, slot, kind, now))
     }
 
-    fn digest_of_used(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
+    /// The digest of a single slot at `now`.
+    #[must_use]
+    pub fn digest(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
+        let mut budget = EXPIRY_RECORDS_PER_DIGEST;
+        self.digest_within(&mut budget, slot, kind, now)
+    }
+
+    #[inline]
+    fn digest_within(&self, budget: &mut usize, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
+        match self.is_unused(slot) {
+            true => SlotDigest { sum: 0, is_busy: false },
+            false => self.digest_of_used(budget, slot, kind, now),
+        }
+    }
+
+    fn digest_of_used(&self, budget: &mut usize, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
         {
             let table = self.slots[slot.as_usize()].lock();
             if table.pending.is_empty() && !table.stats.may_have_expired(now) {
@@ -69,10 +82,8 @@ impl LocalKvStore {
             }
         }
         self.change(slot, now, |table, context| {
-            if table.stats.may_have_expired(now) {
-                table.expire(context);
-            }
-            SlotDigest { sum: table.digest(slot, kind), is_busy: !table.pending.is_empty() }
+            let unfinished = self.expire(table, ExpiryPass::new(now), budget, context);
+            SlotDigest { sum: table.digest(slot, kind), is_busy: unfinished.is_some() || !table.pending.is_empty() }
         })
     }
 
@@ -83,19 +94,20 @@ impl LocalKvStore {
         self.page_since((slot, from), Hlc::default(), now).0
     }
 
-    /// The sum of a slot's records before `since` that cannot be reverted, as [`Self::page_since`] makes it.
+    /// The sum of a page's records before `since` that cannot be reverted, as [`Self::page_since`] makes it, and where the next
+    /// page begins.
     #[must_use]
-    pub fn sum_before(&self, slot: Slot, since: Hlc) -> u64 {
+    pub fn sum_before(&self, (slot, from): (Slot, u32), since: Hlc) -> (u64, Option<u32>) {
         let table = self.slots[slot.as_usize()].lock();
-        sum(table.records.iter().filter(|record| record.version().hlc() < since && record.is_observed()))
+        let Page { records, next, .. } = table.records.page(from);
+        (sum(records.into_iter().filter(|record| record.version().hlc() < since && record.is_observed())), next)
     }
 
     /// As [`Self::page`], but records before `since` are only summed up. Unlike a digest, the sum counts tombstones.
     #[must_use]
     pub fn page_since(&self, (slot, from): (Slot, u32), since: Hlc, now: UnixMs) -> (RecordPage, u64) {
-        let context = self.context(slot, now);
         let table = self.slots[slot.as_usize()].lock();
-        let (mut chosen, next) = select_page(&table, from, &context);
+        let (mut chosen, next) = select_page(&table, from);
         let older_sum = sum(chosen.extract_if(.., |record| record.version().hlc() < since));
         let mut keys = Vec::with_capacity(chosen.iter().map(|record| record.key().len()).sum());
         for record in &chosen {
@@ -123,7 +135,7 @@ impl SlotTable {
         match kind {
             DigestKind::Versions => self.stats.digest,
             DigestKind::Keyed => {
-                self.stats.digest.wrapping_add(self.records.live_keys.get().into()).wrapping_mul(weight(slot))
+                self.stats.digest.wrapping_add(self.records.live_keys().get().into()).wrapping_mul(weight(slot))
             }
         }
     }
@@ -135,36 +147,15 @@ fn weight(slot: Slot) -> u64 {
     (product ^ (product >> 32)) | 1
 }
 
-/// The records of the page that begins at `from`, and where the next page begins.
-pub(in crate::store) fn select_page<'a>(
-    table: &'a SlotTable,
-    from: u32,
-    context: &SlotContext<'_>,
-) -> (Vec<&'a StoredRecord>, Option<u32>) {
-    let records = table.records.len() as u64;
-    let width = POSITIONS * PAGE_RECORDS / records.max(PAGE_RECORDS);
-    let end = u64::from(from) + width;
-    let mut chosen: Vec<_> = table.records_in_range(from.into(), end, context).collect();
-    let bytes = chosen.iter().map(|(_, record)| record.key().len()).sum::<usize>();
-    let end = if bytes > PAGE_KEY_BYTES_MAX { cut(&mut chosen) } else { None }.unwrap_or(end);
-    (chosen.into_iter().map(|(_, record)| record).collect(), u32::try_from(end).ok())
-}
-
-/// As [`select_page`], for a page that is not sent. A small slot is one page, which needs no hashes of keys.
-pub(in crate::store) fn local_page<'a>(
-    table: &'a SlotTable,
-    from: u32,
-    context: &SlotContext<'_>,
-) -> (Vec<&'a StoredRecord>, Option<u32>) {
-    if from > 0 || table.records.len() as u64 > PAGE_RECORDS {
-        return select_page(table, from, context);
+/// The records of a page that fits into a message, from the position `from` on, and where the next page begins.
+pub(in crate::store) fn select_page(table: &SlotTable, from: u32) -> (Vec<&StoredRecord>, Option<u32>) {
+    let Page { records, next, .. } = table.records.page(from);
+    if records.iter().map(|record| record.key().len()).sum::<usize>() <= PAGE_KEY_BYTES_MAX {
+        return (records, next);
     }
-    let mut records = Vec::with_capacity(table.records.len());
-    table.records.iter().for_each(|record| {
-        prefetch(record.address());
-        records.push(record);
-    });
-    (records, None)
+    let mut chosen: Vec<_> = records.into_iter().map(|record| (position_of(record.key()), record)).collect();
+    let next = cut(&mut chosen).map_or(next, |end| u32::try_from(end).ok());
+    (chosen.into_iter().map(|(_, record)| record).collect(), next)
 }
 
 /// Ends a page early if its keys are too large, and returns the new end. Records at one position stay together.
@@ -182,26 +173,6 @@ fn cut(chosen: &mut Vec<(u32, &StoredRecord)>) -> Option<u64> {
     };
     chosen.retain(|(position, _)| u64::from(*position) < end);
     Some(end)
-}
-
-impl SlotTable {
-    /// The records whose positions lie in a range, each with its position.
-    fn records_in_range(
-        &self,
-        from: u64,
-        end: u64,
-        context: &SlotContext<'_>,
-    ) -> impl Iterator<Item = (u32, &StoredRecord)> {
-        self.records
-            .approx_range(from, end)
-            .map(move |record| (position(context.hash(record.key())), record))
-            .filter(move |(position, _)| (from..end).contains(&u64::from(*position)))
-    }
-}
-
-/// The position of a record with this hash in the order of pages.
-pub(in crate::store) fn position(hash: u64) -> u32 {
-    u32::try_from(hash >> 32).unwrap_or_default()
 }
 
 /// A sum that tells sets of records apart. The keys count, because all records of a transaction have one version.

@@ -17,13 +17,15 @@ impl LocalKvStore {
     #[must_use]
     pub fn random_key(&self, slot: Slot, draw: u64, now: UnixMs) -> Option<Bytes> {
         let table = self.slots[slot.as_usize()].lock();
-        let width = POSITIONS * NEIGHBOURS / (table.records.len() as u64).max(NEIGHBOURS);
+        // The highest bits of the draw choose within the table, so others have to choose the table.
+        let (records, _) = table.records.table_at(((draw >> 32) as u32).reverse_bits());
+        let width = POSITIONS * NEIGHBOURS / (records.len() as u64).max(NEIGHBOURS);
         // The range wraps around at the end; a range of all positions begins at 0.
         let from = if width == POSITIONS { 0 } else { draw >> 32 };
         let (end, behind) = ((from + width).min(POSITIONS), (from + width).saturating_sub(POSITIONS));
         let neighbours = || {
-            let wrapped = (behind > 0).then(|| table.records.approx_range(0, behind));
-            table.records.approx_range(from, end).chain(wrapped.into_iter().flatten())
+            let wrapped = (behind > 0).then(|| records.approx_range(0, behind));
+            records.approx_range(from, end).chain(wrapped.into_iter().flatten())
         };
         let live = || neighbours().filter(|record| record.is_live(now));
         let count = live().count() as u64;

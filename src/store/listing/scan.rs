@@ -1,33 +1,26 @@
 //! The keys of a slot in the order of [`ScanPosition`], a page at a time.
 //!
-//! A table is ordered by a seeded hash, so a page in an order that all nodes share has to look at every record of its
-//! slot. That is cheap for a slot of some dozen keys; but a slot may hold a million, all with one hash tag. So a page
-//! holds at least 1/[`PAGES_MAX`] of its slot, whatever was requested, which keeps a whole scan linear. The lock is
-//! held for [`RECORDS_PER_LOCK`] records at a time, which are prefetched, and one call looks at [`RECORDS_PER_CALL`]:
-//! the next call continues the page from a position as in [`page`](LocalKvStore::page). A record that stays is found
-//! whatever comes, goes or moves meanwhile; one that was replaced may be found twice, with two versions.
+//! A table is ordered by a seeded hash, so a page in an order that all nodes share has to look at every record of the tables
+//! that it touches. These are small: a large slot has one for each range of that order. The lock is held for one table at a
+//! time. A record that stays is found whatever comes, goes or moves meanwhile.
 
 use bytes::Bytes;
 
-use crate::prefetch::prefetch;
 use crate::ring::{ScanPosition, Slot};
 use crate::store::LocalKvStore;
 use crate::store::records::record::StoredRecord;
-use crate::store::records::slot_table::SlotTable;
-use crate::store::records::table::POSITIONS;
+use crate::store::records::segments::{HASHES_PER_POSITION, position_of_hash};
+use crate::store::records::slot_records::EVEN_PAGE_RECORDS;
 use crate::time::UnixMs;
 use crate::version::Version;
 
-/// A slot takes about this many pages at most, however few keys are requested at a time.
-const PAGES_MAX: usize = 64;
-/// Records that are looked at while the lock is held.
-const RECORDS_PER_LOCK: u64 = 2048;
+/// However few keys are requested, a page has this fraction of its slot, or [`EVEN_PAGE_RECORDS`] if those are fewer. For each page,
+/// the nodes that do not list the slot search the slots behind it in vain.
+const SMALLEST_PAGE_DIVISOR: usize = 64;
 /// Records that one call looks at: some milliseconds.
 pub const RECORDS_PER_CALL: usize = 1 << 17;
 /// Bytes of keys after which a page ends.
 const KEY_BYTES_MAX: usize = 1 << 20;
-/// How many records ahead are prefetched.
-const PREFETCH_DISTANCE: usize = 12;
 
 /// A key that was found, existing or deleted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -42,24 +35,13 @@ pub struct ScanEntry {
     pub is_gone: bool,
 }
 
-/// Where to continue a page of a large slot. Means nothing to another process.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TableCursor {
-    /// Where in the table to continue.
-    pub position: u32,
-    /// The hash before which the page ends.
-    pub end: u64,
-}
-
 /// Some of a slot's keys, from a position on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ScanPage {
-    /// In the order of their positions; a key may appear with two versions.
+    /// In the order of their positions.
     pub keys: Vec<ScanEntry>,
     /// The hash before which the page ends; the number of hashes if it is the slot's last page.
     pub end: u64,
-    /// Where the next call continues the page; `None` if it is complete.
-    pub resume: Option<TableCursor>,
     /// How many records were looked at.
     pub scanned: usize,
 }
@@ -71,47 +53,37 @@ impl LocalKvStore {
         self.slots[slot.as_usize()].lock().records.len()
     }
 
-    /// At least `count` keys of `slot`, if it has that many, from the hash `from` on; or the continuation of such a
-    /// page. All returned keys count as read.
+    /// At least `count` keys of `slot` from the hash `from` on, if it has that many and they fit into a page. All returned keys
+    /// count as read.
     #[must_use]
-    pub fn scan(&self, slot: Slot, from: u64, count: usize, resume: Option<TableCursor>, now: UnixMs) -> ScanPage {
+    pub fn scan(&self, slot: Slot, from: u64, count: usize, now: UnixMs) -> ScanPage {
         let records = self.record_count(slot);
-        let step = (POSITIONS * RECORDS_PER_LOCK / (records as u64).max(RECORDS_PER_LOCK)).max(1);
-        let (mut position, mut page) = match resume {
-            Some(resume) => (u64::from(resume.position), PageFilter::new(from, resume.end, usize::MAX)),
-            None => (0, PageFilter::for_page(from, count, records)),
-        };
+        if records == 0 {
+            return ScanPage { keys: Vec::new(), end: ScanPosition::HASHES, scanned: 0 };
+        }
+        let keys_min = (records / SMALLEST_PAGE_DIVISOR).clamp(1, EVEN_PAGE_RECORDS);
+        let mut page = PageFilter::new(from, count.max(keys_min));
         let mut scanned = 0;
-        while position < POSITIONS && scanned < RECORDS_PER_CALL {
+        while page.has_room() && scanned < RECORDS_PER_CALL {
             let table = self.slots[slot.as_usize()].lock();
-            scanned += table.filter_range(position, position + step, &mut page, now);
-            position += step;
-        }
-        let (keys, end) = page.finish();
-        let resume = u32::try_from(position).ok().map(|position| TableCursor { position, end });
-        ScanPage { keys, end, resume, scanned }
-    }
-}
-
-impl SlotTable {
-    /// Offers the records of a part of the table to the page. Returns how many there were.
-    fn filter_range(&self, from: u64, end: u64, page: &mut PageFilter, now: UnixMs) -> usize {
-        let mut ahead = self.records.approx_range(from, end).map(StoredRecord::address);
-        ahead.by_ref().take(PREFETCH_DISTANCE).for_each(prefetch);
-        let mut scanned = 0;
-        for record in self.records.approx_range(from, end) {
-            ahead.next().into_iter().for_each(prefetch);
-            scanned += 1;
-            if page.offer(record, now) {
-                record.mark_observed();
+            let (records, range) = table.records.table_at(position_of_hash(page.from));
+            for record in records.iter() {
+                if page.offer(record, now) {
+                    record.mark_observed();
+                }
             }
+            scanned += records.len();
+            page.from = range.end * HASHES_PER_POSITION;
         }
-        scanned
+        let reached = page.from;
+        let (keys, end) = page.finish();
+        ScanPage { keys, end: end.min(reached), scanned }
     }
 }
 
 /// Collects the first keys from a position on.
 struct PageFilter {
+    /// Keys before this hash are not wanted, or have been offered.
     from: u64,
     /// Keys from this hash on do not belong to the page.
     end: u64,
@@ -123,21 +95,14 @@ struct PageFilter {
 }
 
 impl PageFilter {
-    /// For `count` keys, or the smallest page that a slot of `records` records allows.
-    fn for_page(from: u64, count: usize, records: usize) -> Self {
-        let keys_max = count.max(records / PAGES_MAX).max(1);
-        if records <= RECORDS_PER_CALL {
-            return Self::new(from, ScanPosition::HASHES, keys_max);
-        }
-        // Several calls find the page, and none knows what the others find, so its end is estimated now.
-        let width = u128::from(ScanPosition::HASHES) * keys_max as u128 / records as u128;
-        let width = u64::try_from(width).unwrap_or(ScanPosition::HASHES).max(1);
-        Self::new(from, from.saturating_add(width), usize::MAX)
+    fn new(from: u64, keys_max: usize) -> Self {
+        let cut_at = (keys_max.saturating_mul(2), 2 * KEY_BYTES_MAX);
+        Self { from, end: ScanPosition::HASHES, keys_max, keys: Vec::new(), key_bytes: 0, cut_at }
     }
 
-    fn new(from: u64, end: u64, keys_max: usize) -> Self {
-        let cut_at = (keys_max.saturating_mul(2), 2 * KEY_BYTES_MAX);
-        Self { from, end: end.min(ScanPosition::HASHES), keys_max, keys: Vec::new(), key_bytes: 0, cut_at }
+    /// Whether keys of the next table may belong to the page.
+    fn has_room(&self) -> bool {
+        self.from < self.end && self.keys.len() < self.keys_max && self.key_bytes < KEY_BYTES_MAX
     }
 
     /// Adds a record if its key may be one of the first; true if so.
@@ -164,7 +129,6 @@ impl PageFilter {
     /// Drops the keys beyond the page's limits; keys at one position stay together.
     fn cut(&mut self) {
         self.keys.sort_unstable();
-        self.keys.dedup();
         let mut bytes = 0;
         let full = self.keys.iter().enumerate().position(|(index, key)| {
             bytes += key.key.len();
@@ -211,24 +175,16 @@ mod tests {
         Slot::of_key(&key(0))
     }
 
-    /// All pages of the slot, each put together from its calls; `between` is called after each call.
+    /// All pages of the slot; `between` is called after each.
     fn pages(store: &LocalKvStore, count: usize, mut between: impl FnMut()) -> Vec<Vec<ScanEntry>> {
         let (mut pages, mut from) = (Vec::new(), 0);
         while from < ScanPosition::HASHES {
-            let (mut keys, mut resume) = (Vec::new(), None);
-            loop {
-                let page = store.scan(slot(), from, count, resume, NOW);
-                keys.extend(page.keys);
-                resume = page.resume;
-                between();
-                if resume.is_none() {
-                    assert!(page.end > from);
-                    keys.retain(|key: &ScanEntry| key.hash < page.end);
-                    from = page.end;
-                    break;
-                }
-            }
-            pages.push(keys);
+            let page = store.scan(slot(), from, count, NOW);
+            assert!(page.end > from);
+            assert!(page.scanned <= page.keys.len() + 1_000, "{}", page.scanned);
+            from = page.end;
+            pages.push(page.keys);
+            between();
         }
         pages
     }
@@ -247,16 +203,14 @@ mod tests {
 
     #[test]
     #[cfg_attr(miri, ignore = "takes minutes there")]
-    fn a_huge_slot_takes_few_pages_and_each_call_looks_at_a_part() {
+    fn a_page_of_a_huge_slot_looks_at_little_more_than_its_keys() {
         let store = single_node_store(true);
-        let count = 400_000;
+        let count = 100_000;
         (0..count).for_each(|number| write(&store, number, 1, Some(b"v")));
-        let first = store.scan(slot(), 0, 10, None, NOW);
-        assert!((RECORDS_PER_CALL..2 * RECORDS_PER_CALL).contains(&first.scanned), "{}", first.scanned);
         let pages = pages(&store, 10, || ());
-        assert!((60..=70).contains(&pages.len()), "{}", pages.len());
-        // A record that went on to another group may be looked at by two calls.
-        let found: BTreeSet<ScanEntry> = pages.concat().into_iter().collect();
+        assert!(pages.iter().all(|page| page.len() <= EVEN_PAGE_RECORDS));
+        let found = pages.concat();
+        assert!(found.is_sorted_by(|one, next| one < next));
         assert_eq!(found.len(), count as usize);
     }
 
@@ -264,18 +218,18 @@ mod tests {
     #[cfg_attr(miri, ignore = "takes minutes there")]
     fn keys_that_stay_are_found_while_others_come_and_the_table_grows() {
         let store = single_node_store(true);
-        (0..200_000).for_each(|number| write(&store, number, 1, Some(b"v")));
-        let mut next = 200_000;
+        (0..20_000).for_each(|number| write(&store, number, 1, Some(b"v")));
+        let mut next = 20_000;
         let found: BTreeSet<Bytes> = pages(&store, 10, || {
-            (next..next + 2_000).for_each(|number| write(&store, number, 1, Some(b"v")));
-            (0..200).for_each(|number| write(&store, (next * 7 + number * 13) % 200_000, u64::from(next), Some(b"w")));
-            next += 2_000;
+            (next..next + 200).for_each(|number| write(&store, number, 1, Some(b"v")));
+            (0..200).for_each(|number| write(&store, (next * 7 + number * 13) % 20_000, u64::from(next), Some(b"w")));
+            next += 200;
         })
         .concat()
         .into_iter()
         .map(|key| key.key)
         .collect();
-        assert!((0..200_000).all(|number| found.contains(key(number).as_slice())));
+        assert!((0..20_000).all(|number| found.contains(key(number).as_slice())));
     }
 
     #[test]
@@ -293,7 +247,7 @@ mod tests {
     fn what_was_scanned_counts_as_read() {
         let store = single_node_store(true);
         write(&store, 1, 5, Some(b"v"));
-        assert_eq!(store.scan(slot(), 0, 10, None, NOW).keys.len(), 1);
+        assert_eq!(store.scan(slot(), 0, 10, NOW).keys.len(), 1);
         let version = Version::new(Hlc(5), NodeNumber(0), Incarnation::new(1));
         assert_eq!(store.revert(slot(), &key(1), version, NOW), crate::store::RevertResult::Refused);
     }
@@ -305,7 +259,7 @@ mod tests {
             keys_max in 1..20_usize,
             from in 0..40_u64,
         ) {
-            let mut filter = PageFilter::new(from, ScanPosition::HASHES, keys_max);
+            let mut filter = PageFilter::new(from, keys_max);
             let key = |(number, hash): (usize, u64)| {
                 let key = Bytes::from(number.to_string());
                 ScanEntry { hash, key, version: Version::default(), is_gone: false }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use super::record::StoredRecord;
+use super::segments::position_of;
 use crate::database::Database;
 use crate::flush::MarkerSet;
 use crate::prefetch::prefetch;
@@ -18,6 +19,32 @@ pub(super) struct MinVersions {
     pub(in crate::store) flush_markers: MarkerSet,
     /// The newest tombstone that was deleted as obsolete.
     pub(in crate::store) gc_version: Version,
+    /// The horizon of an eviction that has reached only some pages of the slot.
+    pub(super) partial_horizon: Option<PartialHorizon>,
+}
+
+impl MinVersions {
+    /// The version up to which a key is deleted and refused.
+    #[inline]
+    pub(super) fn flush_marker(&self, key: &[u8]) -> Version {
+        let marker = self.flush_markers.of_key(key);
+        self.partial_horizon.as_ref().map_or(marker, |horizon| marker.max(horizon.of_key(key)))
+    }
+}
+
+/// A flush marker for the keys before a position.
+#[derive(Clone, Copy)]
+pub(super) struct PartialHorizon {
+    pub(super) version: Version,
+    pub(super) end: u32,
+}
+
+impl PartialHorizon {
+    /// The version up to which it deletes a key.
+    #[cold]
+    pub(super) fn of_key(&self, key: &[u8]) -> Version {
+        if position_of(key) < self.end { self.version } else { Version::default() }
+    }
 }
 
 /// Nothing, until a slot is flushed, loses a tombstone, or gets a hash with expiring fields or a key of another

@@ -8,6 +8,8 @@ pub(super) mod max_hlc;
 pub(super) mod memory;
 pub(super) mod prefetch;
 pub(super) mod record;
+pub(super) mod segments;
+pub(super) mod slot_records;
 pub(super) mod slot_table;
 pub(super) mod stats;
 pub(super) mod table;

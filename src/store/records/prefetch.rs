@@ -5,7 +5,13 @@
 //! batch waits three times and not three times per key. What a watermark purges in many slots is prefetched in the same
 //! way.
 
+use parking_lot::MutexGuard;
+use smallvec::SmallVec;
+
 use super::record::StoredRecord;
+use super::segments::position_of;
+use super::slot_records::SlotRecords;
+use super::slot_table::SlotTable;
 use super::table::TableItem;
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
@@ -25,24 +31,44 @@ pub(in crate::store) const LAST_LINE_OFFSET: usize = 104;
 pub struct PrefetchedKey {
     slot: Slot,
     hash: u64,
+    /// The position of the key if its slot is split, otherwise 0.
+    position: u32,
 }
 
 impl LocalKvStore {
     /// Writes the slots of `keys`, which must fit, to `slots`, and prefetches what is needed to find the keys and to
     /// read their records. This is only a hint: nothing changes.
     #[inline]
-    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, slots: &mut [Slot; PREFETCH_KEYS_MAX]) {
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone, slots: &mut [Slot; PREFETCH_KEYS_MAX]) {
         let (mut hashes, mut count) = ([0; PREFETCH_KEYS_MAX], 0);
-        for (key, (slot, hash)) in keys.zip(slots.iter_mut().zip(&mut hashes)) {
+        for (key, (slot, hash)) in keys.clone().zip(slots.iter_mut().zip(&mut hashes)) {
             (*slot, *hash) = (self.prefetch_slot(key), self.hashed(key).hash);
             count += 1;
         }
         let slots = &slots[..count];
         for (&slot, &hash) in slots.iter().zip(&hashes) {
-            self.prefetch_entry(slot, hash);
+            let table = self.lock_and_prefetch(slot);
+            let SlotRecords::Whole(records) = &table.records else {
+                drop(table);
+                return self.prefetch_with_positions(keys, slots);
+            };
+            records.group_address(hash).into_iter().for_each(prefetch);
         }
         for (&slot, &hash) in slots.iter().zip(&hashes) {
-            self.prefetch_record(slot, hash);
+            if let SlotRecords::Whole(records) = &self.slots[slot.as_usize()].lock().records {
+                records.for_candidates(hash, prefetch_block);
+            }
+        }
+    }
+
+    /// Prefetches a batch in which a slot is split.
+    #[cold]
+    #[inline(never)]
+    fn prefetch_with_positions<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, slots: &[Slot]) {
+        let started: SmallVec<[PrefetchedKey; PREFETCH_KEYS_MAX]> =
+            keys.zip(slots).map(|(key, &slot)| self.start_prefetch(slot, key)).collect();
+        for key in started {
+            self.finish_prefetch(key);
         }
     }
 
@@ -59,14 +85,19 @@ impl LocalKvStore {
     #[inline]
     pub fn start_prefetch(&self, slot: Slot, key: &[u8]) -> PrefetchedKey {
         let hash = self.hashed(key).hash;
-        self.prefetch_entry(slot, hash);
-        PrefetchedKey { slot, hash }
+        let table = self.lock_and_prefetch(slot);
+        let position = match table.records {
+            SlotRecords::Whole(_) => 0,
+            SlotRecords::Split(_) => position_of(key),
+        };
+        table.records.table_at(position).0.group_address(hash).into_iter().for_each(prefetch);
+        PrefetchedKey { slot, hash, position }
     }
 
     /// Prefetches the record of a key, if it has one.
     #[inline]
-    pub fn finish_prefetch(&self, PrefetchedKey { slot, hash }: PrefetchedKey) {
-        self.prefetch_record(slot, hash);
+    pub fn finish_prefetch(&self, PrefetchedKey { slot, hash, position }: PrefetchedKey) {
+        self.slots[slot.as_usize()].lock().records.table_at(position).0.for_candidates(hash, prefetch_block);
     }
 
     /// Prefetches what a watermark purges in these slots, and the records that are freed with it: the next ones will be
@@ -84,20 +115,14 @@ impl LocalKvStore {
         }
     }
 
-    #[inline]
-    fn prefetch_entry(&self, slot: Slot, hash: u64) {
+    /// Locks a slot, and prefetches what a request needs of it beside its records.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
+    fn lock_and_prefetch(&self, slot: Slot) -> MutexGuard<'_, SlotTable> {
         let table = self.slots[slot.as_usize()].lock();
         table.extras.prefetch();
         prefetch(std::ptr::from_ref(self.max_hlcs.of(slot)).cast());
-        if let Some(address) = table.records.group_address(hash) {
-            prefetch(address);
-        }
-    }
-
-    #[inline(always)]
-    #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
-    fn prefetch_record(&self, slot: Slot, hash: u64) {
-        self.slots[slot.as_usize()].lock().records.for_candidates(hash, prefetch_block);
+        table
     }
 }
 

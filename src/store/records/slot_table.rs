@@ -5,16 +5,17 @@
 
 use foldhash::fast::RandomState;
 
-use super::extras::Extras;
+use super::extras::{Extras, PartialHorizon};
 use super::max_hlc::MaxHlc;
 use super::record::StoredRecord;
+use super::segments::ExpiryPass;
+use super::slot_records::{ExpiryStep, SlotRecords};
 use super::stats::SlotStats;
-use super::table::HashTable;
 use crate::database::Database;
 use crate::flush::FlushMarker;
 use crate::pubsub::KeyEvent;
 use crate::store::outcome::{Lookup, Prior};
-use crate::store::writes::commit::{SlotContext, hash};
+use crate::store::writes::commit::SlotContext;
 use crate::store::writes::pending::{NewEntry, PendingWrites};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -23,7 +24,7 @@ use crate::version::Version;
 #[derive(Default)]
 pub(in crate::store) struct SlotTable {
     /// The newest record of each key. Invariant: each is newer than the flush marker of its key.
-    pub(in crate::store) records: HashTable<StoredRecord>,
+    pub(in crate::store) records: SlotRecords,
     pub(in crate::store) pending: PendingWrites,
     pub(in crate::store) stats: SlotStats,
     pub(in crate::store) extras: Extras,
@@ -84,7 +85,7 @@ impl SlotTable {
     /// The newest record of a key.
     #[inline]
     pub(in crate::store) fn newest(&self, key: HashedKey<'_>) -> Option<&StoredRecord> {
-        self.records.find(key.hash, |record| record.key() == key.bytes)
+        self.records.find(key)
     }
 
     /// The version of a key's newest record, or the flush marker. This does not count as a read.
@@ -100,7 +101,7 @@ impl SlotTable {
     /// The version up to which a key is deleted and refused.
     #[inline]
     pub(in crate::store) fn flush_marker(&self, key: &[u8]) -> Version {
-        self.extras.min_versions().map(|versions| versions.flush_markers.of_key(key)).unwrap_or_default()
+        self.extras.min_versions().map(|versions| versions.flush_marker(key)).unwrap_or_default()
     }
 
     /// Whether the slot has applied this marker, or a larger one.
@@ -139,8 +140,7 @@ impl SlotTable {
         context: &SlotContext<'_>,
         make: impl FnOnce(Version, Option<&StoredRecord>) -> Option<StoredRecord>,
     ) -> Option<Prior> {
-        let is_key = |record: &StoredRecord| record.key() == key.bytes;
-        match self.records.find_mut(key.hash, is_key) {
+        match self.records.find_mut(key) {
             Some(newest) => {
                 let version = newest.version();
                 let record = make(version, Some(newest))?;
@@ -151,11 +151,13 @@ impl SlotTable {
                     let entry = NewEntry::of_newest(&record);
                     let has_value = self.stats.add(&record, entry.version, &mut self.extras);
                     context.max_hlc.raise(entry.version);
+                    let due_at = record.due_at();
                     let replaced = std::mem::replace(newest, record);
+                    self.note_expiry(key.bytes, due_at);
                     self.note_value(key.bytes, had_value, has_value);
                     self.pending.log(key.hash, entry, Some(replaced), context);
                 } else {
-                    self.records.remove(key.hash, is_key);
+                    self.records.remove(key);
                     self.note_value(key.bytes, had_value, false);
                 }
                 Some(prior)
@@ -167,21 +169,35 @@ impl SlotTable {
                     context.note_change(None, &record);
                     let entry = NewEntry::of_newest(&record);
                     let has_value = self.stats.add(&record, entry.version, &mut self.extras);
-                    self.note_value(key.bytes, false, has_value);
                     context.max_hlc.raise(entry.version);
                     self.pending.log(key.hash, entry, None, context);
-                    self.records.insert(key.hash, record, |record| context.hash(record.key()));
+                    let due_at = record.due_at();
+                    self.records.insert(key, record, context.hash_state);
+                    self.note_expiry(key.bytes, due_at);
+                    self.note_value(key.bytes, false, has_value);
                 }
                 Some(Prior { version: flush_marker, live: false })
             }
         }
     }
 
-    /// Keeps the digest of the keys up to date after a change of one.
+    /// Updates the digest of the keys, and where tombstones may be, after a change of one key.
     #[inline]
     pub(in crate::store) fn note_value(&mut self, key: &[u8], had_value: bool, has_value: bool) {
         if had_value != has_value {
-            self.records.live_keys.toggle(key);
+            self.records.live_keys_mut().toggle(key);
+        }
+        if !has_value {
+            self.records.note_tombstone(key);
+        }
+    }
+
+    /// Notes when the record that was just stored for a key is [due](StoredRecord::due_at), so that the sweep finds it.
+    #[inline]
+    pub(in crate::store) fn note_expiry(&mut self, key: &[u8], due_at: Option<UnixMs>) {
+        if let Some(at) = due_at {
+            self.stats.add_expiry(at);
+            self.records.note_expiry(key, at);
         }
     }
 
@@ -228,6 +244,34 @@ impl SlotTable {
         }
     }
 
+    /// Applies the horizon of an eviction to one more page, or first an earlier horizon that the slot has begun with. After the
+    /// last page it is a flush marker like any other. Returns how many records were looked at.
+    pub(in crate::store) fn evict_page(
+        &mut self,
+        horizon: Version,
+        hash_state: &RandomState,
+        dropped: &mut DroppedRecords,
+    ) -> usize {
+        let begun = self.extras.min_versions_mut().partial_horizon.take();
+        let PartialHorizon { version, end } = begun.unwrap_or(PartialHorizon { version: horizon, end: 0 });
+        if self.has_applied(version.into()) {
+            return 0;
+        }
+        let page = self.records.extract_page(end, hash_state, |record| record.version() <= version);
+        self.subtract(page.records, dropped);
+        if let Some(end) = page.next {
+            let reached = PartialHorizon { version, end };
+            let is_covered = |record: &StoredRecord| record.version() <= reached.of_key(record.key());
+            self.pending.drop_undo_records(is_covered, &mut dropped.records);
+            self.extras.min_versions_mut().partial_horizon = Some(reached);
+        } else {
+            self.pending.flush(version.into(), &mut dropped.records);
+            self.extras.min_versions_mut().flush_markers.insert(version.into());
+            self.records.shrink(hash_state);
+        }
+        page.visited
+    }
+
     /// Moves all records up to a version to `dropped`.
     pub(in crate::store) fn drop_up_to(
         &mut self,
@@ -261,30 +305,44 @@ impl SlotTable {
     }
 
     fn drop_covered(&mut self, marker: FlushMarker, hash_state: &RandomState, dropped: &mut DroppedRecords) {
-        let (stats, mut live_keys) = (&mut self.stats, self.records.live_keys);
-        self.records.extract(
-            |record| hash(hash_state, record.key()),
-            |record| marker.covers(record.key(), record.version()),
-            |record| {
-                if stats.remove(&record, record.version(), &mut self.extras) {
-                    live_keys.toggle(record.key());
-                }
-                dropped.records.push(record);
-            },
-        );
-        self.records.live_keys = live_keys;
+        let mut next = Some(0);
+        while let Some(from) = next {
+            let page =
+                self.records.extract_page(from, hash_state, |record| marker.covers(record.key(), record.version()));
+            next = page.next;
+            self.subtract(page.records, dropped);
+        }
     }
 
-    /// Turns expired records into tombstones, or removes them where tombstones are not kept.
-    pub(in crate::store) fn expire(&mut self, context: &SlotContext<'_>) {
-        let (mut stats, mut extras) = (self.stats, std::mem::take(&mut self.extras));
-        let mut live_keys = self.records.live_keys;
-        self.retain(context, |record| {
-            if record.is_tombstone() || record.is_live(context.now) {
+    /// Updates the statistics for records that were removed, and moves them to `dropped`.
+    fn subtract(&mut self, removed: Vec<StoredRecord>, dropped: &mut DroppedRecords) {
+        for record in &removed {
+            if self.stats.remove(record, record.version(), &mut self.extras) {
+                self.records.live_keys_mut().toggle(record.key());
+            }
+        }
+        dropped.records.extend(removed);
+    }
+
+    /// Turns expired records into tombstones, or removes them where tombstones are not kept. It looks at about `budget`
+    /// records, or at all of a small slot. Hashes of which only some fields have expired are passed to `on_due_hash`.
+    pub(in crate::store) fn expire(
+        &mut self,
+        pass: ExpiryPass,
+        budget: usize,
+        context: &SlotContext<'_>,
+        on_due_hash: impl Fn(&StoredRecord, UnixMs),
+    ) -> ExpiryStep {
+        let Self { records, stats, extras, .. } = self;
+        let mut live_keys = records.live_keys();
+        let step = records.retain_due(pass, budget, context.hash_state, |record| {
+            let Some(due_at) = record.due_at().filter(|&at| at <= context.now) else { return true };
+            if record.is_live(context.now) {
+                on_due_hash(record, due_at);
                 return true;
             }
             context.commit_rules.note_removal(record, KeyEvent::EXPIRED);
-            stats.remove(record, record.version(), &mut extras);
+            stats.remove(record, record.version(), extras);
             live_keys.toggle(record.key());
             if context.commit_rules.is_replicated() {
                 *record = record.to_tombstone(context.now);
@@ -292,15 +350,9 @@ impl SlotTable {
             }
             context.commit_rules.is_replicated()
         });
-        stats.set_earliest_expiry(self.records.iter().filter_map(StoredRecord::due_at));
-        (self.stats, self.extras, self.records.live_keys) = (stats, extras, live_keys);
-    }
-
-    /// Removes the records for which `keep` is false, and returns unused memory.
-    pub(in crate::store) fn retain(&mut self, context: &SlotContext<'_>, keep: impl FnMut(&mut StoredRecord) -> bool) {
-        let hash_of = |record: &StoredRecord| context.hash(record.key());
-        self.records.retain(hash_of, keep);
-        self.records.shrink(hash_of);
+        stats.set_earliest_expiry(step.earliest_due_time);
+        *records.live_keys_mut() = live_keys;
+        step
     }
 }
 
@@ -319,18 +371,18 @@ impl NewEntry {
 #[derive(Default)]
 #[must_use = "dropping it here and now frees all the memory on this thread"]
 pub struct DroppedRecords {
-    tables: Vec<HashTable<StoredRecord>>,
+    tables: Vec<SlotRecords>,
     records: Vec<StoredRecord>,
 }
 
 impl DroppedRecords {
     pub(in crate::store) fn iter(&self) -> impl Iterator<Item = &StoredRecord> {
-        self.tables.iter().flat_map(HashTable::iter).chain(&self.records)
+        self.tables.iter().flat_map(SlotRecords::iter).chain(&self.records)
     }
 
     /// How many records it holds.
     #[must_use]
     pub fn records(&self) -> usize {
-        self.records.len() + self.tables.iter().map(HashTable::len).sum::<usize>()
+        self.records.len() + self.tables.iter().map(SlotRecords::len).sum::<usize>()
     }
 }

@@ -43,7 +43,6 @@ impl SlotStats {
         }
         self.live += 1;
         self.digest = self.digest.wrapping_add(version.hash64());
-        self.add_expiry(record.due_at());
         true
     }
 
@@ -63,9 +62,8 @@ impl SlotStats {
 
     /// Updates the statistics for a record that was overwritten in place.
     #[inline]
-    pub(in crate::store) fn overwrite(&mut self, before: Version, after: Version, expires_at: Option<UnixMs>) {
+    pub(in crate::store) fn overwrite(&mut self, before: Version, after: Version) {
         self.digest = self.digest.wrapping_sub(before.hash64()).wrapping_add(after.hash64());
-        self.add_expiry(expires_at);
     }
 
     /// Whether a record with a value may have expired at `now`.
@@ -86,16 +84,15 @@ impl SlotStats {
         self.earliest_expiry != NEVER
     }
 
-    /// Sets the earliest expiry from the `expiries` of all records.
-    pub(super) fn set_earliest_expiry(&mut self, expiries: impl Iterator<Item = UnixMs>) {
-        self.earliest_expiry = expiries.map(unix_second).min().unwrap_or(NEVER);
+    /// Sets the earliest expiry of all records.
+    pub(super) fn set_earliest_expiry(&mut self, at: Option<UnixMs>) {
+        self.earliest_expiry = at.map_or(NEVER, unix_second);
     }
 
+    /// Notes that a record with a value, or a field of one, expires at this time.
     #[inline]
-    fn add_expiry(&mut self, expires_at: Option<UnixMs>) {
-        if let Some(at) = expires_at {
-            self.earliest_expiry = self.earliest_expiry.min(unix_second(at));
-        }
+    pub(super) fn add_expiry(&mut self, at: UnixMs) {
+        self.earliest_expiry = self.earliest_expiry.min(unix_second(at));
     }
 }
 
@@ -137,7 +134,7 @@ mod tests {
         let (one, other) = (record(1, Some(b"a"), Some(9_500)), record(2, Some(b"b"), Some(7_900)));
         let (mut overwritten, mut replaced) = (SlotStats::default(), SlotStats::default());
         overwritten.add(&one, one.version(), &mut Extras::default());
-        overwritten.overwrite(one.version(), other.version(), other.expires_at());
+        overwritten.overwrite(one.version(), other.version());
         replaced.add(&other, other.version(), &mut Extras::default());
         assert_eq!(overwritten, replaced);
     }
@@ -146,16 +143,12 @@ mod tests {
     fn a_slot_is_swept_from_the_second_of_its_first_expiry_on() {
         let mut stats = SlotStats::default();
         assert!(!stats.may_have_expired(UnixMs(u64::MAX)));
-        let add = |stats: &mut SlotStats, record: StoredRecord| {
-            assert!(stats.add(&record, record.version(), &mut Extras::default()));
-        };
-        add(&mut stats, record(1, Some(b"a"), Some(9_500)));
-        add(&mut stats, record(2, Some(b"b"), Some(7_900)));
+        stats.add_expiry(UnixMs(9_500));
+        stats.add_expiry(UnixMs(7_900));
         assert!(!stats.may_have_expired(UnixMs(6_999)) && stats.may_have_expired(UnixMs(7_000)));
-        stats.set_earliest_expiry([UnixMs(9_500)].into_iter());
+        stats.set_earliest_expiry(Some(UnixMs(9_500)));
         assert!(!stats.may_have_expired(UnixMs(8_999)) && stats.may_have_expired(UnixMs(9_000)));
-        add(&mut stats, record(3, Some(b"c"), Some(u64::MAX)));
-        stats.set_earliest_expiry([UnixMs(u64::MAX)].into_iter());
+        stats.set_earliest_expiry(Some(UnixMs(u64::MAX)));
         assert!(!stats.may_have_expired(UnixMs(9_000)));
     }
 }

@@ -1,4 +1,4 @@
-//! The hash table of a slot, which finds the newest record of a key.
+//! The hash table of a slot or of one of its segments, which finds the newest record of a key.
 //!
 //! A request finds its key through three places of memory: the slot, the table's entry, the record. Among millions of
 //! keys each is a cache miss of its own, and together they are half of what a request costs. So the entry costs a
@@ -65,6 +65,25 @@ pub(in crate::store) struct ItemPosition {
 }
 
 impl<T: TableItem> HashTable<T> {
+    /// A table of these items.
+    pub(super) fn of(items: Vec<T>, hash_of: impl Fn(&T) -> u64) -> Self {
+        let mut table = Self::default();
+        table.resize(groups_for(items.len()), &hash_of);
+        for item in items {
+            table.insert_no_grow(hash_of(&item), item);
+        }
+        table
+    }
+
+    /// All items, which are prefetched.
+    pub(super) fn into_items(self) -> impl Iterator<Item = T> {
+        let mut groups = self.groups;
+        (0..groups.len()).flat_map(move |group| {
+            prefetch_ahead(&groups, group);
+            mem::take(&mut groups[group].items).into_iter().flatten()
+        })
+    }
+
     pub(in crate::store) fn len(&self) -> usize {
         self.len as usize
     }
@@ -195,8 +214,9 @@ impl<T: TableItem> HashTable<T> {
     #[inline]
     fn first_group(&self, hash: u64) -> Option<usize> {
         // The upper half of the hash, scaled to the number of groups: this needs no division and allows any number.
-        let groups = self.groups.len() as u64;
-        (groups > 0).then(|| usize::try_from(((hash >> 32) * groups) >> 32).unwrap_or_default())
+        let group = usize::try_from(((hash >> 32) * self.groups.len() as u64) >> 32).ok()?;
+        // This is false only without groups. In this form it saves the callers a check of the index.
+        (group < self.groups.len()).then_some(group)
     }
 
     fn next_group(&self, group: usize) -> usize {

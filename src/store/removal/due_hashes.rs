@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::store::records::slot_table::SlotTable;
+use crate::store::records::record::StoredRecord;
 use crate::time::UnixMs;
 use crate::value::Hash;
 
@@ -33,23 +33,14 @@ pub(crate) struct DueHashes {
 }
 
 impl DueHashes {
-    /// Adds the hashes of a slot that have expired fields.
-    pub(super) fn collect(&self, table: &SlotTable, now: UnixMs) {
-        if table.extras.expiring_hashes() == 0 {
-            return;
-        }
+    /// Adds a hash whose first field has expired at `since`.
+    pub(super) fn add(&self, record: &StoredRecord, since: UnixMs, now: UnixMs) {
         let mut keys = self.keys.lock();
-        for record in table.records.iter() {
-            if keys.len() < KEYS_MAX
-                && let Some(since) = record.due_at().filter(|&at| at <= now)
-                && let Ok(hash) = Hash::open(record.value())
-            {
-                keys.insert(
-                    Bytes::copy_from_slice(record.key()),
-                    DueHash { fields: hash.at(now).expired_len(), since },
-                );
-                self.has_keys.notify_one();
-            }
+        if keys.len() < KEYS_MAX
+            && let Ok(hash) = Hash::open(record.value())
+        {
+            keys.insert(Bytes::copy_from_slice(record.key()), DueHash { fields: hash.at(now).expired_len(), since });
+            self.has_keys.notify_one();
         }
     }
 

@@ -10,9 +10,9 @@ use super::frequency::FrequencySketch;
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
-use crate::store::listing::digest::local_page;
 use crate::store::records::memory::record_memory;
 use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::SlotTable;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
@@ -216,7 +216,7 @@ impl LocalKvStore {
                 record.forget_read();
             }
         };
-        let (records, next) = local_page(&table, position, &self.context(slot, now));
+        let Page { records, next, .. } = table.records.page(position);
         *cursor = next.map_or(*cursor, |position| EvictionCursor { slot, position });
         records.iter().copied().for_each(visit);
         records.len()

@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::LocalKvStore;
+use crate::store::records::segments::ExpiryPass;
+use crate::store::records::slot_table::SlotTable;
 use crate::store::records::stats::{NEVER, SlotStats, unix_second};
+use crate::store::writes::commit::SlotContext;
 use crate::time::UnixMs;
 
 /// Slots per group.
@@ -63,53 +66,80 @@ fn rest_of_group(begin: Slot) -> impl Iterator<Item = Slot> {
     (begin.number()..end).filter_map(Slot::new)
 }
 
+/// How far a sweep has come.
+#[derive(Clone, Copy, Debug)]
+pub struct ExpiryCursor {
+    slot: Slot,
+    /// What is left of that slot, if it was begun.
+    pass: Option<ExpiryPass>,
+}
+
+impl ExpiryCursor {
+    /// Before all slots.
+    pub const FIRST: Self = Self { slot: Slot::FIRST, pass: None };
+}
+
 impl LocalKvStore {
-    /// Frees the values of expired records, slot by slot from `from` on, and stops after the slot in which it has
-    /// visited `budget` records and slots. Groups in which nothing is due do not count. Returns the slot to continue
-    /// with.
+    /// Frees the values of expired records from `from` on, and stops after the table in which it has visited `budget` records
+    /// and slots. Groups in which nothing is due do not count. Returns where to continue; `None` after the last slot.
     #[must_use = "the next call goes on from there"]
-    pub fn sweep_expired(&self, from: Slot, budget: usize, now: UnixMs) -> Slot {
-        let (first, mut visited) = (group_of(from), 0);
-        let starts = (0..SLOT_COUNT).step_by(GROUP_SLOTS.into()).filter_map(Slot::new);
-        // The slots before `from` in its group come last.
-        let others = starts.clone().skip(first + 1).chain(starts.take(first + 1));
-        for begin in std::iter::once(from).chain(others) {
-            let group = group_of(begin);
+    pub fn sweep_expired(&self, from: ExpiryCursor, mut budget: usize, now: UnixMs) -> Option<ExpiryCursor> {
+        let starts = (0..SLOT_COUNT).step_by(GROUP_SLOTS.into()).skip(group_of(from.slot) + 1).filter_map(Slot::new);
+        for begin in std::iter::once(from).chain(starts.map(|slot| ExpiryCursor { slot, pass: None })) {
+            let group = group_of(begin.slot);
             if !self.expiry_index.may_have_expired(group, now) {
                 let is_indexed =
                     |slot| !self.may_have_expired(slot, now) || self.expiry_index.may_have_expired(group, now);
-                debug_assert!(rest_of_group(begin).all(is_indexed), "an expiry was not noted");
-            } else if let Some(next) = self.sweep_group(begin, budget, &mut visited, now) {
-                return next;
+                debug_assert!(rest_of_group(begin.slot).all(is_indexed), "an expiry was not noted");
+            } else if let Some(next) = self.sweep_group(begin, &mut budget, now) {
+                // The group stays due until one call visits all of it.
+                self.expiry_index.lower(group, 0);
+                return Some(next);
             }
         }
-        from
+        None
     }
 
-    /// Sweeps one group from `begin` on. Returns the slot to continue with, or `None` if all were visited.
-    fn sweep_group(&self, begin: Slot, budget: usize, visited: &mut usize, now: UnixMs) -> Option<Slot> {
-        let group = group_of(begin);
-        if begin.number().is_multiple_of(GROUP_SLOTS) {
-            self.expiry_index.clear(group);
+    /// Sweeps one group from `begin` on. Returns where to continue, or `None` if all its slots were visited.
+    fn sweep_group(&self, mut begin: ExpiryCursor, budget: &mut usize, now: UnixMs) -> Option<ExpiryCursor> {
+        if begin.slot.number().is_multiple_of(GROUP_SLOTS) {
+            self.expiry_index.clear(group_of(begin.slot));
         }
-        for slot in rest_of_group(begin) {
-            if *visited >= budget {
-                // The group stays due until one pass visits all of it.
-                self.expiry_index.lower(group, unix_second(now));
-                return Some(slot);
+        for slot in rest_of_group(begin.slot) {
+            let begun = begin.pass.take();
+            if *budget == 0 {
+                return Some(ExpiryCursor { slot, pass: begun });
             }
-            *visited += 1;
             let mut table = self.slots[slot.as_usize()].lock();
-            if table.stats.may_have_expired(now) {
-                *visited += table.records.len();
-                let live = table.stats.live;
-                table.expire(&self.context(slot, now));
-                self.expiry_index.expired.fetch_add((live - table.stats.live).into(), Ordering::Relaxed);
-                self.due_hashes.collect(&table, now);
+            let pass = self.expire(&mut table, begun.unwrap_or(ExpiryPass::new(now)), budget, &self.context(slot, now));
+            if pass.is_some() {
+                return Some(ExpiryCursor { slot, pass });
             }
+            *budget = budget.saturating_sub(1);
             self.expiry_index.update(slot, &table.stats);
         }
         None
+    }
+
+    /// Frees expired values of a slot, and takes the records that it visits from `budget`. Returns what is left of the pass.
+    pub(in crate::store) fn expire(
+        &self,
+        table: &mut SlotTable,
+        pass: ExpiryPass,
+        budget: &mut usize,
+        context: &SlotContext<'_>,
+    ) -> Option<ExpiryPass> {
+        if !table.stats.may_have_expired(context.now) {
+            return None;
+        }
+        if *budget == 0 {
+            return Some(pass);
+        }
+        let live = table.stats.live;
+        let step = table.expire(pass, *budget, context, |hash, since| self.due_hashes.add(hash, since, context.now));
+        self.expiry_index.expired.fetch_add((live - table.stats.live).into(), Ordering::Relaxed);
+        *budget = budget.saturating_sub(step.visited);
+        step.rest
     }
 
     /// How many expired values the sweep has found since the start; values that were replaced before do not count.

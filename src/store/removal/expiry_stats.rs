@@ -8,7 +8,6 @@ use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
 use crate::store::records::slot_table::SlotTable;
-use crate::store::records::table::POSITIONS;
 use crate::time::UnixMs;
 
 /// About how many records are looked at, which takes a millisecond or two.
@@ -61,13 +60,12 @@ impl LocalKvStore {
 }
 
 impl Sample {
-    /// Looks at about `share` records of a slot.
+    /// Looks at up to `share` records of a slot.
     fn add_slot(&mut self, table: &SlotTable, database: Database, share: usize, now: UnixMs) {
-        let records = table.records.len();
-        let end = if records > share { POSITIONS * share as u64 / records as u64 } else { POSITIONS };
         for record in table
             .records
-            .approx_range(0, end)
+            .iter()
+            .take(share)
             .filter(|record| record.is_live(now) && Database::of(record.key()) == database)
         {
             self.live += 1;

@@ -57,6 +57,16 @@ pub struct FlushResult {
     pub conflicting_ballot: Option<Hlc>,
 }
 
+/// What an eviction has done in one page.
+pub(crate) struct EvictedPage {
+    /// How many records were looked at.
+    pub(crate) visited: usize,
+    /// How many keys have lost their values.
+    pub(crate) values: u32,
+    /// Whether the whole slot has applied the horizon now.
+    pub(crate) is_last: bool,
+}
+
 impl LocalKvStore {
     /// Removes the records that a flush marker covers, committed or not, and refuses such versions from now on, except in
     /// slots where a larger ballot was promised. When this returns, no other slot has any of them.
@@ -124,14 +134,16 @@ impl LocalKvStore {
         }
     }
 
-    /// Lets one slot apply the markers. Returns how many records it had, and how many values it has lost.
-    pub(crate) fn flush_slot(&self, slot: Slot) -> (usize, u32) {
+    /// Applies the horizon of an eviction, which is a committed marker, to the next page of a slot.
+    pub(crate) fn evict_page(&self, slot: Slot, horizon: Version) -> EvictedPage {
         let mut dropped = DroppedRecords::default();
         let mut table = self.slots[slot.as_usize()].lock();
-        let (records, live) = (table.records.len(), table.stats.live);
-        self.apply_markers(&open_markers(&self.flush_markers(), &MarkerSet::default()), slot, &mut table, &mut dropped);
+        let live_before = table.stats.live;
+        let pending_before = table.pending.bytes();
+        let visited = table.evict_page(horizon, &self.hash_state, &mut dropped);
+        self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
         self.commit_rules.note_dropped(&dropped, Some(KeyEvent::EVICTED));
-        (records, live - table.stats.live)
+        EvictedPage { visited, values: live_before - table.stats.live, is_last: table.has_applied(horizon.into()) }
     }
 
     fn flush_slots(&self, marker: FlushMarker, is_committed: bool) -> FlushResult {
@@ -144,6 +156,10 @@ impl LocalKvStore {
         let markers = open_markers(&markers, &complete);
         for slot in Slot::all() {
             let mut table = self.slots[slot.as_usize()].lock();
+            // An eviction ends here, and must not apply the next horizon to all slots in one step.
+            if table.has_applied(marker) {
+                continue;
+            }
             self.apply_markers(&markers, slot, &mut table, &mut flushed.dropped);
             if !table.has_applied(marker) {
                 let ballot = self.promises.promised_above(slot, marker.version);

@@ -10,8 +10,9 @@ use fnv::FnvHashSet;
 
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
-use crate::store::listing::digest::local_page;
 use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_records::Page;
+use crate::store::records::slot_table::{HashedKey, SlotTable};
 use crate::store::writes::commit::SlotContext;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -42,48 +43,52 @@ pub struct GcResult {
     pub tombstones: usize,
     /// When the first grace period of those that stay ends.
     pub next: Option<UnixMs>,
-    /// A write in the slot may still be reverted, so no tombstone was checked.
+    /// A write in the slot may still be reverted, so not all tombstones were checked.
     pub is_busy: bool,
     /// How many records were checked.
     pub scanned: usize,
 }
 
 impl LocalKvStore {
-    /// Deletes the tombstones of a slot that `policy` allows to go. Deletes none while a write in the slot may still be
-    /// reverted.
-    #[must_use = "it says when to come again"]
-    pub fn gc_tombstones(&self, slot: Slot, policy: GcPolicy, now: UnixMs) -> GcResult {
+    /// Deletes the tombstones of a page that `policy` allows to go, and adds to `result`. Deletes none while a write in the slot
+    /// may still be reverted. Returns where to continue, if anywhere.
+    #[must_use = "the next call goes on from there"]
+    pub fn gc_tombstones(
+        &self,
+        (slot, from): (Slot, u32),
+        policy: GcPolicy,
+        now: UnixMs,
+        result: &mut GcResult,
+    ) -> Option<u32> {
         if self.tombstones_and_records(slot).0 == 0 {
-            return GcResult::default();
+            return None;
         }
         self.change(slot, now, |table, context| {
-            let is_busy = !table.pending.is_empty();
-            if is_busy {
-                return GcResult { is_busy, ..GcResult::default() };
+            if !table.pending.is_empty() {
+                result.is_busy = true;
+                return None;
             }
-            let mut dropped = GcResult { scanned: table.records.len(), ..GcResult::default() };
-            let (mut gc_version, mut extras) = (table.gc_version(), std::mem::take(&mut table.extras));
-            table.retain(context, |record| {
-                if !record.is_tombstone() {
-                    return true;
-                }
+            let Page { records, visited, next } = table.records.tombstone_page(from);
+            result.scanned += visited;
+            let mut obsolete = Vec::new();
+            for record in records {
                 let end = policy.grace_end(record, context);
                 // A `gc_before` in the future was determined before the clock was set back.
                 if end > policy.gc_before
                     || policy.gc_before > context.now
                     || self.ledger.needs_tombstone(record.version())
                 {
-                    dropped.next = Some(dropped.next.map_or(end, |next| next.min(end)));
-                    return true;
+                    result.next = Some(result.next.map_or(end, |next| next.min(end)));
+                } else {
+                    obsolete.push(record.clone());
                 }
-                dropped.tombstones += 1;
-                extras.count(record, -1);
-                gc_version = gc_version.max(record.version());
-                false
-            });
-            table.extras = extras;
-            table.raise_gc_version(gc_version);
-            dropped
+            }
+            result.tombstones += obsolete.len();
+            for tombstone in obsolete {
+                remove_tombstone(table, self.hashed(tombstone.key()));
+            }
+            table.records.shrink(context.hash_state);
+            next
         })
     }
 
@@ -97,7 +102,7 @@ impl LocalKvStore {
     }
 
     /// The tombstones of a page that have been here for `age`, and whose keys have no write that may be reverted. Also
-    /// returns how many records the page has, and where the next one begins.
+    /// returns how many records were looked at, and where the next one begins.
     pub(crate) fn committed_tombstones(
         &self,
         (slot, from): (Slot, u32),
@@ -107,13 +112,12 @@ impl LocalKvStore {
         self.change(slot, now, |table, context| {
             let pending: FnvHashSet<u64> = table.pending.hashes().collect();
             let is_due = |record: &&StoredRecord| {
-                record.is_tombstone()
-                    && Duration::from_millis(now.0.abs_diff(record.received_at().0)) >= age
+                Duration::from_millis(now.0.abs_diff(record.received_at().0)) >= age
                     && !self.ledger.needs_tombstone(record.version())
                     && (pending.is_empty() || !pending.contains(&context.hash(record.key())))
             };
-            let (records, next) = local_page(table, from, context);
-            (records.iter().copied().filter(is_due).cloned().collect(), records.len(), next)
+            let Page { records, visited, next } = table.records.tombstone_page(from);
+            (records.into_iter().filter(is_due).cloned().collect(), visited, next)
         })
     }
 
@@ -135,18 +139,23 @@ impl LocalKvStore {
         self.change(slot, now, |table, context| {
             let pending: FnvHashSet<u64> = table.pending.hashes().collect();
             for (key, version) in keys {
-                let hash = context.hash(key);
-                let is_it =
-                    |record: &StoredRecord| record.is_tombstone() && record.version() == version && record.key() == key;
-                if !pending.contains(&hash)
+                let key = self.hashed(key);
+                if !pending.contains(&key.hash)
                     && !self.ledger.needs_tombstone(version)
-                    && let Some(tombstone) = table.records.remove(hash, is_it)
+                    && table.expiry_tombstone(key, version).is_some()
                 {
-                    table.extras.count(&tombstone, -1);
-                    table.raise_gc_version(version);
+                    remove_tombstone(table, key);
                 }
             }
-            table.records.shrink(|record| context.hash(record.key()));
+            table.records.shrink(context.hash_state);
         });
+    }
+}
+
+/// Deletes the record of a key, which is a tombstone.
+fn remove_tombstone(table: &mut SlotTable, key: HashedKey<'_>) {
+    if let Some(tombstone) = table.records.remove(key) {
+        table.extras.count(&tombstone, -1);
+        table.raise_gc_version(tombstone.version());
     }
 }

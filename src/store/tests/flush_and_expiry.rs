@@ -115,8 +115,8 @@ fn the_sweep_turns_expired_records_into_tombstones() {
     let bench = Bench::new();
     bench.set_until("short", UnixMs(NOW.0 + 5), v(1));
     bench.set_until("long", UnixMs(NOW.0 + 500), v(2));
-    let from = bench.store.sweep_expired(Slot::new(9000).unwrap(), 100_000, UnixMs(NOW.0 + 5));
-    assert_eq!(from.number(), 9000, "all slots were visited once");
+    let next = bench.store.sweep_expired(ExpiryCursor::FIRST, 100_000, UnixMs(NOW.0 + 5));
+    assert!(next.is_none(), "all slots were visited once");
     assert_eq!(bench.store.live_keys(bench.slot), 1);
     assert_eq!(bench.newest("short"), Some(v(1)));
     assert_eq!(bench.revert("short", v(1)), RevertResult::Confirmed, "open and unseen as before");
@@ -129,7 +129,7 @@ fn the_sweep_removes_expired_records_where_there_are_no_replicas() {
         bench.set_until(&number.to_string(), UnixMs(NOW.0 + 5), v(1));
     }
     bench.set("stays", "v", v(1));
-    let _ = bench.store.sweep_expired(bench.slot, 1000, LATER);
+    let _ = bench.store.sweep_expired(ExpiryCursor::FIRST, 1000, LATER);
     let counts = bench.store.counts();
     assert_eq!((counts.keys, counts.live_keys), (1, 1));
     assert_eq!(bench.get("stays").as_deref(), Some("v"));
@@ -146,13 +146,12 @@ fn the_sweep_looks_only_where_something_may_have_expired() {
     put(500, Some(UnixMs(NOW.0 + 60_000)));
     put(16_383, None);
     // Hardly any slot has to be visited, so a small budget suffices for all.
-    let from = Slot::new(9000).unwrap();
-    assert_eq!(bench.store.sweep_expired(from, 100, LATER), from);
+    assert!(bench.store.sweep_expired(ExpiryCursor::FIRST, 100, LATER).is_none());
     assert_eq!(bench.store.counts().live_keys, 2);
     // Later expiries are found in their time, also new ones in a group that was visited.
     put(4, Some(UnixMs(NOW.0 + 30_000)));
     for (ms, left) in [(29_000, 3), (31_000, 2), (59_000, 2), (61_000, 1)] {
-        assert_eq!(bench.store.sweep_expired(from, 100, UnixMs(NOW.0 + ms)), from);
+        assert!(bench.store.sweep_expired(ExpiryCursor::FIRST, 100, UnixMs(NOW.0 + ms)).is_none());
         assert_eq!(bench.store.counts().live_keys, left, "after {ms} ms");
     }
 }
@@ -168,7 +167,7 @@ fn the_sweep_finds_records_whose_expiry_was_moved_forward() {
             version
         );
     }
-    let _ = bench.store.sweep_expired(Slot::FIRST, 100, UnixMs(NOW.0 + 2_000));
+    let _ = bench.store.sweep_expired(ExpiryCursor::FIRST, 100, UnixMs(NOW.0 + 2_000));
     assert_eq!(bench.store.counts().keys, 0);
 }
 
@@ -179,8 +178,8 @@ fn the_sweep_stops_at_its_budget_and_goes_on_there() {
         let slot = Slot::new(slot).unwrap();
         bench.store.write(slot, Record::new(b"k", Some(b"v"), Some(UnixMs(NOW.0 + 1))), v(1), NOW);
     }
-    let next = bench.store.sweep_expired(Slot::new(0).unwrap(), 4, LATER);
-    assert_eq!(next.number(), 4, "slots without anything count as well if something near is due: each is looked at");
+    let next = bench.store.sweep_expired(ExpiryCursor::FIRST, 4, LATER);
+    let next = next.expect("slots without anything count as well if something near is due: each is looked at");
     assert_eq!(bench.store.counts().live_keys, 1);
     let _ = bench.store.sweep_expired(next, 2, LATER);
     assert_eq!(bench.store.counts().live_keys, 0);
@@ -204,7 +203,7 @@ fn what_has_expired_by_a_clock_that_was_ahead_comes_back_with_a_copy() {
                 0 => bench.set_until("k", end, v(1)),
                 1 => drop(copy(&bench, Some(b"v"), NOW)),
                 2 => drop(copy(&bench, None, NOW)),
-                3 => drop(bench.store.sweep_expired(Slot::FIRST, 1000, ahead)),
+                3 => assert!(bench.store.sweep_expired(ExpiryCursor::FIRST, 1000, ahead).is_none()),
                 _ => drop(bench.get("k")),
             }
         }
@@ -228,7 +227,7 @@ fn what_was_deleted_or_overwritten_does_not_come_back_with_a_copy() {
     copy();
     assert_eq!((bench.get("k"), bench.newest("k")), (None, Some(v(2))));
     bench.set_until("k", UnixMs(NOW.0 + 5), v(3));
-    let _ = bench.store.sweep_expired(Slot::FIRST, 1000, LATER);
+    let _ = bench.store.sweep_expired(ExpiryCursor::FIRST, 1000, LATER);
     copy();
     assert_eq!((bench.get("k"), bench.newest("k")), (None, Some(v(3))));
 }

@@ -3,6 +3,7 @@
 mod bounds;
 mod digests;
 mod flush_and_expiry;
+mod large_slots;
 mod merging;
 mod model;
 mod promises;

@@ -118,7 +118,7 @@ impl StoreModel {
             Step::Wait(ms) => self.now.0 += ms,
             Step::Sweep => {
                 self.bench.store.sweep(self.now);
-                let _ = self.bench.store.sweep_expired(self.bench.slot, 100, self.now);
+                let _ = self.bench.store.sweep_expired(ExpiryCursor::FIRST, 100, self.now);
             }
             Step::Compare => self.compare(),
         }
@@ -293,7 +293,7 @@ impl StoreModel {
         assert_eq!((table.stats.live as usize, table.stats.digest), (with_value().count(), sum), "after {step:?}");
         let mut live_keys = crate::store::listing::keys_digest::KeysDigest::default();
         with_value().for_each(|record| live_keys.toggle(record.key()));
-        assert_eq!(table.records.live_keys, live_keys, "after {step:?}");
+        assert_eq!(table.records.live_keys(), live_keys, "after {step:?}");
         assert!(
             with_value().filter_map(StoredRecord::expires_at).all(|at| table.stats.may_have_expired(at)),
             "after {step:?}"

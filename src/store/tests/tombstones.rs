@@ -18,7 +18,10 @@ fn after(ms: u64) -> UnixMs {
 
 impl Bench {
     fn gc_until(&self, until: UnixMs) -> GcResult {
-        self.store.gc_tombstones(self.slot, GcPolicy { grace_ms: GRACE_MS, gc_before: until }, until)
+        let policy = GcPolicy { grace_ms: GRACE_MS, gc_before: until };
+        let mut result = GcResult::default();
+        assert_eq!(self.store.gc_tombstones((self.slot, 0), policy, until, &mut result), None);
+        result
     }
 
     fn with_dropped(version: Version) -> Self {

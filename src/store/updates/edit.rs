@@ -107,7 +107,7 @@ impl SlotEditor<'_> {
             return None;
         }
         let SlotTable { records, stats, extras, .. } = &mut *self.table;
-        let record = records.find_mut(self.store.hashed(key).hash, |record| record.key() == key)?;
+        let record = records.find_mut(self.store.hashed(key))?;
         // Its memory is counted by its size.
         stats.remove(record, record.version(), extras);
         let result = record.edit_trees(act);
@@ -128,12 +128,12 @@ impl SlotEditor<'_> {
         if rules.is_replicated() || rules.observers.any() {
             return false;
         }
-        let record = self.table.records.find_mut(key.hash, |record| record.key() == key.bytes);
+        let record = self.table.records.find_mut(key);
         let Some(record) = record.filter(|record| record.expires_at() == expires_at) else { return false };
         let before = record.version();
         let Some(version) = record.rewrite(value, || clock(before)) else { return false };
         record.forget_read();
-        self.table.stats.overwrite(before, version, expires_at);
+        self.table.stats.overwrite(before, version);
         self.context.max_hlc.raise(version);
         true
     }

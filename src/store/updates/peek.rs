@@ -1,11 +1,22 @@
-//! What scripts need to find their keys: records that do not count as read, and the keys of a whole slot.
+//! What scripts need to find their keys: records that do not count as read, and pages of keys.
 
 use bytes::Bytes;
 
-use crate::ring::Slot;
+use crate::ring::{ScanPosition, Slot};
+use crate::store::records::segments::{HASHES_PER_POSITION, position_of_hash};
 use crate::store::{LocalKvStore, StoredRecord};
 use crate::time::UnixMs;
 use crate::value::Kind;
+
+/// The wanted keys of one page of a slot.
+pub(crate) struct KeyPage {
+    /// The live keys, with their types.
+    pub(crate) keys: Vec<(Bytes, Kind)>,
+    /// How many records were looked at.
+    pub(crate) visited: usize,
+    /// Where the slot's next page begins, if it has one. A cursor of SCAN can stand there.
+    pub(crate) next: Option<ScanPosition>,
+}
 
 impl LocalKvStore {
     /// The newest record of a key if it is live. It may still be reverted, so no reply or write may rest on it.
@@ -14,14 +25,19 @@ impl LocalKvStore {
         self.slots[slot.as_usize()].lock().newest(self.hashed(key)).filter(|record| record.is_live(now)).cloned()
     }
 
-    /// The live keys of a slot that are wanted, with their types. Their records and tombstones count as read.
-    pub fn list(&self, slot: Slot, now: UnixMs, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<(Bytes, Kind)> {
-        let table = self.slots[slot.as_usize()].lock();
+    /// The wanted keys of the page that begins at `from`. Their records and tombstones count as read.
+    pub(crate) fn list(&self, from: ScanPosition, now: UnixMs, is_wanted: impl Fn(&[u8]) -> bool) -> KeyPage {
+        let table = self.slots[from.slot().as_usize()].lock();
+        let page = table.records.page(position_of_hash(from.hash()));
         let entry = |record: &StoredRecord| {
             record.mark_observed();
             let value = record.value().filter(|_| record.is_live(now))?;
             Some((Bytes::copy_from_slice(record.key()), value.kind()))
         };
-        table.records.iter().filter(|record| is_wanted(record.key())).filter_map(entry).collect()
+        KeyPage {
+            keys: page.records.into_iter().filter(|record| is_wanted(record.key())).filter_map(entry).collect(),
+            visited: page.visited,
+            next: page.next.map(|position| ScanPosition::new(from.slot(), u64::from(position) * HASHES_PER_POSITION)),
+        }
     }
 }

@@ -72,11 +72,13 @@ impl SlotTable {
 
     /// Restores a value that has expired here, but not by the present clock.
     fn restore_expired(&mut self, key: HashedKey<'_>, record: StoredRecord) {
-        let Some(current) = self.records.find_mut(key.hash, |record| record.key() == key.bytes) else { return };
+        let Some(current) = self.records.find_mut(key) else { return };
         record.inherit_history(current);
         self.extras.count(current, -1);
         let has_value = self.stats.add(&record, record.version(), &mut self.extras);
+        let due_at = record.due_at();
         *current = record;
+        self.note_expiry(key.bytes, due_at);
         self.note_value(key.bytes, false, has_value);
     }
 

@@ -259,6 +259,17 @@ impl PendingWrites {
         }
     }
 
+    /// As [`Self::flush`], for a flush of some keys.
+    pub(in crate::store) fn drop_undo_records(
+        &mut self,
+        is_covered: impl Fn(&StoredRecord) -> bool,
+        freed: &mut Vec<StoredRecord>,
+    ) {
+        if let Some(lists) = &mut self.0 {
+            lists.undo_log.drop_undo_records(is_covered, freed);
+        }
+    }
+
     /// Returns unused memory; true if nothing is left. Lists that are empty for the first time stay, so that a slot
     /// with occasional writes does not allocate them each time.
     pub(in crate::store) fn shrink(&mut self) -> bool {

@@ -73,11 +73,10 @@ impl SlotTable {
 
     /// Makes the record below the reverted version the newest again.
     fn restore(&mut self, key: HashedKey<'_>, below: Option<StoredRecord>, max_hlc: &MaxHlc) {
-        let is_key = |record: &StoredRecord| record.key() == key.bytes;
-        let Some(current) = self.records.find_mut(key.hash, is_key) else { return };
+        let Some(current) = self.records.find_mut(key) else { return };
         let had_value = self.stats.remove(current, current.version(), &mut self.extras);
         let Some(below) = below else {
-            self.records.remove(key.hash, is_key);
+            self.records.remove(key);
             return self.note_value(key.bytes, had_value, false);
         };
         below.mark_restored();
@@ -86,7 +85,9 @@ impl SlotTable {
         }
         let has_value = self.stats.add(&below, below.version(), &mut self.extras);
         max_hlc.raise(below.version());
+        let due_at = below.due_at();
         *current = below;
+        self.note_expiry(key.bytes, due_at);
         self.note_value(key.bytes, had_value, has_value);
     }
 

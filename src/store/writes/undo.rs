@@ -186,10 +186,21 @@ impl UndoLog {
     /// before the write itself, and a `STALE` reply to a write that was already read would make its coordinator write
     /// it a second time, after the flush.
     pub(in crate::store) fn flush(&mut self, marker: FlushMarker, freed: &mut Vec<StoredRecord>) {
+        self.drop_undo_records(|below| marker.covers(below.key(), below.version()), freed);
         for entry in &mut self.entries {
-            freed.extend(entry.undo.take_if(|below| marker.covers(below.key(), below.version())));
             // An entry does not know its database. That of a flushed record cannot be reverted, and is removed when it is due.
             entry.committed |= marker.database.is_none() && entry.version <= marker.version;
+        }
+    }
+
+    /// Moves the records that a flush covers to `freed`, so that no revert restores them.
+    pub(super) fn drop_undo_records(
+        &mut self,
+        is_covered: impl Fn(&StoredRecord) -> bool,
+        freed: &mut Vec<StoredRecord>,
+    ) {
+        for entry in &mut self.entries {
+            freed.extend(entry.undo.take_if(|below| is_covered(below)));
         }
         self.bytes = self.entries.iter().map(|entry| entry_bytes(entry.undo.as_ref())).sum();
     }

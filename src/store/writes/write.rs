@@ -134,7 +134,7 @@ impl SlotTable {
         (now, max_hlc): (UnixMs, &MaxHlc),
         rules: &CommitRules,
     ) -> Option<(Version, Prior)> {
-        let current = self.records.find_mut(key.hash, |record| record.key() == key.bytes)?;
+        let current = self.records.find_mut(key)?;
         let (before, live) = (current.version(), current.is_live(now));
         let version = clock(before);
         assert!(version > before, "a clock that stands would make two writes one");
@@ -144,7 +144,8 @@ impl SlotTable {
         if rules.observers.any() {
             rules.report(None, current, move || !live);
         }
-        self.stats.overwrite(before, version, content.expires_at);
+        self.stats.overwrite(before, version);
+        self.note_expiry(key.bytes, content.expires_at);
         max_hlc.raise(version);
         Some((version, Prior { version: before, live }))
     }

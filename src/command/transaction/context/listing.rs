@@ -56,8 +56,7 @@ impl TransactionContext<'_> {
             return Ok(());
         }
         if command == CommandId::Scan {
-            let next = Slot::new(listing.end).filter(|_| listing.end < range.until);
-            let cursor = next.map_or(0, |slot| cursor_at(ScanPosition::new(slot, 0)));
+            let cursor = listing.next.map_or(0, cursor_at);
             reply::array(out, 2);
             reply::bulk(out, cursor.to_string().as_bytes());
         }
@@ -78,13 +77,15 @@ impl TransactionContext<'_> {
     ) -> Result<(), CommandError> {
         let request = ScanRequest { count: RANDOM_PAGE_KEYS, ..ScanRequest::all(Pattern::Any) };
         let (start, mut names) = (fastrand::u16(..ScanRange::ALL.until), Vec::new());
-        for (mut next, until) in [(start, ScanRange::ALL.until), (0, start)] {
-            while let Some(slot) = Slot::new(next).filter(|_| next < until && names.len() < RANDOM_PAGE_KEYS) {
-                let range = ScanRange { from: ScanPosition::new(slot, 0), until };
-                let words: [&[u8]; 3] = [b"RANDOMKEY", &next.to_be_bytes(), &until.to_be_bytes()];
+        for (first, until) in [(start, ScanRange::ALL.until), (0, start)] {
+            let mut next = start_of_slot(first, until);
+            // A slot that was begun is read to its end, or its later keys would never be chosen.
+            while let Some(from) = next.filter(|from| names.len() < RANDOM_PAGE_KEYS || from.hash() > 0) {
+                let range = ScanRange { from, until };
+                let words: [&[u8]; 3] = [b"RANDOMKEY", &from.cursor().to_be_bytes(), &until.to_be_bytes()];
                 let Some(listing) = self.listing(&words, (database, range), Some(&request))? else { return Ok(()) };
                 names.extend(self.corrected(&listing, (database, range), &request).into_iter().map(<[u8]>::to_vec));
-                next = listing.end;
+                next = listing.next;
             }
         }
         match fastrand::choice(names) {
@@ -134,7 +135,7 @@ impl TransactionContext<'_> {
         Ok(listing.map(|listing| Arc::clone(listings.lock().entry(query).or_insert(Arc::new(listing)))))
     }
 
-    /// Reads whole slots until they have the `wanted` number of keys, or only counts all. `None`: it is interrupted.
+    /// Reads pages of slots until they have the `wanted` number of keys, or only counts all. `None`: it is interrupted.
     fn read_listing(
         &mut self,
         (database, range): (Database, ScanRange),
@@ -150,27 +151,35 @@ impl TransactionContext<'_> {
         if !has_all_keys {
             return self.fetch_listing(scope, (database, range), wanted);
         }
-        let (store, mut listing) = (&scope.replica.store, KeyListing { end: range.until, ..KeyListing::default() });
-        for slot in (range.from.slot().number()..range.until).filter_map(Slot::new) {
-            let count = store.live_keys_in(slot, database);
-            listing.count += count;
-            let Some(request) = wanted.filter(|_| count > 0) else { continue };
-            if !self.may_do(Work::Elements(count)) {
-                return Ok(None);
+        let store = &scope.replica.store;
+        let Some(request) = wanted else {
+            let count = Slot::all().map(|slot| store.live_keys_in(slot, database)).sum();
+            return Ok(Some(KeyListing { count, ..KeyListing::default() }));
+        };
+        let mut listing = KeyListing { next: (!range.is_over()).then_some(range.from), ..KeyListing::default() };
+        while listing.count < request.count
+            && let Some(from) = listing.next
+        {
+            listing.next = start_of_slot(from.slot().number() + 1, range.until);
+            let live_keys = store.live_keys_in(from.slot(), database);
+            if live_keys == 0 {
+                continue;
             }
             // The slot is locked meanwhile, so only a short match is made there.
             let is_candidate = |key: &[u8]| Database::of(key) == database && request.pattern.may_match(name_of(key));
-            let mut found = store.list(slot, self.now, is_candidate);
+            let page = store.list(from, self.now, is_candidate);
+            listing.count += page.visited.min(live_keys);
+            listing.next = page.next.or(listing.next);
+            if !self.may_do(Work::Elements(page.visited)) {
+                return Ok(None);
+            }
+            let mut found = page.keys;
             if !self.may_match(&request.pattern, found.iter().map(|(key, _)| key.len()).collect())? {
                 return Ok(None);
             }
             found.retain(|(key, _)| request.pattern.matches(name_of(key)));
             self.count_listed(found.iter().map(|(key, _)| key.len() + ENTRY_BYTES).sum())?;
             listing.keys.extend(found.into_iter().map(|(key, kind)| (key, request.wants(kind))));
-            if listing.count >= request.count {
-                listing.end = slot.number() + 1;
-                break;
-            }
         }
         Ok(Some(listing))
     }
@@ -226,11 +235,15 @@ impl TransactionContext<'_> {
         let has_type = |position| self.current(position).is_some_and(|current| request.wants(current.value.kind()));
         let listed =
             listing.keys.iter().map(|(key, had_type)| (&**key, self.keys.position_of(key).map_or(*had_type, has_type)));
-        let slots = range.from.slot().number()..listing.end;
+        let is_covered = |position: ScanPosition| {
+            position >= range.from
+                && position.slot().number() < range.until
+                && listing.next.is_none_or(|next| position < next)
+        };
         let created = self.created.iter().map(|&position| (&*self.keys[position].name, has_type(position)));
         let created = created.filter(|(key, _)| {
             Database::of(key) == database
-                && slots.contains(&Slot::of_key(key).number())
+                && is_covered(ScanPosition::of_key(key))
                 && request.pattern.matches(name_of(key))
         });
         let mut names: Vec<&[u8]> =
@@ -241,23 +254,30 @@ impl TransactionContext<'_> {
     }
 }
 
-/// Lists whole slots of the cluster until they have the `wanted` number of keys or too many bytes, or only counts all. Keys
+/// The first position of the slot with this number, if that is below `until`.
+fn start_of_slot(number: u16, until: u16) -> Option<ScanPosition> {
+    Slot::new(number).filter(|slot| slot.number() < until).map(|slot| ScanPosition::new(slot, 0))
+}
+
+/// Lists keys of the cluster until it has the `wanted` number of keys or too many bytes, or only counts all. Keys
 /// that take long to match are listed without that.
 async fn list_cluster(
     cluster: &dyn ClusterReader,
     (database, range): (Database, ScanRange),
     wanted: Option<&ScanRequest>,
 ) -> Result<KeyListing, QuorumError> {
-    let mut listing = KeyListing { end: range.until, ..KeyListing::default() };
+    let mut listing = KeyListing::default();
     let Some(request) = wanted else {
         listing.count = cluster.count_keys(database).await?.try_into().unwrap_or(usize::MAX);
         return Ok(listing);
     };
-    let (mut keys, mut bytes, mut last_slot) = (Vec::new(), 0, range.from.slot());
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut last_stop = range.from;
     let mut visit = |key: &[u8]| {
-        let slot = Slot::of_key(key);
-        if std::mem::replace(&mut last_slot, slot) != slot && listing.count >= request.count.max(CLUSTER_PAGE_KEYS) {
-            listing.end = slot.number();
+        let stop = ScanRange::stop_before(ScanPosition::of_key(key));
+        if std::mem::replace(&mut last_stop, stop) != stop && listing.count >= request.count.max(CLUSTER_PAGE_KEYS) {
+            listing.next = Some(stop);
             return false;
         }
         listing.count += 1;

@@ -25,7 +25,7 @@ use crate::peer::{
     DiskRequest, Intent, LedgerRequest, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
     PeerResponse, Release, SlotContent, SlotOverview, TransactionRequest,
 };
-use crate::replica::Replica;
+use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
 use crate::sort;
 use crate::time::UnixMs;
@@ -158,7 +158,7 @@ impl Fetcher {
     async fn fetch_older_records(&mut self, plan: &mut Plan) {
         let mut differing = Vec::new();
         for progress in plan.begun.iter_mut().filter(|progress| progress.older_sum != 0) {
-            if progress.older_sum != self.replica.store.sum_before(progress.slot, plan.since) {
+            if progress.older_sum != whole_slot::sum_before(&self.replica, progress.slot, plan.since).await {
                 differing.push(progress);
             }
             tokio::task::coop::consume_budget().await;
