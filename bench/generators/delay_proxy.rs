@@ -1,7 +1,7 @@
-//! The slow network of `scripts/applications_bench.sh`: a TCP proxy on 127.0.0.1 that delays each direction of each connection.
+//! The slow network of the benchmarks: a TCP proxy on 127.0.0.1 that delays each direction of each connection.
 //!
 //! `tc netem` would need root, and would delay the clients, too. The proxy uses threads, because the timers of tokio have a
-//! resolution of a millisecond.
+//! resolution of a millisecond. It uses only the standard library, so that `rustc` can build it alone.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
@@ -9,33 +9,37 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clap::Parser;
-
 const READ_BYTES_MAX: usize = 128 << 10;
 /// When so many reads of one direction wait for their time, the proxy stops reading it.
 const WAITING_READS_MAX: usize = 4096;
 
-/// Forwards connections, and delays their bytes. Runs until it is killed.
-#[derive(Parser)]
+const USAGE: &str = "usage: delay_proxy MICROSECONDS_EACH_WAY LISTEN_PORT:TARGET_PORT...";
+
 struct Arguments {
-    /// The delay of each direction, in microseconds
-    delay_us: u64,
-    /// A port to listen on, and the port to which its connections are forwarded
-    #[arg(value_name = "LISTEN:TARGET", value_parser = route, required = true)]
+    /// The delay of each direction.
+    delay: Duration,
+    /// Each port to listen on, and the port to which its connections are forwarded.
     routes: Vec<(u16, u16)>,
 }
 
 /// Bytes, and the time at which they are to be sent on.
 type Delayed = (Instant, Vec<u8>);
 
-fn route(text: &str) -> Result<(u16, u16), &'static str> {
-    let ports = text.split_once(':').and_then(|(listen, target)| listen.parse().ok().zip(target.parse().ok()));
-    ports.ok_or("write two ports with a colon between them")
+fn arguments() -> Option<Arguments> {
+    let mut words = std::env::args().skip(1);
+    let delay = Duration::from_micros(words.next()?.parse().ok()?);
+    let routes: Vec<_> = words.map(|word| route(&word)).collect::<Option<_>>()?;
+    (!routes.is_empty()).then_some(Arguments { delay, routes })
 }
 
+fn route(text: &str) -> Option<(u16, u16)> {
+    let (listen, target) = text.split_once(':')?;
+    listen.parse().ok().zip(target.parse().ok())
+}
+
+/// Runs until it is killed.
 fn main() -> io::Result<()> {
-    let Arguments { delay_us, routes } = Arguments::parse();
-    let delay = Duration::from_micros(delay_us);
+    let Arguments { delay, routes } = arguments().ok_or_else(|| io::Error::other(USAGE))?;
     let (failed, failure) = sync_channel(1);
     for (listen, target) in routes {
         let (listener, failed) = (TcpListener::bind((Ipv4Addr::LOCALHOST, listen))?, failed.clone());
