@@ -59,6 +59,18 @@ pub enum Mutation {
     EarlyDropWithoutDrain,
     /// A replica stores what an update has read although it has dropped a tombstone that is newer than the update.
     LateBaseIsStored,
+    /// A replica that has no record of a key is not asked again after the drain.
+    DroppedIsNotCheckedAgain,
+    /// A node without which tombstones are dropped is still served on its old connections.
+    AbsentNodeIsServed,
+    /// A node is excluded although a present replica lacks a write that it has acknowledged.
+    AbsenceIsNotCovered,
+    /// A node that learns of its horizon keeps its records.
+    ExcludedNodeKeepsRecords,
+    /// A node that has started empty keeps what it has fetched from an excluded one.
+    CopiesOfExcludedNodeStay,
+    /// A node forgets the horizons when it restarts.
+    HorizonIsNotLogged,
     /// A replica accepts writes older than a ballot that it has promised.
     PromiseIsIgnored,
     /// A replica accepts older writes once a promise is no longer in force, although the update may still take effect.
@@ -266,6 +278,12 @@ impl Mutation {
         Self::EarlyDropIgnoresHints,
         Self::EarlyDropWithoutDrain,
         Self::LateBaseIsStored,
+        Self::DroppedIsNotCheckedAgain,
+        Self::AbsentNodeIsServed,
+        Self::AbsenceIsNotCovered,
+        Self::ExcludedNodeKeepsRecords,
+        Self::CopiesOfExcludedNodeStay,
+        Self::HorizonIsNotLogged,
         Self::PromiseIsIgnored,
         Self::PromiseIsForgotten,
         Self::KeyIsNotReserved,

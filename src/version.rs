@@ -126,6 +126,11 @@ impl Version {
         self.hlc
     }
 
+    /// A bound above all versions up to this time, and below all that are stamped later.
+    pub(crate) fn last_of(time: Hlc) -> Self {
+        Self::new(time.next(), NodeNumber(0), Incarnation::default())
+    }
+
     /// The node that coordinated the write.
     #[must_use]
     pub fn node(self) -> NodeNumber {

@@ -19,6 +19,8 @@ mod clients;
 mod collections;
 #[path = "simulation/disk_scenarios.rs"]
 mod disk_scenarios;
+#[path = "simulation/exclusion_scenarios.rs"]
+mod exclusion_scenarios;
 #[path = "simulation/fault_injector.rs"]
 mod fault_injector;
 #[path = "simulation/field_scenarios.rs"]

@@ -193,6 +193,9 @@ server_settings! {
 
     /// Memory for the writes that one replica has missed. All replicas together get four times as much; 0 keeps none.
     hint_bytes_max: usize = 64 << 20, Number::between(0, 1 << 40).with_units();
+    /// Memory for the tombstones that wait for an absent node; less under a small `maxmemory`. Beyond it they are
+    /// dropped, and that node has to copy its keys anew.
+    tombstone_bytes_max: usize = 64 << 20, Number::between(0, 1 << 40).with_units(), page("memory.md#tombstones");
     /// How often the node compares its data with other replicas. With 0 it never does: tombstones are then never
     /// dropped, and a replica that missed a value of a megabyte or more lacks it until it is written again.
     anti_entropy_interval_ms: u64 = 1000, Number::between(0, 3_600_000);

@@ -2,23 +2,29 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::Node;
 use crate::clock::latest_possible;
 use crate::peer::{
-    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerResponse, Watermark, check_compatible,
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, Horizons, LinkState, LocalNode, PeerResponse, Release, Watermark,
+    check_compatible,
 };
 use crate::replica::MissedWrites;
 use crate::ring::{NodeId, NodeNumber};
 use crate::time::UnixMs;
+use crate::topology::ClusterState;
 
 impl LocalNode for Node {
     fn hello(&self) -> Hello {
         let replica = &self.replica;
         let settings = replica.config.first().peer_settings();
+        let horizons = self.membership.exclusions().applied().clone();
         Hello {
             cluster: replica.config.name.clone(),
             cluster_id: self.history.cluster_id(),
             history: Some(self.history.own()),
+            horizons,
             node: replica.topology.name(replica.number).into(),
             protocol_version: BASE_PROTOCOL,
             capabilities: replica.capabilities(),
@@ -51,6 +57,7 @@ impl LocalNode for Node {
         let (peer, state) = membership.identify(theirs)?;
         replica.check_release(peer, theirs.capabilities.release)?;
         history.check_both(&membership.state(), peer, theirs, &state)?;
+        let horizons = answer_horizons(self, peer, theirs, &state)?;
         membership.learn(peer, theirs.incarnation.get(), &state);
         history.adopt_cluster_id(theirs.cluster_id)?;
         history.share(theirs, &state);
@@ -60,7 +67,7 @@ impl LocalNode for Node {
             replica.set_peer_sync_state(peer, theirs.sync_state);
         }
         self.password_change.note_handshake(peer, theirs.secret.as_deref());
-        Ok((peer, replica.welcome(peer, remembered, history.cluster_id())))
+        Ok((peer, replica.welcome(peer, remembered, history.cluster_id(), horizons)))
     }
 
     fn finish_handshake(&self, peer: NodeNumber, hello_reply: &HelloReply) -> Result<(), HandshakeError> {
@@ -78,6 +85,9 @@ impl LocalNode for Node {
         replica.note_hello_reply(peer, hello_reply, now)?;
         history.apply_flushes_of(&membership.state(), peer, &hello_reply.flush_markers, now);
         replica.set_peer_sync_state(peer, hello_reply.sync_state);
+        if !compare_horizons(self, peer, hello_reply.capabilities.release, &hello_reply.horizons)? {
+            return Err(HandshakeError::Horizons(hello_reply.node.clone()));
+        }
         Ok(())
     }
 
@@ -126,5 +136,41 @@ impl LocalNode for Node {
 
     fn name_of(&self, peer: NodeNumber) -> NodeId {
         self.replica.topology.name(peer).into()
+    }
+}
+
+/// The horizons for the reply to the `Hello` of a peer in `their_state`. A peer with others learns these, and gives up the connection.
+fn answer_horizons(
+    local: &Node,
+    peer: NodeNumber,
+    theirs: &Hello,
+    their_state: &ClusterState,
+) -> Result<Horizons, HandshakeError> {
+    let applied = || local.membership.exclusions().applied().clone();
+    let own_state = local.membership.state();
+    let state = if their_state.epoch > own_state.epoch { their_state } else { &own_state };
+    // Then the epoch keeps their data apart. Neither may discard anything, since it may have the last copy.
+    if state.has_removed(peer) || state.has_removed(local.replica.number) {
+        compare_horizons(local, peer, theirs.capabilities.release, &applied())?;
+        return Ok(theirs.horizons.clone());
+    }
+    compare_horizons(local, peer, theirs.capabilities.release, &theirs.horizons)?;
+    Ok(applied())
+}
+
+/// Notes the horizons of a peer, and returns whether data may pass. If not, a peer of 0.2.0 has to be refused.
+fn compare_horizons(
+    local: &Node,
+    peer: NodeNumber,
+    release: Release,
+    theirs: &Horizons,
+) -> Result<bool, HandshakeError> {
+    let replica = &local.replica;
+    let observed = replica.clock.observe(theirs.highest(), replica.wall.now());
+    observed.map_err(|drift| HandshakeError::Malformed(format!("horizons: {drift}")))?;
+    let theirs = (release.min(replica.capabilities().release) >= Release::Fourth).then_some(theirs);
+    match local.membership.change_exclusions(|exclusions| exclusions.meet(peer, theirs, Instant::now())) {
+        false if theirs.is_none() => Err(HandshakeError::Horizons(local.name_of(peer))),
+        agrees => Ok(agrees),
     }
 }

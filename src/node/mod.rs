@@ -87,6 +87,7 @@ impl Node {
         }
         let mut writer = directory.map(|(directory, config)| replica.load(directory, config)).transpose()?;
         let node = Self::around(replica, writer.as_ref().map(|writer| Arc::clone(writer.disk())));
+        node.membership.change_exclusions(|exclusions| exclusions.note_applied(&node.persistence.loaded_horizons()));
         if let Some(saved) = saved {
             node.membership.restore(saved.state);
         }

@@ -60,6 +60,7 @@ pub use greeting::handshake::{HandshakeError, check_compatible};
 pub use greeting::hello::{HELLO_COMMAND, Hello};
 pub use greeting::hello_reply::HelloReply;
 pub use greeting::history::History;
+pub use greeting::horizons::Horizons;
 pub(crate) use greeting::probe::check_members;
 pub use greeting::secret_proof::HandshakeResponder;
 pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork, MemorySocket};

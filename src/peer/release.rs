@@ -13,6 +13,7 @@
 //! |---|---|---|
 //! | the databases above 15 | they are refused; once they are used, the node is | `replica/requests/databases.rs` |
 //! | the overview of its slots | a catch-up asks it for the list of each slot | `node/repair/fetch/mod.rs` |
+//! | horizons | tombstones wait for an absent node without a bound, and go only where every replica stores them | `node/handshake.rs`, `node/repair/exclusion/absence.rs`, `node/removals/tombstones.rs` |
 //! | reports of its subscribers | PUBLISH in a script does not count them | `command/scripting/subscribers.rs` |
 //! | the client's node in the call of a script | listings wait for no write, and commands of scripts are not shown or counted | `command/scripting/mod.rs`, `command/scripting/barrier.rs` |
 //! | reports of the keys that an update has used | scripts track their declared keys, and NOLOOP covers only plain writes | `command/client/tracked_commands.rs` |

@@ -38,6 +38,7 @@ pub(super) fn decode_replies(bytes: &[u8]) -> Vec<ReplyFrame> {
 pub(super) fn hello(node: &str) -> Hello {
     Hello {
         cluster_id: None,
+        horizons: super::Horizons::default(),
         history: None,
         topology: None,
         cluster: "test".into(),

@@ -207,9 +207,7 @@ impl Replica {
                 self.store.ledger.forget_up_to(clock);
             }
             if !has_copied && !is_on(Mutation::MissedSwitchCounts) {
-                let is_shared =
-                    |&slot: &Slot| topology.quorum.replicas > 1 && topology.replicas(slot).contains(self.number);
-                self.syncing.restart(Slot::all().filter(is_shared));
+                self.restart_syncing(&topology);
             }
         }
         self.peers.entries().for_each(PeerInfo::forget_emptiness);
@@ -217,6 +215,23 @@ impl Replica {
         self.store.set_replicated();
         self.shared.replace(SharedSlots::new(&topology.ring, self.number));
         self.topology.replace(topology, self.number, command_time);
+    }
+
+    /// Counts for no slot that has other replicas until it has caught up again. No peer may be served meanwhile.
+    pub(crate) fn stop_counting(&self) {
+        self.restart_syncing(&self.topology);
+        self.peers.entries().for_each(PeerInfo::forget_emptiness);
+    }
+
+    fn restart_syncing(&self, topology: &Topology) {
+        let is_shared = |&slot: &Slot| topology.quorum.replicas > 1 && topology.replicas(slot).contains(self.number);
+        self.syncing.restart(Slot::all().filter(is_shared));
+    }
+
+    /// Goes on as a new process, which does not count yet. No operation may be in flight.
+    pub(crate) fn begin_incarnation(&self) {
+        self.incarnation.fetch_add(1, Ordering::AcqRel);
+        self.store.forget_promises();
     }
 
     /// From now on accepts the versions of nodes that cluster.toml does not list.

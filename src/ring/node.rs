@@ -33,6 +33,9 @@ impl fmt::Display for NodeId {
 pub struct NodeNumber(pub u16);
 
 impl NodeNumber {
+    /// The numbers of members are below this. The log uses the others for horizons.
+    pub(crate) const LIMIT: u16 = 1 << 15;
+
     /// The number as an index into a list with an entry for each number.
     #[must_use]
     #[inline]

@@ -96,6 +96,7 @@ impl Instance {
         let (node, writer) = restore(replica, joined, directory)?;
         let node = Arc::new(node);
         node.memory.set_limit(settings.maxmemory);
+        node.memory.set_tombstone_bytes_max(settings.tombstone_bytes_max);
 
         let runtime_config = RuntimeConfig::new(settings);
         let link_options = LinkOptions {

@@ -162,8 +162,10 @@ impl Draft {
             ));
         }
         let (number, role) = (self.state.next_number, Role::Joining);
-        self.state.next_number =
-            number.checked_add(1).ok_or("the cluster has had 65535 members, and has no number left")?;
+        if number >= NodeNumber::LIMIT {
+            return Err(format!("the cluster has had {number} members, and has no number left"));
+        }
+        self.state.next_number = number + 1;
         self.change.settings.zones.extend(zone.map(|zone| (name.clone(), zone)));
         self.state.members.push(MemberState {
             number,

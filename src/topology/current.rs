@@ -18,6 +18,8 @@ use crate::ring::{NodeNumber, Slot};
 const PAUSED: u64 = 1 << 63;
 /// The count has two halves of so many bits, for the permits of even and of odd generations.
 const GENERATION_BITS: u64 = 31;
+/// After so many generations, all permits of the first one have been returned.
+const DRAIN_STEPS: u64 = 3;
 
 /// Derefs to the latest [`Topology`]. What each GET and SET asks has a flag of its own.
 #[derive(Debug)]
@@ -131,7 +133,7 @@ impl CurrentTopology {
     /// lets a caller wait for the operations in flight without pausing the node.
     pub fn generation_after_present_permits(&self) -> u64 {
         // Each step finds one half of the count empty. The next step may have looked at its half already.
-        self.generation.load(Ordering::SeqCst) + 3
+        self.generation.load(Ordering::SeqCst) + DRAIN_STEPS
     }
 
     /// Begins the next generation if no permit of the previous one is left. Returns the generation.
@@ -143,6 +145,11 @@ impl CurrentTopology {
         self.generation
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, step)
             .map_or_else(|same| same, |before| before + 1)
+    }
+
+    /// Advances toward `generation` as far as the permits allow. Returns whether it is reached.
+    pub(crate) fn reaches_generation(&self, generation: u64) -> bool {
+        (0..DRAIN_STEPS).any(|_| self.advance_generation() >= generation)
     }
 
     /// Whether no permits are given.

@@ -219,6 +219,11 @@ impl ClusterState {
         self.change.as_ref().map_or(&[], |change| &change.dead)
     }
 
+    /// Whether `node` is no member any more, or is declared dead.
+    pub(crate) fn has_removed(&self, node: NodeNumber) -> bool {
+        self.member(node).is_none() && node.0 < self.next_number || self.dead().contains(&node)
+    }
+
     /// The secret that the change leads to, for a node that has the `present` one.
     #[must_use]
     pub fn next_secret(&self, present: Option<&Secret>) -> Option<Secret> {

@@ -14,6 +14,7 @@ use super::*;
 fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
     HelloReply {
         cluster_id: None,
+        horizons: ringkv::peer::Horizons::default(),
         node: NodeId::from(name),
         incarnation: caller.incarnation.next(),
         known_incarnation: Incarnation::default(),

@@ -149,7 +149,7 @@ async fn churn(cluster: &TestCluster, round: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tombstones_count_toward_the_limit_while_a_node_is_away() {
+async fn tombstones_count_toward_the_limit_only_while_they_cannot_be_dropped() {
     for policy in [MaxmemoryPolicy::NoEviction, MaxmemoryPolicy::AllKeysLru] {
         let cluster = start(3, policy).await;
         let node = cluster.node(0);
@@ -159,7 +159,18 @@ async fn tombstones_count_toward_the_limit_while_a_node_is_away() {
             assert!(tombstone_bytes() < LIMIT * 3 / 2 && !node.local().memory.is_full(), "{policy}");
         }
         cluster.crash(2);
-        for round in 6..14 {
+        for round in 6..36 {
+            churn(&cluster, round).await;
+            assert!(tombstone_bytes() < 2 * LIMIT && !node.local().memory.is_full(), "{policy}");
+        }
+        cluster.start(2);
+        cluster.until_in_sync().await;
+        // A node of the release before cannot be excluded.
+        cluster.set_old_release(2, true);
+        cluster.start(2);
+        cluster.until_in_sync().await;
+        cluster.crash(2);
+        for round in 36..44 {
             churn(&cluster, round).await;
         }
         let evicts = policy != MaxmemoryPolicy::NoEviction;

@@ -18,8 +18,8 @@ use ringkv::version::{Base, Hlc, Version};
 use crate::support::cluster::transfers::{TRANSFER, total_of};
 use crate::support::cluster::{ClientReply, Setup, index, slot};
 use crate::{
-    disk_scenarios, large_transaction_scenarios, ledger_scenarios, member_scenarios, quorum_scenarios,
-    recorded_delta_scenarios, shared_key_scenarios, tombstone_scenarios, update_scenarios,
+    disk_scenarios, exclusion_scenarios, large_transaction_scenarios, ledger_scenarios, member_scenarios,
+    quorum_scenarios, recorded_delta_scenarios, shared_key_scenarios, tombstone_scenarios, update_scenarios,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -31,6 +31,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         member_scenarios::scenario_of,
         disk_scenarios::scenario_of,
         tombstone_scenarios::scenario_of,
+        exclusion_scenarios::scenario_of,
         shared_key_scenarios::scenario_of,
         recorded_delta_scenarios::scenario_of,
         large_transaction_scenarios::scenario_of,

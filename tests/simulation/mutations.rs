@@ -54,6 +54,12 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::EarlyDropUnconfirmed | Mutation::EarlyDropWithoutDrain | Mutation::LateBaseIsStored => {
             &["a bit of everything"]
         }
+        Mutation::DroppedIsNotCheckedAgain
+        | Mutation::AbsentNodeIsServed
+        | Mutation::AbsenceIsNotCovered
+        | Mutation::ExcludedNodeKeepsRecords
+        | Mutation::CopiesOfExcludedNodeStay
+        | Mutation::HorizonIsNotLogged => &["tombstones beyond their limit"],
         Mutation::HintsOutliveTombstones | Mutation::EarlyDropIgnoresHints => &["hints of what was deleted"],
         Mutation::FlushIgnoresPromises => &["updates and flushes that race"],
         Mutation::PromiseIsIgnored => &["updates and writes that race"],

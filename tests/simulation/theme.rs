@@ -5,6 +5,7 @@
 //! theme, which has few kinds of faults, few keys and a rhythm in which they coincide.
 
 mod disk_themes;
+mod exclusion_themes;
 mod member_themes;
 mod session_themes;
 mod shared_key_themes;
@@ -73,6 +74,11 @@ pub(crate) struct Theme {
 impl Theme {
     pub(crate) fn changes_members(&self) -> bool {
         self.name.starts_with("members")
+    }
+
+    /// Whether no tombstone waits for an absent node.
+    pub(crate) fn excludes_nodes(&self) -> bool {
+        self.name.ends_with("tombstones beyond their limit")
     }
 
     /// Whether these also add jobs (`jobs.rs`).
@@ -168,6 +174,7 @@ fn all_themes() -> impl Iterator<Item = &'static Theme> {
     THEMES
         .iter()
         .chain(&DISK_THEMES)
+        .chain(&exclusion_themes::EXCLUSION_THEMES)
         .chain(&MEMBER_THEMES)
         .chain(&SHARED_KEY_THEMES)
         .chain(&SESSION_THEMES)

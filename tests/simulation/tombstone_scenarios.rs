@@ -19,30 +19,33 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::EarlyDropIgnoresHints => Some(a_hint_does_not_bring_the_value_to_a_replica_that_has_restarted),
         Mutation::EarlyDropWithoutDrain => Some(a_fetch_in_flight_does_not_bring_the_value_back),
         Mutation::LateBaseIsStored => Some(late_messages_of_an_older_update_bring_nothing_back),
+        Mutation::DroppedIsNotCheckedAgain => {
+            Some(a_fetch_in_flight_leaves_no_value_at_a_replica_without_the_tombstone)
+        }
         _ => None,
     }
 }
 
 /// Gives one replica a record, and the others nothing.
-fn store(cluster: &TestCluster, node: usize, key: &str, value: Option<&[u8]>, version: Version) {
+pub(crate) fn store(cluster: &TestCluster, node: usize, key: &str, value: Option<&[u8]>, version: Version) {
     let (node, record) = (cluster.node(node), Record::new(key.as_bytes(), value.map(NewValue::Copied), None));
     node.replica().store.copy_fetched(slot(key), record, version, node.replica().wall.now());
 }
 
 /// Commits the versions that a node has stamped, by the watermark of a later write.
-async fn commit_stamps(cluster: &TestCluster, node: usize) {
+pub(crate) async fn commit_stamps(cluster: &TestCluster, node: usize) {
     assert!(cluster.set(node, "other", "v").await.is_done());
 }
 
 /// Lets one node compare replicas and drop tombstones.
-fn start_repairs(cluster: &TestCluster, node: usize, interval_ms: u64) {
+pub(crate) fn start_repairs(cluster: &TestCluster, node: usize, interval_ms: u64) {
     let (coordinator, interval) = (cluster.node(node).coordinator, Some(Duration::from_millis(interval_ms)));
     tokio::spawn(anti_entropy::run(Arc::clone(&coordinator.node), Arc::clone(&coordinator.peers), interval));
 }
 
-/// Whether no node has a record of the key, not even a tombstone.
-fn is_forgotten(cluster: &TestCluster, key: &str) -> bool {
-    cluster.indices().all(|node| cluster.version_at(node, key).is_none())
+/// Whether no running node has a record of the key, not even a tombstone.
+pub(crate) fn is_forgotten(cluster: &TestCluster, key: &str) -> bool {
+    cluster.running().into_iter().all(|node| cluster.version_at(node, key).is_none())
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,6 +108,55 @@ async fn a_fetch_in_flight_does_not_bring_the_value_back() {
         );
     }
     assert!(is_forgotten(&cluster, &keys[0]));
+}
+
+/// The same, but node 0 does not store the tombstones, because its slot has dropped a later one.
+#[tokio::test(start_paused = true)]
+async fn a_fetch_in_flight_leaves_no_value_at_a_replica_without_the_tombstone() {
+    let cluster = Setup::new(3, (3, 2, 2)).without_anti_entropy().start().await;
+    let tag = cluster.key_on(&[2, 1, 0]);
+    let keys: Vec<_> = (10..50).map(|number| format!("{{{tag}}}{number}")).collect();
+    let [old, deleted] = [(); 2].map(|()| cluster.next_version(2));
+    assert!(cluster.delete(2, &tag).await.is_done());
+    start_repairs(&cluster, 2, 50);
+    cluster.wait_until("the later tombstone has gone", |cluster| is_forgotten(cluster, &tag)).await;
+    let store_at_two = |key, value, version| (1..3).for_each(|node| store(&cluster, node, key, value, version));
+    for key in &keys {
+        store_at_two(key, Some(b"old"), old);
+    }
+    cluster.network.set_delay(index(1), index(0), Duration::from_millis(130));
+    start_repairs(&cluster, 0, 300);
+    // Two comparisons show the same difference before the first key goes.
+    cluster.sleep_ms(800).await;
+    for key in &keys {
+        store_at_two(key, None, deleted);
+        cluster.sleep_ms(20).await;
+    }
+    cluster.sleep_ms(1_000).await;
+    assert_eq!(keys.iter().find(|key| !is_forgotten(&cluster, key)), None);
+}
+
+/// Node 2 has an old tombstone, as after a restart from its log. Unused promises keep the others from storing it.
+#[tokio::test(start_paused = true)]
+async fn a_tombstone_below_the_minimum_ballots_of_the_other_replicas_goes() {
+    for has_dropped_later_one in [true, false] {
+        let cluster = Setup::new(3, (3, 2, 2)).with_two_rounds().start().await;
+        let old = cluster.next_version(2);
+        commit_stamps(&cluster, 2).await;
+        if has_dropped_later_one {
+            assert!(cluster.delete(0, "{k}later").await.is_done());
+        }
+        let ballot = cluster.next_version(0);
+        for node in [cluster.node(0), cluster.node(1)] {
+            let _ =
+                node.replica().store.prepare(slot("k"), b"{k}read", (ballot, true), node.replica().wall.now(), |_| ());
+        }
+        cluster.sleep_ms(2_000).await;
+        store(&cluster, 2, "k", None, old);
+        assert_eq!(cluster.version_at(2, "k"), Some(old));
+        cluster.sleep_ms(8_000).await;
+        assert!(is_forgotten(&cluster, "k"), "{has_dropped_later_one}");
+    }
 }
 
 /// An update has read the value and ended. Its messages reach one replica only after the key was deleted and forgotten.

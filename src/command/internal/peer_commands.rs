@@ -39,7 +39,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         Some(Ok(admission)) => admission,
         Some(Err(refusal)) => {
             refusal.encode(out);
-            return Ok(Flow::Next);
+            return Ok(if membership.is_barred(peer) { Flow::Close } else { Flow::Next });
         }
     };
     match request {

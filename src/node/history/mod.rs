@@ -183,8 +183,7 @@ impl NodeHistory {
     /// Applies the flush markers in the handshake of `peer`. Those of a node that is no member any more, or was declared
     /// dead, may come from a time in which it has served alone.
     pub(super) fn apply_flushes_of(&self, state: &ClusterState, peer: NodeNumber, markers: &FlushMarkers, now: UnixMs) {
-        let is_removed = state.member(peer).is_none() && peer.0 < state.next_number || state.dead().contains(&peer);
-        if !is_removed {
+        if !state.has_removed(peer) {
             self.newest_marker.fetch_max(markers.started.newest().hlc().0, Ordering::AcqRel);
             self.replica.apply_missed_flushes(markers, now);
         }

@@ -1,4 +1,4 @@
-//! Installs each decided epoch, and runs the background work that depends on the topology.
+//! Installs each decided epoch and higher horizons, and runs the background work that depends on the topology.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -11,13 +11,14 @@ use super::driver::POLL_INTERVAL;
 use super::messages::Step;
 use super::progress::aims;
 use super::stage::Stage;
-use super::{Proposer, copying, feeds};
+use super::{Exclusions, Proposer, copying, feeds};
 use crate::config::ClusterConfig;
 use crate::fsync::SmallFiles;
 use crate::node::Node;
+use crate::node::repair::exclusion::{absence, discard};
 use crate::node::repair::tombstone_gc::in_flight_ms;
 use crate::node::repair::{anti_entropy, catch_up};
-use crate::peer::NodeCommunicator;
+use crate::peer::{Horizons, NodeCommunicator};
 use crate::replica::{Replica, hints};
 use crate::task;
 use crate::topology::{ClusterState, MemberState, TopologyFile};
@@ -63,12 +64,14 @@ impl Installer<'_> {
         if restored.epoch > 0 {
             self.peers.set_members(self.replica.number, self.replica.topology.members());
             self.save(&restored, &self.replica.config).await;
-            self.copying.spawn(task::boxed(copying::run(Arc::clone(self.local), Arc::clone(self.peers), restored)));
+            self.start_copying(restored);
         }
+        let due_horizons = |exclusions: &Exclusions| Some(exclusions.due()).filter(|due| !due.is_empty());
         loop {
             tokio::select! {
                 biased;
                 next = self.local.membership.wait_for(|view| view.offered.clone()) => self.install(next).await,
+                due = self.local.membership.wait_for_exclusions(due_horizons) => self.apply_horizons(&due).await,
                 Some(ended) = self.repairs.join_next() => report_panic(ended),
                 Some(ended) = self.copying.join_next() => report_panic(ended),
             }
@@ -80,6 +83,29 @@ impl Installer<'_> {
         self.repairs.spawn(task::boxed(catch_up::run(local(), peers())));
         self.repairs.spawn(task::boxed(hints::run(Arc::clone(self.replica), peers())));
         self.repairs.spawn(task::boxed(anti_entropy::run(local(), peers(), self.anti_entropy_interval)));
+        self.repairs.spawn(task::boxed(absence::run(local(), peers())));
+    }
+
+    fn start_copying(&mut self, state: Arc<ClusterState>) {
+        self.copying.spawn(task::boxed(copying::run(Arc::clone(self.local), Arc::clone(self.peers), state)));
+    }
+
+    async fn apply_horizons(&mut self, horizons: &Horizons) {
+        let membership = &self.local.membership;
+        // This node becomes another process, which a change has to register anew.
+        let leaves_change = horizons.of(self.replica.number).is_some() && membership.state().change.is_some();
+        if leaves_change {
+            self.copying.shutdown().await;
+        }
+        self.repairs.shutdown().await;
+        discard::apply(self.local, &**self.peers, horizons).await;
+        membership.change_view(|view| {
+            if leaves_change {
+                view.stage = Stage::Copying(0);
+                view.prepared_for = None;
+            }
+        });
+        self.start_repairs();
     }
 
     async fn install(&mut self, next: Arc<ClusterState>) {
@@ -129,11 +155,7 @@ impl Installer<'_> {
             feeds::close_feeds(self.local);
         }
         if is_new_work {
-            self.copying.spawn(task::boxed(copying::run(
-                Arc::clone(self.local),
-                Arc::clone(self.peers),
-                Arc::clone(&next),
-            )));
+            self.start_copying(Arc::clone(&next));
         }
         self.announce(&next, is_announcing).await;
         if is_new_topology {

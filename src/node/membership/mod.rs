@@ -9,6 +9,7 @@
 mod capacity;
 mod copying;
 mod driver;
+mod exclusions;
 mod feeds;
 mod install;
 mod messages;
@@ -20,6 +21,7 @@ mod stage;
 mod state;
 mod view;
 
+pub(super) use exclusions::{AbsenceStage, Exclusions};
 pub(super) use install::restore_topology;
 pub use install::run;
 pub(super) use messages::serve;

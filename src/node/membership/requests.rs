@@ -143,7 +143,7 @@ impl Proposer<'_> {
             if parts.is_empty() {
                 parts.push("the settings change".to_owned());
             }
-        } else if self.node.membership.is_active() {
+        } else if self.node.membership.knows_later_epoch() {
             let others = state.members.iter().filter(|member| !statuses.contains_key(&member.number()));
             let others = others.filter(|member| self.is_up(member.number()));
             parts.extend(others.map(|member| format!("{} is in another epoch", member.name)));

@@ -1,14 +1,16 @@
 //! What a node knows of its cluster's epochs, and the fence that follows from it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use serde::Serialize;
 use tokio::sync::Notify;
 
+use super::exclusions::Exclusions;
 use super::stage::Stage;
 use super::view::{PeerEpoch, View};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{HandshakeError, Hello, LedgerRequest, PeerReply, PeerRequest, UpdateRequest};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
@@ -16,12 +18,20 @@ use crate::store::Feed;
 use crate::topology::ClusterState;
 use crate::vec_map::VecMap;
 
-/// What a node knows of its cluster's epochs.
+/// A reason for the fence: a later epoch than 0 is known.
+const LATER_EPOCH: u8 = 1;
+/// Another one: some peer is refused until its next handshake.
+const BARRED_PEERS: u8 = 2;
+
+/// What a node knows of its cluster's epochs, and of the members that are excluded.
 pub struct Membership {
     replica: Arc<Replica>,
     pub(super) view: Mutex<View>,
-    /// Whether a later epoch than 0 is known.
-    is_active: AtomicBool,
+    /// No other lock of this type is taken under it.
+    exclusions: RwLock<Exclusions>,
+    exclusions_changed: Notify,
+    /// The reasons for the fence, in one word since each request of a peer asks for them.
+    fence_reasons: AtomicU8,
     /// Whether peers may have the next placement already.
     is_switching: AtomicBool,
     /// The peers whose requests are served. It is locked for reading while one is, so that a peer has no effect here
@@ -36,7 +46,9 @@ impl Membership {
     pub(in crate::node) fn new(replica: Arc<Replica>) -> Self {
         Self {
             view: Mutex::new(View::new(ClusterState::initial(replica.config.first()))),
-            is_active: AtomicBool::new(false),
+            exclusions: RwLock::default(),
+            exclusions_changed: Notify::new(),
+            fence_reasons: AtomicU8::new(0),
             is_switching: AtomicBool::new(false),
             admitted: RwLock::default(),
             feeds: Mutex::default(),
@@ -69,7 +81,43 @@ impl Membership {
     /// Whether the requests of peers have to go through [`Self::fence`].
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.is_active.load(Ordering::Acquire)
+        self.fence_reasons.load(Ordering::Acquire) != 0
+    }
+
+    pub(super) fn knows_later_epoch(&self) -> bool {
+        self.fence_reasons.load(Ordering::Acquire) & LATER_EPOCH != 0
+    }
+
+    /// Whether `peer` has to repeat its handshake before it is served.
+    pub(crate) fn is_barred(&self, peer: NodeNumber) -> bool {
+        self.fence_reasons.load(Ordering::Acquire) & BARRED_PEERS != 0 && self.exclusions().is_barred(peer)
+    }
+
+    /// Whether tombstones are being dropped without `peer`.
+    pub fn is_excluded(&self, peer: NodeNumber) -> bool {
+        self.exclusions().is_excluded(peer)
+    }
+
+    pub(in crate::node) fn exclusions(&self) -> RwLockReadGuard<'_, Exclusions> {
+        self.exclusions.read()
+    }
+
+    /// Changes the exclusions, and puts in force what follows from them.
+    pub(in crate::node) fn change_exclusions<T>(&self, change: impl FnOnce(&mut Exclusions) -> T) -> T {
+        let mut exclusions = self.exclusions.write();
+        let result = change(&mut exclusions);
+        if exclusions.bars_any() && !is_on(Mutation::AbsentNodeIsServed) {
+            self.fence_reasons.fetch_or(BARRED_PEERS, Ordering::AcqRel);
+        } else {
+            self.fence_reasons.fetch_and(!BARRED_PEERS, Ordering::AcqRel);
+        }
+        drop(exclusions);
+        self.exclusions_changed.notify_waiters();
+        result
+    }
+
+    pub(in crate::node) async fn wait_for_exclusions<T>(&self, find: impl Fn(&Exclusions) -> Option<T>) -> T {
+        wait(&self.exclusions_changed, || find(&self.exclusions())).await
     }
 
     /// Whether some slots may have no quorum until the switch, because members are declared dead.
@@ -89,15 +137,21 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// The reply if the two nodes may place keys differently.
+    /// The reply if the two nodes may place keys differently, or if `from` may hold deleted values.
     #[inline(never)]
     pub fn fence(
         &self,
         from: NodeNumber,
         request: &PeerRequest<'_>,
-    ) -> Result<Option<parking_lot::RwLockReadGuard<'_, Vec<NodeNumber>>>, PeerReply> {
+    ) -> Result<Option<RwLockReadGuard<'_, Vec<NodeNumber>>>, PeerReply> {
         // These take no lock, since a step of a change may itself change who is admitted.
         if is_independent_of_placement(request) {
+            return Ok(None);
+        }
+        if self.is_barred(from) {
+            return Err(PeerReply::Refused("ERR the handshake of this connection is outdated".to_owned()));
+        }
+        if !self.knows_later_epoch() {
             return Ok(None);
         }
         let admitted = self.admitted.read();
@@ -124,7 +178,7 @@ impl Membership {
                 *self.admitted.write() = admitted;
             }
             self.replica.expect_joined_nodes();
-            self.is_active.store(true, Ordering::Release);
+            self.fence_reasons.fetch_or(LATER_EPOCH, Ordering::AcqRel);
             self.is_switching.store(view.is_finishing, Ordering::Release);
             self.replica.topology.set_paused(view.is_paused(process));
             if view.must_switch() {
@@ -176,14 +230,18 @@ impl Membership {
     }
 
     pub(super) async fn wait_for<T>(&self, find: impl Fn(&View) -> Option<T>) -> T {
-        loop {
-            let changed = self.changed.notified();
-            let found = find(&self.view.lock());
-            match found {
-                Some(found) => return found,
-                None => changed.await,
-            }
+        wait(&self.changed, || find(&self.view.lock())).await
+    }
+}
+
+/// Calls `find` after each change until it returns something.
+async fn wait<T>(changes: &Notify, find: impl Fn() -> Option<T>) -> T {
+    loop {
+        let changed = changes.notified();
+        if let Some(found) = find() {
+            return found;
         }
+        changed.await;
     }
 }
 

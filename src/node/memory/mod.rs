@@ -53,6 +53,8 @@ pub struct Memory {
     pub(crate) keeping: Keeping,
     /// Whether tombstones count toward the limit.
     counts_tombstones: AtomicBool,
+    /// `tombstone_bytes_max`.
+    tombstone_bytes_max: AtomicUsize,
     /// For each peer, whether it is reachable and last reported that its memory is full.
     full_peers: NodeTable<AtomicBool>,
 }
@@ -69,6 +71,7 @@ impl Memory {
             changed: Notify::new(),
             keeping: Keeping::default(),
             counts_tombstones: AtomicBool::new(false),
+            tombstone_bytes_max: AtomicUsize::new(usize::MAX),
             full_peers: NodeTable::new(replica.config.nodes.len()),
             replica,
         }
@@ -141,8 +144,23 @@ impl Memory {
         if !self.counts_tombstones.load(Ordering::Relaxed) {
             return 0;
         }
-        let limit = self.key_limit();
-        self.replica.store.tombstone_bytes().saturating_sub(FREE_TOMBSTONE_BYTES.clamp(limit / 16, limit / 2))
+        self.replica.store.tombstone_bytes().saturating_sub(self.tombstone_allowance())
+    }
+
+    fn tombstone_allowance(&self) -> usize {
+        match self.key_limit() {
+            0 => usize::MAX,
+            limit => FREE_TOMBSTONE_BYTES.clamp(limit / 16, limit / 2),
+        }
+    }
+
+    /// How many bytes of tombstones wait for an absent node.
+    pub(super) fn tombstone_limit(&self) -> usize {
+        self.tombstone_bytes_max.load(Ordering::Relaxed).min(self.tombstone_allowance())
+    }
+
+    pub(crate) fn set_tombstone_bytes_max(&self, bytes: usize) {
+        self.tombstone_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     /// Whether the keys of this node have reached its limit.
@@ -192,7 +210,7 @@ impl Memory {
         self.is_in_use.fetch_or(is_full, Ordering::Relaxed);
     }
 
-    /// Says whether tombstones have had to stay for some time, as when a member is away. Only then do they count.
+    /// Says whether tombstones have had to stay for some time, as while members change. Only then do they count.
     pub(super) fn set_counts_tombstones(&self, counts: bool) {
         self.counts_tombstones.store(counts, Ordering::Relaxed);
     }

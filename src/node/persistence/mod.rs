@@ -16,10 +16,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::disk::Disk;
-use crate::peer::ReplyHold;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Horizons, ReplyHold};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, NodeTable};
-use crate::version::{LogPosition, Version};
+use crate::version::{Hlc, LogPosition, Version};
 
 pub use disk_thread::DiskThread;
 pub(crate) use reports::LogReports;
@@ -112,6 +113,25 @@ impl Persistence {
         for peer in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
             disk.log_position(peer, *self.peers[peer.as_usize()].position.lock());
         }
+    }
+
+    /// Logs each horizon as the position of a node that cannot exist, which earlier releases keep and pass over.
+    pub(super) fn log_horizons(&self, horizons: &Horizons) {
+        if let Some(disk) = &self.disk
+            && !is_on(Mutation::HorizonIsNotLogged)
+        {
+            for (node, horizon) in horizons.iter() {
+                let position = LogPosition { sequence: horizon.0, ..LogPosition::default() };
+                disk.log_position(NodeNumber(node.0 | NodeNumber::LIMIT), position);
+            }
+        }
+    }
+
+    pub(super) fn loaded_horizons(&self) -> Horizons {
+        let horizon = |(node, position): (&NodeNumber, &LogPosition)| {
+            Some((NodeNumber(node.0.checked_sub(NodeNumber::LIMIT)?), Hlc(position.sequence)))
+        };
+        self.disk.iter().flat_map(|disk| disk.loaded.positions.iter()).filter_map(horizon).collect()
     }
 
     fn set_directory_checked_with(&self, peer: NodeNumber) {

@@ -14,7 +14,7 @@ use crate::peer::{
 use crate::replica::listed;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
-use crate::version::{Hlc, Incarnation, LogPosition};
+use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 /// How long to wait before nodes are asked again whether they have synced: at first, and at most.
 const POLL_FIRST: Duration = Duration::from_millis(1);
@@ -69,6 +69,8 @@ impl LogReports<'_> {
         let (Some(disk), Some(up_to)) = (self.node.persistence.disk(), self.node.persistence.loaded_up_to()) else {
             return false;
         };
+        // Without the horizons that it lacks, this node may also have fetched from an excluded one.
+        let up_to = up_to.max(Version::last_of(self.node.membership.exclusions().applied().highest()));
         let is_due = |&node: &NodeNumber| {
             node != self.node.replica.number
                 && !self.node.persistence.is_directory_checked_with(node)

@@ -11,6 +11,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 use crate::node::Node;
+use crate::node::repair::exclusion::absence;
 use crate::peer::{Health, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, RemovalRequest, RemovedKey};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -146,6 +147,8 @@ pub(super) fn serve(local: &Node, request: RemovalRequest<'_>, now: UnixMs) -> P
         | RemovalRequest::Hold { epoch, .. }
         | RemovalRequest::Drain { epoch, .. }
         | RemovalRequest::Drop { epoch, .. }
+        | RemovalRequest::Absent { epoch, .. }
+        | RemovalRequest::Exclude { epoch, .. }
             if local.membership.stable_epoch() != Some(epoch) =>
         {
             PeerReply::Syncing
@@ -155,6 +158,8 @@ pub(super) fn serve(local: &Node, request: RemovalRequest<'_>, now: UnixMs) -> P
         RemovalRequest::Drain { up_to, .. } => tombstones::begin_drain(local, up_to, now),
         RemovalRequest::Drained { generation } => ready_or_not(tombstones::has_drained(local, generation)),
         RemovalRequest::Drop { positions, keys, .. } => tombstones::drop_proven(local, &positions, &keys, now),
+        RemovalRequest::Absent { nodes, .. } => absence::begin(local, &nodes, now),
+        RemovalRequest::Exclude { horizon, nodes, .. } => absence::exclude(local, &nodes, horizon, now),
         RemovalRequest::Keep { needed, up_to } => ready_or_not(local.memory.keeping.request(needed, up_to)),
         RemovalRequest::Witness(keys) => letters(&keys, |key| witness::witness(replica, key, now) as u8),
     }

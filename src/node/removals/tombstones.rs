@@ -1,10 +1,12 @@
-//! A node's part in the early drop of tombstones, which `repair/early_drop.rs` drives and explains.
+//! A node's part in the early drop of tombstones, which `repair/drop_proof.rs` drives and explains.
 
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
-use crate::peer::{Holding, PeerReply, RemovedKey};
+use crate::peer::{Holding, PeerReply, Release, RemovedKey};
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
@@ -12,36 +14,43 @@ use crate::store::CopyResult;
 use crate::time::UnixMs;
 use crate::version::{LogPosition, Version};
 
-/// So many steps end a drain at once on a node without operations.
-const GENERATIONS_PER_CALL: usize = 3;
-
 pub(super) fn holding(replica: &Replica, RemovedKey { key, version }: RemovedKey<'_>) -> Holding {
-    match replica.store.pin_tombstone(Slot::of_key(key), key, version) {
+    let slot = Slot::of_key(key);
+    match replica.store.pin_tombstone(slot, key, version) {
         Ok(()) => Holding::Held,
+        Err(Some(_)) if replica.store.has_dropped(slot, key, version) && replica.all_have(Release::Fourth) => {
+            Holding::Dropped
+        }
         Err(Some(newest)) if newest < version => Holding::Lacking,
         Err(_) => Holding::Other,
     }
 }
 
-/// Stores a tombstone that is lacking, even if older ones were dropped here: that does not show that this one was.
+/// Stores a tombstone that is lacking.
 pub(super) fn hold(replica: &Replica, tombstone: RemovedKey<'_>, now: UnixMs) -> Holding {
     let RemovedKey { key, version } = tombstone;
     if holding(replica, tombstone) == Holding::Lacking && replica.observe_version(version, None, now).is_ok() {
         let slot = Slot::of_key(key);
         let is_repair = replica.store.is_superseded_by(slot, key, version);
-        // A promise may refuse it, and then it is still lacking.
-        let copied = replica.store.copy_fetched(slot, Record::new(key, None, None), version, now);
-        if is_repair && copied == CopyResult::Newest {
-            replica.convergence.repairs_by_anti_entropy.fetch_add(1, Ordering::Relaxed);
+        match replica.store.copy_fetched(slot, Record::new(key, None, None), version, now) {
+            CopyResult::Newest if is_repair => {
+                replica.convergence.repairs_by_anti_entropy.fetch_add(1, Ordering::Relaxed);
+            }
+            // A minimum ballot would refuse it for ever.
+            CopyResult::NeedsRefresh(_) => replica.forwarded.refresh(vec![Bytes::copy_from_slice(key)]),
+            CopyResult::Newest | CopyResult::Older(_) | CopyResult::Conflict(_) => {}
         }
     }
     holding(replica, tombstone)
 }
 
-/// Serves [`RemovalRequest::Drain`](crate::peer::RemovalRequest). Hints that wait are delivered first, not given up.
+/// Serves [`RemovalRequest::Drain`](crate::peer::RemovalRequest). Hints that wait are delivered first, unless their replica is absent.
 pub(super) fn begin_drain(local: &Node, up_to: Version, now: UnixMs) -> PeerReply {
     let replica = &local.replica;
-    let is_owed = |node: NodeNumber| !replica.is_linked(node) || replica.hint_status(node).count > 0;
+    let is_owed = |node: NodeNumber| {
+        local.membership.exclusions().absence(node).is_none()
+            && (!replica.is_linked(node) || replica.hint_status(node).count > 0)
+    };
     if let Err(refusal) = replica.observe_version(up_to, None, now) {
         return refusal;
     }
@@ -61,8 +70,7 @@ pub(super) fn has_drained(local: &Node, generation: u64) -> bool {
     if is_on(Mutation::EarlyDropWithoutDrain) {
         return true;
     }
-    (0..GENERATIONS_PER_CALL).any(|_| replica.topology.advance_generation() >= generation)
-        && !local.repairs.has_fetch_before(generation)
+    replica.topology.reaches_generation(generation) && !local.repairs.has_fetch_before(generation)
 }
 
 /// Drops tombstones that are proven useless. From now on a directory from before the `positions` is outdated.

@@ -291,7 +291,7 @@ impl AntiEntropy {
         let (earlier, later) = due.split_at(due.partition_point(|&slot| slot < resume));
         let slots = [later, earlier].concat();
         let wanted = slots.iter().map(|&slot| (slot, Incarnation::default()));
-        let results = self.fetcher.fetch_slots(node, wanted, deadline).await;
+        let results = self.fetcher.fetch_slots(node, wanted, Some(deadline)).await;
         let PeerComparison { mismatches, resume, .. } = &mut self.comparisons[other];
         for (slot, result) in slots.iter().zip(&results) {
             let records = if let FetchResult::Merged(records) = *result { records } else { 0 };

@@ -217,7 +217,7 @@ impl CatchUpState {
         let wanted: Vec<_> = slots.iter().map(merged).collect();
         let mut rest = wanted.as_slice();
         while !rest.is_empty() && self.peers.link_state(node) == LinkState::Up {
-            let results = self.fetcher.fetch_slots(node, rest.iter().copied(), Instant::now() + PORTION).await;
+            let results = self.fetcher.fetch_slots(node, rest.iter().copied(), Some(Instant::now() + PORTION)).await;
             for (&(slot, _), &result) in rest.iter().zip(&results) {
                 changed |= self.record(slot, node, result, Instant::now());
             }

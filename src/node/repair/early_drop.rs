@@ -1,16 +1,6 @@
-//! Drops tombstones within a second or so, while all members are well.
+//! Drops tombstones within a second or so: finds them, batch by batch, and has them proven useless (`drop_proof.rs`).
 //!
-//! The proof by digests waits until no hint or message can be left, which takes minutes, and needs slots that nobody
-//! writes. This one asks instead of waiting, and goes key by key. One replica takes these steps for a batch of tombstones:
-//!
-//! 1. *Every replica holds each tombstone* as the committed, newest record of its key. So none has an older value.
-//! 2. *Every member drains:* it moves its clock past the tombstones, sends no older hint any more, and finishes the
-//!    operations and fetches that it has begun. So nobody carries an older value, and nobody can read one any more.
-//! 3. *Every replica syncs its log.* So no disk has an older value, except in a directory that is known to be outdated.
-//! 4. Every replica drops the tombstones. Its slots refuse what still arrives of the operations that have ended.
-//!
-//! A replica that restarts before step 3 has ended may have fetched an older value, so then nothing is dropped.
-//! `docs/internals/repair.md` goes through all ways by which a value could return.
+//! While a member is absent they wait for it, up to a limit. Then they are dropped without it (`exclusion/mod.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +8,14 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use crate::mutation::{Mutation, is_on};
+use super::drop_proof::{DropProof, drain_time};
+use super::exclusion::absence::may_exclude;
 use crate::node::removals::REQUEST_BYTES_MAX;
-use crate::node::{LogReports, Node, Removals};
-use crate::peer::{DiskRequest, Holding, LogState, NodeCommunicator, PeerReply, RemovalRequest, RemovedKey};
+use crate::node::{Node, Removals};
+use crate::peer::{NodeCommunicator, RemovedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
-use crate::vec_map::VecMap;
-use crate::version::{Incarnation, LogPosition};
 
 /// A batch takes no further slot once its tombstones have so many bytes, and about as many of one slot.
 const BATCH_BYTES: usize = 8 << 20;
@@ -39,11 +28,6 @@ const SPARSE_RECORDS: usize = 20_000;
 const STEP_RECORDS: usize = 4096;
 /// A tombstone is left alone for this fraction of `request_timeout`, in which its write reaches all replicas.
 const AGE_DIVISOR: u32 = 10;
-/// How long a drain may take, in `request_timeout`s. If batches fail for as long, the node reports that it is stalled.
-const DRAIN_TIMEOUTS: u32 = 3;
-
-/// The process of each replica that has confirmed tombstones.
-type Holders = VecMap<NodeNumber, Incarnation>;
 
 /// Finds tombstones and proves them useless.
 pub(super) struct EarlyDrop {
@@ -106,42 +90,47 @@ impl EarlyDrop {
         self.replica.config.request_timeout() / AGE_DIVISOR
     }
 
-    fn drain_time(&self) -> Duration {
-        self.replica.config.request_timeout() * DRAIN_TIMEOUTS
-    }
-
-    /// Tells the node whether its tombstones count toward `maxmemory`.
+    /// Tells the node whether its tombstones count toward `maxmemory`: they do once batches have failed for as long as a drain may take.
     fn report(&mut self, has_succeeded: bool) {
         self.failing_since = (!has_succeeded).then(|| self.failing_since.unwrap_or_else(Instant::now));
-        let is_stalled = self.failing_since.is_some_and(|since| since.elapsed() >= self.drain_time());
+        let is_stalled = self.failing_since.is_some_and(|since| since.elapsed() >= drain_time(&self.replica));
         self.local.memory.set_counts_tombstones(is_stalled);
     }
 
     /// Takes all steps for one batch. Returns the bytes of what was dropped; `None` if a member has not done its part.
     async fn drop_batch(&mut self) -> Option<usize> {
         let replica = &self.replica;
-        let is_well =
-            |node| self.removals().can_ask(node) && (node == replica.number || !replica.is_peer_syncing(node));
-        let epoch = self.local.membership.stable_epoch().filter(|_| replica.topology.numbers().all(is_well))?;
-        let found = self.find_tombstones().await;
-        let keys = found.iter().map(|record| RemovedKey { key: record.key(), version: record.version() }).collect();
-        let mut holders = Holders::new();
-        let keys = self.held_everywhere(epoch, keys, &mut holders).await?;
-        if keys.is_empty() {
+        let epoch = self.local.membership.stable_epoch()?;
+        let (present, absent): (Vec<_>, Vec<_>) =
+            replica.topology.numbers().partition(|&node| self.removals().can_ask(node));
+        if present.iter().any(|&node| node != replica.number && replica.is_peer_syncing(node))
+            || !absent.is_empty() && !may_exclude(replica, &absent)
+        {
+            return None;
+        }
+        if self.waits_for(&absent) {
             return Some(0);
         }
-        self.drain_members(epoch, &keys, &holders).await?;
-        let positions = self.durable_positions(&holders).await?;
-        // A replica that misses this finds its tombstones as leftovers.
-        let request = |keys| RemovalRequest::Drop { epoch, positions: positions.clone(), keys };
-        self.removals().ask_replicas(&keys, request).await;
-        Some(keys.iter().map(|key| tombstone_bytes(key.key)).sum())
+        let found = self.find_tombstones(&absent).await;
+        if found.is_empty() {
+            return Some(0);
+        }
+        let keys = found.iter().map(|record| RemovedKey { key: record.key(), version: record.version() }).collect();
+        let dropped = DropProof::new(self.removals(), epoch, absent).run(keys).await?;
+        Some(dropped.iter().map(|key| tombstone_bytes(key.key)).sum())
     }
 
-    /// The next batch: tombstones of the slots whose first replica this node is, and older ones of its other slots.
-    async fn find_tombstones(&mut self) -> Vec<StoredRecord> {
+    /// Whether tombstones stay for one of the `absent` nodes. Once any member has had too many, none stay any more.
+    fn waits_for(&self, absent: &[NodeNumber]) -> bool {
+        let bytes = || Slot::all().map(|slot| self.replica.store.estimate_tombstone_bytes(slot)).sum::<usize>();
+        absent.iter().any(|&node| !self.local.membership.is_excluded(node))
+            && bytes() <= self.local.memory.tombstone_limit()
+    }
+
+    /// The next batch: tombstones of the slots whose first present replica this node is, and older ones of its other slots.
+    async fn find_tombstones(&mut self, absent: &[NodeNumber]) -> Vec<StoredRecord> {
         let (replica, now) = (Arc::clone(&self.replica), Instant::now());
-        let leftover_age = (now >= self.leftovers_at).then(|| self.drain_time() + 2 * self.interval);
+        let leftover_age = (now >= self.leftovers_at).then(|| drain_time(&replica) + 2 * self.interval);
         if leftover_age.is_some() {
             self.leftovers_at = now + self.interval;
         }
@@ -153,7 +142,8 @@ impl EarlyDrop {
             if tombstones == 0 {
                 continue;
             }
-            let is_first = replica.topology.replicas(slot).as_slice().first() == Some(&replica.number);
+            let is_first =
+                replica.topology.replicas(slot).iter().find(|node| !absent.contains(node)) == Some(&replica.number);
             let Some(age) = is_first.then(|| self.min_age()).or(leftover_age) else { continue };
             let is_sparse = tombstones * SPARSE_DIVISOR < records;
             if bytes >= BATCH_BYTES || is_sparse && sparse_records >= SPARSE_RECORDS {
@@ -178,95 +168,6 @@ impl EarlyDrop {
         }
         self.resume = first_skipped.unwrap_or(self.resume);
         found
-    }
-
-    /// Step 1. Returns the tombstones that all their replicas hold. One is passed to a replica that lacks it only if no
-    /// other has something else: it may stand for a value that has expired by a wrong clock.
-    async fn held_everywhere<'k>(
-        &self,
-        epoch: u64,
-        keys: Vec<RemovedKey<'k>>,
-        holders: &mut Holders,
-    ) -> Option<Vec<RemovedKey<'k>>> {
-        let (mut held, lacking) = self.ask_holders(keys, |keys| RemovalRequest::Check { epoch, keys }, holders).await?;
-        held.extend(self.ask_holders(lacking, |keys| RemovalRequest::Hold { epoch, keys }, holders).await?.0);
-        Some(held)
-    }
-
-    /// Returns the tombstones that all replicas hold, and those that some merely lack. `None` if a replica has not
-    /// replied, or has restarted.
-    async fn ask_holders<'k>(
-        &self,
-        keys: Vec<RemovedKey<'k>>,
-        request: impl Fn(Vec<RemovedKey<'k>>) -> RemovalRequest<'k>,
-        holders: &mut Holders,
-    ) -> Option<(Vec<RemovedKey<'k>>, Vec<RemovedKey<'k>>)> {
-        let replies = self.removals().ask_replicas(&keys, request).await;
-        if replies.len() != keys.len() * usize::from(self.replica.topology.quorum.replicas) {
-            return None;
-        }
-        let mut states = vec![Holding::Held; keys.len()];
-        for reply in replies {
-            if *holders.get_or_insert_with(reply.node, || reply.incarnation) != reply.incarnation {
-                return None;
-            }
-            let state = &mut states[reply.position];
-            if reply.letter != Holding::Held as u8 && *state != Holding::Other && !is_on(Mutation::EarlyDropUnconfirmed)
-            {
-                *state = if reply.letter == Holding::Lacking as u8 { Holding::Lacking } else { Holding::Other };
-            }
-        }
-        let those =
-            |wanted| keys.iter().zip(&states).filter(|(_, state)| **state == wanted).map(|(key, _)| *key).collect();
-        Some((those(Holding::Held), those(Holding::Lacking)))
-    }
-
-    /// Step 2. `None` if a member has not drained in time, or has restarted.
-    async fn drain_members(&self, epoch: u64, keys: &[RemovedKey<'_>], holders: &Holders) -> Option<()> {
-        let (replica, deadline) = (&self.replica, Instant::now() + self.drain_time());
-        let up_to = keys.iter().map(|key| key.version).max()?;
-        let mut processes = holders.clone();
-        let mut requests: Vec<_> =
-            replica.topology.numbers().map(|node| (node, RemovalRequest::Drain { epoch, up_to })).collect();
-        while !requests.is_empty() {
-            let count = requests.len();
-            let replies = self.removals().ask_until_ready(std::mem::take(&mut requests), deadline).await;
-            if replies.len() != count || Instant::now() > deadline {
-                return None;
-            }
-            for reply in replies {
-                match reply.reply {
-                    _ if *processes.get_or_insert_with(reply.node, || reply.incarnation) != reply.incarnation => {
-                        return None;
-                    }
-                    PeerReply::Ok => {}
-                    PeerReply::Integer(generation) => {
-                        requests.push((reply.node, RemovalRequest::Drained { generation }));
-                    }
-                    _ => return None,
-                }
-            }
-        }
-        Some(())
-    }
-
-    /// Step 3. Returns how far each replica's log is durable; `None` if one has not synced, or has restarted.
-    async fn durable_positions(&self, holders: &Holders) -> Option<Vec<(NodeNumber, LogPosition)>> {
-        let (replica, logs) = (&self.replica, LogReports { node: &self.local, peers: &*self.peers });
-        let nodes: Vec<NodeNumber> = holders.keys().copied().collect();
-        let mut reports = logs.gather(&nodes, DiskRequest::Report).await;
-        let with_log: Vec<_> =
-            reports.iter().filter(|(_, it)| it.log != LogState::Off).map(|(node, _)| *node).collect();
-        if reports.len() == nodes.len() && !with_log.is_empty() && !is_on(Mutation::ProofIgnoresDisk) {
-            let deadline = Instant::now() + replica.config.request_timeout();
-            if logs.sync(&with_log, deadline).await.len() != with_log.len() {
-                return None;
-            }
-            reports = logs.gather(&nodes, DiskRequest::Report).await;
-        }
-        let is_same = |node, incarnation| holders.get(&node) == Some(&incarnation);
-        reports.retain(|(node, report)| is_same(*node, report.current.incarnation));
-        (reports.len() == nodes.len()).then(|| reports.iter().map(|(node, report)| (*node, report.durable)).collect())
     }
 }
 

@@ -3,7 +3,9 @@
 pub mod anti_entropy;
 pub(super) mod catch_up;
 mod compare;
+mod drop_proof;
 mod early_drop;
+pub(super) mod exclusion;
 pub(super) mod fetch;
 mod lag;
 mod progress;

@@ -2,8 +2,8 @@
 //!
 //! A tombstone must stay as long as an older value of its key may turn up: at a replica that was unreachable, in a
 //! hint, or in a late message. The usual grace period brings deleted keys back whenever a replica was unreachable for
-//! longer. So age alone drops nothing here; it takes a proof, and there are two. `early_drop.rs` has the quick one,
-//! for which all members must be well and know it. This one needs only the digests of a slot's replicas. Let `d` be a
+//! longer. So age alone drops nothing here; it takes a proof, and there are two. `drop_proof.rs` has the quick one,
+//! for which all members must be well or excluded. This one needs only the digests of a slot's replicas. Let `d` be a
 //! tombstone of this node, and `x` an older value of the same key.
 //!
 //! 1. *No message brings `x`.* A coordinator gives up a hint with `x` after `hint_ttl_ms`, and no message is in flight

@@ -9,7 +9,7 @@ use std::fmt;
 use crate::codec::reply;
 use crate::flush::{FlushMarkers, MarkerSet};
 use crate::peer::messages::wire::{bulk_number, excerpt, parse_incarnation, parse_number};
-use crate::peer::{Capabilities, HandshakeError, History, Release, SyncState};
+use crate::peer::{Capabilities, HandshakeError, History, Horizons, Release, SyncState};
 use crate::ring::NodeId;
 use crate::topology::ClusterId;
 use crate::version::Incarnation;
@@ -26,7 +26,7 @@ const FIELDS_MAX: usize = 256;
 
 /// The first message of a connecting node: `RHELLO protocol n cluster name node id start n fingerprint hex state
 /// blank|syncing|caught-up flushed version decided version speaks n features name,.. [secret s] [topology json] [cluster_id n]
-/// [history n,n,n] [setting.name value ..]`. Unknown fields are ignored.
+/// [history n,n,n] [horizons n:n,..] [setting.name value ..]`. Unknown fields are ignored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hello {
     /// The cluster's name.
@@ -35,6 +35,8 @@ pub struct Hello {
     pub cluster_id: Option<ClusterId>,
     /// Where the sender's data come from, unless its release is not supported.
     pub history: Option<History>,
+    /// The horizons that the sender has acted on.
+    pub horizons: Horizons,
     /// The sender.
     pub node: NodeId,
     /// [`BASE_PROTOCOL`](crate::peer::BASE_PROTOCOL) of the sender.
@@ -71,6 +73,7 @@ impl Hello {
             + usize::from(self.topology.is_some())
             + usize::from(self.cluster_id.is_some())
             + usize::from(self.history.is_some())
+            + usize::from(!self.horizons.is_empty())
             + self.settings.len()
             + further.len();
         reply::array(out, 1 + 2 * fields);
@@ -112,6 +115,10 @@ impl Hello {
         if let Some(history) = self.history {
             reply::bulk(out, b"history");
             reply::bulk(out, history.to_text().as_bytes());
+        }
+        if !self.horizons.is_empty() {
+            reply::bulk(out, b"horizons");
+            reply::bulk(out, self.horizons.to_text().as_bytes());
         }
         for word in further.as_flattened() {
             reply::bulk(out, word);
@@ -155,6 +162,10 @@ impl Hello {
             history: field("history")
                 .map(|[_, history]| History::parse(history).ok_or_else(|| malformed("history")))
                 .transpose()?,
+            horizons: match field("horizons") {
+                Some([_, text]) => Horizons::parse(text).ok_or_else(|| malformed("horizons"))?,
+                None => Horizons::default(),
+            },
             node: NodeId::from(text(needed("node")?)?.as_str()),
             incarnation: parse_incarnation(needed("start")?).ok_or_else(|| malformed("start"))?,
             fingerprint: parse_fingerprint(needed("fingerprint")?)?,
@@ -181,6 +192,7 @@ impl fmt::Debug for Hello {
             .field("cluster", &self.cluster)
             .field("cluster_id", &self.cluster_id)
             .field("history", &self.history)
+            .field("horizons", &self.horizons)
             .field("node", &self.node)
             .field("protocol_version", &self.protocol_version)
             .field("capabilities", &self.capabilities)
@@ -254,6 +266,7 @@ mod tests {
             let sent = Hello {
                 topology: Some(b"{}".to_vec()),
                 cluster_id: ClusterId::new(fingerprint % 3),
+                horizons: Horizons::default(),
                 history: (fingerprint % 2 == 0).then(|| History { counted: incarnation, ..History::default() }),
                 cluster, node, protocol_version, capabilities, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
             };

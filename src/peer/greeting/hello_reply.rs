@@ -10,7 +10,7 @@ use super::hello::malformed;
 use crate::codec::{ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::peer::messages::wire::{bulk_number, parse_incarnation, parse_number};
-use crate::peer::{Capabilities, HandshakeError, Release, SyncState};
+use crate::peer::{Capabilities, HandshakeError, Horizons, Release, SyncState};
 use crate::ring::NodeId;
 use crate::time::UnixMs;
 use crate::topology::ClusterId;
@@ -23,10 +23,11 @@ const PROTOCOL_5_PARTS: usize = 9;
 /// The position of the changes of users, behind `speaks` and `features`.
 const USERS_PART: usize = PROTOCOL_5_PARTS + 2;
 const CLUSTER_ID_PART: usize = USERS_PART + 1;
+const HORIZONS_PART: usize = CLUSTER_ID_PART + 1;
 
 /// The reply to an accepted [`Hello`](crate::peer::Hello): an array of bulk strings, `WELCOME` and the fields in order. The
 /// capabilities take two elements, like `speaks` and `features`.
-/// The changes of users may follow, and then the cluster's id. Further elements are ignored.
+/// The changes of users may follow, then the cluster's id or 0, and then the horizons. Further elements are ignored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HelloReply {
     /// The node that replies. The connecting node checks that it is the expected one.
@@ -48,6 +49,8 @@ pub struct HelloReply {
     pub capabilities: Capabilities,
     /// The cluster's id, if the replying node knows it.
     pub cluster_id: Option<ClusterId>,
+    /// The horizons that the connecting node must have acted on, and no others.
+    pub horizons: Horizons,
 }
 
 impl HelloReply {
@@ -58,8 +61,10 @@ impl HelloReply {
 
     /// The same with the changes of users as a further element, if there are any.
     pub(super) fn encode_with_users(&self, users: &[u8], out: &mut Vec<u8>) {
-        let has_users = !users.is_empty() || self.cluster_id.is_some();
-        let further = usize::from(has_users) + usize::from(self.cluster_id.is_some());
+        let has_horizons = !self.horizons.is_empty();
+        let has_id = self.cluster_id.is_some() || has_horizons;
+        let has_users = !users.is_empty() || has_id;
+        let further = usize::from(has_users) + usize::from(has_id) + usize::from(has_horizons);
         reply::array(out, USERS_PART + further);
         reply::bulk(out, WELCOME);
         reply::bulk(out, self.node.as_str().as_bytes());
@@ -75,8 +80,11 @@ impl HelloReply {
         if has_users {
             reply::bulk(out, users);
         }
-        if let Some(id) = self.cluster_id {
-            bulk_number(id.get(), out);
+        if has_id {
+            bulk_number(self.cluster_id.map_or(0, ClusterId::get), out);
+        }
+        if has_horizons {
+            reply::bulk(out, self.horizons.to_text().as_bytes());
         }
     }
 
@@ -118,6 +126,10 @@ impl HelloReply {
             sync_state: SyncState::parse(sync_state)?,
             flush_markers: FlushMarkers::parse(started, committed)?,
             cluster_id: parts.get(CLUSTER_ID_PART).and_then(|id| ClusterId::parse(id)),
+            horizons: match parts.get(HORIZONS_PART) {
+                Some(text) => Horizons::parse(text)?,
+                None => Horizons::default(),
+            },
             capabilities: match further {
                 [] => Capabilities::UNSTATED,
                 [speaks, further @ ..] => Capabilities {
@@ -172,6 +184,7 @@ mod tests {
                 flush_markers: FlushMarkers { started: markers[0].into(), committed: markers[1].into() },
                 capabilities: Capabilities { newest_protocol, release: Release::CURRENT },
                 cluster_id: ClusterId::new(numbers[0] % 3),
+                horizons: (0..).map(crate::ring::NodeNumber).zip(numbers.map(Hlc)).take(state_index).collect(),
             };
             let mut bytes = Vec::new();
             sent.encode(&mut bytes);

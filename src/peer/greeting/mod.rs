@@ -6,5 +6,6 @@ pub(super) mod handshake;
 pub(super) mod hello;
 pub(super) mod hello_reply;
 pub(super) mod history;
+pub(super) mod horizons;
 pub(super) mod probe;
 pub(super) mod secret_proof;

@@ -14,6 +14,7 @@ pub(crate) const SETTLING: &str = include_str!("../../../tests/golden/settling.t
 pub(crate) const DATABASE_FLUSHES: &str = include_str!("../../../tests/golden/database-flushes.txt");
 pub(crate) const KEYED_DIGESTS: &str = include_str!("../../../tests/golden/keyed-digests.txt");
 pub(crate) const CLUSTER_ID: &str = include_str!("../../../tests/golden/cluster-id.txt");
+pub(crate) const HORIZONS: &str = include_str!("../../../tests/golden/horizons.txt");
 pub(crate) const PUBSUB: &str = include_str!("../../../tests/golden/pubsub.txt");
 pub(crate) const DISK: &str = include_str!("../../../tests/golden/disk.txt");
 pub(crate) const SERVER: &str = include_str!("../../../tests/golden/server.txt");

@@ -22,8 +22,8 @@ use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND,
-    PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
+    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, HORIZONS, KEYED_DIGESTS, LEDGER, MEMBERSHIP,
+    ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -251,6 +251,7 @@ fn hellos() -> Vec<(&'static str, Hello)> {
     let plain = Hello {
         topology: None,
         cluster_id: None,
+        horizons: crate::peer::Horizons::default(),
         history: None,
         cluster: "test".into(),
         node: NodeId::from("node-1"),
@@ -269,6 +270,7 @@ fn hellos() -> Vec<(&'static str, Hello)> {
 fn hello_replies() -> Vec<(&'static str, HelloReply)> {
     let hello_reply = HelloReply {
         cluster_id: None,
+        horizons: crate::peer::Horizons::default(),
         node: NodeId::from("node-2"),
         incarnation: Incarnation::new(7),
         known_incarnation: Incarnation::new(6),
@@ -483,6 +485,20 @@ fn messages_with_the_id_of_the_cluster_keep_their_bytes() {
     let report = PeerReply::Disk(Box::new(DiskReport { cluster_id, ..DiskReport::default() }));
     let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
     assert_golden(CLUSTER_ID, "reply:", &[("report", report)], PeerReply::encode, read);
+}
+
+#[test]
+fn messages_about_horizons_keep_their_bytes() {
+    let nodes = vec![NodeNumber(1), NodeNumber(2)];
+    let horizons = || nodes.iter().copied().zip([Hlc(5), Hlc(9)]).collect();
+    let before = |name: &str| bytes_of(lines(CLUSTER_ID)[name]);
+    let hello = Hello { horizons: horizons(), ..hello_in(&before("hello:id")) };
+    assert_golden(HORIZONS, "hello:", &[("horizons", hello)], Hello::encode, hello_in);
+    let hello_reply = HelloReply { horizons: horizons(), ..hello_reply_in(&before("welcome:id")) };
+    assert_golden(HORIZONS, "welcome:", &[("horizons", hello_reply)], HelloReply::encode, hello_reply_in);
+    let absent = PeerRequest::Removal(RemovalRequest::Absent { epoch: 4, nodes: nodes.clone() });
+    let exclude = PeerRequest::Removal(RemovalRequest::Exclude { epoch: 4, horizon: Hlc(9), nodes });
+    assert_golden_requests(HORIZONS, "request:", vec![("absent", absent), ("exclude", exclude)]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::wire::{
 };
 use crate::codec::reply;
 use crate::ring::NodeNumber;
-use crate::version::{Incarnation, LogPosition, Version};
+use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 const NAME: &[u8] = b"RREMOVAL";
 const CHECK: &[u8] = b"CHECK";
@@ -14,6 +14,8 @@ const HOLD: &[u8] = b"HOLD";
 const DRAIN: &[u8] = b"DRAIN";
 const DRAINED: &[u8] = b"DRAINED";
 const DROP: &[u8] = b"DROP";
+const ABSENT: &[u8] = b"ABSENT";
+const EXCLUDE: &[u8] = b"EXCLUDE";
 const KEEP: &[u8] = b"KEEP";
 const WITNESS: &[u8] = b"WITNESS";
 
@@ -68,6 +70,24 @@ pub enum RemovalRequest<'a> {
         /// The tombstones.
         keys: Vec<RemovedKey<'a>>,
     },
+    /// Tombstones are about to be dropped without these nodes: `RREMOVAL ABSENT epoch [node ...]`. Once the receiver can do
+    /// without their records, the reply is the time since which it has refused them.
+    Absent {
+        /// The sender's epoch.
+        epoch: u64,
+        /// The members that the sender cannot reach.
+        nodes: Vec<NodeNumber>,
+    },
+    /// Raises the horizons of these nodes: `RREMOVAL EXCLUDE epoch horizon [node ...]`. The reply is `+OK` if the receiver
+    /// has refused them since that time.
+    Exclude {
+        /// The sender's epoch.
+        epoch: u64,
+        /// No tombstone that is about to be dropped is later.
+        horizon: Hlc,
+        /// The absent members.
+        nodes: Vec<NodeNumber>,
+    },
     /// The sender is about to evict old keys, so the receiver is to write those again that were read there:
     /// `RREMOVAL KEEP needed up_to`. The reply is `+OK` if it has lately done so up to `needed`.
     Keep {
@@ -87,10 +107,20 @@ pub enum RemovalRequest<'a> {
 pub enum Holding {
     /// It is the key's newest record, and cannot be reverted.
     Held = b'h',
+    /// The key has no record, and its slot refuses all that the tombstone would.
+    Dropped = b'd',
     /// The key has an older record, or none.
     Lacking = b'l',
     /// The key has a newer record, a value that has not expired here, or an undecided transaction.
     Other = b'o',
+}
+
+impl Holding {
+    /// Reads a letter. An unknown one says nothing.
+    pub(crate) fn of(letter: u8) -> Self {
+        let known = [Self::Held, Self::Dropped, Self::Lacking];
+        known.into_iter().find(|&holding| holding as u8 == letter).unwrap_or(Self::Other)
+    }
 }
 
 /// What a replica knows of a value that is gone at another, as its letter in the reply to [`RemovalRequest::Witness`].
@@ -130,6 +160,10 @@ impl<'a> RemovalRequest<'a> {
                 let numbers: Vec<u64> = [*epoch, positions.len() as u64].into_iter().chain(triples).collect();
                 encode(DROP, &numbers, &[], keys, out);
             }
+            Self::Absent { epoch, nodes } => encode(ABSENT, &with_nodes(&[*epoch], nodes), &[], &[], out),
+            Self::Exclude { epoch, horizon, nodes } => {
+                encode(EXCLUDE, &with_nodes(&[*epoch, horizon.0], nodes), &[], &[], out);
+            }
             Self::Keep { needed, up_to } => encode(KEEP, &[], &[*needed, *up_to], &[], out),
             Self::Witness(keys) => encode(WITNESS, &[], &[], keys, out),
         }
@@ -147,6 +181,10 @@ impl<'a> RemovalRequest<'a> {
                 let (positions, keys) = rest.split_at_checked(words).ok_or_else(|| wrong_arguments(NAME))?;
                 let positions = positions.as_chunks().0.iter().map(parse_position).collect::<Result<_, _>>()?;
                 Ok(Self::Drop { epoch: number(epoch)?, positions, keys: parse_keys(keys)? })
+            }
+            [ABSENT, epoch, ref nodes @ ..] => Ok(Self::Absent { epoch: number(epoch)?, nodes: parse_nodes(nodes)? }),
+            [EXCLUDE, epoch, horizon, ref nodes @ ..] => {
+                Ok(Self::Exclude { epoch: number(epoch)?, horizon: Hlc(number(horizon)?), nodes: parse_nodes(nodes)? })
             }
             [KEEP, needed, up_to] => Ok(Self::Keep { needed: parse_version(needed)?, up_to: parse_version(up_to)? }),
             [WITNESS, ref keys @ ..] => parse_keys(keys).map(Self::Witness),
@@ -171,6 +209,14 @@ fn encode(word: &[u8], numbers: &[u64], versions: &[Version], keys: &[RemovedKey
     }
 }
 
+fn with_nodes(numbers: &[u64], nodes: &[NodeNumber]) -> Vec<u64> {
+    numbers.iter().copied().chain(nodes.iter().map(|node| node.0.into())).collect()
+}
+
+fn parse_nodes(words: &[&[u8]]) -> Result<Vec<NodeNumber>, ParseError> {
+    words.iter().map(|word| number(word).map(NodeNumber)).collect()
+}
+
 fn number<T: TryFrom<u64>>(text: &[u8]) -> Result<T, ParseError> {
     parse_number(text).and_then(|number| number.try_into().ok()).ok_or_else(|| wrong_argument("number", text))
 }
@@ -193,7 +239,6 @@ mod tests {
     use super::*;
     use crate::codec::{DecodeLimits, RequestDecoder};
     use crate::peer::PeerRequest;
-    use crate::version::Hlc;
 
     #[test]
     fn requests_survive_a_round_trip() {

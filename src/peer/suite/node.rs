@@ -111,6 +111,7 @@ impl LocalNode for TestNode {
         check_compatible(&self.hello, theirs)?;
         let hello_reply = HelloReply {
             cluster_id: None,
+            horizons: crate::peer::Horizons::default(),
             node: self.hello.node.clone(),
             incarnation: self.hello.incarnation,
             known_incarnation: Incarnation::default(),

@@ -132,7 +132,7 @@ impl LinkStatusCell {
     /// The fault with which the connection ends, once after [`Self::reconnect`].
     pub(in crate::peer) fn take_reconnect(&self) -> Option<LinkFault> {
         let is_outdated = self.is_outdated.swap(false, Ordering::AcqRel);
-        is_outdated.then(|| LinkFault::Lost("the peer has raised its start number since the handshake".to_owned()))
+        is_outdated.then(|| LinkFault::Lost("a node has changed since the handshake".to_owned()))
     }
 
     /// Waits before the peer is dialled again. [`Self::dial_now`] ends the wait.

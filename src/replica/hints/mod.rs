@@ -101,6 +101,8 @@ impl Hints {
     pub(crate) fn raise_floor(&self, version: Version) {
         let mut floor = self.floor.lock();
         *floor = version.max(*floor);
+        drop(floor);
+        self.drop_older_than(version);
     }
 
     /// Whether this node keeps hints.

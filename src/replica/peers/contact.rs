@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::peer_capabilities::{HandshakeMessage, PeerCapabilities};
 use crate::clock::latest_possible;
-use crate::peer::{HandshakeError, Hello, HelloReply, SyncState, Watermark};
+use crate::peer::{HandshakeError, Hello, HelloReply, Horizons, SyncState, Watermark};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -60,6 +60,7 @@ impl Replica {
         peer: NodeNumber,
         known_incarnation: Incarnation,
         cluster_id: Option<ClusterId>,
+        horizons: Horizons,
     ) -> HelloReply {
         let incarnation = self.incarnation();
         self.peers[peer.as_usize()].our_incarnation.store(incarnation.get(), Ordering::Release);
@@ -73,6 +74,7 @@ impl Replica {
             flush_markers: self.store.flush_markers(),
             capabilities: self.capabilities,
             cluster_id,
+            horizons,
         }
     }
 

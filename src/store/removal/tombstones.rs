@@ -17,6 +17,9 @@ use crate::store::writes::commit::SlotContext;
 use crate::time::UnixMs;
 use crate::version::Version;
 
+/// So many records of a slot are searched for a tombstone whose size stands for all.
+const SAMPLED_RECORDS: usize = 32;
+
 /// Which tombstones may be deleted.
 #[derive(Clone, Copy, Debug)]
 pub struct GcPolicy {
@@ -119,6 +122,29 @@ impl LocalKvStore {
             let Page { records, visited, next } = table.records.tombstone_page(from);
             (records.into_iter().filter(is_due).cloned().collect(), visited, next)
         })
+    }
+
+    /// About how much memory the tombstones of a slot take. It needs no count of memory, which would slow down writes.
+    pub(crate) fn estimate_tombstone_bytes(&self, slot: Slot) -> usize {
+        let (tombstones, _) = self.tombstones_and_records(slot);
+        if tombstones == 0 {
+            return 0;
+        }
+        let table = self.slots[slot.as_usize()].lock();
+        let sample = || table.records.iter().take(SAMPLED_RECORDS);
+        let typical = sample().find(|record| record.is_tombstone()).or_else(|| sample().next());
+        typical.map_or(0, |record| tombstones * StoredRecord::footprint(record.key().len(), 0, true))
+    }
+
+    /// Lets a slot refuse late messages as if it had dropped a tombstone of this version.
+    pub(crate) fn note_dropped_tombstones(&self, slot: Slot, up_to: Version) {
+        self.slots[slot.as_usize()].lock().raise_gc_version(up_to);
+    }
+
+    /// Whether a key has no record, and refuses late messages up to `version` all the same.
+    pub(crate) fn has_dropped(&self, slot: Slot, key: &[u8], version: Version) -> bool {
+        let table = self.slots[slot.as_usize()].lock();
+        table.newest(self.hashed(key)).is_none() && table.gc_version() >= version
     }
 
     /// Keeps the tombstone of `version` from being reverted, if it is the key's newest record.

@@ -54,6 +54,11 @@ impl MinBallots {
         self.by_slot[slot.as_usize()].fetch_max(time.0, Ordering::AcqRel);
     }
 
+    pub(super) fn clear(&self) {
+        self.by_key.lock().clear();
+        self.by_slot.iter().for_each(|time| time.store(0, Ordering::Release));
+    }
+
     /// From now on keeps minimum ballots by key, or gives those of keys to their slots.
     pub(super) fn keep_by_key(&self, is_by_key: bool) {
         let mut by_key = self.by_key.lock();

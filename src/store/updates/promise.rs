@@ -422,6 +422,14 @@ impl LocalKvStore {
         self.promises.raise_global_min_ballot(min_ballot);
     }
 
+    /// Keeps of all promises only what a restart would: one minimum ballot for new writes. The others would refuse the copies of a catch-up.
+    pub(crate) fn forget_promises(&self) {
+        let promises = &self.promises;
+        promises.raise_global_min_ballot(Hlc(promises.max_ballot.load(Ordering::Acquire)));
+        promises.shards.iter().for_each(|shard| promises.retain(&mut shard.lock(), |_| false));
+        promises.min_ballots.clear();
+    }
+
     /// The ballot for which a new write of `version`, which is not here yet, has to be refused.
     #[inline]
     pub(in crate::store) fn write_conflict(

@@ -43,8 +43,12 @@ impl Client {
                 reply::bulk(&mut out, word.as_bytes());
             }
         }
+        self.send_bytes(&out);
+    }
+
+    pub(crate) fn send_bytes(&self, bytes: &[u8]) {
         // If the session has ended, the replies are missing.
-        drop(self.socket.send(&out));
+        drop(self.socket.send(bytes));
     }
 
     pub(crate) async fn reply(&mut self) -> Option<String> {

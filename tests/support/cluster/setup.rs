@@ -23,6 +23,7 @@ pub(crate) struct Setup {
     pub(crate) seed: u64,
     /// Bytes of hints that each node keeps for each peer.
     pub(crate) hint_bytes_max: usize,
+    pub(crate) tombstone_bytes_max: usize,
     /// How far each node's clock is off, in milliseconds.
     pub(crate) skews_ms: Vec<i64>,
     /// Nodes that act as the release before this one.
@@ -59,6 +60,7 @@ impl Setup {
             config,
             seed: 1,
             hint_bytes_max: 1 << 20,
+            tombstone_bytes_max: ServerConfig::default().tombstone_bytes_max,
             skews_ms,
             old_release: BTreeSet::new(),
             fast_paths: FastPaths::ALL,
@@ -132,6 +134,7 @@ impl Setup {
             config: self.config,
             settings: ServerConfig {
                 hint_bytes_max: self.hint_bytes_max,
+                tombstone_bytes_max: self.tombstone_bytes_max,
                 anti_entropy_interval_ms: self.anti_entropy.unwrap_or_default().as_millis().try_into().unwrap(),
                 ..ServerConfig::default()
             },

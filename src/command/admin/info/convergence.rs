@@ -25,6 +25,10 @@ impl Report<'_> {
         self.add_repairs();
         let counts = self.counts();
         self.field("tombstones", counts.tombstones);
+        self.field(
+            "excluded_nodes",
+            replica.topology.numbers().filter(|&peer| node.membership.is_excluded(peer)).count(),
+        );
         self.field("voided_versions", counts.abort_markers);
         self.field("open_records", counts.uncommitted_records);
         self.field("open_records_closed_early", counts.committed_early);
@@ -144,6 +148,7 @@ mod tests {
             "value_cache_misses:0",
             "unreported_changes_bytes:0",
             "tombstones:0",
+            "excluded_nodes:0",
             "voided_versions:0",
             "open_records:0",
             "open_records_closed_early:0",

@@ -49,6 +49,9 @@ pub(in crate::node) enum Purpose {
     /// Two replicas differ. A tombstone is fetched only if it replaces something here: digests do not count tombstones,
     /// and replicas would pass useless ones to each other for ever instead of dropping them.
     Repair,
+    /// The same before an absent node is excluded. A key that is newer here than this time needs nothing, so a busy slot
+    /// gets done, too.
+    Cover(Hlc),
     /// This node is about to keep the slot, or to count for more in it. Each record has to be here in the end.
     Move,
 }
@@ -138,12 +141,12 @@ impl Fetcher {
         &mut self,
         node: NodeNumber,
         slots: impl Iterator<Item = (Slot, Incarnation)>,
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> Vec<FetchResult> {
         let mut plan = Plan::new(node, None);
         plan.since = self.since;
         plan.waiting.extend(slots);
-        self.transfer(&mut plan, Some(deadline)).await;
+        self.transfer(&mut plan, deadline).await;
         self.fetch_older_records(&mut plan).await;
         let lacks_intents = self.purpose == Purpose::CatchUp && !self.fetch_intents(node).await;
         let result = |progress: &SlotProgress| match plan.incarnation {

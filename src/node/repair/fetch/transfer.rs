@@ -163,8 +163,11 @@ impl Fetcher {
         let ListedRecord { key, version, is_gone, .. } = record;
         let store = &self.replica.store;
         match self.purpose {
-            Purpose::Repair if *is_gone => store.is_superseded_by(slot, key, *version),
-            Purpose::Repair | Purpose::CatchUp | Purpose::Move => store.needs_copy(slot, key, *version, now),
+            Purpose::Cover(up_to) if store.version_of(slot, key).is_some_and(|own| own.hlc() > up_to) => false,
+            Purpose::Repair | Purpose::Cover(_) if *is_gone => store.is_superseded_by(slot, key, *version),
+            Purpose::Repair | Purpose::Cover(_) | Purpose::CatchUp | Purpose::Move => {
+                store.needs_copy(slot, key, *version, now)
+            }
         }
     }
 
