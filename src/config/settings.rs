@@ -286,7 +286,7 @@ rows! {
     sync_timeout_ms, Number::of(&SYNC_TIMEOUT_MS), effect(Inherited);
     /// How long a write is kept for a replica that missed it. Tombstones that cannot be dropped early are kept at least
     /// as long.
-    hint_ttl_ms, Number::of(&HINT_TTL_MS), effect(Shared), page("memory.md#what-counts");
+    hint_ttl_ms, Number::of(&HINT_TTL_MS), effect(Shared), page("memory.md#tombstones");
     /// How many bytes a node copies in a second when members change.
     move_rate, Text::new("BYTES", "\"1kb\" or more").checked_by(|text| Ok(parse_move_rate(text)?.to_string())),
         page("membership.md");

@@ -37,7 +37,8 @@ struct Trial {
 impl Trial {
     async fn new(setup: Setup) -> Self {
         let cluster = setup.start().await;
-        let trial = Self { kept: cluster.key_on(&[0, 1, 2]), deleted: cluster.key_on(&[2, 0, 1]), cluster };
+        let kept = cluster.key_kept_by(&[0, 1, 2]);
+        let trial = Self { deleted: format!("{{{kept}}}deleted"), kept, cluster };
         trial.write_both().await;
         trial
     }
