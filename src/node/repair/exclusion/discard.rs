@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{Horizons, LinkState, NodeCommunicator};
-use crate::replica::Replica;
+use crate::replica::{Replica, whole_slot};
 use crate::ring::NodeNumber;
 use crate::version::Version;
 
@@ -94,7 +94,7 @@ async fn discard_syncing_slots(replica: &Replica, up_to: Version) -> usize {
         let dropped = replica.store.discard(slot, up_to, replica.wall.now());
         total += dropped.records();
         work += 1 + dropped.records();
-        drop(dropped);
+        whole_slot::free(dropped);
         if work >= STEP_RECORDS {
             work = 0;
             yield_now().await;
