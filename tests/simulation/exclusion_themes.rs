@@ -4,6 +4,7 @@ use ringkv::config::AppendFsync;
 
 use super::themes::{CRASHES, FREEZES, ISOLATIONS, LATE_MESSAGES, MIX, ONE_WAY_CUTS};
 use super::{Mix, SKEW_MS_MAX, SpecialNode, Theme};
+use crate::fault_injector::FaultInjector;
 
 const IN_MEMORY: Theme = Theme {
     name: "tombstones beyond their limit",
@@ -19,18 +20,25 @@ const IN_MEMORY: Theme = Theme {
     wakeup_percent: 70,
     delays_ms: &[1],
     reorder_delays_ms: &[30],
-    fault_groups: &[(100, ISOLATIONS), (50, FREEZES), (50, CRASHES), (20, ONE_WAY_CUTS), (30, LATE_MESSAGES)],
+    fault_groups: &[(100, ISOLATIONS), (50, FREEZES), (50, CRASHES), (20, ONE_WAY_CUTS), (15, LATE_MESSAGES)],
     collects_tombstones: false,
     special_node: SpecialNode::None,
     disks: None,
 };
 
-pub(super) static EXCLUSION_THEMES: [Theme; 3] = [
+pub(super) static EXCLUSION_THEMES: [Theme; 4] = [
     IN_MEMORY,
     Theme { name: "disks and tombstones beyond their limit", disks: Some(AppendFsync::Always), ..IN_MEMORY },
     Theme {
         name: "transactions and tombstones beyond their limit",
         mix: Mix { transfers: 50, ..IN_MEMORY.mix },
+        ..IN_MEMORY
+    },
+    Theme {
+        name: "members and tombstones beyond their limit",
+        clusters: &[(3, (3, 2, 2)), (4, (3, 2, 2))],
+        fault_intervals_ms: &[2_000],
+        fault_groups: &[(100, ISOLATIONS), (100, &[FaultInjector::join, FaultInjector::leave]), (50, CRASHES)],
         ..IN_MEMORY
     },
 ];

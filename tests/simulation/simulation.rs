@@ -87,7 +87,7 @@ impl Simulation {
         // Tombstones go by digests only if they cannot go early, and go early amid faults only if nodes look often.
         let setup = match scenario.theme.collects_tombstones {
             _ if scenario.theme.excludes_nodes() => {
-                Setup { anti_entropy: Some(Duration::from_millis(200)), tombstone_bytes_max: 0, ..setup }
+                Setup { anti_entropy: Some(Duration::from_millis(400)), tombstone_bytes_max: 0, ..setup }
             }
             true if !seed.is_multiple_of(3) => setup.without_early_drop(),
             false if seed % 13 == 6 => Setup { anti_entropy: Some(Duration::from_millis(50)), ..setup },
