@@ -149,6 +149,22 @@ fn a_script_lists_and_deletes_keys_of_all_nodes() {
 }
 
 #[test]
+fn a_script_scans_a_large_slot_in_pages_that_have_each_key_once() {
+    const SCAN: &str = "for i = 1, 20 do redis.call('SET', '{t}new' .. i, 1) end local cursor, count = '0', 0 \
+                        repeat local page = redis.call('SCAN', cursor) assert(#page[2] < 2500) \
+                        cursor, count = page[1], count + #page[2] until cursor == '0' return count";
+    for nodes in [1, 5] {
+        let cluster = start(nodes, nodes.min(3));
+        let mut client = cluster.node(0).client();
+        for thousand in 0..3 {
+            let pairs: Vec<String> = (0..1000).map(|key| format!("{{t}}{thousand}:{key} v")).collect();
+            assert_eq!(ask(&mut client, &format!("MSET {}", pairs.join(" "))), Reply::ok());
+        }
+        assert_eq!(client.ask(&["EVAL", SCAN, "0"]), Reply::Integer(3020), "{nodes} nodes");
+    }
+}
+
+#[test]
 fn time_rises_from_update_to_update_of_a_key_and_may_name_keys() {
     const CLIENTS: usize = 3;
     const CALLS: usize = 40;
