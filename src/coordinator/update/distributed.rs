@@ -50,20 +50,19 @@ pub(super) struct DistributedWrites {
 impl DistributedWrites {
     pub(super) fn new(
         coordinator: &ConsistentHashingKvStore,
-        TransactionWrites { ballot, writes }: TransactionWrites,
+        TransactionWrites { ballot, writes: mut single }: TransactionWrites,
         proposal: &Proposal,
     ) -> Self {
         let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
         let entry =
-            if proposal.settles() { proposal.entry_of_unwritten(ballot) } else { writes[0].entry.clone() }.into();
+            if proposal.settles() { proposal.entry_of_unwritten(ballot) } else { single[0].entry.clone() }.into();
         // The writes of a settling transaction take effect one without the other.
         let add_entry = |writes: &mut [KeyWrite]| {
             if proposal.settles() {
                 proposal.add_settling_entry(writes);
             }
         };
-        let (mut records, writes): (Vec<_>, Vec<_>) =
-            writes.into_iter().partition(|write| is_commit_record(&write.key));
+        let mut records: Vec<_> = single.extract_if(.., |write| is_commit_record(&write.key)).collect();
         records.chunks_mut(1).for_each(add_entry);
         let delete = |record: &KeyWrite| {
             let value = remainders.iter().find(|(key, _)| *key == record.key).map(|(_, value)| value.clone());
@@ -81,8 +80,7 @@ impl DistributedWrites {
             OperationState::accept_all(coordinator, TransactionWrites { ballot, writes }, &requesters)
         };
         // What is settled may have no commit record, and relies on replicas that accept all its writes or none.
-        let (together, mut single): (Vec<_>, Vec<_>) =
-            writes.into_iter().partition(|write| proposal.settles_together(&write.key));
+        let together: Vec<_> = single.extract_if(.., |write| proposal.settles_together(&write.key)).collect();
         let cluster = ClusterView::of(&coordinator.replica);
         let groups = cluster.group_by_replicas(together, |write| write.slot).into_iter().map(accept_all).collect();
         single.chunks_mut(1).for_each(add_entry);

@@ -60,6 +60,9 @@ const ANY_WRITER: u16 = 0;
 /// From this size on a value is shared: copying it would take longer than all the rest of a request.
 pub const LARGE_BYTES: usize = 32 << 10;
 
+/// An owned value that is longer shares the block of its record, so that a transaction holds no copy of all that it has read.
+const COPIED_BYTES_MAX: usize = 128;
+
 /// What a tree is taken not to share with the next version of its key: a leaf or two, and the nodes above them.
 const UNSHARED_TREE_BYTES: usize = 4 << 10;
 
@@ -72,12 +75,12 @@ pub struct StoredRecord(ThinArc<BlockHeader, u8>);
 /// The block without its reference count.
 type Block = HeaderSliceWithLengthProtected<BlockHeader, u8>;
 
-/// A record that is kept alive for its value.
+/// A record that is kept alive for the value in its block.
 struct SharedValue(StoredRecord);
 
 impl AsRef<[u8]> for SharedValue {
     fn as_ref(&self) -> &[u8] {
-        self.0.string().unwrap_or_default()
+        &self.0.0.slice[self.0.header().key_end()..]
     }
 }
 
@@ -309,10 +312,16 @@ impl StoredRecord {
         self.is_plain().then(|| &self.0.slice[header.key_end()..])
     }
 
-    /// The value for use without the record: a large one is shared, any other copied.
+    /// The value for use without the record: a short one is copied, a packed one unpacked, and any other shared.
     #[must_use]
     pub fn to_value(&self) -> Option<Value> {
-        self.large_value().or_else(|| self.value().map(ValueRef::to_value))
+        let shared = || Bytes::from_owner(SharedValue(self.clone()));
+        Some(match self.value()? {
+            _ if let Some(value) = self.external_value() => value.clone(),
+            ValueRef::String(bytes) if bytes.len() > COPIED_BYTES_MAX => Value::String(shared()),
+            ValueRef::Flat(bytes) if bytes.len() > COPIED_BYTES_MAX => Value::Flat(shared()),
+            value => value.to_value(),
+        })
     }
 
     /// The value, if it lies outside the block.
