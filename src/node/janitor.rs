@@ -38,6 +38,7 @@ pub async fn run(local: Arc<Node>) {
 
         replica.sweep_lagging_keys(replica.wall.now());
         replica.value_cache.sweep(replica.wall.now());
+        replica.value_cache.shrink_to(local.memory.cache_room());
         replica.key_proposers.sweep(replica.wall.now());
         from = expire(replica, from).await;
     }

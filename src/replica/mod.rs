@@ -9,6 +9,7 @@ mod peers;
 mod repair;
 mod requests;
 mod update;
+mod working_memory;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -43,6 +44,7 @@ pub(crate) use requests::writes::listed;
 pub(crate) use update::forwarded::PendingForward;
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub use update::limits::UpdateLimits;
+pub use working_memory::{Charge, WorkingMemory};
 
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;
@@ -91,6 +93,8 @@ pub struct Replica {
     pub(crate) sent_results: SentResults,
     /// The limits of transactions and scripts.
     pub limits: UpdateLimits,
+    /// What transactions, repairs and buffers hold at present.
+    pub working_memory: WorkingMemory,
     /// Values of keys that this node proposes and does not keep.
     pub value_cache: ValueCache,
     /// The keys that nodes have announced as such.
@@ -154,6 +158,7 @@ impl Replica {
             forwarded: ForwardedUpdates::new(incarnation),
             sent_results: SentResults::default(),
             limits: UpdateLimits::default(),
+            working_memory: WorkingMemory::default(),
             value_cache: ValueCache::default(),
             key_proposers: KeyProposers::default(),
             resolved_ballots: ResolvedBallots::default(),

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use crate::command::{KillToken, RuntimeConfig};
+use crate::replica::Charge;
 
 use super::buffers::{self, READ_BYTES_MAX};
 use super::pending_output::PendingOutput;
@@ -49,8 +50,8 @@ pub(super) struct Connection {
     input: BytesMut,
     /// What has arrived behind `input` while the session could not serve it.
     read_ahead: ReadAhead,
-    /// Whether the last check has found so much input that it counts toward the limit of all clients.
-    has_large_input: bool,
+    /// Set if the last check has found so much input that it counts toward the limits of the node.
+    input_charge: Option<Charge>,
     /// Whether a kill already wakes the session's task, wherever the task waits.
     kill_waker_registered: bool,
 }
@@ -61,7 +62,7 @@ impl Connection {
             transport,
             input: BytesMut::new(),
             read_ahead: ReadAhead::default(),
-            has_large_input: false,
+            input_charge: None,
             kill_waker_registered: false,
         }
     }
@@ -121,7 +122,7 @@ impl Connection {
     /// Fails if the client has sent more than may wait to be served.
     #[inline]
     pub(super) fn check_input(&mut self, limits: InputLimits<'_>) -> io::Result<()> {
-        limits.check(self.input.len() + self.read_ahead.len(), &mut self.has_large_input)
+        limits.check(self.input.len() + self.read_ahead.len(), &mut self.input_charge)
     }
 
     /// Keeps what has arrived for [`Self::receive`]. Returns how many bytes that is: none if the client has closed its side.

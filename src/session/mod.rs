@@ -364,6 +364,7 @@ impl Session {
         }
         pieces.push(&out[from..]);
         Statistics::add(&self.server.statistics.output_bytes, pieces.iter().map(|piece| piece.len()).sum());
+        let _charge = self.server.replica.working_memory.charge(out.len());
         self.send_within_limits(&pieces, killed).await
     }
 

@@ -13,8 +13,9 @@ use super::admission::is_unauthenticated;
 use super::buffers::READ_BYTES_MAX;
 use crate::command::{Client, Server, SessionState, Statistics};
 use crate::config::QUERY_BUFFER_BYTES_MIN;
+use crate::replica::Charge;
 
-/// A smaller query buffer does not count toward `maxmemory-clients`, so ordinary requests take no shared lock.
+/// A smaller query buffer counts toward neither `maxmemory` nor `maxmemory-clients`, so ordinary requests take no shared lock.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
 
 /// Bytes in the order of their arrival, in pieces that are freed one by one.
@@ -62,16 +63,22 @@ pub(super) struct InputLimits<'a> {
 }
 
 impl InputLimits<'_> {
-    /// Checks a connection with so many `undecoded` bytes. `is_large` keeps the result of the last check.
+    /// Checks a connection with so many `undecoded` bytes. `charge` is set while its query buffer is large enough to count.
     #[inline]
-    pub(super) fn check(self, undecoded: usize, is_large: &mut bool) -> io::Result<()> {
+    pub(super) fn check(self, undecoded: usize, charge: &mut Option<Charge>) -> io::Result<()> {
         let bytes = undecoded + self.state.queued_bytes();
-        let was_large = std::mem::replace(is_large, bytes >= COUNTED_BYTES_MIN);
-        if was_large || *is_large { self.check_large(bytes as u64, *is_large) } else { Ok(()) }
+        if bytes < COUNTED_BYTES_MIN && charge.is_none() { Ok(()) } else { self.check_large(bytes, charge) }
     }
 
     #[cold]
-    fn check_large(self, bytes: u64, is_large: bool) -> io::Result<()> {
+    fn check_large(self, bytes: usize, charge: &mut Option<Charge>) -> io::Result<()> {
+        let is_large = bytes >= COUNTED_BYTES_MIN;
+        if is_large {
+            charge.get_or_insert_with(|| self.server.replica.working_memory.charge(0)).resize(bytes);
+        } else {
+            *charge = None;
+        }
+        let bytes = bytes as u64;
         let Self { server, client, state } = self;
         let Server { runtime_config, query_buffers, statistics, .. } = server;
         if state.peer.is_some() {

@@ -271,6 +271,45 @@ fn a_full_node_refuses_what_may_add_data_and_nothing_else() {
 }
 
 #[test]
+fn a_transaction_that_does_not_fit_has_no_effect() {
+    let grow = "for i = 1, ARGV[1] do redis.call('SETRANGE', '{k}' .. i, 1000000, 'v') end return 1";
+    for nodes in [1, 3] {
+        let cluster = Cluster::start(&Layout { server: "maxmemory = \"10mb\"".to_owned(), ..Layout::of(nodes) });
+        let mut client = cluster.node(0).client();
+        assert!(client.ask(&["EVAL", grow, "1", "k", "100000"]).is_error("OOM command not allowed"));
+        for line in ["MULTI", "SET a 1", "SETRANGE b 50000000 v"] {
+            ask(&mut client, line);
+        }
+        assert!(ask(&mut client, "EXEC").is_error("OOM command not allowed"));
+        assert_eq!(ask(&mut client, "EXISTS a b {k}1"), Reply::Integer(0));
+        assert_eq!(client.ask(&["EVAL", grow, "1", "k", "2"]), Reply::Integer(1));
+    }
+}
+
+#[test]
+fn a_node_without_any_room_runs_a_script_that_deletes_more_than_it_adds() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let mut client = cluster.node(0).client();
+    let fill = "for i = 1, 4000 do redis.call('SETRANGE', i, 10000, 'v') end return 1";
+    let drain = "for i = 1, 4000 do redis.call('DEL', i) end return redis.call('INCR', 'drained')";
+    assert_eq!(client.ask(&["EVAL", fill, "0"]), Reply::Integer(1));
+    assert_eq!(ask(&mut client, "CONFIG SET maxmemory 1mb"), Reply::ok());
+    assert_eq!(client.ask(&["EVAL", drain, "0"]), Reply::Integer(1));
+}
+
+#[test]
+fn queued_commands_count_toward_the_limit_until_they_are_dropped() {
+    let cluster = Cluster::start(&Layout { server: "maxmemory = \"10mb\"".to_owned(), ..Layout::of(1) });
+    let mut client = cluster.node(0).client();
+    let value = "v".repeat(1 << 20);
+    assert_eq!(ask(&mut client, "MULTI"), Reply::ok());
+    let queued = (0..60).take_while(|_| !client.ask(&["SET", "k", &value]).is_error("OOM")).count();
+    assert!((40..=42).contains(&queued), "{queued}");
+    assert!(ask(&mut client, "EXEC").is_error("EXECABORT"));
+    assert_eq!(ask(&mut client, "SET k v"), Reply::ok());
+}
+
+#[test]
 fn killed_processes_keep_every_acknowledged_write_without_a_sync() {
     for (nodes, appendfsync) in [(1, "everysec"), (1, "no"), (3, "everysec")] {
         let (_directory, layout) = with_directory(nodes, &format!("appendfsync = \"{appendfsync}\""));

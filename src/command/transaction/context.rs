@@ -9,6 +9,7 @@
 //! A command may name a key that the update was not given. Then it works on this node's own copy where that is possible,
 //! and otherwise the run stops. In both cases [`TransactionContext::finish`] requests the key.
 
+mod growth;
 mod limits;
 mod listing;
 mod node;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::codec::{Protocol, reply};
 use crate::command::admin::config_get;
+use crate::command::admin::persistence::limits::OUT_OF_MEMORY;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::client::connection;
@@ -44,6 +46,7 @@ use crate::value::{Value, ValueRef};
 use crate::version::Version;
 
 use super::queue::{is_executable, is_message};
+use growth::Growth;
 use working_copies::{WorkingCopies, WorkingCopy};
 
 pub(in crate::command) use node::{NodeCommands, Serving, is_about_node};
@@ -83,6 +86,10 @@ pub(in crate::command) struct TransactionContext<'a> {
     has_passed_barrier: bool,
     has_asked_for_subscribers: bool,
     interruption: Option<Interruption>,
+    /// Set if the node has a `maxmemory`.
+    growth: Option<Box<Growth<'a>>>,
+    /// Whether its changes alone have outgrown that limit.
+    is_out_of_memory: bool,
 }
 
 impl<'a> TransactionContext<'a> {
@@ -111,12 +118,16 @@ impl<'a> TransactionContext<'a> {
             has_passed_barrier: false,
             has_asked_for_subscribers: false,
             interruption: None,
+            growth: scope
+                .filter(|scope| scope.node.memory.limit() > 0)
+                .map(|scope| Box::new(Growth::new(&scope.node.memory))),
+            is_out_of_memory: false,
         }
     }
 
     /// Whether the run cannot go on.
     pub(in crate::command) fn is_stopped(&self) -> bool {
-        self.interruption.is_some() || !self.missing.is_empty()
+        self.interruption.is_some() || !self.missing.is_empty() || self.is_out_of_memory
     }
 
     /// Checks that the scripts of the update may publish one more message.
@@ -193,22 +204,32 @@ impl<'a> TransactionContext<'a> {
             out.truncate(reply_at);
             reply::error(out, &error.to_string());
         }
+        self.is_out_of_memory |= self.growth.as_ref().is_some_and(|growth| !growth.fits(0));
         if self.is_stopped() { Err(MissingKeys) } else { Ok(()) }
     }
 
     /// Ends the run: moves its changes and messages into the update, and the keys that it was not given.
     ///
     /// # Errors
-    /// Its scripts have used up all the time that they can get, or were killed.
+    /// Its scripts have used up all the time that they can get, or were killed; or it does not fit into `maxmemory`.
     pub(in crate::command) fn finish(self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
         if self.interruption == Some(Interruption::TooSlow) && self.may_block() {
             return Err(self.time_out_error());
         }
         let is_stopped = self.is_stopped();
-        let Self { keys: WorkingCopies { all: keys, .. }, missing, now, messages, interruption, .. } = self;
-        let further = &keys[update.keys.len()..];
+        let is_too_large = |growth: &Growth<'_>| !is_stopped && !growth.fits(self.keys.all.len());
+        if self.is_out_of_memory || self.growth.as_deref().is_some_and(is_too_large) {
+            return Err(CommandError::text(OUT_OF_MEMORY));
+        }
+        let Self { keys, missing, now, messages, interruption, .. } = self;
+        let mut keys = keys.into_all();
+        let further = &mut keys[update.keys.len()..];
         update.peeked = further.iter().map(|key| Some(key.before()?.version)).collect();
-        update.more_keys = further.iter().map(|key| Bytes::copy_from_slice(&key.name)).chain(missing).collect();
+        update.more_keys = further
+            .iter_mut()
+            .map(|key| Bytes::from(std::mem::take(&mut key.name).into_owned()))
+            .chain(missing)
+            .collect();
         update.interruption = interruption;
         if !is_stopped {
             let changed = keys.into_iter().enumerate();
@@ -373,6 +394,9 @@ impl<'a> TransactionContext<'a> {
             self.created.push(key);
         }
         copy.apply(change);
+        if let Some(growth) = &mut self.growth {
+            growth.note(key, copy, self.now);
+        }
     }
 
     /// The time for TIME, in microseconds. It is later than any that an earlier update has read.

@@ -60,6 +60,11 @@ impl WorkingCopy {
         }
     }
 
+    /// The version of the value before the first update.
+    pub(super) fn first_version(&self) -> Version {
+        self.version
+    }
+
     pub(super) fn is_changed(&self) -> bool {
         self.is_changed
     }

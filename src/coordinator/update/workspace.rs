@@ -20,9 +20,11 @@ use super::{Traits, Update, UpdateEngine, UpdateRef};
 use crate::handler::{Change, CurrentValue, Interruption};
 use crate::peer::ChangedSlots;
 use crate::pubsub::OwnedMessage;
+use crate::replica::Charge;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
+use crate::value::Value;
 use crate::version::Version;
 
 /// After this time, and after so many bytes of replies, no further update of a group or member of a series is computed.
@@ -33,9 +35,9 @@ pub(super) const STORED_BYTES_MAX: usize = 1 << 20;
 
 /// The keys of a group, and what its updates have done so far.
 pub(super) struct Workspace {
-    /// First those that the group was given, sorted, then further ones.
+    /// The first `sorted` ones are found by their order, and the others by `further`.
     keys: Vec<WorkspaceKey>,
-    given: usize,
+    sorted: usize,
     further: HashMap<Bytes, usize>,
     pub(super) now: UnixMs,
     has_changes: bool,
@@ -45,13 +47,15 @@ pub(super) struct Workspace {
     pub(super) messages: Vec<OwnedMessage>,
     reply_bytes: usize,
     stored_bytes: usize,
+    /// Set for a slow update: what its proposer holds until it has ended.
+    charge: Option<Charge>,
 }
 
 struct WorkspaceKey {
     name: Bytes,
     slot: Slot,
-    /// The version of the value that the first update has seen; `None` if there was none.
-    seen: Option<Version>,
+    /// Whether the first update has seen a value.
+    had_value: bool,
     copy: WorkingCopy,
 }
 
@@ -92,7 +96,7 @@ impl Workspace {
     pub(super) fn new(keys: impl Iterator<Item = (Bytes, Slot, WorkingCopy)>, now: UnixMs) -> Self {
         let keys: Vec<_> = keys.map(|(name, slot, copy)| WorkspaceKey::new(name, slot, copy, now)).collect();
         Self {
-            given: keys.len(),
+            sorted: keys.len(),
             keys,
             further: HashMap::default(),
             now,
@@ -101,12 +105,13 @@ impl Workspace {
             messages: Vec::new(),
             reply_bytes: 0,
             stored_bytes: 0,
+            charge: None,
         }
     }
 
     /// Each key, with the version of the value on which the outputs rest.
     pub(super) fn assumptions(&self) -> impl Iterator<Item = (&Bytes, Option<Version>)> {
-        self.keys.iter().map(|key| (&key.name, key.seen))
+        self.keys.iter().map(|key| (&key.name, key.had_value.then(|| key.copy.first_version())))
     }
 
     /// The keys that have changed, with what they have to hold.
@@ -130,7 +135,19 @@ impl Workspace {
             let scope = RunScope { times: Some(times), ..engine.scope(may_block, &update.listings) };
             self.compute_update(engine, &update.command, scope, began)?;
         }
+        if may_block {
+            self.charge_memory(engine);
+        }
         Ok(())
+    }
+
+    /// Gives back what only the computation has needed, and counts the rest. A quick group has too little for either.
+    fn charge_memory(&mut self, engine: &UpdateEngine) {
+        self.further = HashMap::default();
+        self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        self.sorted = self.keys.len();
+        let value_bytes = self.keys.iter().map(WorkspaceKey::unshared_bytes).sum();
+        self.charge = Some(engine.coordinator.node.memory.charge_proposal(self.keys.len(), value_bytes));
     }
 
     /// Computes the next update of a group whose computation `began` then.
@@ -234,7 +251,7 @@ impl Workspace {
 
     /// The position of a key.
     pub(super) fn find(&self, name: &[u8]) -> Option<usize> {
-        self.keys[..self.given]
+        self.keys[..self.sorted]
             .binary_search_by(|key| key.name[..].cmp(name))
             .ok()
             .or_else(|| self.further.get(name).copied())
@@ -253,7 +270,15 @@ impl Workspace {
 
 impl WorkspaceKey {
     fn new(name: Bytes, slot: Slot, copy: WorkingCopy, now: UnixMs) -> Self {
-        Self { name, slot, seen: copy.current(now).map(|current| current.version), copy }
+        Self { name, slot, had_value: copy.current(now).is_some(), copy }
+    }
+
+    /// The memory of its new value. Trees are taken to share theirs with a stored value.
+    fn unshared_bytes(&self) -> usize {
+        match self.copy.change() {
+            Some((Some(Value::String(bytes) | Value::Flat(bytes)), _)) => bytes.len(),
+            Some((Some(Value::Tree(_)) | None, _)) | None => 0,
+        }
     }
 }
 

@@ -17,6 +17,7 @@ pub(super) const NODE: &[Mapping] = &[
     ("maxclients", "redis_config_maxclients", "The limit of clients."),
     ("maxclients", "redis_max_clients", "The limit of clients."),
     ("used_memory", "redis_memory_used_bytes", "Memory in use."),
+    ("used_memory_working", "ringkv_memory_working_bytes", "Memory that transactions, repairs and buffers hold."),
     ("used_memory_dataset", "redis_memory_used_dataset_bytes", "Memory that counts toward the limit."),
     ("used_memory_rss", "redis_memory_used_rss_bytes", "Resident memory."),
     ("used_memory_peak", "redis_memory_used_peak_bytes", "The most memory that was in use."),

@@ -3,6 +3,7 @@
 //! Only coordinators refuse writes. A replica that is full still takes what peers send, or replicas would differ for
 //! ever. `coordinator/eviction` makes room.
 
+mod budget;
 mod keeping;
 
 use std::sync::Arc;
@@ -13,22 +14,24 @@ use tokio::sync::Notify;
 
 use crate::config::MaxmemoryPolicy;
 use crate::peer::PeerReply;
-use crate::replica::Replica;
+use crate::replica::{Charge, Replica};
 use crate::ring::{NodeNumber, NodeTable, Slot};
 
 use crate::time::UnixMs;
 use crate::version::Version;
 
+use budget::{AtLimit, Budget, allowance};
 use keeping::Keeping;
 
-/// A node is at its limit if it has less room than this, which is too little for a key.
-const ROOM_BYTES_MIN: usize = 32;
+/// About what a transaction takes for each key beside the values: at each replica, and in addition at a proposer of several copies.
+const TRANSACTION_KEY_BYTES: usize = 450;
+const PROPOSED_KEY_BYTES: usize = 1000;
+/// A transaction that takes no more than this is refused only as its commands are: on a full node.
+const SMALL_TRANSACTION_BYTES: usize = 1 << 20;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
 const PROCESS_BYTES: usize = 20 << 20;
 /// The keys may fill a limit up to this size alone, or a small one would leave them nothing.
 const KEYS_ONLY_BYTES: usize = 32 << 20;
-/// While keys are being evicted, writes are refused only this far above the limit, or half of it if that is more.
-const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
 /// The ledger may take this fraction of the limit from the keys. Beyond that it gets only the room that they leave.
 const LEDGER_DIVISOR: usize = 32;
 /// Tombstones that have to stay count beyond so many bytes: at most half of the limit, and at least a sixteenth.
@@ -120,12 +123,49 @@ impl Memory {
         }
         if let Some(bytes) = limit {
             self.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
+            self.replica.hints.set_room(if bytes == 0 { usize::MAX } else { allowance(self.key_limit()) });
         }
         self.changed.notify_one();
     }
 
     /// The memory that counts toward the limit.
     pub(crate) fn counted_bytes(&self) -> usize {
+        self.budget().map_or(0, Budget::counted)
+    }
+
+    /// The memory that transactions, repairs and buffers hold.
+    pub(crate) fn working_bytes(&self) -> usize {
+        self.replica.working_memory.bytes() + self.replica.store.large_intents().total_keys() * TRANSACTION_KEY_BYTES
+    }
+
+    /// Counts what the proposer of a transaction holds for so many keys and so many bytes of new values.
+    pub(crate) fn charge_proposal(&self, keys: usize, value_bytes: usize) -> Charge {
+        self.replica.working_memory.charge(keys * PROPOSED_KEY_BYTES + value_bytes)
+    }
+
+    /// Whether this node can carry out a transaction of so many keys that adds so many bytes to them.
+    pub(crate) fn fits_transaction(&self, keys: usize, added_bytes: usize) -> bool {
+        let proposed = if self.replica.topology.quorum.replicas > 1 { PROPOSED_KEY_BYTES } else { 0 };
+        let needed = keys * (TRANSACTION_KEY_BYTES + proposed) + added_bytes;
+        needed <= SMALL_TRANSACTION_BYTES || self.budget().is_none_or(|budget| needed <= budget.room(self.at_limit()))
+    }
+
+    /// How much memory the value cache may keep at present.
+    pub(super) fn cache_room(&self) -> usize {
+        self.budget().map_or(usize::MAX, |budget| budget.room(AtLimit::Refuses))
+    }
+
+    fn budget(&self) -> Option<Budget> {
+        let limit = self.key_limit();
+        (limit > 0).then(|| Budget { limit, stored: self.stored_bytes(), working: self.working_bytes() })
+    }
+
+    fn at_limit(&self) -> AtLimit {
+        let refuses = self.policy() == MaxmemoryPolicy::NoEviction || self.is_exhausted.load(Ordering::Relaxed);
+        if refuses { AtLimit::Refuses } else { AtLimit::Evicts }
+    }
+
+    fn stored_bytes(&self) -> usize {
         self.replica.store.used_bytes()
             + self.counted_tombstone_bytes()
             + self.replica.store.ledger.bytes().min(self.key_limit() / LEDGER_DIVISOR)
@@ -165,16 +205,13 @@ impl Memory {
 
     /// Whether the keys of this node have reached its limit.
     pub(crate) fn is_at_limit(&self) -> bool {
-        (1..self.counted_bytes() + ROOM_BYTES_MIN).contains(&self.key_limit())
+        self.budget().is_some_and(Budget::is_at_limit)
     }
 
     /// Whether this node is at its limit, and eviction makes no room or cannot keep up.
     pub fn is_full(&self) -> bool {
-        let limit = self.key_limit();
-        self.is_at_limit()
-            && (self.policy() == MaxmemoryPolicy::NoEviction
-                || self.is_exhausted.load(Ordering::Relaxed)
-                || self.counted_bytes().saturating_sub(limit) > (limit / 2).max(OVERSHOOT_BYTES_MIN))
+        // The policy is behind a lock, which is not taken while there is room under any.
+        self.budget().is_some_and(|budget| budget.is_full(AtLimit::Refuses) && budget.is_full(self.at_limit()))
     }
 
     /// Begins an eviction that is due before its next check. Pages that were once filled beyond the limit stay resident,

@@ -45,6 +45,8 @@ pub struct Hints {
     peers: NodeTable<PeerHints>,
     /// The limit for one peer, in bytes; 0 disables hints.
     peer_bytes_max: usize,
+    /// What `maxmemory` leaves for all hints together, in bytes.
+    room: AtomicUsize,
     /// Memory of all hints, in bytes. Changed under the lock of the queue that changes.
     bytes: AtomicUsize,
     /// No hint up to this version is sent any more: a tombstone that deletes its value may be gone.
@@ -92,6 +94,7 @@ impl Hints {
         Self {
             peers: NodeTable::new(nodes),
             peer_bytes_max: BYTES_MAX,
+            room: AtomicUsize::new(usize::MAX),
             bytes: AtomicUsize::new(0),
             floor: Mutex::default(),
         }
@@ -103,6 +106,11 @@ impl Hints {
         *floor = version.max(*floor);
         drop(floor);
         self.drop_older_than(version);
+    }
+
+    /// Lets all hints together grow to `bytes` at most.
+    pub(crate) fn set_room(&self, bytes: usize) {
+        self.room.store(bytes, Ordering::Relaxed);
     }
 
     /// Whether this node keeps hints.
@@ -163,7 +171,7 @@ impl Hints {
     fn change<T>(&self, peer_hints: &PeerHints, action: impl FnOnce(&mut HintQueue, usize) -> T) -> T {
         let mut queue = peer_hints.queue.lock();
         let before = queue.bytes();
-        let all_max = self.peer_bytes_max.saturating_mul(PEERS_AT_BOUND_MAX);
+        let all_max = self.peer_bytes_max.saturating_mul(PEERS_AT_BOUND_MAX).min(self.room.load(Ordering::Relaxed));
         let left = all_max.saturating_sub(self.bytes.load(Ordering::Relaxed));
         let result = action(&mut queue, self.peer_bytes_max.saturating_sub(before).min(left));
         let after = queue.bytes();

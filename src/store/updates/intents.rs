@@ -63,6 +63,8 @@ pub(in crate::store) struct Intents {
     count: AtomicUsize,
     /// How many of them are large.
     pub(super) large_count: AtomicUsize,
+    /// How many keys they have.
+    pub(super) key_count: AtomicUsize,
     pub(super) lists: Mutex<IntentLists>,
 }
 
@@ -87,6 +89,7 @@ impl Intents {
             "nothing is left of intents that have ended"
         );
         self.count.store(lists.by_ballot.len(), Ordering::Release);
+        self.key_count.store(lists.by_key.len(), Ordering::Relaxed);
         self.large_count.store(lists.large_count, Ordering::Release);
         result
     }

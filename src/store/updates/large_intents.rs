@@ -169,6 +169,11 @@ impl LargeIntents<'_> {
         })
     }
 
+    /// How many keys all transactions have, whether they are large or not.
+    pub(crate) fn total_keys(self) -> usize {
+        self.0.intents.key_count.load(Ordering::Relaxed)
+    }
+
     /// Notes that the proposer of a large transaction is still at work.
     pub fn renew(self, ballot: Version, now: UnixMs) {
         if let Some(Intent { large: Some(large), .. }) = self.0.intents.lists.lock().by_ballot.get_mut(&ballot) {

@@ -176,6 +176,14 @@ impl ValueCache {
         is_due
     }
 
+    /// Drops the oldest values until neither the small nor the large ones take more than `room`.
+    pub(crate) fn shrink_to(&self, room: usize) {
+        let mut entries = self.entries.lock();
+        for class in 0..entries.classes.len() {
+            entries.remove_oldest(class, |bytes, _| bytes > room);
+        }
+    }
+
     /// Drops the values that are not in use.
     pub fn sweep(&self, now: UnixMs) {
         let mut entries = self.entries.lock();

@@ -47,6 +47,11 @@ impl<'a> WorkingCopies<'a> {
         self.all.len() - 1
     }
 
+    /// The copies without their index, whose memory is freed.
+    pub(super) fn into_all(self) -> Vec<WorkingCopy<'a>> {
+        self.all
+    }
+
     /// Replies to `RTRACK USES`.
     #[cold]
     pub(super) fn write_uses(&self, now: UnixMs, out: &mut Vec<u8>) {
