@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::tree::Entry;
 use super::wire::{self, COMPACT, Reader, ensure};
-use super::{DecodeError, Kind, Value};
+use super::{DecodeError, Kind};
 
 /// The tag and the number of entries.
 pub(super) const HEADER: usize = 3;
@@ -62,8 +62,8 @@ impl<'a> Flat<'a> {
         reader.finish().map(|()| flat)
     }
 
-    pub(super) fn into_value(self) -> Value {
-        Value::Flat(self.0.into_owned().into())
+    pub(super) fn into_bytes(self) -> Vec<u8> {
+        self.0.into_owned()
     }
 
     pub(super) fn kind(&self) -> Kind {

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use super::flat::{self, Flat};
 use super::integers::Gaps;
-use super::members::BY_MEMBER;
 use super::storage::{Storage, Trees};
 use super::tree::TreeBuilder;
 use super::wire::{self, Reader};
@@ -59,7 +58,7 @@ impl<'a> Packed<'a> {
     #[must_use]
     pub fn unpack(self) -> Value {
         match self.to_storage() {
-            Storage::Flat(flat) => flat.into_value(),
+            Storage::Flat(flat) => Value::Flat(flat.into_bytes().into()),
             Storage::Trees(trees) => trees.into_value(),
         }
     }
@@ -104,7 +103,8 @@ fn pack_set(flat: &[u8]) -> Option<Vec<u8>> {
 
 fn pack_hash(hash: &Arc<TreeValue>) -> Option<Vec<u8>> {
     let value = ValueRef::Tree(hash);
-    if hash.trees[BY_MEMBER].len() > flat::SMALL_HASH_FIELDS || value.byte_len() > flat::SMALL_HASH_BYTES {
+    let fields = hash.trees[0].len();
+    if fields > flat::SMALL_HASH_FIELDS || value.byte_len() > flat::SMALL_HASH_BYTES {
         return None;
     }
     with_header(HASH, value.byte_len(), |out| {

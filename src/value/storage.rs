@@ -39,7 +39,7 @@ impl<'a> Storage<'a> {
 
     pub(super) fn into_value(self) -> Option<Value> {
         (self.len() > 0).then(|| match self {
-            Self::Flat(flat) => flat.into_value(),
+            Self::Flat(flat) => Value::Flat(flat.into_bytes().into()),
             Self::Trees(trees) => trees.into_value(),
         })
     }
