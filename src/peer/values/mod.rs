@@ -27,7 +27,7 @@
 //!
 //! * Each chunk is a short exchange like any other, so a peer that hangs during a transfer is detected as usual, and
 //!   one that accepts or returns chunks is alive.
-//! * All transfers of a link share [`CHUNKS_IN_FLIGHT_MAX`] chunks in flight and take turns. A small message waits for
+//! * All transfers of a link share one window of chunks in flight (`window.rs`) and take turns. A small message waits for
 //!   no more than these.
 //! * Numbers belong to one connection and are never used twice, so nothing is left of a broken connection on either
 //!   node, and no number can mean another value.
@@ -41,6 +41,7 @@ mod remote_values;
 mod transfer;
 mod transfer_queue;
 mod value_transfer;
+mod window;
 
 pub use super::messages::value_request::ValueRequest;
 pub use incoming::{ArrivedValue, ChunkError};
@@ -51,8 +52,7 @@ pub(super) use remote_values::RemoteValues;
 use transfer::Transfer;
 pub(super) use transfer_queue::TransferQueue;
 pub use value_transfer::{RemoteValueGuard, ValueTransfer};
+pub(crate) use window::ChunkWindow;
 
 /// The size of a chunk. Together with its framing it fits into one read from a socket.
-const CHUNK_BYTES: usize = (64 << 10) - 256;
-/// Chunks in flight to or from one peer.
-const CHUNKS_IN_FLIGHT_MAX: usize = 6;
+pub(crate) const CHUNK_BYTES: usize = (64 << 10) - 256;

@@ -1,4 +1,4 @@
-//! Runs the transfers of a link, in its one task: a few chunks are in flight at a time, and their replies come in
+//! Runs the transfers of a link, in its one task: a window of chunks is in flight, and their replies come in
 //! order.
 
 use std::collections::VecDeque;
@@ -9,9 +9,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use super::transfer::{DeliveredValue, TransferOutcome, Transfers};
-use super::{CHUNKS_IN_FLIGHT_MAX, RemoteValueGuard, Transfer, ValueOffer, ValueRequest, ValueTransfer};
+use super::{ChunkWindow, RemoteValueGuard, Transfer, ValueOffer, ValueRequest, ValueTransfer};
 use crate::peer::transport::link::TcpLink;
 use crate::peer::transport::pipeline::{FinishedExchange, Pipeline};
 use crate::peer::{Exchange, LinkFault, PeerMessage, PeerResponse};
@@ -172,19 +173,22 @@ impl TcpLink {
 
     /// Runs transfers for as long as the connection lasts.
     pub(in crate::peer) async fn run_transfers(&self) -> Infallible {
-        let (mut transfers, mut in_flight) = (Transfers::default(), VecDeque::<(u64, Exchange)>::new());
+        let mut transfers = Transfers::default();
+        let mut in_flight = VecDeque::<(u64, Instant, Exchange)>::new();
+        let mut window = ChunkWindow::default();
         loop {
             let added = std::mem::take(&mut *self.transfers.waiting.lock());
             for transfer in added {
                 self.with_pipeline(|pipeline| transfers.add(transfer, pipeline.remote_values()));
             }
             self.transfers.is_fetching.store(transfers.is_fetching(), Ordering::Relaxed);
-            while in_flight.len() < CHUNKS_IN_FLIGHT_MAX
+            while in_flight.len() < window.chunks()
                 && let Some((ticket, message)) = transfers.next_message()
             {
-                in_flight.push_back((ticket, self.queue(message)));
+                in_flight.push_back((ticket, Instant::now(), self.queue(message)));
             }
-            let Some((ticket, exchange)) = in_flight.front_mut() else {
+            let Some((ticket, sent_at, exchange)) = in_flight.front_mut() else {
+                window.rest();
                 self.transfers.added.notified().await;
                 continue;
             };
@@ -192,6 +196,10 @@ impl TcpLink {
                 response = exchange => (*ticket, response),
                 () = self.transfers.added.notified() => continue,
             };
+            // An overloaded link refuses at once.
+            if response.fault.is_none() {
+                window.note_reply(sent_at.elapsed());
+            }
             in_flight.pop_front();
             match transfers.handle_response(ticket, response) {
                 Some(TransferOutcome::Delivered(DeliveredValue { number, guard, done })) => {
