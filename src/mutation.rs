@@ -97,6 +97,8 @@ pub enum Mutation {
     SettlingOnlyReads,
     /// A replica applies a delta to whatever version it has.
     DeltaOnAnyBase,
+    /// A replica that is behind applies the deltas of a backlog although earlier ones are missing.
+    BacklogSkipsGap,
     /// A replica takes the tombstone of an expired value for that value, since it has the same version.
     ExpiredBaseCounts,
     /// A distributed transaction is settled without its commit record.
@@ -297,6 +299,7 @@ impl Mutation {
         Self::IntentIsForgotten,
         Self::SettlingOnlyReads,
         Self::DeltaOnAnyBase,
+        Self::BacklogSkipsGap,
         Self::ExpiredBaseCounts,
         Self::CommitRecordIsIgnored,
         Self::DecisionIsNotWritten,

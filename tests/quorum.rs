@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "quorum/backlog.rs"]
+mod backlog;
 #[path = "quorum/client_quorums.rs"]
 mod client_quorums;
 #[path = "quorum/clocks.rs"]

@@ -37,6 +37,7 @@ pub async fn run(local: Arc<Node>) {
         replica.settle_abandoned(replica.wall.now());
 
         replica.sweep_lagging_keys(replica.wall.now());
+        local.large_values.sweep(local.memory.ledger_room(), local.membership.state().change_began());
         replica.value_cache.sweep(replica.wall.now());
         replica.value_cache.shrink_to(local.memory.cache_room());
         replica.key_proposers.sweep(replica.wall.now());

@@ -38,6 +38,7 @@ pub use password_change::SecretFileError;
 pub(crate) use persistence::{DISK_UNWELL, LogReports};
 pub use persistence::{DiskThread, Persistence};
 pub(crate) use removals::Removals;
+use repair::large_values::LargeValues;
 pub use repair::{PeerAgreement, Repairs, SyncProgress};
 pub use serve::Unanswered;
 
@@ -59,6 +60,8 @@ pub struct Node {
     pub history: NodeHistory,
     /// How far it agrees with the other replicas.
     pub repairs: Repairs,
+    /// The large values that it fetches, and those that peers fetch from it.
+    pub(crate) large_values: LargeValues,
     /// How late it is, beside the others.
     pub(crate) pace: Pace,
     /// Which members have a new password, where that is the secret.
@@ -107,6 +110,7 @@ impl Node {
             membership: Membership::new(Arc::clone(&replica)),
             addresses: Addresses::new(Arc::clone(&replica)),
             repairs: Repairs::new(Arc::clone(&replica)),
+            large_values: LargeValues::new(Arc::clone(&replica)),
             pace: Pace::new(Arc::clone(&replica)),
             password_change: PasswordChange::new(Arc::clone(&replica)),
             replica,

@@ -106,6 +106,10 @@ impl Node {
                 return Some(Unanswered::LargeRecord(key, large));
             }
             PeerRequest::Transaction(request) => replica.serve_transaction(request, &[], now).encode(out),
+            PeerRequest::Backlog(request) => {
+                let (key, large) = self.large_values.source.serve(from, request, now, out)?;
+                return Some(Unanswered::LargeRecord(key, large));
+            }
             PeerRequest::Ledger(request) => return Some(Unanswered::Ledger(request)),
             PeerRequest::Value(request) => return Some(Unanswered::Value(request)),
             PeerRequest::Server(request) => return Some(Unanswered::Server(request)),

@@ -65,6 +65,8 @@ pub(crate) use greeting::probe::check_members;
 pub use greeting::secret_proof::HandshakeResponder;
 pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork, MemorySocket};
 pub use local_node::{LocalNode, ReplyHold, UserDirectory};
+pub use messages::backlog_request::{BacklogRequest, RecordAccess};
+pub(crate) use messages::backlog_request::{SnapshotHeader, ValueChanges, VersionDelta};
 pub use messages::batched_writes::BatchedWrite;
 pub use messages::conditional_writes::ConditionalWrite;
 pub use messages::digest::{Digest, DigestScope, DigestState};

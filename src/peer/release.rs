@@ -19,6 +19,7 @@
 //! | reports of the keys that an update has used | scripts track their declared keys, and NOLOOP covers only plain writes | `command/client/tracked_commands.rs` |
 //! | reports of slowness | it is never slow, and goes on waiting for a slow node | `node/pace/probe.rs` |
 //! | the ledger | it gets no ids and entries, and no request in doubt is decided; its questions about writes get "unknown" | `replica/peers/releases.rs`, `coordinator/ledger/questions.rs` |
+//! | the backlog | a replica that is behind gets a large value whole, within an update or a fetch | `replica/peers/releases.rs`, `node/repair/large_values/mod.rs` |
 //! | the states of changed keys | it is sent only their names | `command/client/remote_tracking.rs` |
 //! | ids of clients that name their node | CLIENT UNBLOCK and REDIRECT do not reach its clients from other nodes | `command/client/view.rs` |
 //!

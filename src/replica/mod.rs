@@ -4,6 +4,7 @@
 //! between: this node's clock follows every version that it sees, and a slot that is still syncing accepts writes but
 //! counts toward no quorum.
 
+mod backlog;
 pub mod hints;
 mod peers;
 mod repair;
@@ -29,6 +30,8 @@ use crate::time::{UnixMs, WallClock};
 use crate::topology::{CurrentTopology, Topology, Versioned};
 use crate::version::{Hlc, Incarnation, Version};
 
+pub use backlog::{Backlog, LargeRecord};
+pub(crate) use backlog::{BehindReplicas, Derivation};
 pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
 pub use peers::clocks::{ClockState, ClockStatus};
@@ -38,11 +41,11 @@ pub use repair::convergence::Convergence;
 pub use repair::syncing_slots::SyncingSlots;
 pub(crate) use repair::syncing_slots::{SourceState, SyncingSpan, is_in_sync};
 pub(crate) use repair::whole_slot;
-pub use requests::payloads::{LargeRecord, Trees};
+pub use requests::payloads::Trees;
 pub(crate) use requests::writes::listed;
 
-pub(crate) use update::forwarded::PendingForward;
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
+pub(crate) use update::forwarded::{PendingForward, Repair};
 pub use update::limits::UpdateLimits;
 pub use working_memory::{Charge, WorkingMemory};
 
@@ -87,6 +90,10 @@ pub struct Replica {
     pub convergence: Convergence,
     /// Writes of this node's coordinator that peers have missed.
     pub hints: Hints,
+    /// The recent deltas of large values, and the values that are not stored yet.
+    pub backlog: Backlog,
+    /// The replicas that are being sent a large value.
+    pub(crate) behind: BehindReplicas,
     /// Updates that peers have forwarded here, and those that this node has forwarded.
     pub forwarded: ForwardedUpdates,
     /// The results that this node has sent to the peers which have forwarded the updates.
@@ -155,6 +162,8 @@ impl Replica {
             clock: HybridClock::default(),
             convergence: Convergence::default(),
             hints: Hints::new(numbers),
+            backlog: Backlog::default(),
+            behind: BehindReplicas::default(),
             forwarded: ForwardedUpdates::new(incarnation),
             sent_results: SentResults::default(),
             limits: UpdateLimits::default(),

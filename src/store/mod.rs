@@ -364,9 +364,14 @@ impl LocalKvStore {
     /// count as a read: it is for callers that have read the version at another replica.
     #[must_use]
     pub fn value_at(&self, slot: Slot, key: &[u8], version: Version) -> Option<Value> {
+        self.record_at(slot, key, version)?.to_value()
+    }
+
+    /// As [`Self::value_at`], for the whole record.
+    pub(crate) fn record_at(&self, slot: Slot, key: &[u8], version: Version) -> Option<StoredRecord> {
         let table = self.slots[slot.as_usize()].lock();
         let newest = table.newest(self.hashed(key)).filter(|newest| newest.version() == version);
-        newest.or_else(|| table.pending.undo_of(key, version))?.to_value()
+        newest.or_else(|| table.pending.undo_of(key, version)).cloned()
     }
 
     /// Whether a copy of `version` would add anything: the version is missing or may still be reverted, and no newer

@@ -55,6 +55,8 @@ async fn a_replica_that_alone_has_a_later_write_shows_the_update_of_its_own_clie
     cluster.deliver(1, 2, PeerRequest::Copy { record, version: next_version(&cluster, 1) });
     cluster.sleep_ms(10).await;
     assert_eq!(cluster.call(2, &format!("RPUSH {key} own")).await, ClientReply::value(":2002"));
+    assert_eq!(cluster.call(2, &format!("LLEN {key}")).await, ClientReply::value(":2002"));
+    cluster.sleep_ms(500).await;
     assert_eq!(cluster.version_at(2, &key), cluster.version_at(0, &key));
 }
 

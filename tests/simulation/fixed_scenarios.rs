@@ -47,6 +47,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         Mutation::DecisionIsNotWritten => Some(runtime().block_on(settling_ends_with_the_only_commit_record())),
         Mutation::ProofOfOneRound => Some(runtime().block_on(old_value_moves_between_two_comparisons())),
         Mutation::ExpiredBaseCounts => Some(runtime().block_on(delta_meets_an_expired_base())),
+        Mutation::BacklogSkipsGap => Some(runtime().block_on(replica_misses_a_delta_of_a_large_value())),
         Mutation::EvictionAsTombstone => Some(runtime().block_on(replica_that_is_behind_evicts())),
         _ => None,
     }
@@ -262,6 +263,27 @@ async fn delta_meets_an_expired_base() -> Result<(), String> {
     match cluster.value_at(2, &key) {
         Some(held) if held == value => Ok(()),
         held => Err(format!("a replica has a value that was never written: {:?} bytes", held.map(|held| held.len()))),
+    }
+}
+
+/// Node 2 misses the first of three changes that leave all sizes as they are.
+async fn replica_misses_a_delta_of_a_large_value() -> Result<(), String> {
+    let setup = Setup::new(3, (3, 2, 1)).with_two_rounds().without_anti_entropy();
+    let cluster = Setup { large_value_bytes: 1 << 10, ..setup }.start().await;
+    let key = cluster.key_on(&[0, 1, 2]);
+    cluster.call(0, &format!("RPUSH {key}{}", " element".repeat(2000))).await;
+    cluster.sleep_ms(100).await;
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    for position in 0..3 {
+        cluster.call(0, &format!("LSET {key} {position} changed")).await;
+        cluster.network.heal_all();
+        cluster.until_in_sync().await;
+    }
+    cluster.sleep_ms(1000).await;
+    match cluster.call(2, &format!("LINDEX {key} 0")).await {
+        read if read == ClientReply::value("changed") => Ok(()),
+        read => Err(format!("a replica has a value that was never written: {read:?}")),
     }
 }
 

@@ -68,6 +68,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::RecordedBaseHasNoQuorum
         | Mutation::RecordedBaseMayExpire
         | Mutation::RecordedDeltaOnAnyBase
+        | Mutation::BacklogSkipsGap
         | Mutation::PartIsNotConfirmed
         | Mutation::SmallIsSettledInParts
         | Mutation::CacheIgnoresVersion => &["transactions across replicas"],

@@ -104,6 +104,8 @@ impl Simulation {
             8 => &[0, 1, 2],
             _ => &[0],
         };
+        // In two thirds of the seeds, every value that has deltas is repaired as a large one.
+        let setup = if seed % 19 < 13 { Setup { large_value_bytes: 1 << 10, ..setup } } else { setup };
         let cluster = Setup { disks: scenario.theme.disks, part_keys, ..setup }.start().await;
         let has_transactions =
             ["transactions", "disks and transfers"].iter().any(|start| scenario.theme.name.starts_with(start));

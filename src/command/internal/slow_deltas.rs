@@ -1,7 +1,10 @@
-//! Deltas that take too long for the thread that serves their link: large ones, and those that copy a long string.
+//! Deltas that take too long for the thread that serves their link: large ones, and those that copy a long string. The same
+//! goes for those by which a replica that is behind computes the base from its backlog.
 //!
 //! Only the new value is computed on another thread. The request is then served like any other, so it is checked against
 //! what the key holds by then. Later requests of the link wait; the clients of its thread do not.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -11,22 +14,32 @@ use crate::command::context::Flow;
 use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::work::QUICK_PASS_BYTES;
 use crate::peer::{ArrivedValue, Format, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
-use crate::replica::Replica;
+use crate::replica::{Derivation, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::task;
-use crate::value::{Value, delta};
+use crate::value::delta;
 use crate::version::Version;
 
 /// A delta of this size changes about a thousand elements.
 const QUICK_DELTA_BYTES: usize = 32 << 10;
 
-/// The slow deltas of a request, each with its base.
-fn find<'r>(replica: &Replica, request: &PeerRequest<'r>) -> Vec<(Value, &'r [u8])> {
-    let slow = |record: &WireRecord<'r>, base: Version| {
-        let delta = record.value.filter(|value| value.format == Format::Delta && !value.bytes.is_empty())?.bytes;
-        let base = replica.store.value_at(Slot::of_key(record.key), record.key, base)?;
-        let copied_bytes = delta::copied_bytes(base.as_ref(), delta);
-        (delta.len() > QUICK_DELTA_BYTES || copied_bytes > QUICK_PASS_BYTES).then_some((base, delta))
+/// A delta of a request, and how this node gets its base.
+struct SlowDelta<'r> {
+    key: &'r [u8],
+    base: Derivation,
+    delta: &'r [u8],
+}
+
+/// The slow deltas of a request.
+fn find<'r>(replica: &Replica, request: &PeerRequest<'r>) -> Vec<SlowDelta<'r>> {
+    let slow = |record: &WireRecord<'r>, version: Version| {
+        let key = record.key;
+        let delta = record.value.filter(|value| value.format == Format::Delta)?.bytes;
+        let stored = replica.store.record_at(Slot::of_key(key), key, version).as_ref().and_then(Derivation::of_record);
+        let base = stored.or_else(|| replica.backlog.derivation(&replica.store, key, version, replica.wall.now()))?;
+        let is_quick =
+            delta.len() <= QUICK_DELTA_BYTES && base.copied_bytes(delta) <= QUICK_PASS_BYTES && base.is_quick();
+        (!is_quick).then_some(SlowDelta { key, base, delta })
     };
     match request {
         PeerRequest::Update(UpdateRequest::Accept { record, base, .. }) => slow(record, *base).into_iter().collect(),
@@ -51,13 +64,20 @@ pub(super) fn serve(peer: NodeNumber, args: Vec<Bytes>, mut values: Vec<ArrivedV
             let (replica, out) = (&server.replica, &mut batch.out);
             let words: SmallVec<[&[u8]; 8]> = args.iter().map(|word| &**word).collect();
             let request = PeerRequest::parse_args(&words).expect("it was parsed before");
-            for (base, delta) in find(replica, &request) {
+            for SlowDelta { key, base, delta } in find(replica, &request) {
                 let is_delta = |word: &&Bytes| word.as_ptr_range() == delta.as_ptr_range();
                 let delta = args.iter().find(is_delta).expect("a value is an argument").clone();
+                let key = Bytes::copy_from_slice(key);
+                let replica = Arc::clone(replica);
                 // Not one of the threads for slow updates: those of all nodes might wait for each other's replies.
-                let apply = move || ArrivedValue::of_delta(delta.clone(), delta::apply(base.as_ref(), &delta));
+                let apply = move || {
+                    let base = replica.backlog.apply(&key, base)?.value;
+                    (!delta.is_empty())
+                        .then(|| ArrivedValue::of_delta(delta.clone(), delta::apply(base.as_ref(), &delta)))
+                };
                 match task::spawn_blocking(apply).await {
-                    Ok(applied) => values.insert(0, applied),
+                    Ok(Some(applied)) => values.insert(0, applied),
+                    Ok(None) => {}
                     Err(error) => return reply::error(out, &format!("ERR the delta was not applied: {error}")),
                 }
             }

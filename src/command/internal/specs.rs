@@ -102,6 +102,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RLedger, "rledger", -2, "Reads or adds to the ledger, by which requests in doubt are decided.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("request").multiple()]),
+    command(CommandId::RBacklog, "rbacklog", -3, "Returns the deltas or a snapshot of a large value.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("request").multiple()]),
     command(CommandId::RRemoval, "rremoval", -2, "Confirms or prepares the removal of tombstones or keys.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("request").multiple()]),

@@ -130,6 +130,8 @@ impl Batch<'_> {
         progress.is_brief = *is_brief;
         let slow = (0..order.len()).filter(|&replica| coordinator.replica.slow_nodes.contains(order[replica]));
         progress.set_slow(slow, self.quorum.write.min(coordinator.quorum().write));
+        progress
+            .set_behind((0..order.len()).filter(|&replica| coordinator.replica.behind.contains(*slot, order[replica])));
         let was_started = *awaited | *replied != 0;
         for (place, node) in self.plan.replicas(*slot).iter().enumerate().filter(|_| was_started) {
             let Some(replica) = order.iter().position(|asked| asked == node) else { continue };

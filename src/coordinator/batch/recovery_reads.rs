@@ -174,14 +174,16 @@ impl Batch<'_> {
 
 impl ConsistentHashingKvStore {
     /// The replicas of `slot` in the order in which to ask them: this node first if it is a replica, suspects and slow nodes last.
+    /// So are those that are behind on a large value.
     pub(in crate::coordinator) fn reading_order(&self, slot: Slot) -> SmallVec<[NodeNumber; 5]> {
         let mut order: SmallVec<[NodeNumber; 5]> = self.replica.topology.replicas(slot).iter().copied().collect();
         if let Some(here) = order.iter().position(|&node| node == self.replica.number) {
             order[..=here].rotate_right(1);
         }
         let is_quick = |node: &NodeNumber| {
-            *node == self.replica.number
-                || self.peers.health(*node) != Health::Suspect && !self.replica.slow_nodes.contains(*node)
+            let is_prompt = *node == self.replica.number
+                || self.peers.health(*node) != Health::Suspect && !self.replica.slow_nodes.contains(*node);
+            is_prompt && !self.replica.behind.contains(slot, *node)
         };
         if order.iter().all(is_quick) {
             return order;

@@ -191,7 +191,7 @@ impl TransactionWrites {
 impl ConsistentHashingKvStore {
     /// Accepts a transaction's writes here.
     fn accept_all_local(&self, writes: &TransactionWrites, now: UnixMs) -> PeerReply {
-        writes.writes.iter().for_each(|write| write.copy_base_to(&self.replica, now));
+        writes.writes.iter().for_each(|write| write.introduce_to(&self.replica, now));
         let accepted: SmallVec<[UpdateWrite<'_>; 4]> = writes.writes.iter().map(KeyWrite::local).collect();
         self.replica.accept_all(&accepted, writes.ballot, now)
     }

@@ -143,7 +143,7 @@ impl Batch<'_> {
         for (position, &node) in plan.replicas(write.slot).iter().enumerate() {
             if node == replica.number {
                 progress.sent(position, replica.incarnation());
-                write.copy_base_to(replica, now);
+                write.introduce_to(replica, now);
                 let reply = replica.accept(write.local().record, (write.ballot, write.base), &write.entry, now);
                 progress.answered(position, attempt, write_reply(Ok(reply)));
             } else if let Some(incarnation) = plan.peer(node).incarnation.filter(|_| !write.leaves_out(node)) {

@@ -121,6 +121,8 @@ pub(crate) struct ReadProgress {
     replicas: SmallVec<[ReplicaState; 5]>,
     /// The slow replicas.
     slow: Vec<usize>,
+    /// The replicas that are behind on a large value.
+    behind: Vec<usize>,
     /// On how many replicas an acknowledged write is at least.
     copies_min: u16,
     newest: Option<ReadRecord>,
@@ -158,6 +160,7 @@ impl ReadProgress {
             quorum,
             replicas,
             slow: Vec::new(),
+            behind: Vec::new(),
             copies_min: 1,
             newest: None,
             ask_first: SmallVec::new(),
@@ -217,6 +220,11 @@ impl ReadProgress {
     pub(crate) fn set_slow(&mut self, slow: impl Iterator<Item = usize>, copies_min: u16) {
         self.slow.extend(slow);
         self.copies_min = copies_min;
+    }
+
+    /// Notes which replicas are behind. They refuse a write-back without having anything newer, so they are not asked first.
+    pub(crate) fn set_behind(&mut self, behind: impl Iterator<Item = usize>) {
+        self.behind.extend(behind);
     }
 
     /// The first replica that has shown the record which is written back.
@@ -436,6 +444,7 @@ impl ReadProgress {
     /// same old record would be found again.
     fn start_over(&mut self) {
         self.restarts_left -= 1;
+        self.ask_first.retain(|replica| !self.behind.contains(replica));
         self.round += 1;
         self.phase = Phase::Reading;
         for replica in &mut self.replicas {

@@ -13,7 +13,7 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::operation_state::OperationState;
 use crate::peer::ReadValue;
 use crate::record::Record;
-use crate::replica::Replica;
+use crate::replica::{Repair, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{StoredRecord, is_large_record};
 use crate::time::UnixMs;
@@ -58,6 +58,9 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
             coordinator.release_settled_keys(&transaction.participants, ballot, borrowed(&keys));
         }
         Effect::Settle(keys) => engine.replica.forwarded.refresh(keys),
+        Effect::Repair(key, lacking) => {
+            engine.replica.forwarded.repair(&key, Repair { lacking, proposer: engine.replica.number })
+        }
         Effect::Announce { ballot, keys } => coordinator.announce_keys(ballot, borrowed(&keys)),
         Effect::Publish(messages) => coordinator.publish_all(&messages),
     }
@@ -114,6 +117,14 @@ impl Host for UpdateEngine {
 
     fn known_value(&self, slot: Slot, key: &[u8], version: Version) -> Option<Value> {
         self.replica.known_value(slot, key, version)
+    }
+
+    fn is_large_value(&self, bytes: usize) -> bool {
+        self.replica.is_large_value(bytes)
+    }
+
+    fn has_withdrawn_from(&self, key: &[u8]) -> bool {
+        self.replica.backlog.has_withdrawn_from(key)
     }
 
     fn has_intent(&self, ballot: Version) -> bool {

@@ -30,6 +30,8 @@ struct View<'a> {
     announced: BTreeMap<&'a Bytes, NodeNumber>,
     /// The same for the slow nodes.
     slow: SmallVec<[NodeNumber; 4]>,
+    /// The same for the replicas that are behind on a large value.
+    behind: Vec<(Slot, NodeNumber)>,
 }
 
 impl Proposers for View<'_> {
@@ -47,12 +49,13 @@ impl Proposers for View<'_> {
         }
         let slots = update.slots();
         let is_shared = slots.len() > 1 || self.in_transactions.binary_search(&update.slot).is_ok();
+        let is_behind = |node| self.behind.iter().any(|(slot, behind)| *behind == node && slots.contains(slot));
         let replica = slots
             .iter()
-            .filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by, &self.slow))
+            .filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by, &self.slow, is_behind))
             .min()?;
         let announced = update.keys.iter().filter_map(|key| self.announced.get(key)).copied();
-        Some(announced.filter(|node| !refused_by.contains(node)).fold(replica, Ord::min))
+        Some(announced.filter(|&node| !refused_by.contains(&node) && !is_behind(node)).fold(replica, Ord::min))
     }
 
     fn is_linked(&self, node: NodeNumber) -> bool {
@@ -89,6 +92,7 @@ impl UpdateEngine {
                 in_transactions: ascending_slots(slots),
                 announced,
                 slow,
+                behind: self.replica.behind.all(),
             });
             attempt::run(self, updates, targets, &mut forwarding).await;
             forwarding.end_attempt(Instant::now() >= deadline);
@@ -107,18 +111,24 @@ impl UpdateEngine {
 
     /// The first replica of a slot that is reachable and in sync and has not refused. If the slot `is_shared` with others
     /// in transactions, it is the one with the lowest number, so that updates with some keys in common meet at one node.
-    /// Silent and `slow` nodes come last.
+    /// Nodes that are silent, behind or `slow` come last.
     fn preferred_proposer(
         &self,
         slot: Slot,
         is_shared: bool,
         refused_by: &[NodeNumber],
         slow: &[NodeNumber],
+        is_behind: impl Fn(NodeNumber) -> bool,
     ) -> Option<NodeNumber> {
         let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
         let eligible = replicas.filter(|node| self.coordinator.is_eligible(*node, slot) && !refused_by.contains(node));
         eligible.min_by_key(|node| {
-            (Silence(&self.coordinator).may_give_up(*node), slow.contains(node), is_shared.then_some(*node))
+            (
+                Silence(&self.coordinator).may_give_up(*node),
+                is_behind(*node),
+                slow.contains(node),
+                is_shared.then_some(*node),
+            )
         })
     }
 
@@ -134,8 +144,10 @@ impl UpdateEngine {
     pub(super) fn is_preferred_proposer(&self, slot: Slot, key: &[u8], now: UnixMs) -> bool {
         let own = self.replica.number;
         let slow = self.replica.slow_nodes.all();
-        self.preferred_proposer(slot, self.replica.store.was_in_transaction(slot, now), &[], &slow) == Some(own)
-            && self.announced_proposer(key).is_none_or(|node| node >= own)
+        let is_behind = |node| self.replica.behind.contains(slot, node);
+        self.preferred_proposer(slot, self.replica.store.was_in_transaction(slot, now), &[], &slow, is_behind)
+            == Some(own)
+            && self.announced_proposer(key).is_none_or(|node| node >= own || is_behind(node))
     }
 
     /// Whether `node` is this one, or a member with a link that is not silent.

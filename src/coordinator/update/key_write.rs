@@ -2,8 +2,8 @@
 //!
 //! A long value travels as a *delta*: what differs from the update's base. A replica applies it only to the value of
 //! exactly that version, so equal versions still mean equal values. The replies to the prepare show which replicas lack
-//! the base, and these get the whole value. One that has not replied in time gets the delta, since it nearly always has
-//! the base; if not, it refuses the write and asks for a repair (`update/repair.rs`).
+//! the base, and these get the whole value unless it is large. One that has not replied in time gets the delta, since it nearly
+//! always has the base. A replica that cannot apply a delta refuses the write and repairs the key (`update/repair.rs`).
 
 use std::slice;
 
@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::cluster_view::ClusterView;
 use super::prepare::{LONG_BYTES, PreparedKey};
 use crate::codec::LARGE_BULK_BYTES;
-use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest};
+use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest, VersionDelta};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -64,19 +64,22 @@ struct Delivery {
 impl KeyWrite {
     /// The write of `content` after this prepare. All that takes time in proportion to a value happens here, outside
     /// of any lock. `None` if a large collection would have to be encoded, unless the thread `may_block`.
+    /// A base of a size that `is_large` is never sent beside a delta.
     pub(super) fn new(
         cluster: &ClusterView<'_>,
         (slot, key): (Slot, Bytes),
         (value, expires_at): KeyContent,
         prepared: &PreparedKey,
         may_block: bool,
+        is_large: impl Fn(usize) -> bool,
     ) -> Option<Self> {
         let is_agreed = prepared.holder_count() >= usize::from(cluster.topology.quorum.update_quorum());
         let newest = prepared.newest.as_ref();
         let before = newest.and_then(|newest| newest.value.as_ref()).and_then(ReadValue::whole);
         let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(before, after));
+        let is_fetched = delta.is_some() && before.is_some_and(|before| is_large(before.as_ref().byte_len()));
         let delivery = |(position, &node): (usize, &NodeNumber)| {
-            let is_lacking = prepared.lacking[position];
+            let is_lacking = prepared.lacking[position] && !is_fetched;
             // A delta is refused without its base, so only a replica that is known to lack that needs it.
             let may_lack = is_lacking || delta.is_none() || node == cluster.own;
             let gets_base = !is_agreed && newest.is_some() && !prepared.holders[position] && may_lack;
@@ -191,8 +194,11 @@ impl KeyWrite {
         )
     }
 
-    /// Stores the base in this node's own replica, if that may lack it.
-    pub(in crate::coordinator) fn copy_base_to(&self, replica: &Replica, now: UnixMs) {
+    /// Precedes the write at this node's own replica: keeps the delta, and stores the base if the replica may lack it.
+    pub(in crate::coordinator) fn introduce_to(&self, replica: &Replica, now: UnixMs) {
+        if let Some((delta, value)) = self.delta.as_ref().zip(self.value.as_ref()) {
+            keep_delta(replica, Record::new(&self.key, value, self.expires_at), (self.ballot, self.base), delta);
+        }
         if let Some(BaseRecord { content: (value, expires_at), .. }) = self.base_for(replica.number) {
             replica.copy_base(
                 Record::new(&self.key, value.as_ref().map(NewValue::from), *expires_at),
@@ -226,6 +232,22 @@ impl KeyWrite {
     /// Adds the write to those that a replica misses.
     pub(in crate::coordinator) fn add_hint(&self, missed: &mut MissedWrites) {
         add_hint(Record::new(&self.key, self.value.as_ref(), self.expires_at), self.ballot, missed);
+    }
+}
+
+/// Adds what is sent of this node's own write to its backlog, if that is a delta of a large value.
+pub(super) fn keep_delta(
+    replica: &Replica,
+    record: Record<'_, &Value>,
+    (version, base): (Version, Version),
+    sent: &Payload,
+) {
+    let Record { key, value, expires_at } = record;
+    let value_bytes = value.as_ref().byte_len();
+    if sent.format == Format::Delta && replica.is_large_value(value_bytes) {
+        // The buffer in which it was made is larger.
+        let bytes = Bytes::copy_from_slice(&sent.bytes);
+        replica.backlog.keep(key, VersionDelta { base, version, expires_at, bytes }, Some(value_bytes));
     }
 }
 

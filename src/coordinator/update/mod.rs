@@ -178,7 +178,6 @@ impl UpdateEngine {
             for (place, ..) in in_doubt {
                 reword_after_doubt(&mut results[place]);
             }
-            Box::pin(repair::wait_for_local_copies(self, &left)).await;
         }
         rewrites.finish(results)
     }

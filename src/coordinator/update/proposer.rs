@@ -67,8 +67,8 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
                 tasks.spawn(async move { engine.run_round(proposals, &retries).await });
             }
         }
-        for (key, proposer) in engine.replica.forwarded.begin_repairs() {
-            tasks.spawn(task::boxed(repair::request(Arc::clone(&engine), key, proposer)));
+        for (key, repair) in engine.replica.forwarded.begin_repairs() {
+            tasks.spawn(task::boxed(repair::request(Arc::clone(&engine), key, repair)));
         }
         for (hold, to, replies) in std::mem::take(&mut *engine.held.lock()) {
             let engine = Arc::clone(&engine);

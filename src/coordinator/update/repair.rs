@@ -1,36 +1,36 @@
 //! Brings a replica up to date that cannot apply the deltas of a key, because it has missed one.
 //!
-//! If it fetched the value of a busy key, it would miss the deltas that come meanwhile, and never catch up. So it
-//! forwards an update that changes nothing, `RSYNC key`, to the proposer. That takes its turn among the key's other
-//! updates: the prepare waits for the replica and finds it behind, the write brings it the whole value, and the next
-//! delta follows only then.
+//! A fetched copy of a busy key is outdated when it arrives. So the replica forwards an update that changes nothing,
+//! `RSYNC key`, to the proposer. That takes its turn among the key's other updates: the prepare waits for the replica and finds
+//! it behind, the key is written again, and the next delta follows only then.
+//!
+//! That write brings a small value whole. A large one is staged beforehand, while the updates go on
+//! (`node/repair/large_values`), and the write is an empty delta.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 use tokio::time::timeout;
 
 use super::attempt::push_update;
 use super::queued_update::REPLY_TIMEOUTS;
 use super::{Update, UpdateEngine};
 use crate::peer::{PeerMessage, PeerReply};
-use crate::ring::NodeNumber;
+use crate::replica::Repair;
+use crate::ring::Slot;
 
-/// Waits for the repairs of the keys of these updates, which this node has forwarded. It may have refused their deltas, and
-/// their clients must not read its copies before they are whole.
-pub(super) async fn wait_for_local_copies(engine: &UpdateEngine, updates: &[Update]) {
-    let keys: SmallVec<[&Bytes; 4]> = updates.iter().flat_map(|update| &update.keys).collect();
-    let repaired = engine.replica.forwarded.until_repaired(&keys);
-    if timeout(engine.replica.config.request_timeout() * REPLY_TIMEOUTS, repaired).await.is_err() {
-        tracing::debug!("an update is answered before this node's copy has it");
+/// Repairs a key, by the node that has last proposed it or else by its preferred proposer. If that fails, the next delta or
+/// anti-entropy starts another repair.
+pub(super) async fn request(engine: Arc<UpdateEngine>, key: Bytes, Repair { lacking, proposer }: Repair) {
+    let UpdateEngine { replica, coordinator, .. } = &*engine;
+    for source in coordinator.reading_order(Slot::of_key(&key)) {
+        if source != replica.number
+            && engine.is_linked(source)
+            && coordinator.node.large_values.stage(&*coordinator.peers, source, &key).await >= Some(lacking)
+        {
+            break;
+        }
     }
-}
-
-/// Asks the node that has last proposed a key for a repair, or else its preferred proposer. If the repair fails, the
-/// next delta or anti-entropy starts another one.
-pub(super) async fn request(engine: Arc<UpdateEngine>, key: Bytes, proposer: NodeNumber) {
-    let replica = &engine.replica;
     let (pending, done) = replica.forwarded.begin(proposer);
     let (update, mut message) = (Update::repair(key.clone()), PeerMessage::new());
     push_update(&mut message, pending.id, update.protocol, &update.to_words());

@@ -49,7 +49,7 @@ impl UpdateEngine {
         let replica = &*self.replica;
         let has_quorums = |keys: &[&Bytes]| replica.reaches_quorums(keys.iter().map(|key| &key[..]));
         let (records, others): (Vec<&Bytes>, Vec<&Bytes>) = keys.iter().partition(|key| is_commit_record(key));
-        if !has_quorums(&records) {
+        if !has_quorums(&records) || keys.iter().any(|key| replica.backlog.has_withdrawn_from(key)) {
             return None;
         }
         if has_quorums(&others) {

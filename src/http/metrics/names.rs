@@ -75,6 +75,9 @@ pub(super) const NODE: &[Mapping] = &[
     ("throttled_clients", "ringkv_throttled_clients", "Clients that are held back because the cluster is overloaded."),
     ("throttled_batches", "ringkv_throttled_batches_total", "How often the requests of a client were held back."),
     ("ledger_bytes", "ringkv_ledger_bytes", "Memory of the stored replies and other entries of the ledger."),
+    ("large_values_copied", "ringkv_large_values_copied_total", "Snapshots of large values fetched from other nodes."),
+    ("deltas_fetched", "ringkv_deltas_fetched_total", "Deltas fetched in place of large values."),
+    ("backlog_bytes", "ringkv_backlog_bytes", "Memory of the recent deltas of large values."),
     (
         "value_cache_bytes",
         "ringkv_value_cache_bytes",

@@ -8,6 +8,7 @@ mod early_drop;
 pub(super) mod exclusion;
 pub(super) mod fetch;
 mod lag;
+pub(super) mod large_values;
 mod progress;
 mod rate_limiter;
 pub(super) mod tombstone_gc;

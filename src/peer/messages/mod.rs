@@ -1,5 +1,8 @@
 //! The requests and replies between nodes, and their bytes.
 
+#[cfg(test)]
+mod backlog_golden_tests;
+pub(super) mod backlog_request;
 pub(super) mod batched_writes;
 pub(super) mod conditional_writes;
 pub(super) mod digest;

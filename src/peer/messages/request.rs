@@ -22,8 +22,8 @@ use super::wire::{
 };
 use super::{batched_writes, publish, scan};
 use crate::peer::{
-    BatchedWrite, DigestScope, DiskRequest, LedgerRequest, Payload, PeerScanRequest, ReadResults, RemovalRequest,
-    ServerRequest, SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
+    BacklogRequest, BatchedWrite, DigestScope, DiskRequest, LedgerRequest, Payload, PeerScanRequest, ReadResults,
+    RemovalRequest, ServerRequest, SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
 };
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](crate::peer::PeerReply).
@@ -186,6 +186,8 @@ pub enum PeerRequest<'a> {
     },
     /// A step in the transfer of a large value: `RVALUE`.
     Value(ValueRequest<'a>),
+    /// A request of a replica that is behind on a large value: `RBACKLOG`.
+    Backlog(BacklogRequest<'a>),
     /// A request about the receiver's clients, scripts or shared tables.
     Server(ServerRequest<'a>),
 }
@@ -282,6 +284,7 @@ impl<'a> PeerRequest<'a> {
             Self::MaxPromise => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$8\r\nPROMISES\r\n"),
             Self::Heartbeat => out.extend_from_slice(b"*1\r\n$5\r\nRBEAT\r\n"),
             Self::Value(request) => request.encode(out),
+            Self::Backlog(request) => request.encode(out),
             Self::Server(request) => request.encode(out),
             Self::Update(request) => request.encode(out),
             Self::Transaction(request) => request.encode(out),
@@ -382,6 +385,7 @@ impl<'a> PeerRequest<'a> {
     fn parse_rare(word: &[u8], args: &[&'a [u8]]) -> Result<Self, ParseError> {
         match NAMES.iter().find(|name| word.eq_ignore_ascii_case(name.as_bytes())) {
             Some(&"RVALUE") => ValueRequest::parse(args).map(Self::Value),
+            Some(&"RBACKLOG") => BacklogRequest::parse(args).map(Self::Backlog),
             Some(name) => ServerRequest::parse(name, args).map(Self::Server),
             None => Err(ParseError::UnknownCommand(excerpt(word))),
         }

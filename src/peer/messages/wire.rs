@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 47] = [
+pub(super) const NAMES: [&str; 48] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -43,6 +43,7 @@ pub(super) const NAMES: [&str; 47] = [
     "RSTOP",
     "RBRIEF",
     "RVALUE",
+    "RBACKLOG",
     "RBLOCK",
     "RCLIENTS",
     "RTRACK",

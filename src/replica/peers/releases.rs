@@ -7,6 +7,7 @@
 //! A member of an unsupported release is refused, and counts as down. A node that starts beside one waits, because the
 //! upgrade has skipped a step: the data are with nodes that it cannot talk to.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -103,6 +104,11 @@ impl Replica {
     /// Whether requests in doubt are decided by the ledgers.
     pub(crate) fn decides_doubts(&self) -> bool {
         self.topology.quorum.keeps_ledgers() && self.all_have(Release::Fourth)
+    }
+
+    /// Whether a replica that is behind on a value of this size fetches it by itself. A node of 0.2.0 has no backlog for that.
+    pub(crate) fn is_large_value(&self, bytes: usize) -> bool {
+        bytes >= self.limits.large_value_bytes.load(Ordering::Relaxed) && self.all_have(Release::Fourth)
     }
 
     /// A member of 0.2.0 leaves no entries and no marks. While there is one, the ledger is incomplete up to now.

@@ -16,6 +16,10 @@ pub struct Convergence {
     pub repairs_by_read: AtomicU64,
     /// Records that this node fetched because digests differed.
     pub repairs_by_anti_entropy: AtomicU64,
+    /// Snapshots of large values that this node has fetched.
+    pub large_values_copied: AtomicU64,
+    /// Deltas that it has fetched in place of such values.
+    pub deltas_fetched: AtomicU64,
     /// Replies of replicas to reads that were older than the newest reply to the same read.
     pub stale_reads: AtomicU64,
     /// Writes of this node's coordinator that missed their quorum and were reverted.

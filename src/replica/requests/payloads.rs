@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ArrivedValue, Format, Payload, PayloadRef, PeerReply, Summary};
-use crate::replica::Replica;
+use crate::peer::{ArrivedValue, Format, Payload, PayloadRef, PeerReply, Summary, VersionDelta, WireRecord};
+use crate::record::Record;
+use crate::replica::{LargeRecord, Replica};
 use crate::ring::Slot;
 use crate::store::{Lookup, NewValue};
-use crate::time::UnixMs;
 use crate::value::{Value, ValueRef, delta};
 use crate::version::Version;
 
@@ -62,43 +62,88 @@ pub(in crate::replica) enum UnknownValue {
     Malformed(PeerReply),
 }
 
+/// In how many rounds an update writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::replica) enum Rounds {
+    /// Its base is only what its proposer holds.
+    One,
+    /// It has read its base from a quorum, so a replica that lacks that may store it.
+    Two,
+}
+
 impl Replica {
     /// The value that an update writes, which may have come as a delta of `base`.
+    #[inline]
     pub(in crate::replica) fn written_value<'a>(
         &self,
-        (key, base): (&[u8], Version),
-        payload: PayloadRef<'a>,
+        record: WireRecord<'a>,
+        (ballot, base): (Version, Version),
+        rounds: Rounds,
         values: &[ArrivedValue],
-    ) -> Result<ReceivedValue<'a>, UnknownValue> {
+    ) -> Result<Option<ReceivedValue<'a>>, UnknownValue> {
+        let Some(payload) = record.value else { return Ok(None) };
         if payload.format != Format::Delta {
-            return ReceivedValue::of(payload, values).map_err(UnknownValue::Malformed);
+            return ReceivedValue::of(payload, values).map(Some).map_err(UnknownValue::Malformed);
         }
+        let mut before = self.stored_base(record.key, base);
+        if before.is_none() && rounds == Rounds::Two {
+            before = self.restore_base(record.key, (ballot, base));
+        }
+        let bytes = before.as_ref().map(|value| value.as_ref().byte_len());
+        if bytes.is_none_or(|bytes| self.is_large_value(bytes)) {
+            self.keep_delta(record, (ballot, base), bytes, values);
+        }
+        apply_delta(before.ok_or(UnknownValue::NoBase)?, payload, values).map(Some)
+    }
+
+    fn stored_base(&self, key: &[u8], base: Version) -> Option<Value> {
         let slot = Slot::of_key(key);
         let base =
             if is_on(Mutation::DeltaOnAnyBase) { self.store.version_of(slot, key).unwrap_or(base) } else { base };
         let is_expired = || is_on(Mutation::ExpiredBaseCounts) && self.store.expired_at(slot, key, base).is_some();
-        let base = self.store.value_at(slot, key, base).or_else(|| is_expired().then(|| Bytes::new().into()));
-        let base = base.ok_or(UnknownValue::NoBase)?;
-        if payload.bytes.is_empty() {
-            return Ok(ReceivedValue::Owned(base));
+        self.store.value_at(slot, key, base).or_else(|| is_expired().then(|| Bytes::new().into()))
+    }
+
+    /// Takes the base of an update from the backlog, and stores it as if the proposer had sent it.
+    #[cold]
+    fn restore_base(&self, key: &[u8], (ballot, base): (Version, Version)) -> Option<Value> {
+        let now = self.wall.now();
+        let LargeRecord { value, expires_at, .. } = self.backlog.derive(&self.store, key, base, now)?;
+        let reply = self.copy_base(Record::new(key, Some((&value).into()), expires_at), (base, ballot), now);
+        matches!(reply, PeerReply::Ok | PeerReply::Syncing | PeerReply::Stale(_)).then_some(value)
+    }
+
+    /// Adds an update's write to the backlog, if it is a delta.
+    pub(in crate::replica) fn keep_delta(
+        &self,
+        record: WireRecord<'_>,
+        (version, base): (Version, Version),
+        value_bytes: Option<usize>,
+        values: &[ArrivedValue],
+    ) {
+        if let Record { key, value: Some(Payload { format: Format::Delta, bytes }), expires_at } = record {
+            self.backlog.keep(
+                key,
+                VersionDelta { base, version, expires_at, bytes: share(bytes, values) },
+                value_bytes,
+            );
         }
-        find(payload.bytes, values)
-            .and_then(|delta| delta.applied.clone())
-            .unwrap_or_else(|| delta::apply(base.as_ref(), payload.bytes))
-            .map(ReceivedValue::Owned)
-            .map_err(|error| UnknownValue::Malformed(PeerReply::Refused(format!("ERR {error}"))))
     }
 }
 
-/// A record that is too large to be written into a reply under the lock of its slot.
-#[derive(Debug)]
-pub struct LargeRecord {
-    /// Its version.
-    pub version: Version,
-    /// When it expires.
-    pub expires_at: Option<UnixMs>,
-    /// Its value.
-    pub value: Value,
+fn apply_delta(
+    base: Value,
+    payload: PayloadRef<'_>,
+    values: &[ArrivedValue],
+) -> Result<ReceivedValue<'static>, UnknownValue> {
+    if payload.bytes.is_empty() {
+        return Ok(ReceivedValue::Owned(base));
+    }
+    find(payload.bytes, values)
+        .and_then(|delta| delta.applied.clone())
+        .unwrap_or_else(|| delta::apply(base.as_ref(), payload.bytes))
+        .map(ReceivedValue::Owned)
+        .map_err(|error| UnknownValue::Malformed(PeerReply::Refused(format!("ERR {error}"))))
 }
 
 impl LargeRecord {

@@ -1,8 +1,8 @@
 //! Replies of a replica to its peers' reads, of one key or of many.
 
-use super::payloads::{LargeRecord, Trees, encode_lookup};
+use super::payloads::{Trees, encode_lookup};
 use crate::peer::{Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Summary};
-use crate::replica::Replica;
+use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{Lookup, PREFETCH_KEYS_MAX};
 use crate::time::UnixMs;

@@ -157,7 +157,7 @@ impl Replica {
     /// This replica's own value of a large collection that a read writes back by its summary. Without it, the read has
     /// to start over.
     fn summarized_value(&self, slot: Slot, key: &[u8], version: Version) -> Result<ReceivedValue<'static>, PeerReply> {
-        self.store.value_at(slot, key, version).map(ReceivedValue::Owned).ok_or_else(|| {
+        self.known_value(slot, key, version).map(ReceivedValue::Owned).ok_or_else(|| {
             self.request_repair(key, version, version.node());
             PeerReply::Promised(version)
         })

@@ -4,7 +4,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{ConditionalWrite, PeerReply};
 use crate::record::Record;
 use crate::replica::Replica;
-use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
+use crate::replica::requests::payloads::{ReceivedValue, Rounds, UnknownValue};
 use crate::ring::Slot;
 use crate::store::UpdateWrite;
 use crate::time::UnixMs;
@@ -29,7 +29,7 @@ impl Replica {
         };
         // The clock moves first, so that versions stamped here from now on are above the ballot.
         let checked = self.observe_version(ballot, expires_at, now).and_then(|()| self.check_incarnation(ballot));
-        let value = record.value.map(|value| self.written_value((key, base.version), value, &[])).transpose();
+        let value = self.written_value(record, (ballot, base.version), Rounds::One, &[]);
         let is_here = match value {
             Err(UnknownValue::Malformed(refusal)) => return refusal,
             Ok(value) if checked.is_ok() && self.may_vote(slot, now) => {

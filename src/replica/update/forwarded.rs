@@ -17,7 +17,7 @@ use crate::codec::Protocol;
 use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
-use crate::version::Incarnation;
+use crate::version::{Incarnation, Version};
 
 /// Updates of all peers that can wait for the proposer, and their bytes. Further ones are refused.
 const WAITING_MAX: usize = 1 << 16;
@@ -28,7 +28,7 @@ const SEEN_MAX: usize = 1 << 16;
 const REFRESHES_MAX: usize = 1024;
 /// Keys that can wait for a repair. Others come again with their next delta.
 const REPAIRS_MAX: usize = 4096;
-/// Values that are asked for at a time, beside those for which clients wait.
+/// Values that are asked for at a time.
 const RUNNING_REPAIRS_MAX: usize = 16;
 /// Ids start at the incarnation shifted by this: 2^16 for each millisecond of a process's life.
 const IDS_PER_MS_BITS: u32 = 16;
@@ -78,11 +78,12 @@ impl SeenUpdates {
 }
 
 /// The repair of a key whose deltas this node cannot apply.
-struct Repair {
-    /// The node to ask for the value; `None` while it is asked.
-    proposer: Option<NodeNumber>,
-    /// Whether a client waits for it.
-    is_awaited: bool,
+#[derive(Clone, Copy)]
+pub(crate) struct Repair {
+    /// A version that this node has missed.
+    pub(crate) lacking: Version,
+    /// The node that has last proposed the key.
+    pub(crate) proposer: NodeNumber,
 }
 
 /// A proposer's announcement that it stops.
@@ -98,8 +99,8 @@ pub struct ForwardedUpdates {
     /// Keys that have to be written again: one of which this node has refused a copy, or all keys of a transaction that
     /// its proposer has left. Sorted, since the simulation relies on the same order in every run.
     needs_refresh: Mutex<BTreeSet<Vec<Bytes>>>,
-    needs_repair: Mutex<BTreeMap<Bytes, Repair>>,
-    repair_ended: Notify,
+    /// `None` for a repair that is under way.
+    needs_repair: Mutex<BTreeMap<Bytes, Option<Repair>>>,
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
     /// This node's forwarded updates that wait for their replies, by id, each with its proposer.
@@ -117,7 +118,6 @@ impl ForwardedUpdates {
             incoming: Mutex::default(),
             needs_refresh: Mutex::default(),
             needs_repair: Mutex::default(),
-            repair_ended: Notify::new(),
             arrived: Notify::new(),
             pending: Mutex::default(),
             next_id,
@@ -187,56 +187,26 @@ impl ForwardedUpdates {
         std::iter::from_fn(|| needs_refresh.pop_first()).take(count).collect()
     }
 
-    /// Has this node's coordinator ask `proposer` for the whole value of a key, unless that is under way.
-    pub(in crate::replica) fn repair(&self, key: &[u8], proposer: NodeNumber) {
+    /// Has this node's coordinator repair a key, unless that is under way.
+    pub(crate) fn repair(&self, key: &[u8], repair: Repair) {
         let mut needs_repair = self.needs_repair.lock();
         if needs_repair.len() < REPAIRS_MAX && !needs_repair.contains_key(key) {
-            needs_repair.insert(Bytes::copy_from_slice(key), Repair { proposer: Some(proposer), is_awaited: false });
+            needs_repair.insert(Bytes::copy_from_slice(key), Some(repair));
             self.arrived.notify_one();
         }
     }
 
     /// Takes the repairs to begin. Each is under way until [`Self::end_repair`].
-    pub(crate) fn begin_repairs(&self) -> Vec<(Bytes, NodeNumber)> {
+    pub(crate) fn begin_repairs(&self) -> Vec<(Bytes, Repair)> {
         let mut needs_repair = self.needs_repair.lock();
-        let running = needs_repair.values().filter(|repair| repair.proposer.is_none()).count();
-        let mut begun = Vec::new();
-        for (key, repair) in &mut *needs_repair {
-            if repair.is_awaited || running + begun.len() < RUNNING_REPAIRS_MAX {
-                begun.extend(repair.proposer.take().map(|node| (key.clone(), node)));
-            }
-        }
-        begun
+        let running = needs_repair.values().filter(|repair| repair.is_none()).count();
+        let waiting =
+            needs_repair.iter_mut().filter_map(|(key, repair)| repair.take().map(|repair| (key.clone(), repair)));
+        waiting.take(RUNNING_REPAIRS_MAX - running).collect()
     }
 
     pub(crate) fn end_repair(&self, key: &[u8]) {
         self.needs_repair.lock().remove(key);
-        self.repair_ended.notify_waiters();
-    }
-
-    /// Has the repairs of these keys begin at once, and waits for their end.
-    pub(crate) async fn until_repaired(&self, keys: &[&Bytes]) {
-        loop {
-            let ended = self.repair_ended.notified();
-            if !self.mark_awaited(keys) {
-                return;
-            }
-            ended.await;
-        }
-    }
-
-    /// Returns whether one of the keys needs a repair.
-    fn mark_awaited(&self, keys: &[&Bytes]) -> bool {
-        let (mut needs_repair, mut is_needed) = (self.needs_repair.lock(), false);
-        for &key in keys {
-            if let Some(repair) = needs_repair.get_mut(key) {
-                is_needed = true;
-                if !std::mem::replace(&mut repair.is_awaited, true) {
-                    self.arrived.notify_one();
-                }
-            }
-        }
-        is_needed
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.
@@ -312,19 +282,15 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_for_which_a_client_waits_does_not_wait_for_others() {
+    fn only_a_few_repairs_run_at_a_time() {
         let updates = ForwardedUpdates::new(Incarnation::FIRST);
         let keys: Vec<Bytes> = (0..RUNNING_REPAIRS_MAX + 3).map(|number| format!("{number:02}").into()).collect();
         for key in &keys {
-            updates.repair(key, NodeNumber(1));
+            updates.repair(key, Repair { lacking: Version::default(), proposer: NodeNumber(1) });
         }
         let begin = || updates.begin_repairs().into_iter().map(|(key, _)| key).collect::<Vec<_>>();
-        let (first, [next, _, awaited]) = keys.split_last_chunk().unwrap();
+        let (first, [next, _, _]) = keys.split_last_chunk().unwrap();
         assert_eq!((begin(), begin()), (first.to_vec(), Vec::new()));
-        assert!(updates.mark_awaited(&[awaited]));
-        assert_eq!(begin(), [awaited]);
-        updates.end_repair(awaited);
-        assert!(!updates.mark_awaited(&[awaited]) && begin().is_empty());
         updates.end_repair(&first[0]);
         assert_eq!(begin(), [next]);
     }

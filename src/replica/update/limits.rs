@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::codec::LARGE_BULK_BYTES;
 use crate::config::{
     SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS, SCRIPT_TIME_LIMIT_MS_DEFAULT, TRANSACTION_BYTES_DEFAULT,
 };
@@ -23,6 +24,8 @@ pub struct UpdateLimits {
     pub bytes_max: AtomicUsize,
     /// Unless it is 0, a transaction of more keys is large and has parts of so many. With it, simulations need only a few keys.
     pub part_keys: AtomicUsize,
+    /// From this size on, a replica that is behind fetches a value by itself. Only simulations change it, at all nodes alike.
+    pub large_value_bytes: AtomicUsize,
     /// `script_time_limit_ms`.
     pub script_ms: AtomicU64,
     /// `script_memory_bytes_max`.
@@ -39,6 +42,7 @@ impl Default for UpdateLimits {
             keys_max: AtomicUsize::new(0),
             bytes_max: TRANSACTION_BYTES_DEFAULT.into(),
             part_keys: AtomicUsize::new(0),
+            large_value_bytes: LARGE_BULK_BYTES.into(),
             script_ms: SCRIPT_TIME_LIMIT_MS_DEFAULT.into(),
             script_bytes: SCRIPT_MEMORY_BYTES_DEFAULT.into(),
             databases: Database::BASIC_COUNT.into(),

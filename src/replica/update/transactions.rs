@@ -8,9 +8,8 @@ use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, Intent, PeerReply, Question, TransactionRequest, TransactionWrite};
-use crate::record::Record;
 use crate::replica::Replica;
-use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
+use crate::replica::requests::payloads::{ReceivedValue, Rounds, UnknownValue};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{IntentPart, PartResult, RevertResult, UpdateWrite, is_large_record};
 use crate::time::UnixMs;
@@ -55,7 +54,8 @@ impl Replica {
                 PeerReply::Ok
             }
             TransactionRequest::Settle { keys } => {
-                if !self.is_disk_well() || !self.reaches_quorums(keys.iter().copied()) {
+                let lacks_value = keys.iter().any(|key| self.backlog.has_withdrawn_from(key));
+                if lacks_value || !self.is_disk_well() || !self.reaches_quorums(keys.iter().copied()) {
                     return PeerReply::Refused("ERR this node cannot settle transactions at present".to_owned());
                 }
                 self.forwarded.refresh(keys.into_iter().map(Bytes::copy_from_slice).collect());
@@ -169,14 +169,18 @@ impl Replica {
         now: UnixMs,
     ) -> PeerReply {
         let (mut received, mut refusal) = (SmallVec::<[Option<ReceivedValue<'_>>; 4]>::new(), None);
-        for &TransactionWrite { record: Record { key, value, .. }, base } in writes {
-            match value.map(|value| self.written_value((key, base), value, values)).transpose() {
+        for &TransactionWrite { record, base } in writes {
+            match self.written_value(record, (ballot, base), Rounds::Two, values) {
                 Ok(value) => received.push(value),
-                Err(UnknownValue::NoBase) => refusal = Some(self.refuse_delta(key, (ballot, base), now)),
+                Err(UnknownValue::NoBase) => refusal = Some(self.refuse_delta(record.key, (ballot, base), now)),
                 Err(UnknownValue::Malformed(refusal)) => return refusal,
             }
         }
         if let Some(refusal) = refusal {
+            // So the other keys need no repair.
+            for write in writes {
+                self.keep_delta(write.record, (ballot, write.base), None, values);
+            }
             return refusal;
         }
         let mut resolved = SmallVec::<[UpdateWrite<'_>; 4]>::with_capacity(writes.len());

@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use super::forwarded::Repair;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, Format, OmittedValues, Payload, PeerReply, UpdateRequest, WireRecord};
 use crate::record::Record;
-use crate::replica::Replica;
-use crate::replica::requests::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
+use crate::replica::requests::payloads::{ReceivedValue, Rounds, Trees, UnknownValue, encode_lookup, share};
+use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{
     AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, StoredRecord, UpdateWrite, WriteResult,
@@ -38,17 +39,16 @@ impl Replica {
                     .map(|large| (key, large));
             }
             UpdateRequest::Accept { record, ballot, base, entry } => {
-                let reply =
-                    match record.value.map(|value| self.written_value((record.key, base), value, values)).transpose() {
-                        Ok(value) => self.accept(
-                            record.with_value(value.as_ref().map(ReceivedValue::as_new)),
-                            (ballot, base),
-                            entry,
-                            now,
-                        ),
-                        Err(UnknownValue::NoBase) => self.refuse_delta(record.key, (ballot, base), now),
-                        Err(UnknownValue::Malformed(refusal)) => refusal,
-                    };
+                let reply = match self.written_value(*record, (ballot, base), Rounds::Two, values) {
+                    Ok(value) => self.accept(
+                        record.with_value(value.as_ref().map(ReceivedValue::as_new)),
+                        (ballot, base),
+                        entry,
+                        now,
+                    ),
+                    Err(UnknownValue::NoBase) => self.refuse_delta(record.key, (ballot, base), now),
+                    Err(UnknownValue::Malformed(refusal)) => refusal,
+                };
                 if reply.has_conflict() {
                     self.repair_unless_hinted(*record, values, ballot);
                 }
@@ -97,9 +97,12 @@ impl Replica {
         }
     }
 
-    /// The value of a key in this version, if this node has it as a replica or in its value cache.
+    /// The value of a key in this version, if this node has it as a replica, in its value cache or in its backlog.
     pub(crate) fn known_value(&self, slot: Slot, key: &[u8], version: Version) -> Option<Value> {
-        self.store.value_at(slot, key, version).or_else(|| self.value_cache.value_at(key, version))
+        self.store
+            .value_at(slot, key, version)
+            .or_else(|| self.value_cache.value_at(key, version))
+            .or_else(|| Some(self.backlog.derive(&self.store, key, version, self.wall.now())?.value))
     }
 
     /// Notes that a client of this node is about to be told of an update that has left `key` with this version.
@@ -154,6 +157,9 @@ impl Replica {
         self.observe_version(ballot, None, now)?;
         self.check_incarnation(ballot)?;
         self.check_promises_allowed(now)?;
+        if self.backlog.has_withdrawn_from(key) {
+            return Err(PeerReply::Promised(ballot));
+        }
         self.assert_clock_has_reached(ballot);
         match self.store.prepare(slot, key, (ballot, force), now, f) {
             PrepareResult::Granted(shown) => {
@@ -214,7 +220,8 @@ impl Replica {
         out: &mut Vec<u8>,
     ) -> Option<LargeRecord> {
         let begin = out.len();
-        let prepared = self.prepare(Slot::of_key(key), key, terms, now, |lookup| match (lookup, omitted) {
+        let slot = Slot::of_key(key);
+        let prepared = self.prepare(slot, key, terms, now, |lookup| match (lookup, omitted) {
             (Lookup::Live(record), OmittedValues::Known(known)) if record.version() == known => {
                 PeerReply::Ok.encode(out);
                 None
@@ -230,6 +237,13 @@ impl Replica {
                 None
             }
             (lookup, OmittedValues::Nothing) => encode_lookup(lookup, Trees::Whole, out),
+            // A replica fetches a large string as it does a collection.
+            (Lookup::Live(record), _)
+                if record.value().is_some_and(|value| self.is_large_value(value.byte_len()))
+                    && self.topology.replicas(slot).contains(terms.0.node()) =>
+            {
+                encode_lookup(lookup, Trees::SummarizedWithStrings, out)
+            }
             (lookup, _) => encode_lookup(lookup, Trees::Summarized, out),
         });
         prepared.unwrap_or_else(|refusal| {
@@ -276,12 +290,11 @@ impl Replica {
         }
     }
 
-    /// Has `proposer` asked for the whole value of a key, unless this replica has something newer than `lacking`.
-    /// Fetching it would not do: the deltas that come meanwhile would be missing then.
+    /// Has a key repaired that `proposer` writes, unless this replica has something newer than `lacking`.
     pub(crate) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
         let slot = Slot::of_key(key);
         if self.may_serve_reads(slot) && self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking) {
-            self.forwarded.repair(key, proposer);
+            self.forwarded.repair(key, Repair { lacking, proposer });
         }
     }
 

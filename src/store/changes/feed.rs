@@ -12,6 +12,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
+use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 use crate::store::listing::digest::select_page;
@@ -104,6 +105,9 @@ impl LocalKvStore {
     /// The next records of a feed. Fetching a record keeps it from being reverted, so uncommitted ones are put off
     /// unless the batch `is_final`. It ends early once its values have `value_bytes`. `digests` are the reader's,
     /// by the number of the slot.
+    ///
+    /// A large collection is never put off: a busy one is always uncommitted, and its copy would not fit into the pause. Its size
+    /// does not count, because after that copy only its deltas are fetched.
     pub(crate) fn read_feed(
         &self,
         feed: &mut Feed,
@@ -118,13 +122,16 @@ impl LocalKvStore {
             (batch.visited, batch.key_bytes) = (batch.visited + 1, batch.key_bytes + record.key().len());
             let entry = table.pending.position(self.hashed(record.key()).hash, record.version());
             let is_uncommitted = entry.is_some_and(|at| table.pending.is_uncommitted(at, &self.context(slot, now)));
-            match is_uncommitted && (!is_final || is_on(Mutation::UncommittedStaysBehind)) {
-                true => changed.note(slot, record.key()),
-                false => {
-                    let meta = meta(record, now);
-                    batch.value_room = batch.value_room.saturating_sub(meta.value_bytes);
-                    batch.records.push(meta);
-                }
+            let is_put_off = is_uncommitted && (!is_final || is_on(Mutation::UncommittedStaysBehind));
+            if is_put_off {
+                changed.note(slot, record.key());
+            }
+            let meta = meta(record, now);
+            if matches!(record.value(), Some(ValueRef::Tree(_))) && meta.value_bytes >= LARGE_BULK_BYTES {
+                batch.records.push(meta);
+            } else if !is_put_off {
+                batch.value_room = batch.value_room.saturating_sub(meta.value_bytes);
+                batch.records.push(meta);
             }
         };
         while batch.has_room()

@@ -88,6 +88,7 @@ pub(crate) struct TestCluster {
     /// The node that refuses the plain writes of its peers from its next start on.
     refusing: Mutex<Option<usize>>,
     part_keys: &'static [usize],
+    large_value_bytes: usize,
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
     appendfsync: AppendFsync,
@@ -123,6 +124,7 @@ impl TestCluster {
             instance: Arc::new(instance),
             died: CancellationToken::new(),
         };
+        process.replica().limits.large_value_bytes.store(self.large_value_bytes, Ordering::Relaxed);
         process.replica().limits.part_keys.store(self.part_keys[node % self.part_keys.len()], Ordering::Relaxed);
         let instance = Arc::downgrade(&process.instance);
         let refuses_writes = *self.refusing.lock().unwrap() == Some(node);

@@ -38,6 +38,8 @@ pub(crate) struct Setup {
     pub(crate) disks: Option<AppendFsync>,
     /// Above how many keys the transactions of each node are large; the list is repeated. 0 is as in a real cluster.
     pub(crate) part_keys: &'static [usize],
+    /// From which size on a replica that is behind fetches a value by itself.
+    pub(crate) large_value_bytes: usize,
 }
 
 impl Setup {
@@ -69,6 +71,7 @@ impl Setup {
             refusing: None,
             disks: None,
             part_keys: &[0],
+            large_value_bytes: ringkv::codec::LARGE_BULK_BYTES,
         }
     }
 
@@ -145,6 +148,7 @@ impl Setup {
             executor: self.executor,
             refusing: Mutex::new(self.refusing),
             part_keys: self.part_keys,
+            large_value_bytes: self.large_value_bytes,
             nodes: Mutex::new(nodes),
         })
     }

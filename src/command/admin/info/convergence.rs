@@ -56,6 +56,9 @@ impl Report<'_> {
         self.counter("decided_requests", &convergence.decided_requests);
         self.counter("undecided_requests", &convergence.undecided_requests);
         self.field("ledger_bytes", self.server.replica.store.ledger.bytes());
+        self.counter("large_values_copied", &convergence.large_values_copied);
+        self.counter("deltas_fetched", &convergence.deltas_fetched);
+        self.field("backlog_bytes", self.server.replica.backlog.bytes());
         let cache = &self.server.replica.value_cache;
         let (keys, bytes) = cache.size();
         self.field("value_cache_keys", keys);
@@ -142,6 +145,9 @@ mod tests {
             "decided_requests:0",
             "undecided_requests:0",
             "ledger_bytes:0",
+            "large_values_copied:0",
+            "deltas_fetched:0",
+            "backlog_bytes:0",
             "value_cache_keys:0",
             "value_cache_bytes:0",
             "value_cache_hits:0",

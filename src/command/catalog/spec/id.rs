@@ -85,4 +85,5 @@ pub enum CommandId {
     RPublish, RSubs,
     RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire, RPace,
     RLedger,
+    RBacklog,
 }

@@ -39,7 +39,7 @@ pub(super) struct Computed {
     /// What the key holds afterwards; `None` if that is what it held before.
     pub(super) content: Option<KeyContent>,
     /// What is sent, unless that is the bytes of the value.
-    encoded: Option<Box<Payload>>,
+    pub(super) encoded: Option<Box<Payload>>,
     is_large: bool,
 }
 
@@ -86,7 +86,7 @@ impl Computed {
         if content.is_some() && replies.bytes.len() - replies_before > REPLY_BYTES_MAX {
             return None;
         }
-        // Where two proposers meet, a replica misses a write, and would need all of a large value.
+        // Where two proposers meet, a replica misses a write, and a large value has no hint.
         let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value.as_ref()));
         if is_large && !engine.is_preferred_proposer(first.slot, &first.keys[0], now) {
             return None;

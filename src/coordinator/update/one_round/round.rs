@@ -21,7 +21,7 @@ use super::submission::{Caller, Resolution, Submitted};
 use super::votes::{Decision, Vote, decide};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::silence::Silence;
-use crate::coordinator::update::key_write::add_hint;
+use crate::coordinator::update::key_write::{add_hint, keep_delta};
 use crate::coordinator::update::replies::PeerReplies;
 use crate::coordinator::update::result::failed;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
@@ -519,7 +519,7 @@ impl RoundKey {
 
     /// Stores the write here, or marks the base if there is none. False if this replica cannot count for it any more.
     fn commit(&self, engine: &UpdateEngine, entry: &[u8], now: UnixMs) -> bool {
-        let (Some(ballot), Some(Computed { base, content: Some((value, expires_at)), .. })) =
+        let (Some(ballot), Some(Computed { base, content: Some((value, expires_at)), encoded, .. })) =
             (self.ballot, &self.computed)
         else {
             return self
@@ -527,6 +527,9 @@ impl RoundKey {
                 .as_ref()
                 .is_some_and(|computed| engine.replica.rely_on(self.slot, &self.name, computed.base.version));
         };
+        if let Some((sent, value)) = encoded.as_ref().zip(value.as_ref()) {
+            keep_delta(&engine.replica, Record::new(&self.name, value, *expires_at), (ballot, base.version), sent);
+        }
         let (slot, value) = (self.slot, value.as_ref().map(NewValue::from));
         let write =
             UpdateWrite { slot, record: Record::new(&self.name, value, *expires_at), base: base.version, entry };

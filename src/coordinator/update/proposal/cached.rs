@@ -66,7 +66,7 @@ impl ProposalKey {
     }
 
     /// After its prepare: takes a value that the replicas have left out from this node. If it is not here, the attempt ends.
-    pub(super) fn find_value(&mut self, context: &StepContext<'_>, settles: bool) {
+    pub(super) fn find_value(&mut self, context: &mut StepContext<'_>, settles: bool) {
         let KeyState::Seen { prepared: PreparedKey { newest, .. }, content } = &mut self.state else { return };
         let cache = context.cache;
         let version = newest.as_ref().map(|newest| newest.version).unwrap_or_default();
@@ -77,8 +77,12 @@ impl ProposalKey {
                 let bytes = left_out.byte_len();
                 self.misses = self.misses.saturating_add(1);
                 if context.cluster.is_replica(self.slot) {
-                    // To a replica it is most likely on its way, so that asks for all of it only later.
-                    self.options.needs_tree = self.misses > 1;
+                    if context.host.is_large_value(bytes) {
+                        context.effects.push(Effect::Repair(self.name.clone(), version));
+                    } else {
+                        // A smaller value is most likely on its way, so all of it is asked for only later.
+                        self.options.needs_tree = self.misses > 1;
+                    }
                     self.state = KeyState::Conflict(version);
                 } else {
                     // The keys of a transaction that has to be settled cannot be read.

@@ -19,6 +19,9 @@ const LARGE_ATTEMPTS_MIN: usize = 8;
 /// The error of updates that gave way, because another node is their preferred proposer.
 const NOT_PROPOSER: &str = "other updates of the key were in the way, which its proposer would have put in order";
 
+/// The error of updates that have to go to another proposer, because this one lacks their value.
+const BEHIND: &str = "a replica is still being sent the value of the key";
+
 impl Proposal {
     /// What follows from the attempt that has ended.
     pub(super) fn finish_attempt(&mut self, context: &mut StepContext<'_>) -> Next {
@@ -123,6 +126,9 @@ impl Proposal {
             if let KeyState::Failed(error) = &key.state {
                 return Some((error.clone(), Reason::Unavailable));
             }
+        }
+        if self.keys.iter().any(|key| context.host.has_withdrawn_from(&key.name)) {
+            return Some((reverted(BEHIND), Reason::Unavailable));
         }
         // A prepare that only needs force is repeated even if that is late: once for each key.
         let above = self.conflicting_ballot();

@@ -64,6 +64,12 @@ pub(in crate::coordinator::update) trait Host {
     /// The value of a key in this version, if this node has it.
     fn known_value(&self, slot: Slot, key: &[u8], version: Version) -> Option<Value>;
 
+    /// Whether a replica that lacks a value of this size fetches it by itself.
+    fn is_large_value(&self, bytes: usize) -> bool;
+
+    /// Whether this node is so far behind on a key that it takes no part in its updates.
+    fn has_withdrawn_from(&self, key: &[u8]) -> bool;
+
     /// Whether this node has an intent with this ballot.
     fn has_intent(&self, ballot: Version) -> bool;
 
@@ -123,6 +129,8 @@ pub(in crate::coordinator::update) enum Effect {
     Release { transaction: Arc<TransactionKeys>, ballot: Version, keys: Vec<Bytes> },
     /// The outcome of the attempt is unknown, so the transaction of these keys has to be settled.
     Settle(Vec<Bytes>),
+    /// This replica lacks the large value of a key in this version, and has to fetch it.
+    Repair(Bytes, Version),
     /// All nodes are asked to send the updates of these keys here.
     Announce { ballot: Version, keys: Vec<Bytes> },
     /// The updates have taken effect, and publish these messages.

@@ -268,7 +268,7 @@ impl Proposal {
             key.verdict.clear();
             key.has_receipt = false;
             key.options.oldest_id = None;
-            key.options.awaits_holders = awaits_holders;
+            key.options.awaits_holders |= awaits_holders;
             key.plan_cache(context, fills_cache);
         }
         for update in &self.updates {
@@ -375,7 +375,7 @@ impl Proposal {
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return false;
         }
-        if self.rewrite_base_first(needed) {
+        if self.rewrite_base_first(context, needed) {
             self.phase = Phase::RewritingBase;
             return true;
         }
@@ -439,7 +439,9 @@ impl Proposal {
             key.to_cache = key.uses_cache.then(|| content.clone());
 
             let Some(write) =
-                KeyWrite::new(&context.cluster, (key.slot, key.name.clone()), content, &prepared, may_block)
+                KeyWrite::new(&context.cluster, (key.slot, key.name.clone()), content, &prepared, may_block, |bytes| {
+                    context.host.is_large_value(bytes)
+                })
             else {
                 self.repeat_slowly(context.now.instant);
                 return None;

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::{Effect, KeyState, Proposal, ProposalKey, Purpose, Settlement, StepContext};
+use super::{Effect, KeyState, Proposal, ProposalKey, Purpose, Rewrite, Settlement, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::TransactionError;
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
@@ -50,17 +50,20 @@ impl Proposal {
         self.end_attempt();
     }
 
-    /// Before a distributed transaction is computed: if too few replicas show one of its long values, the attempt only writes
-    /// that one again. Returns whether it does.
-    pub(super) fn rewrite_base_first(&mut self, needed: usize) -> bool {
+    /// Before the updates are computed: if too few replicas show a long value of a distributed transaction, the attempt only
+    /// writes that one again. So it does with any large value, which then needs only an empty delta. Returns whether it does.
+    pub(super) fn rewrite_base_first(&mut self, context: &StepContext<'_>, needed: usize) -> bool {
+        let is_recorded = self.records_writes() && !is_on(Mutation::RecordedBaseHasNoQuorum);
         let has_rare_base = |key: &ProposalKey| match &key.state {
-            KeyState::Seen { prepared, .. } => prepared.holder_count() < needed && base_bytes(prepared) >= LONG_BYTES,
+            KeyState::Seen { prepared, .. } if prepared.holder_count() < needed => {
+                let bytes = base_bytes(prepared);
+                let is_written_anyway = self.settles() || key.rewrite != Rewrite::Never;
+                is_recorded && bytes >= LONG_BYTES || !is_written_anyway && context.host.is_large_value(bytes)
+            }
             _ => false,
         };
-        if !self.records_writes() || is_on(Mutation::RecordedBaseHasNoQuorum) {
-            return false;
-        }
         let Some(first) = self.keys.iter().position(has_rare_base) else { return false };
+        self.keys[first].options.awaits_holders = true;
         for (_, key) in self.keys.iter_mut().enumerate().filter(|(position, _)| *position != first) {
             key.state = KeyState::Done;
         }

@@ -283,6 +283,14 @@ impl Host for TestNode {
         self.cache.value_at(key, version)
     }
 
+    fn is_large_value(&self, bytes: usize) -> bool {
+        bytes >= crate::codec::LARGE_BULK_BYTES
+    }
+
+    fn has_withdrawn_from(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn has_intent(&self, _: Version) -> bool {
         false
     }
@@ -444,6 +452,7 @@ fn show_effect(effect: &Effect) -> String {
         Effect::Resolve { ballot, .. } => format!("resolve {} and what it has settled", ballot.hlc().0),
         Effect::Release { keys, .. } => format!("release {}", show_keys(keys)),
         Effect::Settle(keys) => format!("ask to settle {}", show_keys(keys)),
+        Effect::Repair(key, _) => format!("repair {}", text(key)),
         Effect::Announce { keys, .. } => format!("announce {}", show_keys(keys)),
         Effect::Publish(messages) => format!("publish {} messages", messages.len()),
     }

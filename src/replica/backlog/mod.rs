@@ -1,0 +1,252 @@
+//! The *backlog*: what a replica knows of large values beside its records, so that one that is behind needs only what has changed.
+//!
+//! It has the recent deltas, also those that this replica has refused, and the *staged* values, which it has fetched or
+//! computed and not stored. Both say only which value belongs to a version, which is true whether or not that version takes
+//! effect. So no client sees them, they may be dropped at any time, and they reach the store by the rules of any other copy.
+
+mod behind;
+mod deltas;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::mutation::{Mutation, is_on};
+use crate::peer::VersionDelta;
+use crate::ring::Slot;
+use crate::store::{LocalKvStore, StoredRecord};
+use crate::time::UnixMs;
+use crate::value::{DecodeError, Value, delta};
+use crate::version::Version;
+
+pub(crate) use behind::BehindReplicas;
+use deltas::DeltaLog;
+
+/// How many deltas are applied for a request that names a version. More are left to a repair.
+const DERIVED_DELTAS_MAX: usize = 1024;
+/// How many bytes that may cost a thread that serves clients.
+const QUICK_BYTES_MAX: usize = 256 << 10;
+
+/// The backlog of one node.
+#[derive(Default)]
+pub struct Backlog {
+    deltas: Mutex<DeltaLog>,
+    staged: Mutex<BTreeMap<Bytes, Staged>>,
+    /// The keys on which this replica is so far behind that it takes no part in their updates.
+    withdrawn: Mutex<BTreeSet<Bytes>>,
+    has_withdrawn: AtomicBool,
+}
+
+/// A record that is too large to be written into a reply under the lock of its slot.
+#[derive(Clone, Debug)]
+pub struct LargeRecord {
+    /// Its version.
+    pub version: Version,
+    /// When it expires.
+    pub expires_at: Option<UnixMs>,
+    /// Its value.
+    pub value: Value,
+}
+
+struct Staged {
+    latest: LargeRecord,
+    /// What that was made from. The deltas go on from here if its write is reverted.
+    base: Option<LargeRecord>,
+    staged_at: Instant,
+}
+
+/// A value, and the deltas that make a later version of it.
+pub(crate) struct Derivation {
+    start: LargeRecord,
+    deltas: Vec<VersionDelta>,
+}
+
+/// Keeps this replica out of the updates of a key while it exists.
+pub(crate) struct Withdrawal<'a> {
+    backlog: &'a Backlog,
+    key: &'a [u8],
+}
+
+impl Backlog {
+    /// The memory of its deltas.
+    pub fn bytes(&self) -> usize {
+        self.deltas.lock().bytes()
+    }
+
+    /// Keeps a delta of a value that has so many bytes, if that is known.
+    pub(crate) fn keep(&self, key: &[u8], delta: VersionDelta, value_bytes: Option<usize>) {
+        self.deltas.lock().insert(key, delta, value_bytes);
+    }
+
+    /// The deltas from one of the `known` versions toward `target`, up to the one with which they have `bytes_max`.
+    pub(crate) fn deltas(
+        &self,
+        key: &[u8],
+        known: &[Version],
+        target: Version,
+        bytes_max: usize,
+    ) -> Option<Vec<VersionDelta>> {
+        let mut bytes = 0;
+        let fits = |delta: &&VersionDelta| {
+            let has_room = bytes < bytes_max;
+            bytes += size_of::<VersionDelta>() + delta.bytes.len();
+            has_room
+        };
+        Some(self.deltas.lock().chain(key, known, target, usize::MAX)?.take_while(fits).cloned().collect())
+    }
+
+    /// The record for a peer to copy, whose later deltas are kept from now on. If the newest one may still be reverted, which
+    /// would make the copy useless, it is the one below.
+    pub(crate) fn pin(&self, store: &LocalKvStore, key: &Bytes, now: UnixMs) -> Option<LargeRecord> {
+        let newest = stored(store, key, now)?;
+        let base = self.deltas.lock().base_of(key, newest.version);
+        let below = base.and_then(|base| store.record_at(Slot::of_key(key), key, base));
+        let record = below.as_ref().and_then(LargeRecord::of).unwrap_or(newest);
+        self.deltas.lock().pin(key, record.version);
+        Some(record)
+    }
+
+    /// The versions of a key whose values this node has: stored or staged.
+    pub(crate) fn held(&self, store: &LocalKvStore, key: &[u8], now: UnixMs) -> Vec<LargeRecord> {
+        let mut held = Vec::from_iter(stored(store, key, now));
+        if let Some(Staged { latest, base, .. }) = self.staged.lock().get(key) {
+            held.extend(base.iter().chain([latest]).cloned());
+        }
+        held
+    }
+
+    /// How this node can compute a version of a key by itself, if it can.
+    #[cold]
+    pub(crate) fn derivation(
+        &self,
+        store: &LocalKvStore,
+        key: &[u8],
+        version: Version,
+        now: UnixMs,
+    ) -> Option<Derivation> {
+        if self.has_withdrawn_from(key) {
+            return None;
+        }
+        let held = self.held(store, key, now);
+        let known: Vec<Version> = held.iter().map(|record| record.version).collect();
+        let deltas = self.deltas.lock().chain(key, &known, version, DERIVED_DELTAS_MAX)?.cloned().collect();
+        Derivation::new(held, deltas, version)
+    }
+
+    /// Computes a version of a key, if this node can do so by itself and quickly.
+    pub(crate) fn derive(
+        &self,
+        store: &LocalKvStore,
+        key: &[u8],
+        version: Version,
+        now: UnixMs,
+    ) -> Option<LargeRecord> {
+        self.apply(key, self.derivation(store, key, version, now).filter(Derivation::is_quick)?)
+    }
+
+    /// Applies deltas, and stages the result. `None` if one of them does not fit.
+    pub(crate) fn apply(&self, key: &[u8], Derivation { start, deltas }: Derivation) -> Option<LargeRecord> {
+        let mut latest = start;
+        let mut base = None;
+        for delta in &deltas {
+            let next = latest.after(delta).inspect_err(|error| tracing::warn!(%error, "a delta does not fit its base"));
+            base = Some(std::mem::replace(&mut latest, next.ok()?));
+        }
+        if base.is_some() {
+            self.stage(key, latest.clone(), base);
+        }
+        Some(latest)
+    }
+
+    /// Keeps a value that is not stored, and the one that it was made from.
+    pub(crate) fn stage(&self, key: &[u8], latest: LargeRecord, base: Option<LargeRecord>) {
+        self.staged.lock().insert(Bytes::copy_from_slice(key), Staged { latest, base, staged_at: Instant::now() });
+    }
+
+    /// Has this replica promise nothing for a key, since it could not accept the write. One caller at a time does so for a key.
+    pub(crate) fn withdraw_from<'a>(&'a self, key: &'a [u8]) -> Withdrawal<'a> {
+        let mut withdrawn = self.withdrawn.lock();
+        withdrawn.insert(Bytes::copy_from_slice(key));
+        self.has_withdrawn.store(true, Ordering::Relaxed);
+        Withdrawal { backlog: self, key }
+    }
+
+    #[inline]
+    pub(crate) fn has_withdrawn_from(&self, key: &[u8]) -> bool {
+        self.has_withdrawn.load(Ordering::Relaxed) && self.withdrawn.lock().contains(key)
+    }
+
+    /// Drops the deltas from before `oldest` and beyond `bytes_max`, except those of each pinned key above its version.
+    pub(crate) fn sweep_deltas<'k>(
+        &self,
+        pins: impl Iterator<Item = (&'k Bytes, Version)>,
+        bytes_max: usize,
+        oldest: UnixMs,
+    ) {
+        self.deltas.lock().sweep(pins, bytes_max, oldest);
+    }
+
+    /// Drops the staged values that the store has reached, and those that are older than `lifetime`.
+    pub(crate) fn sweep_staged(&self, store: &LocalKvStore, lifetime: Duration) {
+        self.staged.lock().retain(|key, Staged { latest, staged_at, .. }| {
+            let slot = Slot::of_key(key);
+            let is_reached = store.version_of(slot, key) > Some(latest.version)
+                || store.value_at(slot, key, latest.version).is_some();
+            self.has_withdrawn_from(key) || !is_reached && staged_at.elapsed() < lifetime
+        });
+    }
+}
+
+impl LargeRecord {
+    /// `None` for a tombstone.
+    fn of(record: &StoredRecord) -> Option<Self> {
+        Some(Self { version: record.version(), expires_at: record.expires_at(), value: record.to_value()? })
+    }
+
+    fn after(&self, delta: &VersionDelta) -> Result<Self, DecodeError> {
+        let value =
+            if delta.bytes.is_empty() { self.value.clone() } else { delta::apply(self.value.as_ref(), &delta.bytes)? };
+        Ok(Self { version: delta.version, expires_at: delta.expires_at, value })
+    }
+}
+
+impl Derivation {
+    /// A chain of deltas toward `target`, with the one of the `held` values at which it begins.
+    pub(crate) fn new(held: Vec<LargeRecord>, deltas: Vec<VersionDelta>, target: Version) -> Option<Self> {
+        let first = deltas.first().map_or(target, |delta| delta.base);
+        let start = held.into_iter().find(|record| record.version == first || is_on(Mutation::BacklogSkipsGap))?;
+        Some(Self { start, deltas })
+    }
+
+    /// A stored value, which needs no delta.
+    pub(crate) fn of_record(record: &StoredRecord) -> Option<Self> {
+        Some(Self { start: LargeRecord::of(record)?, deltas: Vec::new() })
+    }
+
+    /// About how many bytes of the value a delta copies.
+    pub(crate) fn copied_bytes(&self, delta: &[u8]) -> usize {
+        if delta.is_empty() { 0 } else { delta::copied_bytes(self.start.value.as_ref(), delta) }
+    }
+
+    /// Whether a thread that serves clients may apply it.
+    pub(crate) fn is_quick(&self) -> bool {
+        let bytes: usize = self.deltas.iter().map(|delta| delta.bytes.len() + self.copied_bytes(&delta.bytes)).sum();
+        self.deltas.len() <= DERIVED_DELTAS_MAX && bytes <= QUICK_BYTES_MAX
+    }
+}
+
+impl Drop for Withdrawal<'_> {
+    fn drop(&mut self) {
+        let mut withdrawn = self.backlog.withdrawn.lock();
+        withdrawn.remove(self.key);
+        self.backlog.has_withdrawn.store(!withdrawn.is_empty(), Ordering::Relaxed);
+    }
+}
+
+fn stored(store: &LocalKvStore, key: &[u8], now: UnixMs) -> Option<LargeRecord> {
+    LargeRecord::of(&store.peek(Slot::of_key(key), key, now)?)
+}
