@@ -281,12 +281,17 @@ impl Copier<'_> {
         let (store, now, mut is_complete) = (&self.replica.store, self.replica.wall.now(), true);
         self.pace.add_listed(records.len());
         records.retain(|ListedRecord { key, version, .. }| store.needs_copy(Slot::of_key(key), key, *version, now));
+        let missing = |record: &ListedRecord| ListedRecord {
+            value_bytes: self.local.large_values.missing_bytes(record),
+            ..record.clone()
+        };
+        let mut costs: Vec<_> = records.iter().map(missing).collect();
         while !records.is_empty() {
             let rate = self.wait_for_pace().await;
             // What is fetched at once has to last for a round trip.
             let pages = self.fetcher.pages_at_once().into();
-            let count = rate.map_or(records.len(), |rate| self.pace.take(&records, rate.saturating_mul(pages)));
-            self.meter.add(&records[..count]);
+            let count = rate.map_or(records.len(), |rate| self.pace.take(&costs, rate.saturating_mul(pages)));
+            self.meter.add(costs.drain(..count).as_slice());
             is_complete &= self.fetcher.fetch_listed(source, records.drain(..count).collect()).await;
         }
         is_complete

@@ -7,11 +7,16 @@ use bytes::Bytes;
 use super::plan::{Plan, WantedRecord};
 use super::sizes::value_bytes;
 use super::{Fetcher, Purpose};
+use crate::codec::LARGE_BULK_BYTES;
 use crate::ledger::LedgerQuery;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
-use crate::peer::{LedgerRequest, ListedRecord, PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue, Release};
+use crate::node::repair::large_values::DeltaQuery;
+use crate::peer::{
+    LedgerRequest, PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue, RecordAccess, Release, ValueChanges,
+};
 use crate::record::Record;
+use crate::replica::LargeRecord;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{CopyResult, NewValue};
 use crate::time::UnixMs;
@@ -19,13 +24,21 @@ use crate::value::Value;
 use crate::version::VERSION_TEXT_BYTES;
 
 impl Fetcher {
-    /// The request for some records of `node`.
-    pub(super) fn request_records(&self, node: NodeNumber, wanted: &[WantedRecord]) -> PeerMessage {
+    /// The request for some records of `node`, and the questions for deltas by which it reads the large ones.
+    pub(super) fn request_records(
+        &self,
+        node: NodeNumber,
+        wanted: &[WantedRecord],
+    ) -> (PeerMessage, Vec<Option<DeltaQuery>>) {
         let mut message = PeerMessage::new();
-        for WantedRecord { listed: ListedRecord { key, .. }, reads_held, .. } in wanted {
-            message.push(&match reads_held {
-                true => PeerRequest::ReadHeld { key },
-                false => PeerRequest::ReadWhole { key },
+        let delta_queries: Vec<_> = wanted.iter().map(|record| self.local.large_values.query(&record.listed)).collect();
+        for (record, query) in wanted.iter().zip(&delta_queries) {
+            let key = &record.listed.key;
+            message.push(&match query {
+                Some(query) if record.reads_held => PeerRequest::Backlog(query.request(RecordAccess::ReadHeld)),
+                Some(query) => PeerRequest::Backlog(query.request(RecordAccess::Read)),
+                None if record.reads_held => PeerRequest::ReadHeld { key },
+                None => PeerRequest::ReadWhole { key },
             });
         }
         // No record is stored without the entries of its key.
@@ -34,21 +47,44 @@ impl Fetcher {
                 wanted.iter().map(|record| LedgerQuery { key: &record.listed.key, ..LedgerQuery::default() }).collect();
             message.push(&PeerRequest::Ledger(LedgerRequest::Show { queries, ballot: None }));
         }
-        message
+        (message, delta_queries)
     }
 
     /// Stores the records in the replies to [`Self::request_records`], of which there are all or none.
-    pub(super) fn store_records(&mut self, plan: &mut Plan, wanted: &[WantedRecord], mut replies: Vec<PeerReply>) {
+    pub(super) async fn store_records(
+        &mut self,
+        plan: &mut Plan,
+        wanted: &[WantedRecord],
+        queries: Vec<Option<DeltaQuery>>,
+        mut replies: Vec<PeerReply>,
+    ) {
         if replies.len() > wanted.len() && self.merge_excerpt(replies.pop()).is_none() {
             replies.clear();
         }
         self.records.adjust(wanted.len(), value_bytes(&replies), !replies.is_empty());
         let now = self.replica.wall.now();
-        for (position, record) in wanted.iter().enumerate() {
-            if !replies.get(position).is_some_and(|reply| self.store_record(&record.listed.key, reply, now)) {
+        for (position, (record, query)) in wanted.iter().zip(queries).enumerate() {
+            let key = &record.listed.key;
+            let is_stored = match (replies.get(position), query) {
+                (Some(PeerReply::Text(changes)), Some(query)) => self.store_changes(key, query, changes).await,
+                (reply, _) => reply.is_some_and(|reply| self.store_record(key, reply, now)),
+            };
+            if !is_stored {
                 plan.fail(record.place);
             }
         }
+    }
+
+    /// As [`Self::store_record`], for a reply that has deltas in place of the value.
+    async fn store_changes(&self, key: &[u8], query: DeltaQuery, changes: &Bytes) -> bool {
+        let Some(changes) = ValueChanges::decode(changes) else { return false };
+        if !changes.is_complete() {
+            // This node has a later version.
+            return !self.replica.store.needs_copy(Slot::of_key(key), key, changes.newest, self.replica.wall.now());
+        }
+        let Some(LargeRecord { version, expires_at, value }) = query.apply(changes).await else { return false };
+        let record = ReadRecord { version, expires_at, value: Some(value.into()) };
+        self.store_record(key, &PeerReply::Record(record), self.replica.wall.now())
     }
 
     /// Stores what the reply to a read shows of `key`. Returns whether nothing of it is missing any more.
@@ -93,7 +129,9 @@ fn copy_fetched(local: &Node, key: &[u8], record: &ReadRecord, purpose: Purpose,
     let value = match value {
         None => None,
         // Unless it came in chunks, its buffer holds other replies, too.
-        Some(ReadValue::Whole(Value::String(string))) if !string.is_unique() => Some(NewValue::Copied(string)),
+        Some(ReadValue::Whole(Value::String(string))) if !string.is_unique() && string.len() < LARGE_BULK_BYTES => {
+            Some(NewValue::Copied(string))
+        }
         Some(ReadValue::Whole(value)) => Some(value.into()),
         Some(ReadValue::Summary(_)) => return PeerReply::Refused("ERR a summary cannot be stored".to_owned()),
     };

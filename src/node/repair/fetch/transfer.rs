@@ -13,6 +13,7 @@ use super::plan::{ListRange, Plan, SlotProgress, WantedRecord};
 use super::sizes::{listed, listed_bytes, value_bytes};
 use super::window::Share;
 use super::{Fetcher, Purpose};
+use crate::node::repair::large_values::DeltaQuery;
 use crate::node::repair::progress::{FetchGuard, Repairs};
 use crate::peer::{DiskRequest, Exchange, ListedRecord, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::Slot;
@@ -37,7 +38,7 @@ struct Request<'a> {
 
 enum Subject<'a> {
     Lists(Vec<ListRange>),
-    Records(Vec<WantedRecord>, FetchGuard<'a>),
+    Records(Vec<WantedRecord>, Vec<Option<DeltaQuery>>, FetchGuard<'a>),
 }
 
 impl Fetcher {
@@ -47,6 +48,15 @@ impl Fetcher {
         let mut in_flight = VecDeque::new();
         loop {
             while plan.has_requests() && self.window.has_room() && Instant::now() >= self.throttled_until {
+                if plan.wanted.front().is_some_and(|record| local.large_values.needs_staging(&record.listed)) {
+                    // That takes long, and no reply may wait for it.
+                    if !in_flight.is_empty() {
+                        break;
+                    }
+                    if !self.stage_first(plan).await {
+                        continue;
+                    }
+                }
                 in_flight.push_back(self.send(plan, &local.repairs));
             }
             match in_flight.pop_front() {
@@ -60,6 +70,21 @@ impl Fetcher {
         }
     }
 
+    /// Stages the large value of the first wanted record. If that fails, it takes the record off the plan and returns false.
+    async fn stage_first(&mut self, plan: &mut Plan) -> bool {
+        let large_values = &self.local.large_values;
+        let WantedRecord { ref listed, place, .. } = plan.wanted[0];
+        let bytes = large_values.missing_bytes(listed);
+        let is_staged = large_values.stage(&*self.peers, plan.node, &listed.key).await.is_some();
+        if is_staged {
+            self.spend(0, bytes);
+        } else {
+            plan.wanted.pop_front();
+            plan.fail(place);
+        }
+        is_staged
+    }
+
     fn send<'a>(&mut self, plan: &mut Plan, repairs: &'a Repairs) -> Request<'a> {
         let (message, bytes, subject) = if plan.wanted.is_empty() {
             let ranges = plan.take_ranges(self.slots.count);
@@ -67,7 +92,8 @@ impl Fetcher {
         } else {
             let wanted = plan.take_records(self.records.count);
             let bytes = wanted.iter().map(|record| record.listed.value_bytes).fold(0, usize::saturating_add);
-            (self.request_records(plan.node, &wanted), bytes, Subject::Records(wanted, repairs.begin_fetch()))
+            let (message, queries) = self.request_records(plan.node, &wanted);
+            (message, bytes, Subject::Records(wanted, queries, repairs.begin_fetch()))
         };
         let exchange = self.peers.exchange(plan.node, message);
         Request { subject, exchange, share: self.window.add(bytes), sent_at: Instant::now() }
@@ -85,7 +111,9 @@ impl Fetcher {
         self.spend_budget(&response.replies);
         match request.subject {
             Subject::Lists(ranges) => self.note_lists(plan, &ranges, response.replies),
-            Subject::Records(wanted, _guard) => self.store_records(plan, &wanted, response.replies),
+            Subject::Records(wanted, queries, _guard) => {
+                self.store_records(plan, &wanted, queries, response.replies).await
+            }
         }
         // The replies of a whole window may be there already.
         yield_now().await;
@@ -191,9 +219,12 @@ impl Fetcher {
             PeerReply::Record(_) => 1,
             reply => listed(reply).len() / LISTED_PER_RECORD,
         });
-        let bytes = listed_bytes(replies) + value_bytes(replies);
+        self.spend(records.sum(), listed_bytes(replies) + value_bytes(replies));
+    }
+
+    fn spend(&mut self, records: usize, bytes: usize) {
         if self.purpose != Purpose::Move
-            && let Some(until) = self.limiter.spend(records.sum(), bytes, self.began.elapsed())
+            && let Some(until) = self.limiter.spend(records, bytes, self.began.elapsed())
         {
             self.throttled_until = self.began + until;
         }
