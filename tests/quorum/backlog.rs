@@ -118,6 +118,18 @@ async fn a_replica_that_was_cut_off_gets_only_deltas() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proposer_whose_last_write_has_lost_gets_only_deltas() {
+    let list = BusyList::start(three().with_two_rounds(), 1, Writes::Single).await;
+    while list.cluster.version_at(0, &list.key) <= list.cluster.version_at(1, &list.key) {
+        list.cluster.sleep_ms(1).await;
+    }
+    // A write that was read cannot be reverted.
+    list.cluster.ask(1, 0, PeerRequest::Read { key: list.key.as_bytes() });
+    list.pause(0).await;
+    list.assert_follows(0, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_has_lost_its_memory_gets_one_copy() {
     for (behind, kind) in [(0, Writes::Single), (2, Writes::InTransactions)] {
         let list = BusyList::start(three(), 1, kind).await;
@@ -139,8 +151,12 @@ async fn a_replacement_gets_one_copy() {
 
 /// Node 0 has missed that the list was moved away and back, which leaves no deltas. Its links are slow.
 async fn with_the_proposer_far_behind(client_node: usize, kind: Writes) -> BusyList {
-    let BusyList { cluster, key, writes, stop, writer } =
-        BusyList::start(Setup::new(3, (3, 2, 1)).without_anti_entropy(), 1, kind).await;
+    let BusyList { cluster, key, writes, stop, writer } = BusyList::start(
+        Setup::new(3, (3, 2, 1)).without_anti_entropy().with(|config| config.request_timeout_ms = 1000),
+        1,
+        kind,
+    )
+    .await;
     stop.cancel();
     writer.await.unwrap();
     cluster.isolate(0);
@@ -186,5 +202,9 @@ async fn a_copy_outlasts_a_broken_link() {
 async fn writers_that_need_the_replica_which_is_behind_wait_for_one_copy() {
     let list = with_the_proposer_far_behind(1, Writes::Single).await;
     list.cluster.crash(2);
+    let before = list.writes.load(Ordering::Relaxed);
+    list.cluster.wait_until("the client goes on", |_| list.writes.load(Ordering::Relaxed) > before + 1).await;
+    assert_eq!(list.copies_at(0), 1);
+    list.cluster.start(2);
     list.assert_follows(0, 1).await;
 }

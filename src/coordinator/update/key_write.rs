@@ -194,17 +194,17 @@ impl KeyWrite {
         )
     }
 
-    /// Precedes the write at this node's own replica: keeps the delta, and stores the base if the replica may lack it.
+    /// Precedes the write at this node's own replica: stores the base if the replica may lack it, and keeps the delta.
     pub(in crate::coordinator) fn introduce_to(&self, replica: &Replica, now: UnixMs) {
-        if let Some((delta, value)) = self.delta.as_ref().zip(self.value.as_ref()) {
-            keep_delta(replica, Record::new(&self.key, value, self.expires_at), (self.ballot, self.base), delta);
-        }
         if let Some(BaseRecord { content: (value, expires_at), .. }) = self.base_for(replica.number) {
             replica.copy_base(
                 Record::new(&self.key, value.as_ref().map(NewValue::from), *expires_at),
                 (self.base, self.ballot),
                 now,
             );
+        }
+        if let Some((delta, value)) = self.delta.as_ref().zip(self.value.as_ref()) {
+            keep_delta(replica, Record::new(&self.key, value, self.expires_at), (self.ballot, self.base), delta);
         }
     }
 
@@ -247,7 +247,7 @@ pub(super) fn keep_delta(
     if sent.format == Format::Delta && replica.is_large_value(value_bytes) {
         // The buffer in which it was made is larger.
         let bytes = Bytes::copy_from_slice(&sent.bytes);
-        replica.backlog.keep(key, VersionDelta { base, version, expires_at, bytes }, Some(value_bytes));
+        replica.backlog.keep(&replica.store, key, VersionDelta { base, version, expires_at, bytes }, Some(value_bytes));
     }
 }
 

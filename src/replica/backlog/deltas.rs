@@ -6,11 +6,15 @@ use bytes::Bytes;
 
 use crate::mutation::{Mutation, is_on};
 use crate::peer::VersionDelta;
+use crate::store::StoredRecord;
 use crate::time::UnixMs;
+use crate::value::ValueRef;
 use crate::version::Version;
 
 /// The most memory of the deltas that are not pinned. Under a `maxmemory` it is less.
 const BYTES_MAX: usize = 32 << 20;
+/// The base of a write that has removed or overwritten more than this is not kept.
+const REPLACED_BYTES_MAX: usize = 64 << 10;
 /// A full log frees this fraction of that at once, because it looks at all keys then.
 const FREED_DIVISOR: usize = 4;
 
@@ -30,6 +34,8 @@ struct KeyDeltas {
     bytes: usize,
     /// Set while a peer copies the key: it needs the deltas above this version.
     pinned_above: Option<Version>,
+    /// The base of the latest write. If that write has lost to another one, the deltas of the other replicas go on from here.
+    last_base: Option<StoredRecord>,
 }
 
 impl Default for DeltaLog {
@@ -45,11 +51,18 @@ impl DeltaLog {
 
     /// Adds a delta. A key keeps no more of them than `value_bytes`, since a copy would then cost less. A pinned key has the
     /// room of the whole log in addition.
-    pub(super) fn insert(&mut self, key: &[u8], delta: VersionDelta, value_bytes: Option<usize>) {
+    pub(super) fn insert(
+        &mut self,
+        key: &[u8],
+        delta: VersionDelta,
+        value_bytes: Option<usize>,
+        base: Option<StoredRecord>,
+    ) {
         let of_key = match self.keys.get_mut(key) {
             Some(known) => known,
             None => self.keys.entry(Bytes::copy_from_slice(key)).or_default(),
         };
+        of_key.last_base = base.or(of_key.last_base.take());
         let Err(position) = of_key.position(delta.version) else { return };
         let bytes = size_of::<(VersionDelta, usize)>() + key.len() + delta.bytes.len();
         of_key.deltas.insert(position, (delta, bytes));
@@ -87,10 +100,20 @@ impl DeltaLog {
         Some(chain.into_iter().rev())
     }
 
-    /// The version that this one was made from, if its delta is here.
-    pub(super) fn base_of(&self, key: &[u8], version: Version) -> Option<Version> {
-        let of_key = self.keys.get(key)?;
-        Some(of_key.deltas[of_key.position(version).ok()?].0.base)
+    /// The base of the latest write of a key, if it was kept.
+    pub(super) fn last_base(&self, key: &[u8]) -> Option<StoredRecord> {
+        self.keys.get(key)?.last_base.clone()
+    }
+
+    /// Drops the bases that do not share nearly all their memory with the `newest` record of their key.
+    pub(super) fn sweep_bases(&mut self, newest: impl Fn(&[u8]) -> Option<StoredRecord>) {
+        for (key, of_key) in &mut self.keys {
+            if let Some(base) = &of_key.last_base
+                && !newest(key).is_some_and(|newest| of_key.is_small_step(base, &newest))
+            {
+                of_key.last_base = None;
+            }
+        }
     }
 
     /// Keeps the deltas of a key above this version until the next sweep.
@@ -138,6 +161,15 @@ impl DeltaLog {
 }
 
 impl KeyDeltas {
+    /// Whether `newest` is `base`, or was made from it by one small change of its trees.
+    fn is_small_step(&self, base: &StoredRecord, newest: &StoredRecord) -> bool {
+        let (Some(before @ ValueRef::Tree(_)), Some(after)) = (base.value(), newest.value()) else { return false };
+        let Ok(position) = self.position(newest.version()) else { return newest.version() == base.version() };
+        let (delta, bytes) = &self.deltas[position];
+        let replaced_bytes = (before.byte_len() + bytes).saturating_sub(after.byte_len());
+        [delta.base, delta.version].contains(&base.version()) && replaced_bytes <= REPLACED_BYTES_MAX
+    }
+
     fn position(&self, version: Version) -> Result<usize, usize> {
         self.deltas.binary_search_by_key(&version, |(delta, _)| delta.version)
     }
@@ -166,7 +198,7 @@ mod tests {
 
     fn add(log: &mut DeltaLog, key: &[u8], base: u64, version: u64) {
         let delta = VersionDelta { base: at(base), version: at(version), expires_at: None, bytes: vec![0; 900].into() };
-        log.insert(key, delta, Some(100_000));
+        log.insert(key, delta, Some(100_000), None);
     }
 
     fn chain(log: &DeltaLog, key: &[u8], from: u64, to: u64) -> Option<Vec<u64>> {

@@ -78,8 +78,9 @@ impl Backlog {
     }
 
     /// Keeps a delta of a value that has so many bytes, if that is known.
-    pub(crate) fn keep(&self, key: &[u8], delta: VersionDelta, value_bytes: Option<usize>) {
-        self.deltas.lock().insert(key, delta, value_bytes);
+    pub(crate) fn keep(&self, store: &LocalKvStore, key: &[u8], delta: VersionDelta, value_bytes: Option<usize>) {
+        let base = store.record_at(Slot::of_key(key), key, delta.base);
+        self.deltas.lock().insert(key, delta, value_bytes, base);
     }
 
     /// The deltas from one of the `known` versions toward `target`, up to the one with which they have `bytes_max`.
@@ -99,20 +100,22 @@ impl Backlog {
         Some(self.deltas.lock().chain(key, known, target, usize::MAX)?.take_while(fits).cloned().collect())
     }
 
-    /// The record for a peer to copy, whose later deltas are kept from now on. If the newest one may still be reverted, which
-    /// would make the copy useless, it is the one below.
+    /// The record for a peer to copy, whose later deltas are kept from now on. It is the base of the newest one if possible,
+    /// since a copy is useless if its write is reverted.
     pub(crate) fn pin(&self, store: &LocalKvStore, key: &Bytes, now: UnixMs) -> Option<LargeRecord> {
         let newest = stored(store, key, now)?;
-        let base = self.deltas.lock().base_of(key, newest.version);
-        let below = base.and_then(|base| store.record_at(Slot::of_key(key), key, base));
-        let record = below.as_ref().and_then(LargeRecord::of).unwrap_or(newest);
-        self.deltas.lock().pin(key, record.version);
+        let mut deltas = self.deltas.lock();
+        let base =
+            deltas.last_base(key).filter(|base| deltas.chain(key, &[base.version()], newest.version, 1).is_some());
+        let record = base.as_ref().and_then(LargeRecord::of).unwrap_or(newest);
+        deltas.pin(key, record.version);
         Some(record)
     }
 
-    /// The versions of a key whose values this node has: stored or staged.
+    /// The versions of a key whose values this node has in the store or in the backlog.
     pub(crate) fn held(&self, store: &LocalKvStore, key: &[u8], now: UnixMs) -> Vec<LargeRecord> {
         let mut held = Vec::from_iter(stored(store, key, now));
+        held.extend(self.deltas.lock().last_base(key).as_ref().and_then(LargeRecord::of));
         if let Some(Staged { latest, base, .. }) = self.staged.lock().get(key) {
             held.extend(base.iter().chain([latest]).cloned());
         }
@@ -190,8 +193,10 @@ impl Backlog {
         self.deltas.lock().sweep(pins, bytes_max, oldest);
     }
 
-    /// Drops the staged values that the store has reached, and those that are older than `lifetime`.
-    pub(crate) fn sweep_staged(&self, store: &LocalKvStore, lifetime: Duration) {
+    /// Drops the staged values that the store has reached, and those that are older than `lifetime`. The same
+    /// goes for bases that take memory of their own.
+    pub(crate) fn sweep_values(&self, store: &LocalKvStore, lifetime: Duration, now: UnixMs) {
+        self.deltas.lock().sweep_bases(|key| store.peek(Slot::of_key(key), key, now));
         self.staged.lock().retain(|key, Staged { latest, staged_at, .. }| {
             let slot = Slot::of_key(key);
             let is_reached = store.version_of(slot, key) > Some(latest.version)

@@ -123,6 +123,7 @@ impl Replica {
     ) {
         if let Record { key, value: Some(Payload { format: Format::Delta, bytes }), expires_at } = record {
             self.backlog.keep(
+                &self.store,
                 key,
                 VersionDelta { base, version, expires_at, bytes: share(bytes, values) },
                 value_bytes,

@@ -95,7 +95,7 @@ impl LargeValues {
             self.source.sweep_readers(lifetime);
         }
         self.source.sweep_deltas(free_bytes / FREE_BYTES_DIVISOR);
-        self.replica.backlog.sweep_staged(&self.replica.store, lifetime);
+        self.replica.backlog.sweep_values(&self.replica.store, lifetime, self.replica.wall.now());
         self.turns.lock().retain(|_, turn| {
             let is_recent = |download: &Download| download.active_at.elapsed() < lifetime;
             Arc::get_mut(turn).is_none_or(|unused| unused.get_mut().as_ref().is_some_and(is_recent))
