@@ -122,7 +122,11 @@ impl EarlyDrop {
 
     /// Whether tombstones stay for one of the `absent` nodes. Once any member has had too many, none stay any more.
     fn waits_for(&self, absent: &[NodeNumber]) -> bool {
-        let bytes = || Slot::all().map(|slot| self.replica.store.estimate_tombstone_bytes(slot)).sum::<usize>();
+        let store = &self.replica.store;
+        let bytes = || match self.local.memory.limit() {
+            0 => Slot::all().map(|slot| store.estimate_tombstone_bytes(slot)).sum::<usize>(),
+            _ => store.tombstone_bytes(),
+        };
         absent.iter().any(|&node| !self.local.membership.is_excluded(node))
             && bytes() <= self.local.memory.tombstone_limit()
     }

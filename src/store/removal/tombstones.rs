@@ -17,7 +17,7 @@ use crate::store::writes::commit::SlotContext;
 use crate::time::UnixMs;
 use crate::version::Version;
 
-/// So many records of a slot are searched for a tombstone whose size stands for all.
+/// So many records of a slot are searched for tombstones whose sizes stand for all.
 const SAMPLED_RECORDS: usize = 32;
 
 /// Which tombstones may be deleted.
@@ -132,8 +132,9 @@ impl LocalKvStore {
         }
         let table = self.slots[slot.as_usize()].lock();
         let sample = || table.records.iter().take(SAMPLED_RECORDS);
-        let typical = sample().find(|record| record.is_tombstone()).or_else(|| sample().next());
-        typical.map_or(0, |record| tombstones * StoredRecord::footprint(record.key().len(), 0, true))
+        let key_bytes =
+            mean_key_bytes(sample().filter(|record| record.is_tombstone())).or_else(|| mean_key_bytes(sample()));
+        tombstones * StoredRecord::footprint(key_bytes.unwrap_or(0), 0, true)
     }
 
     /// Lets a slot refuse late messages as if it had dropped a tombstone of this version.
@@ -184,4 +185,10 @@ fn remove_tombstone(table: &mut SlotTable, key: HashedKey<'_>) {
         table.extras.count(&tombstone, -1);
         table.raise_gc_version(tombstone.version());
     }
+}
+
+fn mean_key_bytes<'a>(records: impl Iterator<Item = &'a StoredRecord>) -> Option<usize> {
+    let (count, bytes) =
+        records.fold((0_usize, 0_usize), |(count, bytes), record| (count + 1, bytes + record.key().len()));
+    bytes.checked_div(count)
 }

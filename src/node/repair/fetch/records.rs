@@ -114,7 +114,8 @@ impl Fetcher {
         match self.purpose {
             Purpose::Move => _ = self.replica.convergence.records_moved.fetch_add(1, Ordering::Relaxed),
             Purpose::CatchUp => self.local.repairs.count_fetched(key.len() + VERSION_TEXT_BYTES + value_bytes),
-            Purpose::Repair | Purpose::Cover(_) => self.local.repairs.count_repaired(record.version, value_bytes, now),
+            Purpose::Cover(_) => _ = self.replica.convergence.repairs_by_anti_entropy.fetch_add(1, Ordering::Relaxed),
+            Purpose::Repair => self.local.repairs.count_repaired(record.version, value_bytes, now),
         }
     }
 }
