@@ -64,6 +64,11 @@ impl Download {
         Ok(Self { source, active_at: Instant::now(), header, received: 0, bytes, trees: None })
     }
 
+    /// The size of all chunks.
+    pub(super) fn value_bytes(&self) -> usize {
+        self.header.bytes
+    }
+
     /// Fetches the remaining chunks. If the future is dropped, the next call goes on.
     pub(super) async fn complete(
         &mut self,

@@ -80,6 +80,7 @@ impl Transfer<'_> {
             Some(running) => running,
             None => download.insert(Download::begin(self.peers, source, self.key).await?),
         };
+        let _charge = self.replica.working_memory.charge(running.value_bytes());
         let result = running.complete(self.peers, self.key, self.replica.config.request_timeout()).await;
         let ended = download.take().expect("it was running");
         result?;
