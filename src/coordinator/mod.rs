@@ -54,7 +54,7 @@ pub(crate) use ledger::floors::run as trim_ledger;
 pub(crate) use ledger::serve::serve as serve_ledger;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
-pub(crate) use throttle::{Cost, Ticket, run as run_throttle};
+pub(crate) use throttle::{Cost, pass as pass_throttle, run as run_throttle};
 pub use update::transaction::TransactionError;
 pub use update::{
     Action, ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Keys, LocalResult, Reading, RunScope,

@@ -21,14 +21,13 @@ use smallvec::smallvec;
 use tokio::time::Instant;
 
 use crate::command::catalog::spec::Flags;
-use crate::coordinator::{ConsistentHashingKvStore, Cost, Operation};
+use crate::coordinator::{ConsistentHashingKvStore, Cost, Operation, pass_throttle};
 use crate::store::PrefetchedKey;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
 use super::Session;
 use super::lookahead::first_argument;
-use super::wait::pass_throttle;
 
 /// Sessions of a thread that can wait for a prefetch. Each holds a buffer of its own in the meantime.
 const WAITING_MAX: usize = 64;

@@ -13,7 +13,7 @@ use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss};
 use crate::codec::reply;
 use crate::command::{self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, WaitRequest};
-use crate::coordinator::{ConsistentHashingKvStore, Cost, Outcomes, Ticket};
+use crate::coordinator::{Cost, Outcomes, pass_throttle};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
@@ -154,13 +154,6 @@ impl Session {
             () = until_left(&connection, limits, killed) => BatchEnd::Close,
         }
     }
-}
-
-/// Waits until work may begin, and returns that moment by both clocks.
-pub(super) async fn pass_throttle(coordinator: &ConsistentHashingKvStore, cost: Cost) -> (Ticket<'_>, Instant, UnixMs) {
-    let ticket = coordinator.throttle.enter(cost).await;
-    let began = Instant::now();
-    (ticket, began, coordinator.replica.wall.now_at(began))
 }
 
 /// Reads ahead for a client that waits, until it leaves, exceeds a limit or is killed. The lock lets one wait ask several times.

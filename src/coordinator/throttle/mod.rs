@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ConsistentHashingKvStore;
 use crate::peer::Health;
+use crate::time::UnixMs;
 use cost::CLASSES;
 use window::{Charge, Window};
 
@@ -122,6 +123,13 @@ impl Drop for Ticket<'_> {
         window.end(self.charge);
         self.throttle.wake(window);
     }
+}
+
+/// Waits until work may begin, and returns that moment by both clocks.
+pub(crate) async fn pass(coordinator: &ConsistentHashingKvStore, cost: Cost) -> (Ticket<'_>, Instant, UnixMs) {
+    let ticket = coordinator.throttle.enter(cost).await;
+    let began = Instant::now();
+    (ticket, began, coordinator.replica.wall.now_at(began))
 }
 
 /// Lets the periods pass while clients wait, until the future is dropped.
