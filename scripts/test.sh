@@ -4,7 +4,7 @@
 # the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), the upgrade of a running cluster from
 # the previous release (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
 # and while nodes join and leave (scripts/job_queue_growth.sh), Celery, RQ and BullMQ while other nodes fail
-# (scripts/job_queue_soak.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
+# (scripts/job_queue_soak.sh), overload and long failures (scripts/trouble_bench.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
 # instructions per operation (scripts/budget.sh).
 # Stops at the first stage that fails, and prints the command that goes on from there.
 #
@@ -36,7 +36,7 @@ SEEDS_TEST=promises_hold_under_random_faults
 
 ALL_STAGES=(
     format lints script-lints docs test-build tests rdb-samples earlier-releases release-build
-    image smoke upgrade clients job-queue workers growth dashboard seeds budget
+    image smoke upgrade clients job-queue workers growth trouble dashboard seeds budget
 )
 QUICK_STAGES=(format lints script-lints test-build tests load-tests doc-tests rdb-samples simulated-tests)
 
@@ -210,6 +210,7 @@ run_all_stages() {
     stage job-queue "$ROOT/scripts/job_queue_faults.sh"
     stage workers "$ROOT/scripts/job_queue_soak.sh" --faults 6
     stage growth "$ROOT/scripts/job_queue_growth.sh"
+    stage trouble "$ROOT/scripts/trouble_bench.sh" --size short
     stage dashboard "$ROOT/scripts/dashboard.sh"
     await_background_tests seeds
     stage budget "$ROOT/scripts/budget.sh"

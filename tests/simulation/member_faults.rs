@@ -37,7 +37,11 @@ impl FaultInjector {
 
     /// The checks after the last fault wait by the initial timeout, so none is longer.
     pub(crate) fn set_times(&mut self) {
-        let (timeout_ms, ttl_ms) = (self.rng.pick(&[64, 120, 200]), self.rng.pick(&[1000, 60_000]));
+        // The simulated disks take about as long as the shortest one allows.
+        let timeouts_ms: &[u64] =
+            if self.simulation.scenario.theme.disks.is_some() { &[120, 200] } else { &[64, 120, 200] };
+        let timeout_ms = self.rng.pick(timeouts_ms);
+        let ttl_ms = self.rng.pick(&[1000, 60_000]);
         self.request(set(&format!("request_timeout_ms={timeout_ms} hint_ttl_ms={ttl_ms}")));
     }
 

@@ -16,6 +16,10 @@ const QUIET_MS: u64 = 1100;
 const SPANS_MAX: usize = 20;
 
 fn is_periodic(request: &PeerRequest<'_>) -> bool {
+    if let PeerRequest::Membership(json) = request {
+        return serde_json::from_slice::<serde_json::Value>(json)
+            .is_ok_and(|request| request["step"]["step"] == "report");
+    }
     matches!(
         request,
         PeerRequest::Heartbeat
