@@ -184,7 +184,7 @@ pub(crate) fn memory_usage(context: &mut UpdateContext<'_>) -> Result<(), Comman
     }
     match context.current[0] {
         Some(current) => {
-            reply::count(context.out, key_memory(context.args[2].len(), current.value, current.expires_at.is_some()))
+            reply::count(context.out, key_memory(context.args[2].len(), current.value, current.expires_at.is_some()));
         }
         None => reply::null(context.out, context.protocol),
     }

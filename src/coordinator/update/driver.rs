@@ -59,7 +59,7 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
         }
         Effect::Settle(keys) => engine.replica.forwarded.refresh(keys),
         Effect::Repair(key, lacking) => {
-            engine.replica.forwarded.repair(&key, Repair { lacking, proposer: engine.replica.number })
+            engine.replica.forwarded.repair(&key, Repair { lacking, proposer: engine.replica.number });
         }
         Effect::Announce { ballot, keys } => coordinator.announce_keys(ballot, borrowed(&keys)),
         Effect::Publish(messages) => coordinator.publish_all(&messages),

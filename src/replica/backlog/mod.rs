@@ -56,7 +56,7 @@ struct Staged {
     latest: LargeRecord,
     /// What that was made from. The deltas go on from here if its write is reverted.
     base: Option<LargeRecord>,
-    staged_at: Instant,
+    since: Instant,
 }
 
 /// A value, and the deltas that make a later version of it.
@@ -167,7 +167,7 @@ impl Backlog {
 
     /// Keeps a value that is not stored, and the one that it was made from.
     pub(crate) fn stage(&self, key: &[u8], latest: LargeRecord, base: Option<LargeRecord>) {
-        self.staged.lock().insert(Bytes::copy_from_slice(key), Staged { latest, base, staged_at: Instant::now() });
+        self.staged.lock().insert(Bytes::copy_from_slice(key), Staged { latest, base, since: Instant::now() });
     }
 
     /// Has this replica promise nothing for a key, since it could not accept the write. One caller at a time does so for a key.
@@ -197,11 +197,11 @@ impl Backlog {
     /// goes for bases that take memory of their own.
     pub(crate) fn sweep_values(&self, store: &LocalKvStore, lifetime: Duration, now: UnixMs) {
         self.deltas.lock().sweep_bases(|key| store.peek(Slot::of_key(key), key, now));
-        self.staged.lock().retain(|key, Staged { latest, staged_at, .. }| {
+        self.staged.lock().retain(|key, Staged { latest, since, .. }| {
             let slot = Slot::of_key(key);
             let is_reached = store.version_of(slot, key) > Some(latest.version)
                 || store.value_at(slot, key, latest.version).is_some();
-            self.has_withdrawn_from(key) || !is_reached && staged_at.elapsed() < lifetime
+            self.has_withdrawn_from(key) || !is_reached && since.elapsed() < lifetime
         });
     }
 }

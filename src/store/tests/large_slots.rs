@@ -157,7 +157,7 @@ fn pages_miss_and_repeat_nothing_while_segments_merge() {
 
 #[test]
 fn a_slot_that_grows_and_shrinks_holds_what_a_map_holds() {
-    for bench in [Bench::new(), Bench::unreplicated()] {
+    for bench in [Bench::new, Bench::unreplicated].into_iter().map(|new| new()) {
         let mut random = fastrand::Rng::with_seed(1);
         let mut model = BTreeMap::new();
         let mut hlc = 0;

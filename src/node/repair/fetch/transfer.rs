@@ -112,7 +112,7 @@ impl Fetcher {
         match request.subject {
             Subject::Lists(ranges) => self.note_lists(plan, &ranges, response.replies),
             Subject::Records(wanted, queries, _guard) => {
-                self.store_records(plan, &wanted, queries, response.replies).await
+                self.store_records(plan, &wanted, queries, response.replies).await;
             }
         }
         // The replies of a whole window may be there already.
