@@ -22,7 +22,7 @@ use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, HORIZONS, KEYED_DIGESTS, LEDGER, MEMBERSHIP,
+    BACKLOG, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, HORIZONS, KEYED_DIGESTS, LEDGER, MEMBERSHIP,
     ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
@@ -533,7 +533,8 @@ fn every_command_is_in_a_golden_file() {
                 CONTENTION,
                 COLLECTIONS,
                 SERVER,
-                LEDGER
+                LEDGER,
+                BACKLOG
             ]
             .into_iter()
             .any(is_in),
