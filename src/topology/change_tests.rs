@@ -108,8 +108,8 @@ fn invalid_settings_are_refused_with_advice() {
 }
 
 #[test]
-fn numbers_last_for_65535_members() {
-    let state = ClusterState { next_number: u16::MAX - 1, ..ClusterState::initial(&config(3)) };
+fn numbers_last_for_32768_members() {
+    let state = ClusterState { next_number: 32_767, ..ClusterState::initial(&config(3)) };
     let state = done(&done(&state, &join("last", None)), &ChangeRequest::Leave(vec!["n0".into()]));
     assert!(state.after(&join("more", None), ChangeOptions::default(), None).unwrap_err().contains("no number left"));
 }
