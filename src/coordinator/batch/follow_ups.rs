@@ -5,33 +5,31 @@ use std::task::{Context, Poll, ready};
 
 use super::Batch;
 use super::message_builder::MessageBuilder;
+use super::write_backs::WriteBacks;
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
-use crate::coordinator::ledger::questions::excerpt_for_copy;
 use crate::coordinator::silence::Silence;
-use crate::ledger::Excerpt;
-use crate::peer::{LinkFault, PeerResponse, ReadRecord};
-use smallvec::SmallVec;
+use crate::peer::{LinkFault, PeerResponse};
+use crate::time::UnixMs;
 use tokio::time::sleep;
 
 use crate::coordinator::writes::write::WriteReply;
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
-/// Further questions about one attempt of a write, or one round of a read.
-pub(super) struct FollowUp<'a> {
-    operation: usize,
-    attempt: usize,
-    answer: Pin<Box<dyn Future<Output = Answer> + Send + Sync + 'a>>,
+/// A further question about an attempt of a write, or about rounds of reads.
+pub(super) enum FollowUp<'a> {
+    /// For the final reply of the replica at this position.
+    Ack {
+        operation: usize,
+        attempt: usize,
+        replica: usize,
+        reply: Pin<Box<dyn Future<Output = WriteReply> + Send + Sync + 'a>>,
+    },
+    /// For the entries that these records need.
+    Entries(WriteBacks<'a>),
 }
 
-enum Answer {
-    /// The final reply of the replica at this position.
-    Reply(usize, WriteReply),
-    /// What these replicas have to store before this record is written back to them, if it could be fetched.
-    Entries(Option<Excerpt>, Box<(ReadRecord, SmallVec<[usize; 5]>)>),
-}
-
-impl Batch<'_> {
+impl<'a> Batch<'a> {
     /// Begins to wait for the deferred ack of a process that has stored the current stamp of a write.
     #[cold]
     pub(super) fn await_deferred(&mut self, operation: usize, holder: (NodeNumber, Incarnation)) {
@@ -40,10 +38,9 @@ impl Batch<'_> {
         else {
             return;
         };
-        let position = self.plan.replicas(*slot).iter().position(|&node| node == holder.0).unwrap_or_default();
-        let ack = coordinator.await_ack(holder, key.clone(), progress.version());
-        let answer = Box::pin(async move { Answer::Reply(position, ack.await) });
-        self.follow_ups.push(FollowUp { operation, attempt: progress.attempt(), answer });
+        let replica = self.plan.replicas(*slot).iter().position(|&node| node == holder.0).unwrap_or_default();
+        let reply = Box::pin(coordinator.await_ack(holder, key.clone(), progress.version()));
+        self.follow_ups.push(FollowUp::Ack { operation, attempt: progress.attempt(), replica, reply });
     }
 
     /// Gives the counted writes whose acks this node has deferred their state machines, and waits for these acks.
@@ -58,16 +55,16 @@ impl Batch<'_> {
         }
     }
 
-    /// Fetches the entries of a record that a read has to write back to these replicas.
-    pub(super) fn prepare_write_back(&mut self, operation: usize, record: ReadRecord, replicas: SmallVec<[usize; 5]>) {
-        let OperationState { key, progress: Progress::Read { progress, order }, .. } = &self.operations[operation]
-        else {
-            return;
-        };
-        let holder = order[progress.holder_of(record.version)];
-        let excerpt = excerpt_for_copy(self.coordinator, holder, key.clone(), record.version);
-        let answer = Box::pin(async move { Answer::Entries(excerpt.await, Box::new((record, replicas))) });
-        self.follow_ups.push(FollowUp { operation, attempt: progress.round().into(), answer });
+    /// Begins to wait for the entries of records that have to be written back.
+    pub(super) fn await_entries(&mut self, mut copies: WriteBacks<'a>) {
+        for follow_up in self.follow_ups.iter_mut().rev() {
+            if let FollowUp::Entries(others) = follow_up
+                && others.absorb(&mut copies)
+            {
+                return;
+            }
+        }
+        self.follow_ups.push(FollowUp::Entries(copies));
     }
 
     /// From time to time, takes the messages to silent peers for lost. Ready if there was one.
@@ -100,39 +97,42 @@ impl Batch<'_> {
     /// there was an answer, or nothing is left to wait for.
     #[cold]
     pub(super) fn poll_follow_ups(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let mut answers = Vec::new();
-        self.follow_ups.retain_mut(|FollowUp { operation, attempt, answer }| {
-            let current = match &mut self.operations[*operation].progress {
-                Progress::Read { progress, .. } => Some(progress.round().into()),
-                other => other.as_write().map(|write| write.attempt()),
-            };
-            if current != Some(*attempt) {
-                return false;
-            }
-            let Poll::Ready(answer) = answer.as_mut().poll(context) else { return true };
-            answers.push((*operation, *attempt, answer));
-            false
-        });
-        if answers.is_empty() {
-            return if self.follow_ups.is_empty() { Poll::Ready(()) } else { Poll::Pending };
-        }
         let now = self.coordinator.replica.wall.now();
         let mut builder = MessageBuilder::default();
-        for (operation, attempt, answer) in answers {
-            match answer {
-                Answer::Reply(replica, reply) => {
-                    if let Some(write) = self.operations[operation].progress.as_write() {
-                        write.answered(replica, attempt, reply);
-                    }
-                }
-                Answer::Entries(excerpt, copy) => {
-                    self.write_back(operation, excerpt.as_ref(), *copy, &mut builder, now);
-                    self.advance_read(operation, &mut builder, now);
-                }
+        let mut has_answer = false;
+        for mut follow_up in std::mem::take(&mut self.follow_ups) {
+            match self.poll_follow_up(&mut follow_up, &mut builder, now, context) {
+                Some(Poll::Ready(())) => has_answer = true,
+                Some(Poll::Pending) => self.follow_ups.push(follow_up),
+                None => {}
             }
+        }
+        if !has_answer {
+            return if self.follow_ups.is_empty() { Poll::Ready(()) } else { Poll::Pending };
         }
         self.send_all(builder);
         self.advance_writes(now);
         Poll::Ready(())
+    }
+
+    /// `None` if the answer is no longer needed.
+    fn poll_follow_up(
+        &mut self,
+        follow_up: &mut FollowUp<'a>,
+        builder: &mut MessageBuilder,
+        now: UnixMs,
+        context: &mut Context<'_>,
+    ) -> Option<Poll<()>> {
+        match follow_up {
+            FollowUp::Ack { operation, attempt, replica, reply } => {
+                let write =
+                    self.operations[*operation].progress.as_write().filter(|write| write.attempt() == *attempt)?;
+                Some(reply.as_mut().poll(context).map(|reply| write.answered(*replica, *attempt, reply)))
+            }
+            FollowUp::Entries(copies) => copies.retain_current(&self.operations).then(|| {
+                let excerpt = copies.poll_excerpt(self.coordinator, &self.operations, context);
+                excerpt.map(|excerpt| self.write_back(copies, excerpt.as_ref(), builder, now))
+            }),
+        }
     }
 }

@@ -23,6 +23,7 @@ mod single_read;
 mod tests;
 mod transaction_writes;
 mod update_rounds;
+mod write_backs;
 
 use std::future::poll_fn;
 use std::pin::Pin;

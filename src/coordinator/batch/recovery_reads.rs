@@ -1,22 +1,19 @@
-//! Reads of a batch that have a state machine: sends their requests and write-backs, and speculates if a replica is
-//! slow.
+//! Reads of a batch that have a state machine: sends their requests, and speculates if a replica is slow.
 
 use smallvec::SmallVec;
 
 use super::Batch;
 use super::operation_state::Completion;
-use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::batch::convert::{read_outcome, write_back_reply};
+use super::write_backs::{WriteBack, WriteBacks};
+use crate::coordinator::batch::convert::read_outcome;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::ledger::marks::{OpenWrite, mark};
-use crate::coordinator::reads::read::{ReadAction, ReadReply, WriteBackReply};
-use crate::coordinator::update::key_write::split;
+use crate::coordinator::reads::read::{ReadAction, ReadReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Health, LedgerRequest, Payload, PeerRequest, ReadRecord, ReadValue};
-use crate::record::Record;
+use crate::peer::{Health, PeerRequest, ReadRecord, ReadValue};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
@@ -78,14 +75,14 @@ impl Batch<'_> {
                         builder.push_read(order[replica], key, is_brief, target);
                     }
                 }
-                ReadAction::WriteBack(record, replicas)
-                    if coordinator.quorum().keeps_ledgers() && !is_on(Mutation::WriteBackHasNoEntry) =>
-                {
-                    return self.prepare_write_back(operation, record, replicas);
-                }
                 ReadAction::WriteBack(record, replicas) => {
-                    self.write_back(operation, Some(&Excerpt::default()), (record, replicas), builder, now);
-                    return self.advance_read(operation, builder, now);
+                    let holder = order[progress.holder_of(record.version)];
+                    let targets = replicas.into_iter().map(|replica| order[replica]).collect();
+                    let copies = WriteBacks::new(WriteBack { operation, round, record }, holder, targets);
+                    return match coordinator.quorum().keeps_ledgers() && !is_on(Mutation::WriteBackHasNoEntry) {
+                        true => self.await_entries(copies),
+                        false => self.write_back(&copies, Some(&Excerpt::default()), builder, now),
+                    };
                 }
             }
         }
@@ -97,56 +94,17 @@ impl Batch<'_> {
         self.complete(operation, read_outcome(*progress).into());
     }
 
-    /// Writes a record back to these replicas, behind the entries that it needs. Without them the read starts over.
+    /// Writes records back behind these entries, and lets their reads go on.
     pub(super) fn write_back(
         &mut self,
-        operation: usize,
+        copies: &WriteBacks<'_>,
         excerpt: Option<&Excerpt>,
-        (record, replicas): (ReadRecord, SmallVec<[usize; 5]>),
         builder: &mut MessageBuilder,
         now: UnixMs,
     ) {
-        let own = &self.coordinator.replica;
-        let OperationState { key, progress: Progress::Read { progress, order }, .. } = &mut self.operations[operation]
-        else {
-            return;
-        };
-        let round = progress.round();
-        let Some(excerpt) = excerpt else {
-            return replicas
-                .into_iter()
-                .for_each(|replica| progress.written_back(replica, round, WriteBackReply::Newer));
-        };
-        let ReadRecord { version, expires_at, value } = record;
-        let entries = (!excerpt.entries.is_empty() || excerpt.forgotten >= version.hlc()).then(|| excerpt.encode());
-        let payload = value.as_ref().map(ReadValue::to_brief);
-        let is_large = payload.as_ref().is_some_and(|payload| payload.bytes.len() >= LARGE_BULK_BYTES);
-        for replica in replicas {
-            let node = order[replica];
-            if node == own.number {
-                own.store.ledger_view().merge(excerpt);
-                let reply = own.copy(Record::new(key, payload.as_ref().map(Payload::as_ref), expires_at), version, now);
-                progress.written_back(replica, round, write_back_reply(Ok(reply)));
-                continue;
-            }
-            let store = own.for_ledger_of(node, entries.as_ref()).map(|entries| {
-                (
-                    PeerRequest::Ledger(LedgerRequest::Store(entries)),
-                    &[][..],
-                    ReplyTarget { operation, kind: RequestKind::Preliminary },
-                )
-            });
-            let (value, last) = split(payload.as_ref(), is_large);
-            let copy = PeerRequest::Copy { record: Record { key, value, expires_at }, version };
-            let requests = store.into_iter().chain([(
-                copy,
-                last,
-                ReplyTarget { operation, kind: RequestKind::WriteBack { round } },
-            )]);
-            match is_large {
-                true => builder.push_after_values(node, requests),
-                false => requests.for_each(|(request, _, target)| builder.push(node, &request, target)),
-            }
+        copies.write(&self.coordinator.replica, &mut self.operations, excerpt, builder, now);
+        for operation in copies.operations() {
+            self.advance_read(operation, builder, now);
         }
     }
 

@@ -122,16 +122,18 @@ pub(super) fn are_quorum(coordinator: &ConsistentHashingKvStore, nodes: &[NodeNu
     replicas.iter().filter(|node| nodes.contains(node)).count() >= coordinator.quorum().write.into()
 }
 
-/// What a replica has to store before a copy of the record that `holder` has shown; `None` if that does not answer.
-pub(in crate::coordinator) async fn excerpt_for_copy(
+/// What a replica has to store before copies of the records that `holder` has shown, by key and version; `None` if that does not answer.
+pub(in crate::coordinator) async fn excerpt_for_copies(
     coordinator: &ConsistentHashingKvStore,
     holder: NodeNumber,
-    key: Bytes,
-    version: Version,
+    records: Vec<(Bytes, Version)>,
 ) -> Option<Excerpt> {
-    let query = LedgerQuery { key: &key, since: version, ..LedgerQuery::default() };
-    let request = |_| LedgerRequest::Show { queries: vec![query.clone()], ballot: None };
+    let newest = records.iter().map(|&(_, version)| version).max()?;
+    let queries = records.iter().map(|(key, version)| LedgerQuery { key, since: *version, ..LedgerQuery::default() });
+    let queries: Vec<_> = queries.collect();
+    let request = |_| LedgerRequest::Show { queries: queries.clone(), ballot: None };
     let (_, answer) = Questions::ask(coordinator, [holder], request).next().await?;
-    let excerpt = answer.into_excerpt(1, version).filter(|excerpt| excerpt.standings != [Standing::Uncounted])?;
-    Some(Excerpt { forgotten: excerpt.forgotten.min(version.hlc()), ..excerpt })
+    let excerpt = answer.into_excerpt(records.len(), newest)?;
+    let counts = !excerpt.standings.contains(&Standing::Uncounted);
+    counts.then(|| Excerpt { forgotten: excerpt.forgotten.min(newest.hlc()), ..excerpt })
 }
