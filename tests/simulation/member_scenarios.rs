@@ -151,3 +151,16 @@ async fn a_hundred_nodes_form_a_cluster_that_one_joins_and_one_leaves() {
     }
     assert!(cluster.progress(100).await.contains("nodes = 100"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_lets_its_clients_go_is_not_removed_by_one_that_was_cut_off() {
+    let cluster = filled(4, (3, 2, 2)).await;
+    cluster.request(0, &leave(3)).await.unwrap();
+    cluster.wait_until("it has left", |cluster| cluster.has_left(3)).await;
+    cluster.network.cut(index(2), index(3));
+    cluster.wait_until("the link is down", |cluster| !cluster.is_linked(2, 3)).await;
+    cluster.network.heal_all();
+    cluster.request(2, &join(4, None)).await.unwrap();
+    assert!(cluster.state().member(index(3)).is_some());
+    assert_eq!(cluster.get(3, "k0").await, ClientReply::value("v"));
+}

@@ -86,7 +86,9 @@ impl Proposer<'_> {
         let (statuses, mut next) = (self.survey(state).await, state.next());
         self.register(&mut next, &statuses);
         if next.members != state.members {
-            self.decide(state, next).await;
+            if !self.relinks(state, &statuses).await {
+                self.decide(state, next).await;
+            }
             return false;
         }
         state.change.is_some()

@@ -60,6 +60,9 @@ pub(super) struct Status {
     pub(super) forecast: Forecast,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) speed: Option<Speed>,
+    /// The numbers of the other members to which it has a link.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) linked: Vec<u16>,
 }
 
 impl Request {
@@ -97,6 +100,8 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
         Step::Finish => view.is_finishing = view.paused_at.is_some(),
     });
     let forecast = if let Step::Forecast(next) = step { forecast(&local.replica, next) } else { Forecast::new() };
+    let others = local.replica.topology.numbers().filter(|&node| node != local.replica.number);
+    let linked = others.filter(|&node| local.replica.is_linked(node)).map(|node| node.0).collect();
     let view = local.membership.view.lock();
     let is_drained = local.replica.topology.is_drained() || is_on(Mutation::SwitchWithoutDraining);
     let stage = match view.stage {
@@ -114,6 +119,7 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
         maxmemory: local.memory.limit() as u64,
         forecast,
         speed: view.speed,
+        linked,
     }
 }
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::messages::{Request, Status, Step, take_step};
 use super::progress::Statuses;
@@ -18,6 +18,9 @@ use crate::topology::{Attempt, ClusterState, MemberState, Role, Votes};
 
 /// Ticks grow with `request_timeout` up to this one.
 const TICK_TIMEOUT_MAX: Duration = Duration::from_secs(2);
+
+/// For how many `request_timeout`s a link is awaited. An attempt to connect that is under way may take one.
+const RELINK_TIMEOUTS: u32 = 2;
 
 /// A node that speaks to all members.
 #[derive(Clone, Copy)]
@@ -42,6 +45,25 @@ impl Proposer<'_> {
 
     pub(super) fn is_up(self, node: NodeNumber) -> bool {
         node == self.node.replica.number || self.peers.link_state(node) == LinkState::Up
+    }
+
+    /// Waits a while for the links to members that do not stay, if others reach them: the fault may have been this node's own.
+    /// Returns whether they have all come up, so that the reports are outdated.
+    pub(super) async fn relinks(self, next: &ClusterState, statuses: &Statuses) -> bool {
+        let is_reached = |node: NodeNumber| statuses.values().any(|status| status.linked.contains(&node.0));
+        let leavers = next.with_role(|role| !role.stays()).map(MemberState::number);
+        let missing: Vec<_> = leavers.filter(|&node| !self.is_up(node) && is_reached(node)).collect();
+        let deadline = Instant::now() + self.timeout() * RELINK_TIMEOUTS;
+        while !missing.is_empty() && Instant::now() < deadline {
+            for &node in &missing {
+                self.peers.dial_now(node);
+            }
+            sleep(self.tick()).await;
+            if missing.iter().all(|&node| self.is_up(node)) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Registers the processes that have replied, and does without those that are down and do not stay.

@@ -55,6 +55,9 @@ impl Proposer<'_> {
                 {
                     (next.members[0].address, next.members[0].tls_address) = addresses.clone();
                 }
+                if self.relinks(&next, &statuses).await && Instant::now() < deadline {
+                    continue;
+                }
                 self.register(&mut next, &statuses);
                 Self::fit_to_links(&state, &mut next, request)?;
                 self.check_memory(&state, &next, request, &statuses).await?;
