@@ -54,7 +54,7 @@ pub fn run(options: ServeOptions) -> Result<(), ServeError> {
     let _log = log::start(options.log.as_deref())?;
     memory::disable_huge_pages();
     // More threads are started when there is work for them.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = workers::new_runtime()?;
     let result = runtime.block_on(async {
         // The handlers come first: a signal that arrives during the start stops the node in order, too.
         let stop = StopSignals::new()?;

@@ -7,12 +7,12 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, RuntimeMetrics};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::rebalance::{Load, Migration, Rebalancer};
-use crate::session::{IncomingSessions, Worker};
+use crate::session::{IncomingSessions, Worker, note_idle};
 
 /// The threads of a node.
 pub(super) struct Workers {
@@ -106,7 +106,7 @@ impl WorkerThread {
         let (sender, receiver) = mpsc::sync_channel(1);
         thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
             // Made here, since the calling thread is on a runtime, where no other one may be dropped.
-            let runtime = match Builder::new_current_thread().enable_all().build() {
+            let runtime = match new_runtime() {
                 Ok(runtime) => runtime,
                 // The calling thread waits for this result.
                 Err(error) => return drop(sender.send(Err(error))),
@@ -168,6 +168,11 @@ fn read_cpu_time(schedule: &File) -> Option<Duration> {
     let count = schedule.read_at(&mut text, 0).ok()?;
     let first = text[..count].split(|byte| *byte == b' ').next()?;
     std::str::from_utf8(first).ok()?.parse().ok().map(Duration::from_nanos)
+}
+
+/// The runtime of a thread that serves sessions.
+pub(super) fn new_runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().on_thread_park(note_idle).build()
 }
 
 #[cfg(test)]

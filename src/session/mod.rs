@@ -49,6 +49,7 @@ use transport::Transport;
 pub use admission::{Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
 pub use in_memory::{inject_request, serve_in_memory};
 pub use tls::{refuse_tls, serve_tls};
+pub(crate) use turns::note_idle;
 use worker::CurrentWorker;
 pub use worker::{IncomingSessions, Worker};
 

@@ -1,8 +1,8 @@
 //! Keeps the clients of a thread from making its peers wait.
 //!
 //! A runtime serves all ready tasks in order. Behind a thousand clients with long batches, a peer would wait for seconds and take this
-//! node for dead. So once such batches have used up a slice of time, clients queue here. They then run one at a time, and the sockets
-//! are polled after each slice. Peers and health checks never queue.
+//! node for dead. So once such batches have kept the thread busy for a while, clients queue here. They then run one at a time, and the
+//! sockets are polled after each slice of time. Peers and health checks never queue.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,13 +15,15 @@ use crate::peer::HELLO_COMMAND;
 
 /// Shorter batches are not counted: one of each client that a node allows takes a fraction of the timeout.
 const LONG_BATCH: Duration = Duration::from_micros(25);
-/// How much time long batches get between two polls of the sockets.
+/// How much time long batches get before clients begin to queue, unless the thread runs out of work in between.
+const BUSY_MAX: Duration = Duration::from_millis(40);
+/// How much they then get between two polls of the sockets.
 const SLICE: Duration = Duration::from_millis(2);
 /// What a health check or a new link begins with.
 const URGENT_COMMANDS: [&str; 6] = ["PING", "READY", "INFO", "AUTH", "HELLO", HELLO_COMMAND];
 
 thread_local! {
-    /// The part of the current slice that is used.
+    /// The time of long batches since the thread was idle or a slice has ended.
     static USED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static MUST_QUEUE: Cell<bool> = const { Cell::new(false) };
     /// A fair lock. Each client in the queue has a reference to it.
@@ -33,8 +35,13 @@ thread_local! {
 pub(super) fn count_batch(elapsed: Duration) {
     if elapsed >= LONG_BATCH {
         USED.set(USED.get() + elapsed);
-        MUST_QUEUE.set(MUST_QUEUE.get() || USED.get() >= SLICE);
+        MUST_QUEUE.set(MUST_QUEUE.get() || USED.get() >= BUSY_MAX);
     }
+}
+
+/// Notes that the thread has no task that is ready, so no peer waits for it.
+pub(crate) fn note_idle() {
+    USED.set(Duration::ZERO);
 }
 
 /// Whether a client has to call [`wait`] before its next batch.
@@ -63,9 +70,19 @@ pub(super) async fn wait() {
 mod tests {
     use super::*;
 
+    #[test]
+    fn clients_do_not_queue_while_their_thread_keeps_up() {
+        for _ in 0..10 {
+            count_batch(BUSY_MAX / 2);
+            note_idle();
+        }
+        assert!(!must_queue());
+    }
+
     #[tokio::test]
     async fn another_task_runs_between_the_long_batches_of_many_clients() {
         const CLIENTS: usize = 200;
+        count_batch(BUSY_MAX);
         let served = Arc::new(parking_lot::Mutex::new(Vec::new()));
         for client in 0..CLIENTS {
             let served = Arc::clone(&served);
