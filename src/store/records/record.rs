@@ -302,7 +302,16 @@ impl StoredRecord {
     #[must_use]
     #[inline]
     pub fn string(&self) -> Option<&[u8]> {
-        if let ValueRef::String(bytes) = self.value()? { Some(bytes) } else { None }
+        match &self.0.header.header {
+            BlockHeader::Inline(header) => {
+                let is_string = header.flags.load(Ordering::Relaxed) & (TOMBSTONE | COLLECTION) == 0;
+                is_string.then(|| &self.0.slice[header.key_end()..])
+            }
+            BlockHeader::External(external) => match &external.value {
+                Value::String(bytes) => Some(bytes),
+                Value::Flat(_) | Value::Tree(_) => None,
+            },
+        }
     }
 
     /// The value, if it is a string in the record's own block and the key has no prefix.
@@ -336,12 +345,17 @@ impl StoredRecord {
     #[must_use]
     #[inline]
     pub fn large_value(&self) -> Option<Value> {
+        // Most blocks are too small, and their length is quicker to check than the value's.
+        if self.external_value().is_none() && self.0.slice.len() < LARGE_BYTES {
+            return None;
+        }
+        self.share_large_string()
+    }
+
+    #[cold]
+    fn share_large_string(&self) -> Option<Value> {
         if let Some(value) = self.external_value() {
             return (!self.is_collection()).then(|| value.clone());
-        }
-        // Most blocks are too small, and their length is quicker to check than the value's.
-        if self.0.slice.len() < LARGE_BYTES {
-            return None;
         }
         self.string().filter(|value| value.len() >= LARGE_BYTES)?;
         Some(Bytes::from_owner(SharedValue(self.clone())).into())
