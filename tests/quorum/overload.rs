@@ -40,6 +40,21 @@ async fn a_burst_waits_before_it_begins_and_a_single_command_passes_it() {
     assert_eq!(throttled_clients(&cluster).await, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_long_pipeline_of_transactions_begins_with_a_short_batch() {
+    let cluster = three().start().await;
+    delay_all(&cluster, 5);
+    let commands: Vec<String> = (0..500).map(|key| format!("MSETNX a{key} 1 b{key} 1")).collect();
+    let mut client = cluster.connect(0);
+    client.send(&commands);
+    cluster.sleep_ms(1).await;
+    let begun = cluster.node(0).replica().store.undecided_transactions().len();
+    assert!((1..=64).contains(&begun), "{begun}");
+    for _ in &commands {
+        assert_eq!(ClientReply::of(client.reply().await), ClientReply::value(":1"));
+    }
+}
+
 /// A script that lists keys begins a group of its own, so each takes its own round trips.
 #[tokio::test(start_paused = true)]
 async fn updates_do_not_time_out_in_a_queue_that_advances() {
@@ -80,4 +95,30 @@ async fn no_message_but_the_commit_record_has_all_bytes_of_a_transaction() {
     }
     let long_messages = long_messages.lock().unwrap();
     assert!(long_messages.len() == 4 && long_messages.iter().all(|head| head.contains("large:")), "{long_messages:?}");
+}
+
+/// The entry of a transaction names all its keys. The ledgers keep it while the fourth node does not answer.
+#[tokio::test(start_paused = true)]
+async fn a_read_that_writes_the_keys_of_a_transaction_back_sends_its_entry_once() {
+    let cluster = Setup::new(4, (3, 2, 2)).hint_bytes_max(0).without_anti_entropy().start().await;
+    let tag = cluster.key_on(&[0, 1, 2]);
+    let keys: Vec<String> = (0..200).map(|number| format!("{{{tag}}}{number}")).collect();
+    cluster.crash(3);
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    cluster.connect(0).transaction(keys.iter().map(|key| format!("SET {key} v"))).await;
+    cluster.crash(1);
+    cluster.network.heal_all();
+    cluster.dial_all();
+    cluster.wait_until("the replicas are linked", |cluster| cluster.is_linked(0, 2)).await;
+    assert!(cluster.node(0).replica().store.ledger.bytes() > 0);
+    assert_eq!(cluster.value_at(2, &keys[0]), None);
+
+    let sent_bytes = Arc::new(std::sync::Mutex::new(0));
+    let counted = Arc::clone(&sent_bytes);
+    cluster.network.watch(move |requests| *counted.lock().unwrap() += requests.len());
+    assert_eq!(cluster.call(0, &format!("EXISTS {}", keys.join(" "))).await, ClientReply::value(":200"));
+    assert!(keys.iter().all(|key| cluster.value_at(2, key).is_some()));
+    let sent_bytes = *sent_bytes.lock().unwrap();
+    assert!(sent_bytes < 300 * keys.len(), "{sent_bytes}");
 }

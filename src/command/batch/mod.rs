@@ -165,6 +165,11 @@ impl RequestBatch {
         self.operations.push(Operation { slot, key, kind: OperationKind::Write { value, expires_at } });
     }
 
+    /// The updates that are queued.
+    pub(crate) fn updates(&self) -> &[Update] {
+        &self.updates
+    }
+
     /// Queues an update and adds its reply.
     pub(crate) fn push_update_with_reply(&mut self, update: Update) {
         let protocol = update.protocol;

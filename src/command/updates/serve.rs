@@ -191,7 +191,8 @@ impl Context<'_> {
         self.batch.order.waits |=
             route == Route::AfterOperations || update.traits.contains(Traits::PUSH) && self.batch.has_writes();
         self.batch.push_update_with_reply(update);
-        if route == Route::Now { Flow::Yield } else { Flow::Next }
+        let is_full = self.server.coordinator.throttle.is_full_batch(self.batch.updates());
+        if route == Route::Now || is_full { Flow::Yield } else { Flow::Next }
     }
 }
 

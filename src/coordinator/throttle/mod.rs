@@ -6,6 +6,7 @@
 mod cost;
 mod window;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,17 +15,19 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::ConsistentHashingKvStore;
+use super::{ConsistentHashingKvStore, Update};
 use crate::peer::Health;
 use crate::time::UnixMs;
 use cost::CLASSES;
-use window::{Charge, Window};
+use window::{Charge, LIMIT_MIN, Window};
 
 pub(crate) use cost::Cost;
 
 /// A period is this fraction of `request_timeout`, plus the round trips that a distributed transaction takes in any case.
 const PERIOD_DIVISOR: u32 = 16;
 const PERIOD_ROUND_TRIPS: u32 = 6;
+/// The cost of a batch is checked each time that it has got so many updates.
+const UPDATES_PER_CHECK: usize = 64;
 
 /// The work of this node's clients that needs other nodes.
 pub(crate) struct Throttle {
@@ -65,6 +68,17 @@ impl Throttle {
     /// How often one has had to.
     pub(crate) fn waits(&self) -> u64 {
         self.waits.load(Ordering::Relaxed)
+    }
+
+    /// Whether a batch with these updates has to end. Batches of any size are let in, so none may be more than the work of a period.
+    #[inline]
+    pub(crate) fn is_full_batch(&self, updates: &[Update]) -> bool {
+        updates.len().is_multiple_of(UPDATES_PER_CHECK) && Cost::of(&[], updates).0 >= self.batch_cost_max()
+    }
+
+    fn batch_cost_max(&self) -> u64 {
+        let ended: u64 = self.state.lock().windows.iter().map(Window::ended_per_period).sum();
+        ended.max(LIMIT_MIN / 2)
     }
 
     /// Lets work begin, unless it would have to wait.
@@ -135,13 +149,21 @@ pub(crate) async fn pass(coordinator: &ConsistentHashingKvStore, cost: Cost) -> 
 /// Lets the periods pass while clients wait, until the future is dropped.
 pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
     let ConsistentHashingKvStore { throttle, replica, peers, .. } = &*coordinator;
+    // Recent round trips include the wait behind this very work, so they would let in more and more of it.
+    let mut shortest_round_trips = BTreeMap::new();
     loop {
         throttle.has_waiters.notified().await;
         while throttle.waiting() > 0 {
-            let links = replica.topology.numbers().filter_map(|node| peers.status(node));
-            let round_trip = links.filter(|link| link.health == Health::Alive).map(|link| link.round_trip).max();
+            let mut round_trip = Duration::ZERO;
+            for node in replica.topology.numbers() {
+                if let Some(link) = peers.status(node).filter(|link| link.health == Health::Alive) {
+                    let shortest = shortest_round_trips.entry(node).or_insert(link.round_trip);
+                    *shortest = link.round_trip.min(*shortest);
+                    round_trip = round_trip.max(*shortest);
+                }
+            }
             let request_timeout = replica.config.request_timeout();
-            let travel = (round_trip.unwrap_or_default() * PERIOD_ROUND_TRIPS).min(request_timeout / 2);
+            let travel = (round_trip * PERIOD_ROUND_TRIPS).min(request_timeout / 2);
             throttle.state.lock().period = request_timeout / PERIOD_DIVISOR + travel;
             sleep(request_timeout / PERIOD_DIVISOR).await;
             throttle.advance(&mut throttle.state.lock(), Instant::now());

@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 use super::cost::Cost;
 
 /// So much may be in flight whatever has ended lately.
-const LIMIT_MIN: u64 = 4096;
+pub(super) const LIMIT_MIN: u64 = 4096;
 
 /// Work that was let in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Charge {
     pub(super) cost: Cost,
-    generation: u64,
+    period: u64,
 }
 
 /// A sum for the current span of time, and for the one before.
@@ -82,23 +82,29 @@ impl<W> Window<W> {
         Some((self.waiting.pop_front()?.1, charge))
     }
 
-    pub(super) fn end(&mut self, Charge { cost, generation }: Charge) {
-        self.ended.current += cost.0;
-        match self.generation - generation {
+    pub(super) fn end(&mut self, Charge { cost, period }: Charge) {
+        // Work that is done together also ends together, however long it has taken. Only a share of it was done in this period.
+        self.ended.current += cost.0 / (self.period - period).max(1);
+        match self.generation - period / self.periods_per_generation {
             0 => self.in_flight.current -= cost.0,
             1 => self.in_flight.previous -= cost.0,
             _ => {}
         }
     }
 
+    /// The work that has ended in one period lately.
+    pub(super) fn ended_per_period(&self) -> u64 {
+        self.ended.current.max(self.ended.previous)
+    }
+
     fn charge(&mut self, cost: Cost) -> Option<Charge> {
         // With two at a time, a node has something to do while one of them waits for its replies.
-        let limit = LIMIT_MIN.max(2 * cost.0).max(self.ended.current).max(self.ended.previous);
+        let limit = LIMIT_MIN.max(2 * cost.0).max(self.ended_per_period());
         if self.in_flight.current + self.in_flight.previous >= limit {
             return None;
         }
         self.in_flight.current += cost.0;
-        Some(Charge { cost, generation: self.generation })
+        Some(Charge { cost, period: self.period })
     }
 }
 
@@ -142,6 +148,19 @@ mod tests {
             }
             assert_eq!(in_flight.len() + 1, capacity);
         }
+    }
+
+    #[test]
+    fn work_that_ends_late_and_all_at_once_lowers_the_limit() {
+        let mut window = with_waiters(1000);
+        window.ended.current = 80 * COST.0;
+        let (_, charges) = let_in(&mut window);
+        assert_eq!(charges.len(), 80);
+        window.advance(8);
+        for charge in charges {
+            window.end(charge);
+        }
+        assert_eq!(let_in(&mut window).0.len(), 10);
     }
 
     #[test]

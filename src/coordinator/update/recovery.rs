@@ -26,6 +26,8 @@ use crate::task::{self, BoxedFuture};
 
 /// For how many `request_timeout`s after its first failure an update is sent again.
 const REPEAT_TIMEOUTS: u32 = 4;
+/// The same if clients are throttled meanwhile, so that all work is late.
+const OVERLOAD_TIMEOUTS: u32 = 30;
 /// The pauses between the repetitions begin with this one of those of a deferred ack, which is a millisecond by default.
 const FIRST_PAUSE: u32 = 3;
 
@@ -34,12 +36,18 @@ pub(super) async fn forward_until_done(engine: &UpdateEngine, updates: &[Update]
     let mut results = engine.forward(updates).await;
     let request_timeout = engine.replica.config.request_timeout();
     let mut failed_at = None;
+    let mut is_overloaded = false;
     let mut were_fenced = BTreeSet::new();
     for repetition in FIRST_PAUSE.. {
         let left: Vec<usize> =
             (0..updates.len()).filter(|&position| may_repeat(engine, &updates[position], &results[position])).collect();
-        if left.is_empty() || failed_at.get_or_insert_with(Instant::now).elapsed() >= request_timeout * REPEAT_TIMEOUTS
-        {
+        if left.is_empty() {
+            break;
+        }
+        is_overloaded |=
+            engine.coordinator.throttle.waiting() > 0 && engine.coordinator.blocked_by_dead_nodes().is_none();
+        let timeouts = if is_overloaded { OVERLOAD_TIMEOUTS } else { REPEAT_TIMEOUTS };
+        if failed_at.get_or_insert_with(Instant::now).elapsed() >= request_timeout * timeouts {
             break;
         }
         sleep(pause(repetition, request_timeout)).await;
