@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,6 +17,7 @@ from measure.servers import free_base_port, kill_all
 from trouble.plan import PATIENCE_SECONDS, Failure, Plan, until
 
 COPIES = 3
+SHOWN_LOG_LINES = 15
 
 
 class Cluster:
@@ -133,6 +135,12 @@ class Cluster:
 
         return until(lambda: self.is_ready() and has_all_copies(), f"the nodes are not ready with {COPIES} copies of {keys:,} keys")
 
+    def print_logs(self) -> None:
+        """Shows the end of each node's log on standard error."""
+        for log in sorted(self.directory.glob("node-*.log")):
+            for line in log.read_text().splitlines()[-SHOWN_LOG_LINES:]:
+                print(f"{log.stem}: {line}", file=sys.stderr)
+
     def cpu_seconds(self) -> float:
         """The processor time of the running nodes so far."""
         return sum(ticks(process.pid) for process in self.nodes.values()) / TICKS_PER_SECOND
@@ -155,6 +163,9 @@ def running(plan: Plan, *flags: str, round_trip_ms: int = 0) -> Iterator[Cluster
     try:
         cluster.start_all()
         yield cluster
+    except Failure:
+        cluster.print_logs()
+        raise
     finally:
         kill_all(cluster.processes)
         shutil.rmtree(cluster.directory)

@@ -12,6 +12,8 @@ class Collection:
     length: str
     # Whether all that one command writes counts as one in the length.
     has_entries: bool = False
+    # How often the value holds the bytes of an element.
+    copies: int = 1
 
     def command(self, key: str, elements: int, element_bytes: int) -> str:
         """The template of a command that adds so many elements."""
@@ -23,6 +25,6 @@ COLLECTIONS = {
     "list": Collection("RPUSH {key}", "{name}{data}", "LLEN"),
     "hash": Collection("HSET {key}", "{name} {data}", "HLEN"),
     "set": Collection("SADD {key}", "{name}{data}", "SCARD"),
-    "zset": Collection("ZADD {key}", "{name} {name}{data}", "ZCARD"),
+    "zset": Collection("ZADD {key}", "{name} {name}{data}", "ZCARD", copies=2),
     "stream": Collection("XADD {key} *", "{name} {data}", "XLEN", has_entries=True),
 }

@@ -10,9 +10,11 @@ from trouble.plan import POLL_SECONDS, Figure, Plan, Row, until
 
 TYPES = ("list", "hash", "zset", "stream")
 KEY = "large"
-VALUE_BYTES = 500_000_000
+# A collection holds 500 MB at most, and the clients need room for what they add.
+VALUE_BYTES = 475_000_000
 ELEMENT_BYTES = 1000
 ELEMENTS_PER_FILL = 10
+FILLERS = 32
 ROUND_TRIP_MS = 2
 WRITERS = 2
 WRITER_PAUSE_SECONDS = 0.005
@@ -46,8 +48,8 @@ class LargeValue:
         self.cluster = cluster
         self.collection = collection
         self.first, self.second, _ = cluster.replicas(KEY)
-        commands = size // ELEMENT_BYTES // ELEMENTS_PER_FILL
-        fill([cluster.port(self.first)] * 2, collection.command(KEY, ELEMENTS_PER_FILL, ELEMENT_BYTES), commands)
+        commands = size // collection.copies // ELEMENT_BYTES // ELEMENTS_PER_FILL
+        fill([cluster.port(self.first)] * FILLERS, collection.command(KEY, ELEMENTS_PER_FILL, ELEMENT_BYTES), commands)
         self.length = commands * (1 if collection.has_entries else ELEMENTS_PER_FILL)
         self.check_lengths()
         cluster.reset_peaks()
