@@ -168,9 +168,8 @@ async fn settling_ends_with_the_only_commit_record() -> Result<(), String> {
         until(&|| has_commit_record(next)).await;
         cluster.crash(proposer);
     });
-    until(&|| intents(next) == 2).await;
-    cluster.replicas_of(&to).into_iter().for_each(|node| mute(next, node));
     until(&|| cluster.version_at(next, &from).is_some()).await;
+    cluster.replicas_of(&to).into_iter().for_each(|node| cluster.network.cut(index(next), index(node)));
     cluster.sleep_ms(DELAY_MS + 1).await;
     cluster.crash(next);
     cluster.sleep_ms(5_000).await;
