@@ -157,11 +157,17 @@ impl TestCluster {
         }
     }
 
-    /// Stops the process of `node` in order, as SIGTERM does.
+    /// Stops the process of `node` in order, as SIGTERM does. If the future is dropped, the process ends at once.
     pub(crate) async fn shut_down(&self, node: usize) {
+        struct StopOnDrop<'a>(&'a TestCluster, usize);
+        impl Drop for StopOnDrop<'_> {
+            fn drop(&mut self) {
+                self.0.stop(self.1);
+            }
+        }
+        let _stop = StopOnDrop(self, node);
         self.network.listen(index(node), || None);
         self.node(node).instance.stop().await;
-        self.stop(node);
     }
 
     /// From its next start on, no node refuses the plain writes of its peers.
