@@ -249,3 +249,21 @@ async fn a_small_transaction_that_is_settled_with_a_large_one_stays_whole() {
     cluster.wait_until("it has settled its own intent", |_| is_decided(2)).await;
     assert_eq!(cluster.call(0, &total_of("a b")).await, ClientReply::value(":0"));
 }
+
+/// One of these short cuts hits the result. Waiting for that would take four timeouts and the time limit of a script.
+#[tokio::test(start_paused = true)]
+async fn a_large_transaction_whose_result_is_lost_is_decided_soon() {
+    for cut_at_ms in (10..130).step_by(10) {
+        let keys = Keys::new(Setup::new(3, (3, 2, 2)), "k", 4).await;
+        let cluster = &keys.cluster;
+        let began_ms = cluster.elapsed_ms();
+        let (reply, ()) = tokio::join!(keys.write(2), async {
+            cluster.sleep_ms(cut_at_ms).await;
+            cluster.network.cut_one_way(index(0), index(2));
+            cluster.sleep_ms(11).await;
+            cluster.network.heal_all();
+        });
+        assert_eq!(reply, ClientReply::value("old old old old"), "{cut_at_ms}");
+        assert!(cluster.elapsed_ms() - began_ms < 4 * cluster.config.request_timeout_ms, "{cut_at_ms}");
+    }
+}

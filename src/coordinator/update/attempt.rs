@@ -23,8 +23,19 @@ use crate::replica::PendingForward;
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
-/// How long a patient update waits for an unreachable proposer, as a fraction of `request_timeout`: its result may still come on the other link.
+/// How long an update waits for an unreachable proposer at most, as a fraction of `request_timeout`: its result may still come on the other link.
 const UNREACHABLE_DIVISOR: u32 = 2;
+
+/// How long an update waits for its proposer. Each kind also ends where the next one does.
+#[derive(Clone, Copy)]
+enum WaitUntil {
+    /// The proposer is silent.
+    Silent,
+    /// It says that the result may be lost. The parts of a large transaction can keep it too busy for anything else.
+    Lost,
+    /// No result can come any more. That is for an update that cannot be decided.
+    Overdue,
+}
 
 /// An update that waits for its result.
 struct Sent<'a> {
@@ -76,10 +87,14 @@ pub(super) async fn run(
                 continue;
             }
             Some((proposer, _, pending)) => {
-                // The parts of a large transaction keep its proposer busy for long.
-                let is_patient = sent.id.is_none() && update.has_effect()
-                    || ClusterView::of(&engine.replica).is_large(update.keys.len());
-                proposers[*proposer].wait(pending.id, &mut sent.result, is_patient).await
+                let until = if sent.id.is_none() && update.has_effect() {
+                    WaitUntil::Overdue
+                } else if ClusterView::of(&engine.replica).is_large(update.keys.len()) {
+                    WaitUntil::Lost
+                } else {
+                    WaitUntil::Silent
+                };
+                proposers[*proposer].wait(pending.id, &mut sent.result, until).await
             }
         };
         match (sent.id, result) {
@@ -97,7 +112,7 @@ pub(super) async fn run(
             (Decision::TookEffect(result), ..) => Some(result),
             (Decision::NoEffect, ..) => Some(fenced(id.version.hlc())),
             (Decision::Unknown, None, Some((proposer, _, pending))) => {
-                proposers[*proposer].wait(pending.id, &mut sent.result, true).await
+                proposers[*proposer].wait(pending.id, &mut sent.result, WaitUntil::Overdue).await
             }
             (Decision::Unknown, result, _) => result,
         };
@@ -213,16 +228,16 @@ impl<'a> Proposer<'a> {
         })
     }
 
-    /// Waits for the result of the update with this number; `None` if it is in doubt. One that `is_patient` waits as long as a result can come.
+    /// Waits for the result of the update with this number; `None` if it is in doubt.
     async fn wait(
         &mut self,
         number: u64,
         result: &mut oneshot::Receiver<UpdateResult>,
-        is_patient: bool,
+        until: WaitUntil,
     ) -> Option<UpdateResult> {
         let interval = Silence(&self.engine.coordinator).check_interval();
         loop {
-            if self.is_given_up(number, is_patient) {
+            if self.is_given_up(number, until) {
                 return result.try_recv().ok();
             }
             if let Ok(result) = timeout(interval, &mut *result).await {
@@ -233,7 +248,7 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    fn is_given_up(&mut self, number: u64, is_patient: bool) -> bool {
+    fn is_given_up(&mut self, number: u64, until: WaitUntil) -> bool {
         let UpdateEngine { coordinator, replica, .. } = self.engine;
         let request_timeout = replica.config.request_timeout();
         let now = Instant::now();
@@ -247,11 +262,16 @@ impl<'a> Proposer<'a> {
         if is_overdue || self.response.as_ref().is_some_and(|response| response.fault.is_some()) {
             return true;
         }
-        if is_patient {
-            return self.unreachable_since.is_some_and(|since| now - since >= request_timeout / UNREACHABLE_DIVISOR);
-        }
+        let is_gone = self.unreachable_since.is_some_and(|since| now - since >= request_timeout / UNREACHABLE_DIVISOR);
+        let may_be_lost = number <= self.last_lost;
         let is_at_work = renewed_at.is_some_and(|at| now - at < request_timeout);
-        !is_reachable || number <= self.last_lost || !is_at_work && Silence(coordinator).may_give_up(self.node)
+        match until {
+            WaitUntil::Silent => {
+                !is_reachable || may_be_lost || !is_at_work && Silence(coordinator).may_give_up(self.node)
+            }
+            WaitUntil::Lost => is_gone || may_be_lost,
+            WaitUntil::Overdue => is_gone,
+        }
     }
 
     /// Takes the answer to the last question if it is there, or asks again.
