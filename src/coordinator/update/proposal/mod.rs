@@ -423,6 +423,7 @@ impl Proposal {
     /// `None`: the attempt has ended, perhaps because no key needs a write.
     fn make_writes(&mut self, context: &StepContext<'_>, needed: usize) -> Option<Vec<SeparateWrite>> {
         let may_block = self.is_slow();
+        let settles = self.settles();
         let mut ballot = Version::default();
         let mut writes = Vec::with_capacity(self.keys.len());
 
@@ -437,10 +438,12 @@ impl Proposal {
             }
             key.version = prepared.ballot;
             key.to_cache = key.uses_cache.then(|| content.clone());
+            // A replica that got only the small bases of an undecided transaction would show a part of it.
+            let sends_any_base = settles && prepared.holder_count() < needed;
 
             let Some(write) =
                 KeyWrite::new(&context.cluster, (key.slot, key.name.clone()), content, &prepared, may_block, |bytes| {
-                    context.host.is_large_value(bytes)
+                    !sends_any_base && context.host.is_large_value(bytes)
                 })
             else {
                 self.repeat_slowly(context.now.instant);
