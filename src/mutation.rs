@@ -95,6 +95,8 @@ pub enum Mutation {
     IntentIsForgotten,
     /// A transaction is settled by reading its keys, without writing them again.
     SettlingOnlyReads,
+    /// A transaction that settles another one copies its writes key by key.
+    SettlingCopiesBases,
     /// A replica applies a delta to whatever version it has.
     DeltaOnAnyBase,
     /// A replica that is behind applies the deltas of a backlog although earlier ones are missing.
@@ -298,6 +300,7 @@ impl Mutation {
         Self::IntentIsIgnored,
         Self::IntentIsForgotten,
         Self::SettlingOnlyReads,
+        Self::SettlingCopiesBases,
         Self::DeltaOnAnyBase,
         Self::BacklogSkipsGap,
         Self::ExpiredBaseCounts,

@@ -127,6 +127,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::IntentIsIgnored
         | Mutation::IntentIsForgotten
         | Mutation::SettlingOnlyReads
+        | Mutation::SettlingCopiesBases
         | Mutation::UndecidedIsCopied
         | Mutation::PartOfTransactionIsAccepted => {
             &["transactions whose proposers hang and die", "transactions that race"]

@@ -18,6 +18,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::UnchangedIsNotChecked => Some(an_update_that_would_change_nothing_sees_the_last_write),
         Mutation::IntentIsForgotten => Some(a_read_does_not_spread_one_key_of_a_transaction_in_doubt),
         Mutation::SettlingOnlyReads => Some(a_transaction_that_was_settled_without_its_writes_stays_without_effect),
+        Mutation::SettlingCopiesBases => {
+            Some(a_transaction_stays_whole_whenever_its_only_holder_dies_while_settling_it)
+        }
         _ => None,
     }
 }
@@ -34,6 +37,22 @@ fn promise(cluster: &TestCluster, key: &[u8], ballot: Version) {
             UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
         cluster.deliver(0, node, PeerRequest::Update(prepare));
     }
+}
+
+/// Nodes 0 and 1 promise a transaction that writes these values, and only node 0 accepts it.
+fn accept_at_one_node(cluster: &TestCluster, values: [(&str, &str); 2]) {
+    let ballot = cluster.next_version(0);
+    for node in [0, 1] {
+        let keys = values.map(|(key, _)| key.as_bytes()).into();
+        cluster.deliver(0, node, PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys }));
+    }
+    let mut writes = Vec::new();
+    for (key, value) in values {
+        promise(cluster, key.as_bytes(), ballot);
+        let record = Record::new(key.as_bytes(), Some(Payload::string(value.as_bytes())), None);
+        writes.push(TransactionWrite { record, base: Version::default() });
+    }
+    cluster.deliver(0, 0, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes, entry: &[] }));
 }
 
 /// A cluster, and a key of which only node 0 has the write of an update. Its ballot is ahead of the clock of node 2.
@@ -131,21 +150,31 @@ async fn a_read_does_not_spread_one_key_of_a_transaction_in_doubt() {
 #[tokio::test(start_paused = true)]
 async fn a_transaction_that_was_settled_without_its_writes_stays_without_effect() {
     let cluster = without_repairs().start().await;
-    let ballot = cluster.next_version(0);
-    let accounts = [(b"a".as_slice(), b"-5".as_slice()), (b"b", b"5")];
-    for node in [0, 1] {
-        let keys = accounts.map(|(key, _)| key).into();
-        cluster.deliver(0, node, PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys }));
-    }
-    let mut writes = Vec::new();
-    for (key, value) in accounts {
-        promise(&cluster, key, ballot);
-        let record = Record::new(key, Some(Payload::string(value)), None);
-        writes.push(TransactionWrite { record, base: Version::default() });
-    }
-    cluster.deliver(0, 0, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes, entry: &[] }));
+    accept_at_one_node(&cluster, [("a", "-5"), ("b", "5")]);
     link_all_but(&cluster, 0).await;
     assert_eq!(cluster.call(1, "INCRBY a 0").await, ClientReply::value(":0"));
     link_all_but(&cluster, 1).await;
     assert_eq!(cluster.call(0, &total_of("a b")).await, ClientReply::value(":0"));
+}
+
+/// Node 2 answers late, so it gets the long value as a delta, which it refuses. If that value is large, node 1 does so as well.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_stays_whole_whenever_its_only_holder_dies_while_settling_it() {
+    for large_value_bytes in [1 << 20, 1 << 10] {
+        let mut outcomes = Vec::new();
+        for after_ms in (5..120).step_by(10).chain([3000]) {
+            let cluster = Setup { large_value_bytes, ..without_repairs() }.start().await;
+            accept_at_one_node(&cluster, [("long", &"v".repeat(2000)), ("short", "v")]);
+            cluster.delay(0, &[1], 20);
+            cluster.delay(2, &[0], 30);
+            let keys = [b"long".as_slice(), b"short"].into();
+            cluster.deliver(1, 0, PeerRequest::Transaction(TransactionRequest::Settle { keys }));
+            cluster.sleep_ms(after_ms).await;
+            cluster.crash(0);
+            cluster.sleep_ms(3000).await;
+            outcomes.push(cluster.call(1, "EXISTS long short").await);
+        }
+        outcomes.dedup();
+        assert_eq!(outcomes, [":0", ":2"].map(ClientReply::value), "large from {large_value_bytes} bytes");
+    }
 }

@@ -64,16 +64,16 @@ struct Delivery {
 impl KeyWrite {
     /// The write of `content` after this prepare. All that takes time in proportion to a value happens here, outside
     /// of any lock. `None` if a large collection would have to be encoded, unless the thread `may_block`.
-    /// A base of a size that `is_large` is never sent beside a delta.
+    /// A base of a size that `is_large` is never sent beside a delta, and none at all unless it `copies_base`.
     pub(super) fn new(
         cluster: &ClusterView<'_>,
         (slot, key): (Slot, Bytes),
         (value, expires_at): KeyContent,
         prepared: &PreparedKey,
-        may_block: bool,
+        (may_block, copies_base): (bool, bool),
         is_large: impl Fn(usize) -> bool,
     ) -> Option<Self> {
-        let is_agreed = prepared.holder_count() >= usize::from(cluster.topology.quorum.update_quorum());
+        let copies_base = copies_base && prepared.holder_count() < usize::from(cluster.topology.quorum.update_quorum());
         let newest = prepared.newest.as_ref();
         let before = newest.and_then(|newest| newest.value.as_ref()).and_then(ReadValue::whole);
         let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(before, after));
@@ -82,7 +82,7 @@ impl KeyWrite {
             let is_lacking = prepared.lacking[position] && !is_fetched;
             // A delta is refused without its base, so only a replica that is known to lack that needs it.
             let may_lack = is_lacking || delta.is_none() || node == cluster.own;
-            let gets_base = !is_agreed && newest.is_some() && !prepared.holders[position] && may_lack;
+            let gets_base = copies_base && newest.is_some() && !prepared.holders[position] && may_lack;
             Delivery { node, gets_base, gets_delta: delta.is_some() && (gets_base || !is_lacking), is_left_out: false }
         };
         let replicas: SmallVec<[Delivery; 5]> =
@@ -95,7 +95,7 @@ impl KeyWrite {
             return None;
         }
         let whole = whole.map(Payload::of);
-        let base_record = newest.filter(|_| !is_agreed).map(|newest| {
+        let base_record = newest.filter(|_| copies_base).map(|newest| {
             let payload = sent_base.map(Payload::of);
             Box::new(BaseRecord { content: (before.cloned(), newest.expires_at), payload })
         });

@@ -69,6 +69,8 @@ pub(in crate::replica) enum Rounds {
     One,
     /// It has read its base from a quorum, so a replica that lacks that may store it.
     Two,
+    /// The same, but that base may be one write of an undecided transaction, which must not be stored without the others.
+    Settling,
 }
 
 impl Replica {
@@ -86,8 +88,8 @@ impl Replica {
             return ReceivedValue::of(payload, values).map(Some).map_err(UnknownValue::Malformed);
         }
         let mut before = self.stored_base(record.key, base);
-        if before.is_none() && rounds == Rounds::Two {
-            before = self.restore_base(record.key, (ballot, base));
+        if before.is_none() && rounds != Rounds::One {
+            before = self.restore_base(record.key, (ballot, base), rounds);
         }
         let bytes = before.as_ref().map(|value| value.as_ref().byte_len());
         if bytes.is_none_or(|bytes| self.is_large_value(bytes)) {
@@ -104,11 +106,14 @@ impl Replica {
         self.store.value_at(slot, key, base).or_else(|| is_expired().then(|| Bytes::new().into()))
     }
 
-    /// Takes the base of an update from the backlog, and stores it as if the proposer had sent it.
+    /// Takes the base of an update from the backlog, and stores it if it may.
     #[cold]
-    fn restore_base(&self, key: &[u8], (ballot, base): (Version, Version)) -> Option<Value> {
+    fn restore_base(&self, key: &[u8], (ballot, base): (Version, Version), rounds: Rounds) -> Option<Value> {
         let now = self.wall.now();
         let LargeRecord { value, expires_at, .. } = self.backlog.derive(&self.store, key, base, now)?;
+        if rounds == Rounds::Settling && !is_on(Mutation::SettlingCopiesBases) {
+            return Some(value);
+        }
         let reply = self.copy_base(Record::new(key, Some((&value).into()), expires_at), (base, ballot), now);
         matches!(reply, PeerReply::Ok | PeerReply::Syncing | PeerReply::Stale(_)).then_some(value)
     }

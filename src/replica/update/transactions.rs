@@ -169,8 +169,9 @@ impl Replica {
         now: UnixMs,
     ) -> PeerReply {
         let (mut received, mut refusal) = (SmallVec::<[Option<ReceivedValue<'_>>; 4]>::new(), None);
+        let rounds = if self.store.may_settle(ballot) { Rounds::Settling } else { Rounds::Two };
         for &TransactionWrite { record, base } in writes {
-            match self.written_value(record, (ballot, base), Rounds::Two, values) {
+            match self.written_value(record, (ballot, base), rounds, values) {
                 Ok(value) => received.push(value),
                 Err(UnknownValue::NoBase) => refusal = Some(self.refuse_delta(record.key, (ballot, base), now)),
                 Err(UnknownValue::Malformed(refusal)) => return refusal,

@@ -205,6 +205,11 @@ impl LocalKvStore {
         self.intents.lists.lock().by_ballot.contains_key(&ballot)
     }
 
+    /// Whether the transaction under this ballot settles others, or is not known here.
+    pub(crate) fn may_settle(&self, ballot: Version) -> bool {
+        self.intents.lists.lock().by_ballot.get(&ballot).is_none_or(|intent| intent.settles)
+    }
+
     /// Forgets a transaction of which all or no writes are certain to stay. If `has_settled`, they stay and are newer
     /// than those of the transactions that it was to settle, so that these are forgotten as well. Before that is certain
     /// they are not: it might be reverted.

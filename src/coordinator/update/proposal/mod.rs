@@ -438,13 +438,13 @@ impl Proposal {
             }
             key.version = prepared.ballot;
             key.to_cache = key.uses_cache.then(|| content.clone());
-            // A replica that got only the small bases of an undecided transaction would show a part of it.
-            let sends_any_base = settles && prepared.holder_count() < needed;
+            // Bases are stored one by one, so a replica could be left with a part of the transaction that is settled.
+            let copies_base = !settles || key.is_settled_alone || is_on(Mutation::SettlingCopiesBases);
 
+            let is_large = |bytes| context.host.is_large_value(bytes);
+            let named = (key.slot, key.name.clone());
             let Some(write) =
-                KeyWrite::new(&context.cluster, (key.slot, key.name.clone()), content, &prepared, may_block, |bytes| {
-                    !sends_any_base && context.host.is_large_value(bytes)
-                })
+                KeyWrite::new(&context.cluster, named, content, &prepared, (may_block, copies_base), is_large)
             else {
                 self.repeat_slowly(context.now.instant);
                 return None;
