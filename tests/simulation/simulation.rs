@@ -217,6 +217,10 @@ impl Simulation {
         // Some links will still be found dead because of earlier losses.
         cluster.sleep_ms(cluster.config.request_timeout_ms).await;
         cluster.until_in_sync().await;
+        if self.scenario.theme.name.starts_with("eviction") {
+            // Other nodes learn at their next comparison that a node is no longer full.
+            tokio::time::sleep(cluster.settings.anti_entropy_interval().unwrap_or_default()).await;
+        }
         if let Some(node) = self.scenario.refusing() {
             self.history.log(format!("{node} starts anew, and accepts writes"));
             cluster.end_refusals();

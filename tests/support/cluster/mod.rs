@@ -77,7 +77,7 @@ pub(crate) struct TestCluster {
     pub(crate) quorum_errors: Arc<std::sync::Mutex<Vec<client::QuorumErrorReply>>>,
     pub(crate) network: InMemoryNetwork,
     pub(crate) config: ClusterConfig,
-    settings: ServerConfig,
+    pub(crate) settings: ServerConfig,
     origin: Instant,
     /// The machines' clocks.
     clocks: Vec<SimulatedClock>,
