@@ -147,6 +147,8 @@ pub enum Mutation {
     RareEntryIsNotSpread,
     /// The entry of a distributed transaction is not sent to the replicas of its keys.
     EntryStaysWithRecord,
+    /// A large transaction leaves only the entry of its commit record.
+    PartsLeaveNoEntries,
     /// A read copies the write of an update without its entry.
     WriteBackHasNoEntry,
     /// Anti-entropy copies the write of an update without its entry.
@@ -326,6 +328,7 @@ impl Mutation {
         Self::DecisionOnlyReads,
         Self::RareEntryIsNotSpread,
         Self::EntryStaysWithRecord,
+        Self::PartsLeaveNoEntries,
         Self::WriteBackHasNoEntry,
         Self::FetchHasNoEntry,
         Self::LedgerIsNotFetched,

@@ -104,6 +104,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::DecisionOnlyReads
         | Mutation::RareEntryIsNotSpread
         | Mutation::EntryStaysWithRecord
+        | Mutation::PartsLeaveNoEntries
         | Mutation::WriteBackHasNoEntry
         | Mutation::FetchHasNoEntry
         | Mutation::LedgerIsNotFetched

@@ -13,7 +13,10 @@ use crate::coordinator::silence::Silence;
 use crate::ledger::{Excerpt, LedgerQuery, Standing};
 use crate::peer::{Exchange, LedgerRequest, PeerMessage, PeerReply, PeerRequest, Release};
 use crate::ring::{NodeNumber, Slot};
-use crate::version::Version;
+use crate::version::{Hlc, Version};
+
+/// A message that spreads entries ends with the one with which it has so many bytes.
+const MESSAGE_BYTES: usize = 128 << 10;
 
 /// What has come of a request.
 pub(super) enum Answer {
@@ -94,8 +97,31 @@ impl Answer {
     }
 }
 
-/// Sends an excerpt to the replicas of these slots at once. The future says whether a quorum of each has stored it.
+/// Sends entries to the replicas of these slots, with the time up to which they have to forget. The first message leaves at once.
+/// The future says whether a quorum of each slot has stored them all.
 pub(in crate::coordinator) fn spread<'a>(
+    coordinator: &'a ConsistentHashingKvStore,
+    (mut entries, forgotten): (Vec<Bytes>, Hlc),
+    slots: &'a [Slot],
+) -> impl Future<Output = bool> + use<'a> {
+    let send_next = move |entries: &mut Vec<Bytes>| {
+        let bytes_before = entries.iter().rev().scan(0, |sum, entry| Some(std::mem::replace(sum, *sum + entry.len())));
+        let count = bytes_before.take_while(|&bytes| bytes < MESSAGE_BYTES).count();
+        let entries = entries.split_off(entries.len() - count);
+        store(coordinator, &Excerpt { forgotten, entries, ..Excerpt::default() }, slots)
+    };
+    let first = send_next(&mut entries);
+    async move {
+        let mut is_stored = first.await;
+        while is_stored && !entries.is_empty() {
+            is_stored = send_next(&mut entries).await;
+        }
+        is_stored
+    }
+}
+
+/// Sends one message of [`spread`].
+fn store<'a>(
     coordinator: &'a ConsistentHashingKvStore,
     excerpt: &Excerpt,
     slots: &'a [Slot],

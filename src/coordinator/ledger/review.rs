@@ -6,7 +6,8 @@
 //! | builds on an update that too few replicas have shown | put the entry of that on a quorum |
 //! | builds on an open plain write that too few have shown | see that a quorum has not gone past it, for what it has instead may have ended before that write began |
 //! | relies on an open plain write, and leaves the key as it is | mark that write |
-//! | has too many keys for an entry | have a quorum forget all up to its ballot |
+//! | is a large transaction | put the entries of its parts on a quorum |
+//! | writes several keys, but is no transaction | have a quorum forget all up to its ballot |
 
 use std::collections::BTreeMap;
 
@@ -31,9 +32,15 @@ type Nodes = SmallVec<[NodeNumber; 5]>;
 pub(in crate::coordinator) struct Review {
     pub ballot: Version,
     pub keys: Vec<ReviewedKey>,
+    /// How many of them one request asks about.
+    pub keys_at_once: usize,
     pub marks: Vec<OpenWrite>,
-    /// The slots that it uses without leaving an entry.
-    pub unrecorded: Vec<Slot>,
+    /// The entries of its parts, if it is a large transaction.
+    pub entries: Vec<Bytes>,
+    /// Whether it leaves no entry at all.
+    pub is_unrecorded: bool,
+    /// The slots of its keys, in either of these cases.
+    pub slots: Vec<Slot>,
 }
 
 /// A key whose entries it reads.
@@ -76,16 +83,20 @@ impl Tally {
 impl Review {
     /// Carries it out, and returns the entries of its keys. `None`: the attempt must not go on.
     pub(in crate::coordinator) async fn run(self, coordinator: &ConsistentHashingKvStore) -> Option<Excerpt> {
-        let positions = self.keys.iter().enumerate().map(|(position, key)| (&key.name[..], position)).collect();
-        let Answers { entries, mut forgotten } = self.collect(coordinator, &positions).await?;
+        let mut answers = Answers::default();
+        for keys in self.keys.chunks(self.keys_at_once) {
+            self.collect(coordinator, keys, &mut answers).await?;
+        }
+        let Answers { entries, mut forgotten } = answers;
+        let positions = positions_of(&self.keys);
         let is_rare = |(bytes, nodes): &(&Bytes, &Nodes)| {
             let keys = Entry::decode(bytes).into_iter().filter(|entry| !entry.is_mark).flat_map(|entry| entry.keys);
             keys.filter_map(|key| positions.get(key.name))
                 .any(|&position| !are_quorum(coordinator, nodes, self.keys[position].slot))
         };
         let rare: Vec<Bytes> = entries.iter().filter(is_rare).map(|(bytes, _)| bytes.clone()).collect();
-        let mut slots = self.unrecorded.clone();
-        if !slots.is_empty() {
+        let mut slots = self.slots;
+        if self.is_unrecorded {
             forgotten = self.ballot.hlc();
         }
         if !is_on(Mutation::RareEntryIsNotSpread) {
@@ -93,20 +104,22 @@ impl Review {
             slots.extend(self.keys.iter().filter(is_concerned).map(|key| key.slot));
         }
         let slots = ascending_slots(slots.into_iter());
-        let is_spread = spread(coordinator, &Excerpt { forgotten, entries: rare, ..Excerpt::default() }, &slots);
+        let is_spread = spread(coordinator, ([self.entries, rare].concat(), forgotten), &slots);
         let is_done = !mark(coordinator, &self.marks).await.contains(&false) && is_spread.await;
         is_done.then(|| Excerpt { forgotten, entries: entries.into_keys().collect(), ..Excerpt::default() })
     }
 
-    /// Asks the replicas of the keys, until their answers are enough.
+    /// Asks the replicas of these keys, until their answers are enough.
     async fn collect(
         &self,
         coordinator: &ConsistentHashingKvStore,
-        positions: &HashMap<&[u8], usize>,
-    ) -> Option<Answers> {
+        keys: &[ReviewedKey],
+        answers: &mut Answers,
+    ) -> Option<()> {
+        let positions = positions_of(keys);
         let replica = &coordinator.replica;
         let kept_by = |node: NodeNumber| {
-            self.keys.iter().enumerate().filter(move |(_, key)| replica.topology.replicas(key.slot).contains(node))
+            keys.iter().enumerate().filter(move |(_, key)| replica.topology.replicas(key.slot).contains(node))
         };
         let request = |node| {
             let queries = kept_by(node).map(|(_, key)| LedgerQuery {
@@ -118,13 +131,12 @@ impl Review {
             LedgerRequest::Show { queries: queries.collect(), ballot: Some(self.ballot) }
         };
         let mut questions =
-            Questions::ask(coordinator, coordinator.replicas_of(self.keys.iter().map(|key| key.slot)), request);
+            Questions::ask(coordinator, coordinator.replicas_of(keys.iter().map(|key| key.slot)), request);
         let is_enough = |(key, tally): (&ReviewedKey, &Tally)| {
             tally.is_enough(key, coordinator.quorum().write, || replica.is_open_write(&key.name, key.base))
         };
-        let mut tallies = vec![Tally::default(); self.keys.len()];
-        let mut answers = Answers::default();
-        while !self.keys.iter().zip(&tallies).all(is_enough) {
+        let mut tallies = vec![Tally::default(); keys.len()];
+        while !keys.iter().zip(&tallies).all(is_enough) {
             let (node, answer) = questions.next().await?;
             let Some(excerpt) = answer.into_excerpt(kept_by(node).count(), self.ballot) else { continue };
             for ((position, key), standing) in kept_by(node).zip(excerpt.standings) {
@@ -139,11 +151,15 @@ impl Review {
             for bytes in &excerpt.entries {
                 let entry = Entry::decode(bytes)?;
                 for &position in entry.keys.iter().filter_map(|key| positions.get(key.name)) {
-                    tallies[position].has_entry_of_base |= !entry.is_mark && entry.ballot == self.keys[position].base;
+                    tallies[position].has_entry_of_base |= !entry.is_mark && entry.ballot == keys[position].base;
                 }
                 answers.entries.entry(bytes.clone()).or_default().push(node);
             }
         }
-        Some(answers)
+        Some(())
     }
+}
+
+fn positions_of(keys: &[ReviewedKey]) -> HashMap<&[u8], usize> {
+    keys.iter().enumerate().map(|(position, key)| (&key.name[..], position)).collect()
 }

@@ -27,10 +27,11 @@ use crate::coordinator::ledger::questions::spread;
 use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::transaction::TransactionWrites;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError};
-use crate::ledger::{Entry, Excerpt};
+use crate::ledger::Entry;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{ascending_slots, is_commit_record};
+use crate::version::Hlc;
 
 /// The writes of a distributed transaction, by their steps.
 pub(super) struct DistributedWrites {
@@ -40,8 +41,8 @@ pub(super) struct DistributedWrites {
     /// The writes of keys that replicas accept together, and those that they accept one by one.
     groups: Vec<OperationState>,
     single: Vec<KeyWrite>,
-    /// The entry that the replicas of its keys get beside these writes, or nothing.
-    entry: Bytes,
+    /// The entries that the replicas of its keys get beside these writes.
+    entries: Vec<Bytes>,
     requesters: SmallVec<[NodeNumber; 4]>,
     /// The plain writes that delete the records, or shorten them.
     deletions: Vec<Operation>,
@@ -54,8 +55,11 @@ impl DistributedWrites {
         proposal: &Proposal,
     ) -> Self {
         let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
-        let entry =
-            if proposal.settles() { proposal.entry_of_unwritten(ballot) } else { single[0].entry.clone() }.into();
+        let entries = if proposal.settles() {
+            proposal.entries_of_unwritten(ballot)
+        } else {
+            vec![single[0].entry.clone().into()]
+        };
         // The writes of a settling transaction take effect one without the other.
         let add_entry = |writes: &mut [KeyWrite]| {
             if proposal.settles() {
@@ -90,7 +94,7 @@ impl DistributedWrites {
             }
         }
         let (settles, is_large) = (proposal.settles(), proposal.is_large());
-        Self { settles, is_large, records, groups, single, entry, requesters, deletions }
+        Self { settles, is_large, records, groups, single, entries, requesters, deletions }
     }
 
     /// Takes the steps. Unless the error is INDETERMINATE, nothing was written.
@@ -99,7 +103,7 @@ impl DistributedWrites {
             self.records.clear();
         }
         let is_done = match accept_all(coordinator, std::mem::take(&mut self.records), self.is_large).await {
-            Ok(()) => self.write_keys_and_entry(coordinator).await && delete_all(coordinator, self.deletions).await,
+            Ok(()) => self.write_keys_and_entries(coordinator).await && delete_all(coordinator, self.deletions).await,
             Err(_) if self.settles => false,
             Err(failure) => return Err(failure),
         };
@@ -107,16 +111,16 @@ impl DistributedWrites {
     }
 
     /// Takes the second step, and returns whether it is on its quorums.
-    async fn write_keys_and_entry(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
-        let entry = std::mem::take(&mut self.entry);
-        let keys = Entry::decode(&entry).into_iter().flat_map(|entry| entry.keys);
+    async fn write_keys_and_entries(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
+        let entries = std::mem::take(&mut self.entries);
+        let keys = entries.iter().filter_map(|entry| Entry::decode(entry)).flat_map(|entry| entry.keys);
         let mut slots = ascending_slots(keys.map(|key| Slot::of_key(key.name)));
         if !self.settles && coordinator.have_same_replicas(slots.iter().copied())
             || is_on(Mutation::EntryStaysWithRecord)
         {
             slots.clear();
         }
-        let is_spread = spread(coordinator, &Excerpt { entries: vec![entry], ..Excerpt::default() }, &slots);
+        let is_spread = spread(coordinator, (entries, Hlc::default()), &slots);
         self.write_keys(coordinator).await && is_spread.await
     }
 

@@ -186,8 +186,17 @@ impl Ledger {
     /// Adds the entries of a key from `since` on to `shown`.
     pub(in crate::store) fn show(&self, hash: u64, since: Version, shown: &mut ShownEntries) {
         let shard = self.shard(hash).lock();
-        for row in shard.iter().rev().take_while(|row| row.id.ballot >= since).filter(|row| row.id.hash == hash) {
-            shown.add(&row.entry);
+        let mut end = shard.len();
+        while let Some(row) = end.checked_sub(1).map(|last| &shard[last]).filter(|row| row.id.ballot >= since) {
+            end -= 1;
+            let ballot = row.id.ballot;
+            if row.id.hash == hash {
+                shown.add(&row.entry);
+            } else if end > 0 && shard[end - 1].id.ballot == ballot {
+                // A large transaction has thousands of rows here.
+                let last_wanted = (ballot, (row.id.hash > hash).then_some(hash));
+                end = shard.partition_point(|row| (row.id.ballot, Some(row.id.hash)) <= last_wanted);
+            }
         }
     }
 
@@ -275,6 +284,22 @@ mod tests {
         assert!(ledger.withdraw(1, at(6)) && ledger.withdraw(2, at(7)));
         assert_eq!(ballots(&ledger), [5, 7]);
         assert!(!ledger.withdraw(1, at(5)));
+    }
+
+    #[test]
+    fn each_key_of_an_entry_finds_it_and_no_other_key_does() {
+        let ledger = Ledger::new();
+        let names: Vec<u8> = (0..40).collect();
+        for step in 1..=5 {
+            let keys = names.chunks(1).step_by(step).map(|name| KeyUse::written(name, at(0))).collect();
+            let entry = Entry { ballot: at(step as u64), keys, ..Entry::default() };
+            ledger.insert(&entry, &entry.to_vec(), false, |name| name[0].into());
+        }
+        for hash in 0..40 {
+            let mut shown = ShownEntries::default();
+            ledger.show(hash, at(2), &mut shown);
+            assert_eq!(shown.entries.len(), (2..=5).filter(|&step| hash.is_multiple_of(step)).count(), "{hash}");
+        }
     }
 
     #[test]

@@ -349,9 +349,8 @@ impl Proposal {
 
     /// The review that has to precede the writes and the replies, if any.
     fn begin_review(&mut self, context: &StepContext<'_>) -> Option<Box<Review>> {
-        let is_atomic = self.keys.len() == 1 || self.transaction().is_some();
         let settles = self.settles();
-        let review = self.proof.plan(&self.keys, &self.updates, (is_atomic, settles), context)?;
+        let review = self.proof.plan(&self.keys, &self.updates, (&self.kind, settles), context)?;
         self.phase = Phase::Reviewing { rewrites_base: self.phase == Phase::RewritingBase };
         Some(review)
     }
@@ -498,9 +497,11 @@ impl Proposal {
         writes[0].entry = self.proof.entry(writes[0].ballot, keys, std::iter::empty());
     }
 
-    /// The entry with the verdicts on the keys that the settling attempt under `ballot` does not write.
-    pub(super) fn entry_of_unwritten(&self, ballot: Version) -> Vec<u8> {
-        self.proof.entry(ballot, self.keys.iter().filter(|key| key.version != ballot), std::iter::empty())
+    /// The entries with the verdicts on the keys that the settling attempt under `ballot` does not write.
+    pub(super) fn entries_of_unwritten(&self, ballot: Version) -> Vec<Bytes> {
+        let unwritten: Vec<_> = self.keys.iter().filter(|key| key.version != ballot).collect();
+        let parts = unwritten.chunks(self.proof.keys_at_once());
+        parts.map(|keys| self.proof.entry(ballot, keys.iter().copied(), std::iter::empty()).into()).collect()
     }
 
     /// Whether all keys of the attempt are written or needed no write.

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use super::context::StepContext;
 use super::key::{KeyState, KeyVersions, ProposalKey};
+use super::kind::Kind;
 use crate::coordinator::ledger::marks::OpenWrite;
 use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::ledger::review::{Review, ReviewedKey};
@@ -17,13 +18,10 @@ use crate::ledger::{Doubt, Entry, Excerpt, Fate, History, KeyUse, Receipt, Verdi
 use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
 use crate::ring::Slot;
-use crate::store::{ascending_slots, is_commit_record};
+use crate::store::{ascending_slots, is_commit_record, is_large_record};
 use crate::version::Version;
 
-/// An entry has so many times the keys that a transaction can send at once, and so many bytes of their names.
-const KEYS_FACTOR_MAX: usize = 4;
-const NAME_BYTES_MAX: usize = 8 << 20;
-/// It has so many bytes of replies. Further receipts have none.
+/// An entry has so many bytes of replies. Further receipts have none.
 const REPLY_BYTES_MAX: usize = (8 << 20) + STORED_BYTES_MAX;
 
 /// What the current attempt has found in the ledgers, and what it leaves there.
@@ -31,6 +29,10 @@ const REPLY_BYTES_MAX: usize = (8 << 20) + STORED_BYTES_MAX;
 pub(super) struct Proof {
     /// Whether the attempt leaves entries.
     pub(super) is_recorded: bool,
+    /// How many keys go into one entry, if the attempt is a large transaction.
+    part_keys: Option<usize>,
+    /// Whether its written keys are in the entries of its parts, and not in that of its commit record.
+    has_part_entries: bool,
     /// The decisions by the ids of their requests, each with the versions that its request has written.
     pub(super) decisions: HashMap<Version, (Decision, KeyVersions)>,
     /// What has to be published if the attempt succeeds: by requests that it decides, then by its own.
@@ -73,26 +75,38 @@ impl Proof {
         &mut self,
         keys: &[ProposalKey],
         updates: &[QueuedUpdate],
-        (is_atomic, settles): (bool, bool),
+        (kind, settles): (&Kind, bool),
         context: &StepContext<'_>,
     ) -> Option<Box<Review>> {
         let topology = context.cluster.topology;
         if !topology.quorum.keeps_ledgers() {
             return None;
         }
-        self.is_recorded = is_atomic
-            && keys.len() <= context.cluster.keys_at_once().saturating_mul(KEYS_FACTOR_MAX)
-            && keys.iter().map(|key| key.name.len()).sum::<usize>() <= NAME_BYTES_MAX;
+        self.is_recorded = keys.len() == 1 || kind.transaction().is_some();
+        if let Kind::Large(_) = kind {
+            let name_bytes = keys.iter().map(|key| key.name.len()).sum::<usize>() / keys.len();
+            self.part_keys = Some(context.cluster.part_len(std::iter::repeat(name_bytes)));
+            self.has_part_entries = !settles && keys.iter().any(|key| key.is_changed && key.is_commit_record());
+        }
         let needed = usize::from(topology.quorum.write);
         let since = verdict_since(updates, settles);
-        let mut review = Review::default();
+        let mut review =
+            Review { keys_at_once: self.keys_at_once(), is_unrecorded: !self.is_recorded, ..Review::default() };
+        let mut in_parts = Vec::new();
         for key in keys {
             let KeyState::Seen { prepared, .. } = &key.state else { continue };
             let &ProposalKey { slot, ref name, base, .. } = key;
             review.ballot = review.ballot.max(prepared.ballot);
             let is_rare = prepared.holder_count() < needed && base == prepared.base();
+            if self.is_in_part_entry(key)
+                && key.must_be_written(prepared, needed)
+                && !is_on(Mutation::PartsLeaveNoEntries)
+            {
+                in_parts.push(key);
+                review.slots.push(slot);
+            }
             if !self.is_recorded {
-                review.unrecorded.push(slot);
+                review.slots.push(slot);
             } else if since.is_some() || is_rare {
                 let replicas = topology.replicas(slot).as_slice().iter().zip(&prepared.holders);
                 let few_holders =
@@ -113,8 +127,21 @@ impl Proof {
                 review.marks.push(OpenWrite { slot, key: name.clone(), version: base });
             }
         }
-        let is_empty = review.keys.is_empty() && review.marks.is_empty() && review.unrecorded.is_empty();
+        for part in in_parts.chunks(review.keys_at_once) {
+            let keys = part.iter().map(|key| KeyUse::written(&key.name, key.base)).collect();
+            review.entries.push(Entry { ballot: review.ballot, keys, ..Entry::default() }.to_vec().into());
+        }
+        let is_empty = review.keys.is_empty() && review.marks.is_empty() && review.slots.is_empty();
         (!is_empty).then(|| Box::new(review))
+    }
+
+    /// How many keys may be in one request of the review, or in an entry without receipts.
+    pub(super) fn keys_at_once(&self) -> usize {
+        self.part_keys.unwrap_or(usize::MAX)
+    }
+
+    fn is_in_part_entry(&self, key: &ProposalKey) -> bool {
+        self.has_part_entries && !key.has_receipt && !key.is_commit_record()
     }
 
     /// Takes the entries that the review has found: gives the keys their verdicts, and decides the requests in doubt.
@@ -154,7 +181,11 @@ impl Proof {
         let written = entry.keys.iter().filter(|key| key.is_written && !is_commit_record(key.name));
         let versions: KeyVersions =
             written.map(|key| (Slot::of_key(key.name), Bytes::copy_from_slice(key.name), entry.ballot)).collect();
-        let changed_slots = ascending_slots(versions.iter().map(|(slot, ..)| *slot));
+        let changed_slots = match is_large_record(entry.keys[0].name) {
+            // Its other keys are in the entries of its parts.
+            true => Slot::all().collect(),
+            false => ascending_slots(versions.iter().map(|(slot, ..)| *slot)),
+        };
         (Decision::TookEffect(UpdateResult::Done { reply: Bytes::copy_from_slice(reply), changed_slots }), versions)
     }
 
@@ -190,7 +221,7 @@ impl Proof {
             is_written: key.version == ballot,
             verdict: Verdict(&key.verdict),
         };
-        let keys: SmallVec<_> = if self.is_recorded { keys.map(used).collect() } else { SmallVec::new() };
+        let keys: SmallVec<_> = keys.filter(|key| self.is_recorded && !self.is_in_part_entry(key)).map(used).collect();
         if keys.is_empty() {
             return Vec::new();
         }

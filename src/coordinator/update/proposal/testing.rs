@@ -231,8 +231,9 @@ impl Player {
             Next::Review(review) => {
                 let keys = review.keys.iter().map(|key| show_key(&key.name));
                 let marks = review.marks.iter().map(|write| format!("mark:{}", show_key(&write.key)));
-                let forgetting = review.unrecorded.first().map(|_| "forget".to_owned());
-                self.output.push_back(format!("review {}", join(keys.chain(marks).chain(forgetting))));
+                let forgetting = review.is_unrecorded.then(|| "forget".to_owned());
+                let entries = review.entries.iter().map(|_| "entry".to_owned());
+                self.output.push_back(format!("review {}", join(keys.chain(marks).chain(forgetting).chain(entries))));
             }
             Next::WriteTogether(all) => self.send_writes("write together", None, &all.writes),
             Next::WriteInSteps(all) => self.send_writes("write in steps", None, &all.writes),
