@@ -153,6 +153,29 @@ async fn it_may_take_long_while_other_keys_of_its_slot_are_served_and_updates_of
     assert!((2000..2500).contains(&began.elapsed().as_millis()), "one attempt is enough: {:?}", began.elapsed());
 }
 
+/// Carrying it out and settling it each take more than ten times `request_timeout`.
+#[tokio::test(start_paused = true)]
+async fn clients_of_its_keys_get_no_error_however_long_it_takes() {
+    for (nodes, proposer_dies) in [(3, false), (3, true), (5, false), (5, true)] {
+        let keys = Keys::new(Setup::new(nodes, (3, 2, 2)), "k", 300).await;
+        let cluster = &keys.cluster;
+        let holders = cluster.replicas_of("k00");
+        let origin = cluster.indices().end - 1;
+        let others = async {
+            let is_new = |&node: &usize| cluster.value_at(node, "k00").unwrap() == "new";
+            cluster.wait_until("a key is written", |_| holders.iter().all(is_new)).await;
+            if proposer_dies {
+                cluster.crash(cluster.version_at(holders[0], "k00").unwrap().node().as_usize());
+            }
+            let call = |command| cluster.call(origin, command);
+            tokio::join!(call("GET k00"), call("SET k01 later"), call("SET k99 later GET"))
+        };
+        let (large, others) = tokio::join!(keys.write(origin), others);
+        assert_eq!(others, ["new", "+OK", "new"].map(ClientReply::value).into(), "{nodes} nodes, {proposer_dies}");
+        assert!(matches!(&large, ClientReply::Value(Some(read)) if !read.contains("new")), "{large:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_key_that_is_written_all_the_time_does_not_keep_it_from_ending() {
     let keys = Keys::new(Setup::new(3, (3, 2, 2)), "k", 20).await;

@@ -129,7 +129,9 @@ impl Batch<'_> {
         let mut attempts = 0;
         loop {
             let undecided: Vec<usize> = (0..self.operations.len()).filter(|&at| self.may_reread(at)).collect();
-            if undecided.is_empty() || self.earlier_attempts > 0 || began.elapsed() >= request_timeout * REREAD_TIMEOUTS
+            if undecided.is_empty()
+                || self.earlier_attempts > 0
+                || coordinator.replica.forwarded.time_used(began, request_timeout) >= request_timeout * REREAD_TIMEOUTS
             {
                 return;
             }

@@ -47,7 +47,8 @@ pub(super) async fn forward_until_done(engine: &UpdateEngine, updates: &[Update]
         is_overloaded |=
             engine.coordinator.throttle.waiting() > 0 && engine.coordinator.blocked_by_dead_nodes().is_none();
         let timeouts = if is_overloaded { OVERLOAD_TIMEOUTS } else { REPEAT_TIMEOUTS };
-        if failed_at.get_or_insert_with(Instant::now).elapsed() >= request_timeout * timeouts {
+        let failed_at = *failed_at.get_or_insert_with(Instant::now);
+        if engine.replica.forwarded.time_used(failed_at, request_timeout) >= request_timeout * timeouts {
             break;
         }
         sleep(pause(repetition, request_timeout)).await;

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
@@ -133,6 +134,13 @@ impl ForwardedUpdates {
     /// When a proposer was last known to be at work on a large transaction.
     pub(crate) fn last_renewal(&self, proposer: NodeNumber) -> Option<Instant> {
         self.renewals.lock().get(&proposer).copied()
+    }
+
+    /// How much of its time a request has used that has been kept from its keys since `began`. That time begins anew with each renewal, up to a limit.
+    pub(crate) fn time_used(&self, began: Instant, request_timeout: Duration) -> Duration {
+        const RENEWED_TIMEOUTS_MAX: u32 = 120;
+        let renewed_at = self.renewals.lock().values().copied().fold(began, Instant::max);
+        renewed_at.min(began + request_timeout * RENEWED_TIMEOUTS_MAX).elapsed()
     }
 
     /// Queues an update that a peer has forwarded.
