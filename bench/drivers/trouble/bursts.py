@@ -74,5 +74,6 @@ def bursts(plan: Plan, kind: str) -> Iterator[Row]:
                 Figure("per second", rate),
                 Figure("share of the best rate", rate / best, at_least=0.7),
                 Figure("seconds until idle", busy_seconds, at_most=2),
+                Figure("lost links", cluster.lost_links(), at_most=0),
             ]
             yield Row(f"a burst of {count:,} {kind.replace('sets', 'SETs')}", figures)

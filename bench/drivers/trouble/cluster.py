@@ -141,6 +141,10 @@ class Cluster:
             for line in log.read_text().splitlines()[-SHOWN_LOG_LINES:]:
                 print(f"{log.stem}: {line}", file=sys.stderr)
 
+    def lost_links(self) -> int:
+        """How often a node has taken a peer for dead because it was late."""
+        return sum(log.read_text().count("the peer did not answer in time") for log in self.directory.glob("node-*.log"))
+
     def cpu_seconds(self) -> float:
         """The processor time of the running nodes so far."""
         return sum(ticks(process.pid) for process in self.nodes.values()) / TICKS_PER_SECOND

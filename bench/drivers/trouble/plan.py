@@ -37,7 +37,7 @@ class Figure:
 
     def text(self, shows_goal: bool) -> str:
         """Its text in the table."""
-        text = f"{self.name}: {self.value:,.{0 if self.value >= 100 else 2}f}"
+        text = f"{self.name}: {self.value:,.{0 if self.value >= 100 or isinstance(self.value, int) else 2}f}"
         if shows_goal and self.at_least is not None:
             text += f" (≥ {self.at_least}{'' if self.value >= self.at_least else ', **missed**'})"
         if shows_goal and self.at_most is not None:

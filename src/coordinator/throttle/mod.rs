@@ -16,16 +16,18 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::{ConsistentHashingKvStore, Update};
-use crate::peer::Health;
+use crate::peer::{Health, LinkStatus};
 use crate::time::UnixMs;
 use cost::CLASSES;
-use window::{Charge, LIMIT_MIN, Window};
+use window::{Charge, LIMIT_MIN, RATE_MIN, Window};
 
 pub(crate) use cost::Cost;
 
 /// A period is this fraction of `request_timeout`, plus the round trips that a distributed transaction takes in any case.
 const PERIOD_DIVISOR: u32 = 16;
 const PERIOD_ROUND_TRIPS: u32 = 6;
+/// A replica lags if a request has waited for this fraction of `request_timeout`, and for two round trips.
+const LAG_DIVISOR: u32 = 4;
 /// The cost of a batch is checked each time that it has got so many updates.
 const UPDATES_PER_CHECK: usize = 64;
 
@@ -34,7 +36,8 @@ pub(crate) struct Throttle {
     state: Mutex<State>,
     waiting: AtomicUsize,
     waits: AtomicU64,
-    has_waiters: Notify,
+    /// Wakes [`run`] when clients wait, or when they send enough to leave a replica behind.
+    has_load: Notify,
 }
 
 struct State {
@@ -56,7 +59,7 @@ impl Throttle {
             period: request_timeout / PERIOD_DIVISOR,
             period_ends_at: Instant::now(),
         };
-        Self { state: Mutex::new(state), waiting: 0.into(), waits: 0.into(), has_waiters: Notify::new() }
+        Self { state: Mutex::new(state), waiting: 0.into(), waits: 0.into(), has_load: Notify::new() }
     }
 
     /// How many clients wait now.
@@ -102,11 +105,20 @@ impl Throttle {
         let (sender, receiver) = oneshot::channel();
         self.waiting.fetch_add(1, Ordering::Relaxed);
         self.waits.fetch_add(1, Ordering::Relaxed);
-        self.has_waiters.notify_one();
+        self.has_load.notify_one();
         let window = &mut self.state.lock().windows[cost.class()];
         window.wait(cost, sender);
         self.wake(window);
         receiver
+    }
+
+    fn adjust(&self, period: Duration, has_lagging_replica: bool) {
+        let mut state = self.state.lock();
+        state.period = period;
+        for window in &mut state.windows {
+            window.has_lagging_replica = has_lagging_replica;
+            self.wake(window);
+        }
     }
 
     fn advance(&self, state: &mut State, now: Instant) {
@@ -118,6 +130,9 @@ impl Throttle {
         state.period_ends_at = now + state.period;
         for window in &mut state.windows {
             window.advance(u64::from(missed) + 1);
+            if window.ended_per_period() >= RATE_MIN {
+                self.has_load.notify_one();
+            }
             self.wake(window);
         }
     }
@@ -146,27 +161,39 @@ pub(crate) async fn pass(coordinator: &ConsistentHashingKvStore, cost: Cost) -> 
     (ticket, began, coordinator.replica.wall.now_at(began))
 }
 
-/// Lets the periods pass while clients wait, until the future is dropped.
+/// Whether a peer keeps replying, but later and later. Soon its link would time out, as if it were dead.
+fn lags(link: &LinkStatus, round_trip: Duration, request_timeout: Duration) -> bool {
+    let limit = request_timeout / LAG_DIVISOR;
+    link.oldest_request_age.is_some_and(|age| age >= limit.max(2 * round_trip))
+        && link.last_reply_age.is_some_and(|age| age < limit)
+}
+
+/// Lets the periods pass and watches the links while there is load, until the future is dropped.
 pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
     let ConsistentHashingKvStore { throttle, replica, peers, .. } = &*coordinator;
     // Recent round trips include the wait behind this very work, so they would let in more and more of it.
     let mut shortest_round_trips = BTreeMap::new();
     loop {
-        throttle.has_waiters.notified().await;
-        while throttle.waiting() > 0 {
-            let mut round_trip = Duration::ZERO;
-            for node in replica.topology.numbers() {
-                if let Some(link) = peers.status(node).filter(|link| link.health == Health::Alive) {
-                    let shortest = shortest_round_trips.entry(node).or_insert(link.round_trip);
-                    *shortest = link.round_trip.min(*shortest);
-                    round_trip = round_trip.max(*shortest);
-                }
+        throttle.has_load.notified().await;
+        let request_timeout = replica.config.request_timeout();
+        let mut round_trip = Duration::ZERO;
+        let mut has_lagging_replica = false;
+        for node in replica.topology.numbers() {
+            let Some(link) = peers.status(node).filter(|link| link.health != Health::Down) else { continue };
+            let shortest = shortest_round_trips.entry(node).or_insert(link.round_trip);
+            *shortest = link.round_trip.min(*shortest);
+            if link.health == Health::Alive {
+                round_trip = round_trip.max(*shortest);
             }
-            let request_timeout = replica.config.request_timeout();
-            let travel = (round_trip * PERIOD_ROUND_TRIPS).min(request_timeout / 2);
-            throttle.state.lock().period = request_timeout / PERIOD_DIVISOR + travel;
-            sleep(request_timeout / PERIOD_DIVISOR).await;
-            throttle.advance(&mut throttle.state.lock(), Instant::now());
+            let is_waited_for = !replica.slow_nodes.contains(node) && !replica.is_peer_syncing(node);
+            has_lagging_replica |= is_waited_for && lags(&link, *shortest, request_timeout);
+        }
+        let travel = (round_trip * PERIOD_ROUND_TRIPS).min(request_timeout / 2);
+        throttle.adjust(request_timeout / PERIOD_DIVISOR + travel, has_lagging_replica);
+        sleep(request_timeout / PERIOD_DIVISOR).await;
+        throttle.advance(&mut throttle.state.lock(), Instant::now());
+        if has_lagging_replica || throttle.waiting() > 0 {
+            throttle.has_load.notify_one();
         }
     }
 }

@@ -9,6 +9,8 @@ use super::cost::Cost;
 
 /// So much may be in flight whatever has ended lately.
 pub(super) const LIMIT_MIN: u64 = 4096;
+/// So much may begin in each period while a replica lags.
+pub(super) const RATE_MIN: u64 = 512;
 
 /// Work that was let in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +45,10 @@ pub(super) struct Window<W> {
     in_flight: Recent,
     /// By periods.
     ended: Recent,
+    /// What was let in during this period.
+    begun: u64,
+    /// Whether a replica is far behind the quorum, which is all that work waits for.
+    pub(super) has_lagging_replica: bool,
     waiting: VecDeque<(Cost, W)>,
 }
 
@@ -54,6 +60,8 @@ impl<W> Window<W> {
             generation: 0,
             in_flight: Recent::default(),
             ended: Recent::default(),
+            begun: 0,
+            has_lagging_replica: false,
             waiting: VecDeque::new(),
         }
     }
@@ -61,6 +69,7 @@ impl<W> Window<W> {
     /// Lets so many periods pass.
     pub(super) fn advance(&mut self, periods: u64) {
         self.period += periods;
+        self.begun = 0;
         self.ended.advance(periods);
         let generation = self.period / self.periods_per_generation;
         self.in_flight.advance(generation - self.generation);
@@ -100,9 +109,12 @@ impl<W> Window<W> {
     fn charge(&mut self, cost: Cost) -> Option<Charge> {
         // With two at a time, a node has something to do while one of them waits for its replies.
         let limit = LIMIT_MIN.max(2 * cost.0).max(self.ended_per_period());
-        if self.in_flight.current + self.in_flight.previous >= limit {
+        if self.in_flight.current + self.in_flight.previous >= limit
+            || self.has_lagging_replica && self.begun >= RATE_MIN
+        {
             return None;
         }
+        self.begun += cost.0;
         self.in_flight.current += cost.0;
         Some(Charge { cost, period: self.period })
     }
@@ -173,6 +185,21 @@ mod tests {
         assert_eq!(let_in(&mut window).0, [4, 5, 6, 7]);
         window.end(stuck[0]);
         assert!(window.next_waiter().is_none(), "its room is given out once");
+    }
+
+    #[test]
+    fn little_begins_in_each_period_while_a_replica_lags_however_soon_it_ends() {
+        let mut window = with_waiters(10);
+        window.has_lagging_replica = true;
+        for waiter in 0..3 {
+            window.advance(1);
+            let (waiters, charges) = let_in(&mut window);
+            assert_eq!(waiters, [waiter]);
+            window.end(charges[0]);
+            assert!(window.next_waiter().is_none());
+        }
+        window.has_lagging_replica = false;
+        assert_eq!(let_in(&mut window).0, [3, 4, 5, 6]);
     }
 
     #[test]
