@@ -11,7 +11,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::cluster_view::ClusterView;
-use super::prepare::{LONG_BYTES, PreparedKey};
+use super::prepare::{LONG_BYTES, PreparedKey, Shown};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest, VersionDelta};
 use crate::record::Record;
@@ -78,15 +78,15 @@ impl KeyWrite {
         let before = newest.and_then(|newest| newest.value.as_ref()).and_then(ReadValue::whole);
         let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(before, after));
         let is_fetched = delta.is_some() && before.is_some_and(|before| is_large(before.as_ref().byte_len()));
-        let delivery = |(position, &node): (usize, &NodeNumber)| {
-            let is_lacking = prepared.lacking[position] && !is_fetched;
+        let delivery = |(&node, shown): (&NodeNumber, &Shown)| {
+            let is_lacking = shown.lacks_value && !is_fetched;
             // A delta is refused without its base, so only a replica that is known to lack that needs it.
             let may_lack = is_lacking || delta.is_none() || node == cluster.own;
-            let gets_base = copies_base && newest.is_some() && !prepared.holders[position] && may_lack;
+            let gets_base = copies_base && newest.is_some() && !shown.is_holder && may_lack;
             Delivery { node, gets_base, gets_delta: delta.is_some() && (gets_base || !is_lacking), is_left_out: false }
         };
         let replicas: SmallVec<[Delivery; 5]> =
-            cluster.topology.replicas(slot).iter().enumerate().map(delivery).collect();
+            cluster.topology.replicas(slot).iter().zip(&prepared.replicas).map(delivery).collect();
         let others = || replicas.iter().filter(|delivery| delivery.node != cluster.own);
         let whole = value.as_ref().filter(|_| others().any(|other| !other.gets_delta));
         let sent_base = before.filter(|_| others().any(|other| other.gets_base));

@@ -91,14 +91,20 @@ pub(crate) struct PreparedKey {
     pub(crate) ballot: Version,
     /// The newest record.
     pub(crate) newest: Option<ReadRecord>,
-    /// Which replicas, by their position in the preference list, are known to have that record.
-    pub(crate) holders: SmallVec<[bool; 5]>,
-    /// Which replicas, by the same positions, have promised.
-    pub(crate) promised: SmallVec<[bool; 5]>,
-    /// Which replicas, by the same positions, have promised and do not have the value of that record.
-    pub(crate) lacking: SmallVec<[bool; 5]>,
+    /// What is known of each replica, by its position in the preference list.
+    pub(crate) replicas: SmallVec<[Shown; 5]>,
     /// The record of [`PrepareOptions::wanted`], if a replica has shown it.
     pub(crate) wanted: Option<Box<ReadRecord>>,
+}
+
+/// What the reply of one replica has shown. Without a reply, all of it is false.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Shown {
+    pub(crate) has_promised: bool,
+    /// Whether it has the newest record.
+    pub(crate) is_holder: bool,
+    /// Whether it does not have the value of that record.
+    pub(crate) lacks_value: bool,
 }
 
 impl PreparedKey {
@@ -109,7 +115,7 @@ impl PreparedKey {
 
     /// How many replicas are known to have it.
     pub(crate) fn holder_count(&self) -> usize {
-        self.holders.iter().filter(|&&holds| holds).count()
+        self.replicas.iter().filter(|shown| shown.is_holder).count()
     }
 }
 
@@ -252,16 +258,18 @@ impl PrepareProgress {
             }
             let newest = self.newest.take();
             let base = newest.as_ref().map(|found| found.version).unwrap_or_default();
-            let holders = self.replicas.iter().map(|state| *state == ReplicaState::Granted(base)).collect();
-            let promised = self.replicas.iter().map(|state| matches!(state, ReplicaState::Granted(_))).collect();
             let has_value = newest.as_ref().is_some_and(|found| found.value.is_some());
-            let lacks = |(replica, state): (usize, &ReplicaState)| match *state {
-                ReplicaState::Granted(version) => version != base || has_value && self.without_value.contains(&replica),
-                _ => false,
+            let shown = |(replica, state): (usize, &ReplicaState)| match *state {
+                ReplicaState::Granted(version) => Shown {
+                    has_promised: true,
+                    is_holder: version == base,
+                    lacks_value: version != base || has_value && self.without_value.contains(&replica),
+                },
+                _ => Shown::default(),
             };
-            let (ballot, lacking) = (self.ballot, self.replicas.iter().enumerate().map(lacks).collect());
+            let replicas = self.replicas.iter().enumerate().map(shown).collect();
             let wanted = self.wanted.take();
-            return Some(PrepareOutcome::Promised(PreparedKey { ballot, newest, holders, promised, lacking, wanted }));
+            return Some(PrepareOutcome::Promised(PreparedKey { ballot: self.ballot, newest, replicas, wanted }));
         }
         let withheld = if self.options.force { 0 } else { count(|state| matches!(state, ReplicaState::Unstable(_))) };
         // The withheld record is on a write quorum: force does it no harm, and the others may be slow.
@@ -307,6 +315,10 @@ mod tests {
         PrepareReply::Granted(Some(ReadRecord { version: version(hlc), expires_at: None, value: None }))
     }
 
+    fn holders(prepared: &PreparedKey) -> Vec<bool> {
+        prepared.replicas.iter().map(|shown| shown.is_holder).collect()
+    }
+
     fn prepare_of_three(write: u16) -> PrepareProgress {
         let mut progress = PrepareProgress::new(Quorum { replicas: 3, write, read: 1 }, TENTATIVE);
         progress.stamp(version(100));
@@ -322,7 +334,7 @@ mod tests {
         progress.answered(0, granted(7));
         let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
         assert_eq!((prepared.base(), prepared.holder_count()), (version(7), 1));
-        assert_eq!(prepared.holders.as_slice(), [true, false, false]);
+        assert_eq!(holders(&prepared), [true, false, false]);
     }
 
     #[test]
@@ -336,7 +348,7 @@ mod tests {
         assert_eq!(progress.select_known(), Some(version(7)));
         progress.answered(2, PrepareReply::GrantedKnown);
         let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
-        assert_eq!((prepared.base(), prepared.holders.as_slice()), (version(7), &[true, false, true][..]));
+        assert_eq!((prepared.base(), holders(&prepared)), (version(7), vec![true, false, true]));
 
         let mut progress = prepare_of_three(2);
         progress.answered(0, found(7, LONG_BYTES - 1));
@@ -379,7 +391,7 @@ mod tests {
         assert_eq!(progress.outcome(), None, "the third may answer");
         progress.answered(2, granted(5));
         let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
-        assert_eq!(prepared.holders.as_slice(), [false, true, true]);
+        assert_eq!(holders(&prepared), [false, true, true]);
 
         for (other, contested) in [(9, None), (8, Some(version(9)))] {
             let mut progress = prepare_of_three(2);

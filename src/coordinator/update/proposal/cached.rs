@@ -16,13 +16,16 @@ use crate::version::Version;
 impl Proposal {
     /// Whether values have to be fetched before its next attempt.
     pub(in crate::coordinator::update) fn has_values_to_fetch(&self) -> bool {
-        self.keys.iter().any(|key| key.to_fetch.is_some())
+        self.keys.iter().any(|key| key.is_to_fetch)
     }
 
     /// Takes the keys and versions of these values. One that is not in the value cache by the next attempt is asked for in
     /// its prepare.
     pub(in crate::coordinator::update) fn take_values_to_fetch(&mut self) -> Vec<(Bytes, Version)> {
-        self.keys.iter_mut().filter_map(|key| key.to_fetch.take().map(|version| (key.name.clone(), version))).collect()
+        self.keys
+            .iter_mut()
+            .filter_map(|key| std::mem::take(&mut key.is_to_fetch).then(|| (key.name.clone(), key.base)))
+            .collect()
     }
 
     /// After an attempt that has succeeded: puts what it has written into the value cache, and announces those keys of a
@@ -31,7 +34,7 @@ impl Proposal {
         let cache = context.cache;
         let now = context.now.wall;
         for key in &mut self.keys {
-            if let Some((value, expires_at)) = key.to_cache.take() {
+            if let Some((value, expires_at)) = key.to_cache.take().map(|content| *content) {
                 cache.put(Record::new(&key.name, value.as_ref(), expires_at), key.version, now);
             }
         }
@@ -88,7 +91,7 @@ impl ProposalKey {
                     // The keys of a transaction that has to be settled cannot be read.
                     let is_fetched =
                         self.misses == 1 && !settles && (LARGE_BULK_BYTES..cache.bytes_max()).contains(&bytes);
-                    self.to_fetch = is_fetched.then_some(version);
+                    self.is_to_fetch = is_fetched;
                     self.options.needs_tree = !is_fetched;
                     self.state = KeyState::Unstable { contested: None };
                     cache.misses.fetch_add(1, Ordering::Relaxed);

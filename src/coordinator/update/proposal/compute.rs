@@ -10,6 +10,7 @@ use bytes::Bytes;
 use foldhash::HashSet;
 use tokio::time::Instant;
 
+use super::key::insert_keys;
 use super::proof::receipts;
 use super::{Effect, KeyState, Pace, Proposal, ProposalKey, StepContext};
 use crate::coordinator::Action;
@@ -198,20 +199,18 @@ impl Proposal {
             if names.is_empty() {
                 return false;
             }
-            let slots: Vec<Slot> = names.iter().map(|name| Slot::of_key(name)).collect();
-            let all_slots = ascending_slots(slots.iter().copied().chain([self.keys[0].slot]));
+            let all_slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
             let may_take = context.cluster.check_transaction(&all_slots).is_ok()
                 && context.cluster.check_key_count(self.keys.len() + taken.len()).is_ok()
                 && context.host.try_acquire(&names, update.arrived_at);
             if may_take {
-                let key = |(name, slot)| ProposalKey::new(slot, name, PrepareOptions::TENTATIVE);
-                added.extend(names.into_iter().zip(slots).map(key));
+                added.append(&mut names);
             }
             !may_take
         });
         if !added.is_empty() {
-            self.keys.extend(added);
-            self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+            drop(taken);
+            insert_keys(&mut self.keys, added, PrepareOptions::TENTATIVE);
             self.computation.extensions += 1;
         }
         match stopped {

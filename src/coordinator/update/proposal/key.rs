@@ -14,7 +14,7 @@ use crate::version::{Hlc, Version};
 /// Keys, each with its slot and a version.
 pub(in crate::coordinator::update) type KeyVersions = SmallVec<[(Slot, Bytes, Version); 1]>;
 
-/// A key of a proposal.
+/// A key of a proposal. A large transaction has a million, so what is rare is boxed.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct ProposalKey {
     pub(super) name: Bytes,
@@ -39,9 +39,10 @@ pub(super) struct ProposalKey {
     pub(super) misses: u8,
     /// Whether this node does not keep the key, and has its value in the value cache.
     pub(super) uses_cache: bool,
-    /// The version that is fetched before the next attempt, and what the cache gets if the current one succeeds.
-    pub(super) to_fetch: Option<Version>,
-    pub(super) to_cache: Option<KeyContent>,
+    /// Whether its base is fetched before the next attempt.
+    pub(super) is_to_fetch: bool,
+    /// What the cache gets if the current attempt succeeds.
+    pub(super) to_cache: Option<Box<KeyContent>>,
 }
 
 /// When a key is written although it has not changed and enough replicas have it.
@@ -91,7 +92,7 @@ impl ProposalKey {
             has_receipt: false,
             misses: 0,
             uses_cache: false,
-            to_fetch: None,
+            is_to_fetch: false,
             to_cache: None,
         }
     }
@@ -100,7 +101,7 @@ impl ProposalKey {
     pub(super) fn must_be_written(&self, prepared: &PreparedKey, needed: usize) -> bool {
         let is_rewritten = match self.rewrite {
             Rewrite::Never => false,
-            Rewrite::IfLacking => prepared.lacking.contains(&true),
+            Rewrite::IfLacking => prepared.replicas.iter().any(|shown| shown.lacks_value),
             Rewrite::Always => true,
         };
         self.is_changed || prepared.holder_count() < needed || is_rewritten
@@ -120,6 +121,19 @@ impl ProposalKey {
         !self.options.needs_value
             && prepared.holder_count() < needed
             && value.is_some_and(|value| value.byte_len() == 0)
+    }
+}
+
+/// Adds further keys to sorted ones, without a second copy of either.
+pub(super) fn insert_keys(keys: &mut SmallVec<[ProposalKey; 1]>, names: Vec<Bytes>, options: PrepareOptions) {
+    // There is room for a commit record, unless this is one.
+    keys.reserve_exact(names.len() + usize::from(names.len() > 1));
+    let mut added = names.into_iter().map(|name| ProposalKey::new(Slot::of_key(&name), name, options));
+    if added.len() > 1 {
+        keys.extend(added);
+        keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    } else if let Some(key) = added.next() {
+        keys.insert(keys.partition_point(|known| known.name < key.name), key);
     }
 }
 

@@ -436,7 +436,7 @@ impl Proposal {
                 continue;
             }
             key.version = prepared.ballot;
-            key.to_cache = key.uses_cache.then(|| content.clone());
+            key.to_cache = key.uses_cache.then(|| Box::new(content.clone()));
             // Bases are stored one by one, so a replica could be left with a part of the transaction that is settled.
             let copies_base = !settles || key.is_settled_alone || is_on(Mutation::SettlingCopiesBases);
 

@@ -108,9 +108,9 @@ impl Proof {
             if !self.is_recorded {
                 review.slots.push(slot);
             } else if since.is_some() || is_rare {
-                let replicas = topology.replicas(slot).as_slice().iter().zip(&prepared.holders);
+                let replicas = topology.replicas(slot).as_slice().iter().zip(&prepared.replicas);
                 let few_holders =
-                    is_rare.then(|| replicas.filter(|(_, holds)| **holds).map(|(node, _)| *node).collect());
+                    is_rare.then(|| replicas.filter(|(_, shown)| shown.is_holder).map(|(node, _)| *node).collect());
                 let since = since.into_iter().chain(is_rare.then_some(base)).min().unwrap_or(base);
                 review.keys.push(ReviewedKey {
                     slot,

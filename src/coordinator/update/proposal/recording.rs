@@ -203,7 +203,7 @@ impl ProposalKey {
                     return true;
                 };
                 // Nothing rests on the newer write, so no replica gets it, or a delta of it.
-                prepared.holders.fill(true);
+                prepared.replicas.iter_mut().for_each(|shown| shown.is_holder = true);
                 prepared.newest = Some(ReadRecord { version: shown, expires_at: None, value: None });
                 found.value.as_ref().and_then(ReadValue::whole).cloned()
             }

@@ -16,7 +16,7 @@ use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::key_write::KeyWrite;
-use crate::coordinator::update::prepare::PreparedKey;
+use crate::coordinator::update::prepare::{PreparedKey, Shown};
 use crate::coordinator::update::queue::UpdateGroup;
 use crate::coordinator::update::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::request::RequestId;
@@ -401,9 +401,10 @@ fn parse_completion(result: &str, ballot: Version) -> Completion {
         Completion::Prepared(PreparedKey {
             ballot,
             newest,
-            holders: smallvec![true, is_on_quorum, is_on_quorum],
-            promised: smallvec![true; 3],
-            lacking: smallvec![false, !is_on_quorum, !is_on_quorum],
+            replicas: [true, is_on_quorum, is_on_quorum]
+                .into_iter()
+                .map(|is_holder| Shown { has_promised: true, is_holder, lacks_value: !is_holder })
+                .collect(),
             wanted: None,
         })
     };

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::key::insert_keys;
 use super::{Effect, KeyState, Kind, PeerState, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
@@ -157,9 +158,7 @@ impl Proposal {
         names.dedup();
         let PrepareOptions { force, needs_value, .. } = self.keys[0].options;
         let options = PrepareOptions { force, needs_value, ..PrepareOptions::TENTATIVE };
-        self.keys.extend(names.into_iter().map(|name| ProposalKey::new(Slot::of_key(&name), name, options)));
-        // This sort merges two sorted runs in one pass.
-        self.keys.sort_by(|one, other| one.name.cmp(&other.name));
+        insert_keys(&mut self.keys, names, options);
     }
 
     /// Ends the attempt if its writes are accepted together, but too few replicas are known to have promised them all. Each
@@ -269,9 +268,9 @@ impl ProposalKey {
 /// The nodes that are known to have promised a key, in the order of their numbers.
 fn promised_by(cluster: &ClusterView<'_>, slot: Slot, prepared: &PreparedKey) -> SmallVec<[NodeNumber; 5]> {
     let replicas = cluster.topology.replicas(slot);
-    let replicas = replicas.iter().zip(&prepared.promised);
+    let replicas = replicas.iter().zip(&prepared.replicas);
     let mut nodes: SmallVec<[NodeNumber; 5]> =
-        replicas.filter(|(_, promised)| **promised).map(|(node, _)| *node).collect();
+        replicas.filter(|(_, shown)| shown.has_promised).map(|(node, _)| *node).collect();
     nodes.sort_unstable();
     nodes
 }
