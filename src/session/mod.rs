@@ -85,6 +85,7 @@ struct Session {
     kill_deadline: Option<Instant>,
     /// The thread that serves the session, and whether it should move to another one.
     current_worker: CurrentWorker,
+    turn: turns::Turn,
 }
 
 /// Also runs if the session panics: the client gets no more messages and MONITOR output, and its place is free.
@@ -139,6 +140,7 @@ impl Session {
             speculative_retry: SpeculativeRetry::default(),
             kill_deadline: None,
             current_worker: CurrentWorker::on_this_thread(),
+            turn: turns::Turn::default(),
         }
     }
 
@@ -191,7 +193,7 @@ impl Session {
                 if self.state.peer.is_none() {
                     prefetch::disable_briefly();
                 }
-                tokio::task::yield_now().await;
+                self.turn.give_way(self.state.peer.is_some()).await;
             }
         }
     }
@@ -234,7 +236,7 @@ impl Session {
                 | BatchEnd::Wait(_)
                 | BatchEnd::Sync => {
                     prefetch::disable_briefly();
-                    tokio::task::yield_now().await;
+                    self.turn.give_way(self.state.peer.is_some()).await;
                 }
                 BatchEnd::Paused => tokio::select! {
                     biased;

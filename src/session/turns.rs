@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use crate::codec::Request;
 use crate::peer::HELLO_COMMAND;
@@ -19,6 +20,8 @@ const LONG_BATCH: Duration = Duration::from_micros(25);
 const BUSY_MAX: Duration = Duration::from_millis(40);
 /// How much they then get between two polls of the sockets.
 const SLICE: Duration = Duration::from_millis(2);
+/// The longest turn of a peer.
+const PEER_TURN_MAX: Duration = Duration::from_millis(20);
 /// What a health check or a new link begins with.
 const URGENT_COMMANDS: [&str; 6] = ["PING", "READY", "INFO", "AUTH", "HELLO", HELLO_COMMAND];
 
@@ -66,8 +69,27 @@ pub(super) async fn wait() {
     MUST_QUEUE.set(QUEUE.with(Arc::strong_count) > 1);
 }
 
+/// The turn of a session that has more input. A peer speaks for all clients of its node, so it would fall behind with the turn of one client.
+#[derive(Default)]
+pub(super) struct Turn {
+    ends_at: Option<Instant>,
+}
+
+impl Turn {
+    /// Lets the other tasks run, unless the turn goes on. That of a peer lasts half as long as it has waited for them.
+    pub(super) async fn give_way(&mut self, is_peer: bool) {
+        let began = is_peer.then(Instant::now);
+        if !is_peer || began >= self.ends_at {
+            tokio::task::yield_now().await;
+            self.ends_at = began.map(|began| Instant::now() + PEER_TURN_MAX.min(began.elapsed() / 2));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use super::*;
 
     #[test]
@@ -77,6 +99,20 @@ mod tests {
             note_idle();
         }
         assert!(!must_queue());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_peer_gets_a_longer_turn_after_a_long_wait() {
+        let goes_on = |turn: &mut Turn, is_peer| {
+            std::pin::pin!(turn.give_way(is_peer)).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        };
+        for is_peer in [false, true] {
+            let mut turn = Turn::default();
+            tokio::join!(turn.give_way(is_peer), tokio::time::advance(Duration::from_secs(1)));
+            assert_eq!(goes_on(&mut turn, is_peer), is_peer);
+            tokio::time::advance(PEER_TURN_MAX).await;
+            assert!(!goes_on(&mut turn, is_peer));
+        }
     }
 
     #[tokio::test]
