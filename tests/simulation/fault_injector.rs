@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ringkv::disk::SimulatedDirectory;
 use ringkv::peer::FaultRates;
+use ringkv::ring::Slot;
 
 use crate::scenario::skew_ms;
 use crate::shared_keys::{COUNTERS, REGISTERS};
@@ -335,15 +336,17 @@ impl FaultInjector {
         let cluster = self.cluster();
         let (n, w) = (cluster.config.replication_factor, cluster.config.write_quorum);
         let tolerated = usize::from((n - w).max(1).min(w - 1));
-        let counts_for = |node: usize, key: &str| {
-            cluster.find(node).is_some_and(|node| !node.replica().syncing.contains(cluster::slot(key)))
-        };
+        let counts_for =
+            |node: usize, slot| cluster.find(node).is_some_and(|node| !node.replica().syncing.contains(slot));
         let of_transactions = self.simulation.accounts.iter().map(String::as_str).chain(crate::collections::KEYS);
         let of_transactions = of_transactions.filter(|_| self.simulation.scenario.theme.mix.transfers > 0);
         let shared = REGISTERS.into_iter().chain(COUNTERS).filter(|_| self.simulation.shared_keys.is_some());
-        self.simulation.keys.iter().map(String::as_str).chain(of_transactions).chain(shared).all(|key| {
-            let replicas = cluster.replicas_of(key);
-            let lost = replicas.iter().filter(|&&other| other == node || !counts_for(other, key)).count();
+        let keys = self.simulation.keys.iter().map(String::as_str).chain(of_transactions).chain(shared);
+        // Jobs are named after their numbers, so they can be in any slot.
+        let of_jobs = Slot::all().filter(|_| theme.has_groups());
+        keys.map(cluster::slot).chain(of_jobs).all(|slot| {
+            let replicas = cluster.replicas_of_slot(slot);
+            let lost = replicas.iter().filter(|&&other| other == node || !counts_for(other, slot)).count();
             !replicas.contains(&node) || lost <= tolerated
         })
     }

@@ -312,7 +312,11 @@ impl TestCluster {
 
     /// The replicas of a key, in order.
     pub(crate) fn replicas_of(&self, key: &str) -> Vec<usize> {
-        let of = |topology: &Topology| topology.replicas(slot(key)).iter().map(|node| node.as_usize()).collect();
+        self.replicas_of_slot(slot(key))
+    }
+
+    pub(crate) fn replicas_of_slot(&self, slot: Slot) -> Vec<usize> {
+        let of = |topology: &Topology| topology.replicas(slot).iter().map(|node| node.as_usize()).collect();
         match self.running().first() {
             Some(&node) => of(&self.node(node).replica().topology),
             None => of(&Topology::from_config(&self.config)),
