@@ -323,7 +323,8 @@ fn a_large_transaction_is_prepared_in_parts_at_the_nodes_that_can_be_reached() {
         > a is 5@3, record is absent
           prepare b c, after 2 of 4 keys
         > b is absent, c is 1@4
-          review entry entry
+        # The receipt is at a, which is therefore in the entry of the record.
+          review entry
         > the review succeeds
           write in steps a=6 b=1 c=2 record=[a=6 b=1 c=2]
         > written
