@@ -24,7 +24,7 @@ use crate::peer::{HandshakeError, Hello, History, SyncState};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, NodeTable};
 use crate::time::UnixMs;
-use crate::topology::{ClusterId, ClusterState};
+use crate::topology::{ClusterId, ClusterState, Role};
 use crate::version::Hlc;
 
 /// For how long a refusal is reported. A node that is refused dials again within a second.
@@ -58,6 +58,11 @@ struct KnownCluster<'a> {
 fn is_separate(node: NodeNumber, history: History, own: KnownCluster<'_>, other: KnownCluster<'_>) -> bool {
     // A node that was removed has to learn that, and nothing is taken from it.
     if !history.has_writes() || other.state.has_left(node) || is_on(Mutation::SeparateNodeIsMerged) {
+        return false;
+    }
+    // A node that is still joining keeps no slots. It may have logged a flush marker of the cluster before its id.
+    let is_joining = |state: &ClusterState| state.member(node).is_some_and(|member| member.role == Role::Joining);
+    if is_joining(own.state) && is_joining(other.state) {
         return false;
     }
     let missed_id = other.id.filter(|_| own.id.is_none());
@@ -218,7 +223,7 @@ impl NodeHistory {
 mod tests {
     use super::*;
     use crate::config::ClusterConfig;
-    use crate::topology::{Change, Role};
+    use crate::topology::Change;
     use crate::version::Incarnation;
 
     const NODE: NodeNumber = NodeNumber(0);
@@ -247,6 +252,8 @@ mod tests {
         later.members[0].process = Some(REGISTERED);
         let mut removed = later.clone();
         removed.members[0].role = Role::Draining;
+        let mut joining = changing.clone();
+        joining.members[0].role = Role::Joining;
         for (what, history, own, other, expected) in [
             ("a new disk with writes", history(300, 9, 400), (None, &first), (id, &later), true),
             ("a new disk without writes", history(300, 9, 0), (None, &first), (id, &later), false),
@@ -261,6 +268,8 @@ mod tests {
             ("new disks in an unchanged cluster", history(300, 9, 400), (None, &first), (id, &first), true),
             ("the same with one replica", history(300, 9, 400), (None, &single), (id, &single), false),
             ("an id that was not heard of", history(50, 9, 400), (None, &first), (id, &first), false),
+            ("a crash while it joins", history(300, 9, 400), (None, &joining), (id, &joining), false),
+            ("a joining node that has served alone", history(300, 9, 400), (None, &first), (id, &joining), true),
             ("a member like any other", history(300, 9, 400), (id, &later), (id, &later), false),
         ] {
             let [own, other] = [own, other].map(|(id, state)| KnownCluster { id, state });
