@@ -209,6 +209,8 @@ pub enum Mutation {
     ListingMissesItsRound,
     /// A script lists keys before its client's writes have reached the copies that it reads.
     ListingSkipsBarrier,
+    /// A script lists keys before a replica has got the writes that it had refused.
+    BarrierIgnoresHints,
     /// A write that becomes an update for its events has the cluster's quorum, and not its connection's.
     EventsIgnoreOwnQuorum,
     /// A node that has loaded its directory counts without catching up.
@@ -359,6 +361,7 @@ impl Mutation {
         Self::QueryOvertakesUpdate,
         Self::ListingMissesItsRound,
         Self::ListingSkipsBarrier,
+        Self::BarrierIgnoresHints,
         Self::EventsIgnoreOwnQuorum,
         Self::DiskCountsAtOnce,
         Self::SyncingHoldNothing,

@@ -102,8 +102,8 @@ pub enum CopyResult {
     Older(Version),
     /// An update with this larger ballot is under way. Nothing changed, and the copy may be accepted afterwards.
     Conflict(Version),
-    /// An update below this version may have failed half-done. Nothing changed, and the copy is never accepted: the key
-    /// has to be refreshed above this version.
+    /// An update below this version may have failed half-done, or has written nothing. Nothing changed, and the copy is
+    /// never accepted: the key has to be refreshed above this version.
     NeedsRefresh(Version),
 }
 

@@ -95,6 +95,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::QueryOvertakesUpdate
         | Mutation::ListingMissesItsRound
         | Mutation::ListingSkipsBarrier
+        | Mutation::BarrierIgnoresHints
         | Mutation::EventsIgnoreOwnQuorum => &["sessions in a healthy cluster"],
         Mutation::DoubtIsNotDecided
         | Mutation::NoReceipts

@@ -19,6 +19,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::SyncingCountsForFlush => Some(a_flush_does_not_rest_on_a_node_that_has_forgotten_a_write),
         Mutation::EvictionOfOneNode => Some(eviction_does_not_bring_back_an_overwritten_value),
         Mutation::ListingSkipsBarrier => Some(a_script_lists_the_key_that_its_client_has_just_written),
+        Mutation::BarrierIgnoresHints => Some(a_script_lists_a_key_that_its_node_had_refused),
         _ => None,
     }
 }
@@ -128,6 +129,21 @@ async fn a_script_lists_the_key_that_its_client_has_just_written() {
     cluster.delay(2, &[0], 30);
     let mut client = cluster.connect(1);
     assert_eq!(client.call(&format!("INCR {written}")).await, ClientReply::value(":1"));
+    let script = format!(r#"EVAL "return redis.call('KEYS', '*')[1]" 1 {declared}"#);
+    assert_eq!(client.call(&script).await, ClientReply::value(&written));
+}
+
+/// The prepare of an update that writes nothing reaches node 0 before the SET does, so that node refuses the SET.
+#[tokio::test(start_paused = true)]
+async fn a_script_lists_a_key_that_its_node_had_refused() {
+    let cluster = Setup::new(3, (3, 2, 2)).with_two_rounds().start().await;
+    let written = cluster.key_on(&[2, 1, 0]);
+    let declared = cluster.key_on(&[0, 1, 2]);
+    cluster.delay(1, &[0], 10);
+    cluster.delay(2, &[0], 3);
+    let mut client = cluster.connect(1);
+    assert_eq!(client.call(&format!("SET {written} v")).await, ClientReply::value("+OK"));
+    assert_eq!(client.call(&format!("SETNX {written} w")).await, ClientReply::value(":0"));
     let script = format!(r#"EVAL "return redis.call('KEYS', '*')[1]" 1 {declared}"#);
     assert_eq!(client.call(&script).await, ClientReply::value(&written));
 }

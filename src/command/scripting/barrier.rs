@@ -2,15 +2,17 @@
 //!
 //! A script that lists or counts keys reads one copy of each, which a write of its own client may not have reached yet. Links
 //! keep their order, so that write has arrived once every node has had a later request answered on each of its links.
+//! A replica may have refused it because of a promise. Then it comes as a hint, so the barrier waits for hints as well.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{BarrierRequest, PeerMessage, PeerRequest, Release, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::task;
@@ -20,6 +22,8 @@ use super::peers;
 
 /// How long a node is waited for, as a fraction of `request_timeout`.
 const PATIENCE_DIVISOR: u32 = 2;
+/// How often a node checks whether its hints are delivered, as a fraction of `request_timeout`.
+const HINT_CHECK_DIVISOR: u32 = 200;
 
 /// The barriers that this node has begun.
 #[derive(Debug, Default)]
@@ -40,6 +44,7 @@ impl Barriers {
             send(coordinator, node, BarrierRequest::Begin(number));
         }
         let all = async {
+            wait_for_own_writes(coordinator).await;
             loop {
                 let changed = self.changed.notified();
                 if nodes.iter().all(|node| self.confirmed.lock().get(node) >= Some(&number)) {
@@ -77,19 +82,28 @@ impl Barriers {
     }
 }
 
-/// Confirms a barrier after a round trip to each other peer. On the link to the `asker`, the confirmation itself comes last.
+/// Confirms a barrier once this node's writes have arrived.
 async fn confirm(coordinator: Arc<ConsistentHashingKvStore>, asker: NodeNumber, number: u64) {
-    let deadline = Instant::now() + coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR;
+    let patience = coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR;
+    if timeout(patience, wait_for_own_writes(&coordinator)).await.is_ok() {
+        send(&coordinator, asker, BarrierRequest::Done(number));
+    }
+}
+
+/// Makes a round trip to each peer, and then waits for the hints of the writes that they have refused or missed.
+async fn wait_for_own_writes(coordinator: &ConsistentHashingKvStore) {
+    let replica = &coordinator.replica;
+    let alive = || peers::alive(coordinator, Release::Fourth);
     let mut message = PeerMessage::new();
     message.push(&PeerRequest::Heartbeat);
-    let others = peers::alive(&coordinator, Release::Fourth).filter(|&node| node != asker);
-    let exchanges: Vec<_> = others.map(|node| coordinator.peers.exchange(node, message.clone())).collect();
+    let exchanges: Vec<_> = alive().map(|node| coordinator.peers.exchange(node, message.clone())).collect();
     for exchange in exchanges {
-        if timeout_at(deadline, exchange).await.is_err() {
-            return;
-        }
+        exchange.await;
     }
-    send(&coordinator, asker, BarrierRequest::Done(number));
+    let is_owed_a_hint = replica.watch_present_hints();
+    while alive().any(&is_owed_a_hint) && !is_on(Mutation::BarrierIgnoresHints) {
+        sleep(replica.config.request_timeout() / HINT_CHECK_DIVISOR).await;
+    }
 }
 
 /// Sends a request whose loss only costs its time limit.

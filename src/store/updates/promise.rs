@@ -75,6 +75,8 @@ const SHARD_CAPACITY_KEPT: usize = 2048;
 const EVICTION_BATCH: usize = SHARD_PROMISES_MAX / 8;
 /// A promise is recent, and respected by tentative prepares, for this fraction of its timeout.
 const RECENT_DIVISOR: u64 = 200;
+/// After this fraction of its timeout, a promise is taken for that of an update that writes nothing.
+const UNUSED_DIVISOR: u64 = 25;
 
 #[derive(Clone, Copy)]
 pub(in crate::store) struct Promise {
@@ -91,6 +93,11 @@ pub(in crate::store) struct Promise {
 impl Promise {
     fn is_active(&self, now: UnixMs) -> bool {
         self.is_held || self.is_within_timeout(now)
+    }
+
+    /// Whether no write is expected any more that would bring this replica up to date. A mistake costs one refresh.
+    fn seems_unused(&self, now: UnixMs) -> bool {
+        !self.is_held && now.0.abs_diff(self.made_at.0) >= self.timeout_ms / UNUSED_DIVISOR
     }
 
     /// If the clock was set back, that does not extend the promise for hours.
@@ -457,9 +464,12 @@ impl LocalKvStore {
         if let Some(reserved) = self.promises.reservations.ballot(hash).filter(|&reserved| version < reserved) {
             return Some(CopyResult::Conflict(reserved));
         }
-        match self.promises.active_ballot(hash, context.now) {
-            Some(ballot) if origin == CopyOrigin::Base(ballot) => None,
-            Some(ballot) if version < ballot => Some(CopyResult::Conflict(ballot)),
+        match self.promises.active(hash, context.now) {
+            Some(promise) if origin == CopyOrigin::Base(promise.ballot) => None,
+            Some(promise) if version < promise.ballot => match origin {
+                CopyOrigin::Sent if promise.seems_unused(context.now) => Some(CopyResult::NeedsRefresh(promise.ballot)),
+                _ => Some(CopyResult::Conflict(promise.ballot)),
+            },
             _ => {
                 let limit = self.promises.key_min_ballot(slot, hash, context.now);
                 limit.filter(|&limit| version < limit).map(CopyResult::NeedsRefresh)
