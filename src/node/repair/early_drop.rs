@@ -2,6 +2,7 @@
 //!
 //! While a member is absent they wait for it, up to a limit. Then they are dropped without it (`exclusion/mod.rs`).
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::peer::{NodeCommunicator, RemovedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
+use crate::version::Version;
 
 /// A batch takes no further slot once its tombstones have so many bytes, and about as many of one slot.
 const BATCH_BYTES: usize = 8 << 20;
@@ -41,6 +43,29 @@ pub(super) struct EarlyDrop {
     leftovers_at: Instant,
     /// Since when no batch has succeeded.
     failing_since: Option<Instant>,
+}
+
+/// The tombstones of one proof. It has copies of their keys: records that it shared with the store would all be freed in one step.
+#[derive(Default)]
+struct Batch {
+    names: Vec<u8>,
+    /// Where each key is in `names`, and its version.
+    tombstones: Vec<(Range<usize>, Version)>,
+}
+
+impl Batch {
+    fn push(&mut self, tombstone: &StoredRecord) {
+        let start = self.names.len();
+        self.names.extend_from_slice(tombstone.key());
+        self.tombstones.push((start..self.names.len(), tombstone.version()));
+    }
+
+    fn keys(&self) -> Vec<RemovedKey<'_>> {
+        self.tombstones
+            .iter()
+            .map(|(name, version)| RemovedKey { key: &self.names[name.clone()], version: *version })
+            .collect()
+    }
 }
 
 impl EarlyDrop {
@@ -112,11 +137,10 @@ impl EarlyDrop {
             return Some(0);
         }
         let found = self.find_tombstones(&absent).await;
-        if found.is_empty() {
+        if found.tombstones.is_empty() {
             return Some(0);
         }
-        let keys = found.iter().map(|record| RemovedKey { key: record.key(), version: record.version() }).collect();
-        let dropped = DropProof::new(self.removals(), epoch, absent).run(keys).await?;
+        let dropped = DropProof::new(self.removals(), epoch, absent).run(found.keys()).await?;
         Some(dropped.iter().map(|key| tombstone_bytes(key.key)).sum())
     }
 
@@ -132,13 +156,13 @@ impl EarlyDrop {
     }
 
     /// The next batch: tombstones of the slots whose first present replica this node is, and older ones of its other slots.
-    async fn find_tombstones(&mut self, absent: &[NodeNumber]) -> Vec<StoredRecord> {
+    async fn find_tombstones(&mut self, absent: &[NodeNumber]) -> Batch {
         let (replica, now) = (Arc::clone(&self.replica), Instant::now());
         let leftover_age = (now >= self.leftovers_at).then(|| drain_time(&replica) + 2 * self.interval);
         if leftover_age.is_some() {
             self.leftovers_at = now + self.interval;
         }
-        let (mut found, mut bytes, mut sparse_records, mut work) = (Vec::new(), 0, 0, 0);
+        let (mut found, mut bytes, mut sparse_records, mut work) = (Batch::default(), 0, 0, 0);
         let mut first_skipped = None;
         let numbers = (0..SLOT_COUNT).map(|offset| (self.resume.number() + offset) % SLOT_COUNT);
         for slot in numbers.filter_map(Slot::new) {
@@ -161,7 +185,7 @@ impl EarlyDrop {
                 (page, scanned, next) = replica.store.committed_tombstones((slot, from), age, replica.wall.now());
                 for record in share_of_page(page, tombstones) {
                     bytes += tombstone_bytes(record.key());
-                    found.push(record);
+                    found.push(&record);
                 }
                 work += 1 + scanned;
                 if work >= STEP_RECORDS {
