@@ -207,3 +207,25 @@ async fn a_catch_up_lists_empty_slots_only_at_the_release_before() {
         assert!(["kept", "deleted"].iter().all(|key| cluster.version_at(2, key).is_some()));
     }
 }
+
+/// Its links come up one after another, so the other nodes would disagree on the proposer for a while.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_is_not_the_proposer_of_the_keys_that_it_had_announced() {
+    let cluster = Setup::new(5, (3, 2, 1)).start().await;
+    let kept = format!("INCR {}", cluster.key_kept_by(&[0, 1, 2]));
+    let announced = format!("INCR {}", cluster.key_kept_by(&[2, 3, 4]));
+    let transaction = ["MULTI", &kept, &announced, "EXEC"];
+    let has_proposed = || cluster.node(0).replica().value_cache.size().0 > 0;
+    let mut client = cluster.connect(3);
+    for _ in 0..20 {
+        client.pipeline(&transaction).await;
+    }
+    assert!(has_proposed());
+
+    cluster.crash(0);
+    cluster.start(0);
+    cluster.until_linked().await;
+    assert!(cluster.is_syncing(0));
+    assert_eq!(client.pipeline(&transaction).await.pop().flatten().unwrap(), "*2\r\n:21\r\n:21");
+    assert!(!has_proposed());
+}

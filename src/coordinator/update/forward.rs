@@ -134,10 +134,7 @@ impl UpdateEngine {
 
     /// The node that has announced that it proposes the transactions of a key, if it can be reached and is not slow.
     fn announced_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
-        self.replica
-            .key_proposers
-            .get(key)
-            .filter(|&node| self.is_linked(node) && !self.replica.slow_nodes.contains(node))
+        self.replica.key_proposer(key).filter(|&node| self.is_linked(node) && !self.replica.slow_nodes.contains(node))
     }
 
     /// Whether other nodes forward the updates of a key to this replica.

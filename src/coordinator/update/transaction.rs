@@ -115,7 +115,7 @@ impl ConsistentHashingKvStore {
     /// Asks all nodes to send the updates of these keys here, where a transaction under `ballot` has used them.
     pub(super) fn announce_keys(&self, ballot: Version, keys: Vec<&[u8]>) {
         let replica = &self.replica;
-        replica.key_proposers.note(&keys, replica.number, replica.wall.now());
+        replica.key_proposers.note(&keys, ballot, replica.wall.now());
         let nodes: Vec<_> = replica.topology.numbers().collect();
         self.tell_participants(&nodes, TransactionRequest::Announce { ballot, keys });
     }

@@ -9,40 +9,49 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fnv::{FnvBuildHasher, FnvHashMap};
 use parking_lot::Mutex;
 
+use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
+use crate::version::Version;
 
 /// For how long an announcement holds: as long as its node keeps a value that is not used.
 const VALID_MS: u64 = 60_000;
 /// Announcements of further keys are ignored.
 const KEYS_MAX: usize = 65_536;
 
-/// By the hash of a key, its proposer and when that has announced it.
+/// By the hash of a key, a ballot of its proposer and when that has announced it.
 #[derive(Default)]
 pub(crate) struct KeyProposers {
     /// So that nothing is locked where all nodes keep all keys.
     has_any: AtomicBool,
-    by_key: Mutex<FnvHashMap<u64, (NodeNumber, UnixMs)>>,
+    by_key: Mutex<FnvHashMap<u64, (Version, UnixMs)>>,
+}
+
+impl Replica {
+    /// The node that has last announced a key, unless it has restarted since and so has lost the value.
+    #[inline]
+    pub(crate) fn key_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
+        self.key_proposers.ballot_of(key).filter(|&ballot| self.check_incarnation(ballot).is_ok()).map(Version::node)
+    }
 }
 
 impl KeyProposers {
-    pub(crate) fn note(&self, keys: &[&[u8]], proposer: NodeNumber, now: UnixMs) {
+    pub(crate) fn note(&self, keys: &[&[u8]], ballot: Version, now: UnixMs) {
         let mut by_key = self.by_key.lock();
         for hash in keys.iter().map(|key| hash_of(key)) {
             if by_key.len() < KEYS_MAX || by_key.contains_key(&hash) {
-                by_key.insert(hash, (proposer, now));
+                by_key.insert(hash, (ballot, now));
             }
         }
         self.has_any.store(true, Ordering::Relaxed);
     }
 
-    /// The node that has last announced a key.
     #[inline]
-    pub(crate) fn get(&self, key: &[u8]) -> Option<NodeNumber> {
+    fn ballot_of(&self, key: &[u8]) -> Option<Version> {
         if !self.has_any.load(Ordering::Relaxed) {
             return None;
         }
-        self.by_key.lock().get(&hash_of(key)).map(|(proposer, _)| *proposer)
+        self.by_key.lock().get(&hash_of(key)).map(|(ballot, _)| *ballot)
     }
 
     /// Forgets old announcements.

@@ -66,7 +66,7 @@ impl Replica {
                 PeerReply::Ok
             }
             TransactionRequest::Announce { ballot, keys } => {
-                self.key_proposers.note(&keys, ballot.node(), now);
+                self.key_proposers.note(&keys, ballot, now);
                 PeerReply::Ok
             }
             TransactionRequest::Ask { question, version, key } => self.answer(question, key, version, now),
