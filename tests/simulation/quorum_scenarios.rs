@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringkv::config::MaxmemoryPolicy;
 use ringkv::mutation::Mutation;
-use ringkv::peer::PeerRequest;
+use ringkv::peer::{OmittedValues, PeerRequest, UpdateRequest};
 use ringkv::record::Record;
 
 use crate::support::cluster::{ClientReply, Setup, TestCluster};
@@ -140,10 +140,13 @@ async fn a_script_lists_a_key_that_its_node_had_refused() {
     let written = cluster.key_on(&[2, 1, 0]);
     let declared = cluster.key_on(&[0, 1, 2]);
     cluster.delay(1, &[0], 10);
-    cluster.delay(2, &[0], 3);
     let mut client = cluster.connect(1);
     assert_eq!(client.call(&format!("SET {written} v")).await, ClientReply::value("+OK"));
-    assert_eq!(client.call(&format!("SETNX {written} w")).await, ClientReply::value(":0"));
+    let (key, ballot) = (written.as_bytes(), cluster.next_version(2));
+    let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
+    cluster.deliver(2, 0, PeerRequest::Update(prepare));
+    cluster.sleep_ms(15).await;
+    assert_eq!(cluster.value_at(0, &written), None);
     let script = format!(r#"EVAL "return redis.call('KEYS', '*')[1]" 1 {declared}"#);
     assert_eq!(client.call(&script).await, ClientReply::value(&written));
 }
