@@ -9,8 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fnv::{FnvBuildHasher, FnvHashMap};
 use parking_lot::Mutex;
 
-use crate::replica::Replica;
-use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -27,14 +25,6 @@ pub(crate) struct KeyProposers {
     by_key: Mutex<FnvHashMap<u64, (Version, UnixMs)>>,
 }
 
-impl Replica {
-    /// The node that has last announced a key, unless it has restarted since and so has lost the value.
-    #[inline]
-    pub(crate) fn key_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
-        self.key_proposers.ballot_of(key).filter(|&ballot| self.check_incarnation(ballot).is_ok()).map(Version::node)
-    }
-}
-
 impl KeyProposers {
     pub(crate) fn note(&self, keys: &[&[u8]], ballot: Version, now: UnixMs) {
         let mut by_key = self.by_key.lock();
@@ -46,8 +36,9 @@ impl KeyProposers {
         self.has_any.store(true, Ordering::Relaxed);
     }
 
+    /// The ballot of the last announcement of a key.
     #[inline]
-    fn ballot_of(&self, key: &[u8]) -> Option<Version> {
+    pub(super) fn ballot_of(&self, key: &[u8]) -> Option<Version> {
         if !self.has_any.load(Ordering::Relaxed) {
             return None;
         }

@@ -73,6 +73,12 @@ impl Replica {
         }
     }
 
+    /// The node that has last announced a key, unless it has restarted since and so has lost the value.
+    #[inline]
+    pub(crate) fn key_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
+        self.key_proposers.ballot_of(key).filter(|&ballot| self.check_incarnation(ballot).is_ok()).map(Version::node)
+    }
+
     /// Forgets the intent of a transaction of which all or no writes are certain to stay.
     pub(crate) fn resolve_transaction(&self, ballot: Version, has_settled: bool) {
         if self.syncing.count() > 0 {
