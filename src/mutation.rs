@@ -207,6 +207,8 @@ pub enum Mutation {
     WatchMissesEarlierMember,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
+    /// MSET and DEL write each of their keys on its own.
+    WriteGoesKeyByKey,
     /// A replica shows the old value of a key whose transaction may have been settled for other keys.
     OverdueKeyIsRead,
     /// A commit record keeps the writes of keys that were released.
@@ -376,6 +378,7 @@ impl Mutation {
         Self::PredictionIsNotConfirmed,
         Self::WatchMissesEarlierMember,
         Self::LaggingCopyIsRead,
+        Self::WriteGoesKeyByKey,
         Self::OverdueKeyIsRead,
         Self::ReleasedWritesStayRecorded,
         Self::CancelledPopIsKept,

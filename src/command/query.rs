@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::coordinator::UpdateRef;
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::ring::Slot;
-use crate::store::{KeyEditor, StoredRecord, ascending_slots};
+use crate::store::StoredRecord;
 
 use super::catalog::spec::CommandSpec;
 use super::context::{Context, Flow};
@@ -69,11 +69,7 @@ impl Context<'_> {
     fn own_records(&self, keys: &[&[u8]], slots: &[Slot]) -> Option<SmallVec<[Option<StoredRecord>; 4]>> {
         let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
         if keys.len() > 1 && coordinator.replica.topology.is_single_node() {
-            // A single node shows all keys as they are at one moment.
-            return coordinator.replica.store.edit_all(&ascending_slots(slots.iter().copied()), self.now, |editor| {
-                let records = keys.iter().map(|key| editor.look_up(key).live().cloned());
-                coordinator.replica.topology.is_unreplicated().then(|| records.collect())
-            });
+            return coordinator.read_all_local(keys, self.now).map(SmallVec::from_vec);
         }
         let mut records = SmallVec::new();
         for (key, &slot) in keys.iter().zip(slots) {

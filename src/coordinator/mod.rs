@@ -30,7 +30,7 @@ use crate::peer::NodeCommunicator;
 use crate::record::Record;
 use crate::replica::{HintStatus, Replica};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::Lookup;
+use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::version::Version;
@@ -181,6 +181,18 @@ impl ConsistentHashingKvStore {
     /// memory.
     pub fn write_large_local(&self, slot: Slot, record: Record<'_, &Bytes>, now: UnixMs) -> Option<ReplacedRecord> {
         self.is_only_replica(slot).then(|| self.store_large_local(slot, record, now).1)
+    }
+
+    /// On a single node: the live records of these keys at one moment. `None` if a change of the cluster has begun.
+    pub(crate) fn read_all_local(&self, keys: &[&[u8]], now: UnixMs) -> Option<Vec<Option<StoredRecord>>> {
+        let records = self.replica.store.read_at_once(keys, now);
+        self.replica.topology.is_unreplicated().then_some(records)
+    }
+
+    /// On a single node: writes keys and their values in one step. False if a change of the cluster has begun.
+    pub(crate) fn write_all_local(&self, pairs: &[[&[u8]; 2]], now: UnixMs) -> bool {
+        let may_write = || self.replica.topology.is_unreplicated() && !self.replica.awaits_flush(now);
+        self.replica.store.write_at_once(pairs, now, may_write, |newest| self.stamp_above(newest, now))
     }
 
     /// Whether a client with this quorum may read keys of `slot` from this node alone.

@@ -27,7 +27,7 @@ use crate::coordinator::{
 };
 use crate::peer::UpdateResult;
 use crate::ring::Slot;
-use crate::store::LARGE_BYTES;
+use crate::store::{LARGE_BYTES, StoredRecord};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::value::Value;
@@ -134,6 +134,8 @@ pub struct RequestBatch {
     /// The result of a command with many keys, kept across its batches. It changes only while replies are put together,
     /// in order.
     multi_key: MultiKeyResult,
+    /// The records of an MGET on a single node that are still to be replied with.
+    pub(super) snapshot: std::vec::IntoIter<Option<StoredRecord>>,
 }
 
 impl RequestBatch {

@@ -118,7 +118,7 @@ impl OwnWrites {
         transaction.steps.push(Step::Command(REPORT.len()));
         transaction.words.extend(REPORT.map(Bytes::from_static));
         update.action = Action::Transaction(Arc::new(transaction));
-        update.traits -= Traits::IN_PLACE;
+        update.traits -= Traits::IN_PLACE | Traits::IGNORES_VALUES;
         Some(Report { wanted, is_array })
     }
 

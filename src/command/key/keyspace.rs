@@ -15,9 +15,11 @@ use crate::ring::Slot;
 use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
 
-use super::contended_writes::{is_contended_write, write_as_update, write_pair_as_update};
+use super::contended_writes::{is_contended_write, write_as_update};
 use super::expiry::{ExpiryUnit, parse_set_options};
 use super::read_query::{self, ParseRead, ReadQuery};
+use super::several_writes::write_at_once;
+use super::snapshot_reads;
 
 /// Maximum number of keys of one command in one batch, before other clients are served.
 const KEYS_PER_BATCH_MAX: usize = 1024;
@@ -74,6 +76,9 @@ impl Context<'_> {
     /// MGET. If one key fails, the whole command fails, unless it has too many keys for one batch: then the error takes
     /// the place of that key's value.
     pub(crate) fn read_many(&mut self) -> Flow {
+        if let Some(flow) = snapshot_reads::read_many(self) {
+            return flow;
+        }
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
         if (from..end).any(|argument| self.batch.has_update_of(Slot::of_key(request.arg(argument)))) {
@@ -97,6 +102,9 @@ impl Context<'_> {
 
     /// EXISTS: the number of keys that have a value. A key that is given several times counts several times.
     pub(crate) fn count_existing(&mut self) -> Flow {
+        if let Some(flow) = snapshot_reads::count_existing(self) {
+            return flow;
+        }
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
         if (from..end).any(|argument| self.batch.has_update_of(Slot::of_key(request.arg(argument)))) {
@@ -135,9 +143,14 @@ impl Context<'_> {
         coverage.flow(end)
     }
 
-    /// DEL, UNLINK: the number of keys that had a value. Where write quorums overlap (2 W > N), each key is deleted by
-    /// an update, so that only one of several clients that delete the same value counts it.
-    pub(crate) fn delete(&mut self) -> Flow {
+    /// DEL, UNLINK: the number of keys that had a value.
+    pub(crate) fn delete(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
+        write_at_once(self, spec).unwrap_or_else(|| Ok(self.delete_each()))
+    }
+
+    /// Where write quorums overlap (2 W > N), each key is deleted by an update, so that only one of several clients that delete the
+    /// same value counts it.
+    fn delete_each(&mut self) -> Flow {
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
         let (coordinator, protocol) = (&self.server.coordinator, self.state.protocol);
@@ -167,11 +180,16 @@ impl Context<'_> {
         coverage.flow(end)
     }
 
-    /// MSET: each pair is a separate write. The reply is `OK` once all have reached their quorum.
-    pub(crate) fn write_many(&mut self) -> Result<Flow, CommandError> {
+    /// MSET. Unless it can be one step, each pair is a plain write, and the reply is `OK` once all have reached their quorum.
+    pub(crate) fn write_many(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let (request, from) = (self.request, self.resume_at.max(1));
         if request.len() % 2 == 0 {
             return Err(CommandError::WrongArity("mset"));
+        }
+        if request.len() == 3 {
+            return Ok(self.write_single(2, None));
+        } else if let Some(served) = write_at_once(self, spec) {
+            return served;
         }
         let (end, coverage) = self.batch_end(request, from, 2);
         let keys = (from..end).step_by(2);
@@ -181,10 +199,7 @@ impl Context<'_> {
         let mut queued = 0;
         for argument in keys {
             let slot = Slot::of_key(request.arg(argument));
-            match is_contended_write(self, argument) {
-                true => write_pair_as_update(self, argument, slot),
-                false => queued += usize::from(self.write_key(request, (argument, argument + 1), slot, None)),
-            }
+            queued += usize::from(self.write_key(request, (argument, argument + 1), slot, None));
         }
         self.push_multi_key_reply((queued, 0), coverage, ReplyKind::Stored, PartialReply::Stored);
         Ok(coverage.flow(end))
@@ -227,7 +242,7 @@ impl Context<'_> {
     #[inline(never)]
     fn write_single(&mut self, value: usize, expires_at: Option<UnixMs>) -> Flow {
         let (request, slot) = (self.request, self.slot);
-        if is_contended_write(self, 1) {
+        if is_contended_write(self) {
             return write_as_update(self);
         }
         if self.batch.has_read_of(slot) {

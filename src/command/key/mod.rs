@@ -10,6 +10,8 @@ pub(super) mod qualify;
 pub(super) mod read_query;
 pub(super) mod rename;
 pub(super) mod scan;
+pub(super) mod several_writes;
+mod snapshot_reads;
 pub(super) mod specs;
 pub(super) mod updates;
 pub(super) mod wait;

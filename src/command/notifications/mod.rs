@@ -7,28 +7,20 @@
 mod setting;
 pub(super) mod specs;
 
-use std::sync::Arc;
-
 use smallvec::SmallVec;
 
-use crate::codec::{count_of, is_error, reply};
-use crate::coordinator::{Traits, Update, UpdateEngine, check_reachable, ensure_copies};
+use crate::coordinator::{Action, Traits, Update};
 use crate::ring::Slot;
 
-use super::batch::quorum_errors::EncodedReply;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::context::{Context, Flow};
-use super::deferred::DeferredContext;
 use super::errors::CommandError;
-use super::key::contended_writes::update_of_pair;
 use super::key::expiry::parse_set_options;
+use super::key::several_writes::{defer_write, write_at_once};
 use super::updates::{self, Motive, WriteWay, write_way};
 
 pub(crate) use setting::start_notifications;
 pub(super) use setting::{merge, set_classes};
-
-/// How many keys of MSET or DEL are updated at a time.
-const KEYS_AT_ONCE: usize = 1024;
 
 impl Context<'_> {
     /// Whether this is a plain write that has events to publish.
@@ -69,10 +61,20 @@ impl Context<'_> {
         is_plain.then_some(copies)
     }
 
-    /// Serves such a write by an update of each key, in words that nodes of every release know.
+    /// Serves such a write by one update, or else by one for each key.
     pub(super) fn write_by_updates(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let (request, protocol) = (self.request, self.state.protocol);
-        let set = |key| update_of_pair(self, key);
+        match spec.id {
+            CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
+            CommandId::MSet | CommandId::Del | CommandId::Unlink if let Some(served) = write_at_once(self, spec) => {
+                return served;
+            }
+            _ => {}
+        }
+        let set = |key| {
+            let words = vec!["SET".into(), request.bytes(key), request.bytes(key + 1)];
+            Update::new(Action::Command(words), [request.bytes(key)].into(), Traits::empty(), protocol)
+        };
         // One proposer for all updates of a key keeps their events in order.
         let delete = |key| Update {
             traits: Traits::empty(),
@@ -81,50 +83,11 @@ impl Context<'_> {
         let is_single_node = self.server.replica.topology.is_single_node();
         let copies = self.larger_quorum(spec);
         let each: Vec<Update> = match spec.id {
-            CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
             CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect(),
             CommandId::Del | CommandId::Unlink if !is_single_node => (1..request.len()).map(delete).collect(),
             _ if copies.is_some() => vec![self.to_update(spec, self.slot, &[1])],
             _ => return self.update(spec).expect("plain writes have handlers"),
         };
-        let counts_keys = matches!(spec.id, CommandId::Del | CommandId::Unlink);
-        Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
-            Box::pin(async move {
-                match update_each(&server.updates, &each, copies).await {
-                    Ok(deleted) if counts_keys => reply::count(&mut batch.out, deleted),
-                    Ok(_) => reply::ok(&mut batch.out),
-                    Err(error) => batch.push_encoded(&error),
-                }
-                let slots: Vec<_> = each.iter().map(|update| update.slot).collect();
-                batch.record_updates(&server.coordinator, &slots);
-                Ok(())
-            })
-        }))
+        Ok(defer_write(spec, each, copies))
     }
-}
-
-/// Carries out the updates of a write, with so many `copies` if these are given. Returns the number of deleted keys, or the reply
-/// with the first error.
-async fn update_each(
-    engine: &Arc<UpdateEngine>,
-    updates: &[Update],
-    copies: Option<u16>,
-) -> Result<usize, EncodedReply> {
-    let (coordinator, mut deleted) = (&engine.coordinator, 0);
-    if let Some(copies) = copies {
-        updates.iter().try_for_each(|update| check_reachable(coordinator, update.slot, copies))?;
-    }
-    for updates in updates.chunks(KEYS_AT_ONCE) {
-        for reply in updates::run_in_order(engine, updates.to_vec()).await.into_iter().map(EncodedReply::from) {
-            if is_error(&reply.bytes) {
-                return Err(reply);
-            }
-            deleted += count_of(&reply.bytes).unwrap_or(0);
-        }
-        if let Some(copies) = copies {
-            let keys = updates.iter().map(|update| (update.slot, update.keys[0].clone())).collect();
-            ensure_copies(coordinator, keys, copies).await?;
-        }
-    }
-    Ok(deleted)
 }

@@ -85,9 +85,15 @@ pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
     traits.set(Traits::OPEN, spec.uses_unnamed_keys);
     traits.set(Traits::IN_PLACE, spec.in_place);
     traits.set(Traits::PUSH, spec.pushes());
-    // Within one slot, these commands take more keys than a transaction can have.
-    if matches!(spec.id, CommandId::MSetNx | CommandId::BitOp) {
-        traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
+    match spec.id {
+        // Within one slot, these commands take more keys than a transaction can have.
+        CommandId::MSetNx | CommandId::BitOp => {
+            traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
+        }
+        CommandId::MSet | CommandId::Del | CommandId::Unlink | CommandId::Exists | CommandId::Touch => {
+            traits |= Traits::IGNORES_VALUES;
+        }
+        _ => {}
     }
     traits
 }
@@ -104,7 +110,7 @@ pub fn parse_update(words: Vec<Bytes>, protocol: Protocol) -> Result<Update, Str
 /// past does that: nodes of every release know it, and neither its words nor its reply contain the value.
 pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
     let action = Action::Command(vec![Bytes::from_static(b"PEXPIREAT"), key.clone(), Bytes::from_static(b"0")]);
-    Update { slot, keys: [key].into(), action, traits: Traits::PROPOSE_LOCALLY, protocol }
+    Update { slot, keys: [key].into(), action, traits: Traits::PROPOSE_LOCALLY | Traits::IGNORES_VALUES, protocol }
 }
 
 /// Fails if an update leaves a collection that is too large to be sent to another replica, or anything that some node of

@@ -13,6 +13,8 @@ pub(in crate::command) enum Motive {
     Deletion,
     /// Its keyspace events are wanted.
     Events,
+    /// It has several keys, which have to change in one step.
+    SeveralKeys,
     /// A plain write of its slot has just met another write, and was left in doubt.
     Contention,
     /// It follows an update of its slot in a pipeline, and could travel with that. So could a read.
@@ -42,15 +44,17 @@ pub(in crate::command) fn write_way(
     let is_update = match motive {
         // Updates exclude each other only if write quorums overlap.
         Motive::Deletion => 2 * cluster.write > cluster.replicas,
-        // A write that can succeed only as a plain one goes without its events.
-        Motive::Events => connection.write >= cluster.update_quorum() || can_update(),
+        // A write that can succeed only as a plain one goes without its events, and key by key.
+        Motive::Events | Motive::SeveralKeys => connection.write >= cluster.update_quorum() || can_update(),
         // No other write can keep a write from its first ack.
         Motive::Contention => connection.write > 1 && connection.write == cluster.write && can_update(),
         Motive::Pipeline => connection == cluster && can_update(),
     };
     match motive {
         _ if !is_update => WriteWay::Plain,
-        Motive::Events if connection.write > cluster.write && !is_on(Mutation::EventsIgnoreOwnQuorum) => {
+        Motive::Events | Motive::SeveralKeys
+            if connection.write > cluster.write && !is_on(Mutation::EventsIgnoreOwnQuorum) =>
+        {
             WriteWay::UpdateWithCopies(connection.write)
         }
         _ => WriteWay::Update,

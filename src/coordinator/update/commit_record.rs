@@ -13,6 +13,9 @@ use crate::time::UnixMs;
 use crate::value::{DecodeError, Value, delta};
 use crate::version::Version;
 
+/// What a write takes in a commit record at most, beside its key and value.
+pub(super) const WRITE_OVERHEAD_BYTES: usize = 64;
+
 /// One write in a commit record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RecordedWrite<'a> {

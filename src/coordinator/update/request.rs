@@ -71,6 +71,8 @@ bitflags! {
         const PUSH = 1 << 5;
         /// The keys that it names are written even if they do not change, which supersedes a write of unknown outcome.
         const REWRITE = 1 << 6;
+        /// It depends only on which of its keys exist, so its proposer needs no values.
+        const IGNORES_VALUES = 1 << 7;
     }
 }
 

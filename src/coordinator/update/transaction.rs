@@ -5,11 +5,13 @@
 //! `store/updates/intents.rs` has the rules, and `update/distributed.rs` those for keys with different replicas.
 
 use std::sync::OnceLock;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::cluster_view::ClusterView;
+use super::commit_record::WRITE_OVERHEAD_BYTES;
 use super::key_write::KeyWrite;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
@@ -84,6 +86,12 @@ impl ConsistentHashingKvStore {
     #[must_use]
     pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
         self.have_same_replicas(slots.iter().copied())
+    }
+
+    /// Whether the settings allow a transaction that writes so many keys, whose names and values have so many bytes.
+    pub(crate) fn is_within_transaction_limits(&self, keys: usize, bytes: usize) -> bool {
+        ClusterView::of(&self.replica).check_key_count(keys).is_ok()
+            && bytes + keys * WRITE_OVERHEAD_BYTES <= self.replica.limits.bytes_max.load(Ordering::Relaxed)
     }
 
     /// Whether the same nodes keep all these slots.

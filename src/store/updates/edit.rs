@@ -5,6 +5,7 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
+use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::changes::journal::Journal;
 use crate::store::records::external::{NewRecord, NewValue, build_record};
@@ -12,10 +13,13 @@ use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_table::{HashedKey, SlotTable};
 use crate::store::removal::expired_fields::expired_fields_in;
 use crate::store::writes::commit::SlotContext;
-use crate::store::{LocalKvStore, Lookup};
+use crate::store::{LocalKvStore, Lookup, PREFETCH_KEYS_MAX};
 use crate::time::UnixMs;
 use crate::value::TreeValue;
 use crate::version::Version;
+
+/// So many keys are locked together without an allocation.
+const FEW_KEYS: usize = 16;
 
 /// Keys that are locked for reading and writing.
 pub trait KeyEditor {
@@ -78,6 +82,60 @@ impl LocalKvStore {
         let outcome = act(&mut SlotsEditor { store: self, slots: &mut locked });
         self.unlock_all(locked);
         outcome
+    }
+
+    /// The live records of these keys at one moment.
+    pub(crate) fn read_at_once(&self, keys: &[&[u8]], now: UnixMs) -> Vec<Option<StoredRecord>> {
+        let mut records = vec![None; keys.len()];
+        let mut locked = SmallVec::<[_; FEW_KEYS]>::new();
+        for of_slot in self.order_by_slots(keys, |key| key).chunk_by(|one, next| one.0 == next.0) {
+            let table = self.slots[of_slot[0].0.as_usize()].lock();
+            for &(_, position) in of_slot {
+                records[position] = table.look_up(self.hashed(keys[position]), now).live().cloned();
+            }
+            locked.push(table);
+        }
+        records
+    }
+
+    /// Gives keys with a single replica these short values in one step, if it `may_write` once they are locked. Returns whether it has.
+    pub(crate) fn write_at_once(
+        &self,
+        pairs: &[[&[u8]; 2]],
+        now: UnixMs,
+        may_write: impl FnOnce() -> bool,
+        clock: impl Fn(Version) -> Version,
+    ) -> bool {
+        let order = self.order_by_slots(pairs, |[key, _]| key);
+        let by_slots = order.chunk_by(|one, next| one.0 == next.0);
+        let mut locked = SmallVec::<[_; FEW_KEYS]>::new();
+        by_slots.clone().for_each(|of_slot| locked.push(self.lock_slot(of_slot[0].0, now)));
+        let is_written = may_write();
+        let group = self.journal().map(Journal::group);
+        for (of_slot, LockedSlot { table, context, .. }) in by_slots.zip(&mut locked).filter(|_| is_written) {
+            for [key, value] in of_slot.iter().map(|&(_, position)| pairs[position]) {
+                let content = Record::new(key, Some(value), None);
+                let key = self.hashed(key);
+                if table.overwrite(key, content, &clock, (now, context.max_hlc), &self.commit_rules).is_none() {
+                    table.stamp_and_write(key, StoredRecord::unstamped(content, false), context, &clock);
+                }
+            }
+        }
+        drop(group);
+        self.unlock_all(locked.drain(..));
+        is_written
+    }
+
+    /// The slot and the position of each item, in ascending order. The records of their keys are prefetched.
+    fn order_by_slots<T>(&self, items: &[T], key: impl Fn(&T) -> &[u8] + Copy) -> SmallVec<[(Slot, usize); FEW_KEYS]> {
+        let mut order = SmallVec::<[_; FEW_KEYS]>::with_capacity(items.len());
+        let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
+        for chunk in items.chunks(PREFETCH_KEYS_MAX) {
+            self.prefetch(chunk.iter().map(key), &mut slots);
+            order.extend(slots[..chunk.len()].iter().copied().zip(order.len()..));
+        }
+        order.sort_unstable();
+        order
     }
 
     /// Locks several slots, which have to be in ascending order, so that two callers never wait for each other. Nothing

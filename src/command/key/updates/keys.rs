@@ -1,8 +1,7 @@
 //! DEL, MSET, MGET and EXISTS on all their keys at once, as a transaction or a script needs them.
 
-use std::collections::HashSet;
-
 use bytes::Bytes;
+use foldhash::HashSet;
 
 use crate::codec::reply;
 use crate::command::collections::replies::{Replies, check_reply_bytes};
@@ -15,7 +14,7 @@ use crate::value::StringRef;
 /// DEL and UNLINK key [key ...].
 #[expect(clippy::unnecessary_wraps, reason = "all handlers have one signature")]
 pub(crate) fn delete(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let (keys, mut deleted) = (context.keys, HashSet::new());
+    let (keys, mut deleted) = (context.keys, HashSet::default());
     for (position, key) in keys.iter().enumerate() {
         if context.current[position].is_some() && (keys.len() == 1 || deleted.insert(key)) {
             context.delete(position);

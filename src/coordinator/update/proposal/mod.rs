@@ -47,7 +47,7 @@ use crate::coordinator::ledger::review::Review;
 use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::{Action, Traits, Update};
+use crate::coordinator::{Action, Traits};
 use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
@@ -121,11 +121,8 @@ pub(super) enum Next {
 impl Proposal {
     pub(super) fn new(group: UpdateGroup, request_timeout: Duration, now: Instant) -> Self {
         let UpdateGroup { keys, updates } = group;
-        // A single command that is proposed locally is a deletion, which does not look at what it deletes.
-        let is_deletion = |update: &Update| {
-            update.traits.contains(Traits::PROPOSE_LOCALLY) && matches!(update.action, Action::Command(_))
-        };
-        let needs_value = !updates.iter().flat_map(|update| update.command.members()).all(is_deletion);
+        let mut members = updates.iter().flat_map(|update| update.command.members());
+        let needs_value = !members.all(|member| member.traits.contains(Traits::IGNORES_VALUES));
         let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
         // Others wait for a transaction to be settled, so that does not give way to them.
         let options = PrepareOptions { force: settles, needs_value, ..PrepareOptions::TENTATIVE };

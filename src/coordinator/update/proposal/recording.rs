@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::{Effect, KeyState, Proposal, ProposalKey, Purpose, Rewrite, Settlement, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::TransactionError;
-use crate::coordinator::update::commit_record::{self, RecordedWrite};
+use crate::coordinator::update::commit_record::{self, RecordedWrite, WRITE_OVERHEAD_BYTES};
 use crate::coordinator::update::key_write::{KeyContent, delta_of};
 use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
 use crate::coordinator::update::result::refused;
@@ -29,9 +29,6 @@ use crate::value::Value;
 /// A value whose expiry is put off is recorded whole, unless it is larger than this and has at least this long to live anyway.
 const PROLONGED_BYTES_MAX: usize = 64 << 10;
 const PROLONGED_LIFE_MS_MIN: u64 = 60_000;
-
-/// What a write takes in a commit record at most, beside its key and value.
-const WRITE_OVERHEAD_BYTES: usize = 64;
 
 impl Proposal {
     /// Whether the current attempt may put its writes into a commit record.

@@ -1,0 +1,109 @@
+//! MSET, DEL and UNLINK of several keys are one step: a transaction, or on a single node a write under the locks of all their slots.
+//!
+//! Where the quorums allow no transaction, or one would exceed a limit, the keys are written one by one (`keyspace.rs`).
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::codec::{LARGE_BULK_BYTES, count_of, is_error, reply};
+use crate::command::batch::quorum_errors::EncodedReply;
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::context::{Context, Flow};
+use crate::command::deferred::DeferredContext;
+use crate::command::errors::CommandError;
+use crate::command::updates::{self, Motive, WriteWay};
+use crate::coordinator::{Update, UpdateEngine, check_reachable, ensure_copies};
+use crate::mutation::{Mutation, is_on};
+use crate::ring::Slot;
+
+/// So many keys are written at a time without a thread of their own, and without asking whether their transaction fits into memory.
+const KEYS_AT_ONCE: usize = 1024;
+
+/// Serves the command as one step; `None` if it has only one key, or has to go key by key.
+pub(in crate::command) fn write_at_once(
+    context: &mut Context<'_>,
+    spec: &CommandSpec,
+) -> Option<Result<Flow, CommandError>> {
+    let Context { server, request, .. } = *context;
+    let is_deletion = spec.id != CommandId::MSet;
+    let positions = (1..request.len()).step_by(if is_deletion { 1 } else { 2 });
+    if context.resume_at > 0 || positions.len() == 1 || is_on(Mutation::WriteGoesKeyByKey) {
+        return None;
+    }
+    let added_bytes = if is_deletion { 0 } else { request.frame_len() };
+    let is_short = positions.len() <= KEYS_AT_ONCE && added_bytes < LARGE_BULK_BYTES;
+    if server.replica.topology.is_single_node() {
+        return if is_short && !is_deletion && set_here(context) {
+            Some(Ok(context.ok()))
+        } else {
+            context.update(spec)
+        };
+    }
+    let is_possible = server.replica.decides_doubts()
+        && server.coordinator.is_within_transaction_limits(positions.len(), request.frame_len())
+        && (is_short || server.node.memory.fits_transaction(positions.len(), added_bytes));
+    let motive = if is_deletion { Motive::Deletion } else { Motive::SeveralKeys };
+    match is_possible.then(|| context.write_way(motive, positions.clone()))? {
+        WriteWay::Plain => None,
+        WriteWay::Update => context.update(spec),
+        WriteWay::UpdateWithCopies(copies) => {
+            let update = context.to_update(spec, context.slot, &positions.collect::<Vec<_>>());
+            Some(Ok(defer_write(spec, vec![update], Some(copies))))
+        }
+    }
+}
+
+/// Carries out MSET on a single node without reading the keys. False, and nothing has happened, if it needs an update.
+fn set_here(context: &Context<'_>) -> bool {
+    if context.batch.checks_writes || context.batch.has_pending() {
+        return false;
+    }
+    let words: SmallVec<[&[u8]; 32]> = context.request.args().skip(1).collect();
+    context.server.coordinator.write_all_local(words.as_chunks().0, context.now)
+}
+
+/// Has a write carried out by these updates after its batch, with so many `copies` if these are given.
+pub(in crate::command) fn defer_write(spec: &CommandSpec, updates: Vec<Update>, copies: Option<u16>) -> Flow {
+    let counts_keys = matches!(spec.id, CommandId::Del | CommandId::Unlink);
+    Flow::defer(move |DeferredContext { server, batch, .. }| {
+        Box::pin(async move {
+            match update_each(&server.updates, &updates, copies).await {
+                Ok(deleted) if counts_keys => reply::count(&mut batch.out, deleted),
+                Ok(_) => reply::ok(&mut batch.out),
+                Err(error) => batch.push_encoded(&error),
+            }
+            let slots: Vec<_> = updates.iter().flat_map(Update::slots).collect();
+            batch.record_updates(&server.coordinator, &slots);
+            Ok(())
+        })
+    })
+}
+
+/// Returns the number of deleted keys, or the reply with the first error.
+async fn update_each(
+    engine: &Arc<UpdateEngine>,
+    updates: &[Update],
+    copies: Option<u16>,
+) -> Result<usize, EncodedReply> {
+    let coordinator = &engine.coordinator;
+    if let Some(copies) = copies {
+        updates.iter().flat_map(Update::slots).try_for_each(|slot| check_reachable(coordinator, slot, copies))?;
+    }
+    let mut deleted = 0;
+    for updates in updates.chunks(KEYS_AT_ONCE) {
+        for reply in updates::run_in_order(engine, updates.to_vec()).await.into_iter().map(EncodedReply::from) {
+            if is_error(&reply.bytes) {
+                return Err(reply);
+            }
+            deleted += count_of(&reply.bytes).unwrap_or(0);
+        }
+        let Some(copies) = copies else { continue };
+        let keys: Vec<_> =
+            updates.iter().flat_map(|update| &update.keys).map(|key| (Slot::of_key(key), key.clone())).collect();
+        for keys in keys.chunks(KEYS_AT_ONCE) {
+            ensure_copies(coordinator, keys.to_vec(), copies).await?;
+        }
+    }
+    Ok(deleted)
+}
