@@ -207,6 +207,8 @@ pub enum Mutation {
     WatchMissesEarlierMember,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
+    /// A node without a copy reads one replica, which may lack a write that this node has acknowledged.
+    UnconfirmedReplicaIsRead,
     /// MSET and DEL write each of their keys on its own.
     WriteGoesKeyByKey,
     /// A replica shows the old value of a key whose transaction may have been settled for other keys.
@@ -378,6 +380,7 @@ impl Mutation {
         Self::PredictionIsNotConfirmed,
         Self::WatchMissesEarlierMember,
         Self::LaggingCopyIsRead,
+        Self::UnconfirmedReplicaIsRead,
         Self::WriteGoesKeyByKey,
         Self::OverdueKeyIsRead,
         Self::ReleasedWritesStayRecorded,

@@ -38,6 +38,7 @@ use crate::version::Version;
 use cluster::idle_nodes::IdleNodes;
 use ledger::delivered::Delivered;
 use reads::read_sampler::ReadSampler;
+use reads::unconfirmed_slots::UnconfirmedSlots;
 use writes::contended_slots::ContendedSlots;
 use writes::in_flight_writes::InFlightWrites;
 use writes::indeterminate_keys::IndeterminateKeys;
@@ -54,6 +55,7 @@ pub(crate) use ledger::floors::run as trim_ledger;
 pub(crate) use ledger::serve::serve as serve_ledger;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
+pub(crate) use reads::unconfirmed_slots::run as confirm_slots;
 pub(crate) use throttle::{Cost, pass as pass_throttle, run as run_throttle};
 pub use update::transaction::TransactionError;
 pub use update::{
@@ -89,6 +91,7 @@ pub struct ConsistentHashingKvStore {
     /// The updates of this node's clients that have no final result yet.
     open_updates: Mutex<InFlightWrites>,
     pub(crate) contended_slots: ContendedSlots,
+    pub(crate) unconfirmed_slots: UnconfirmedSlots,
     delivered: Delivered,
     pub(crate) throttle: throttle::Throttle,
     /// The update engine, once it runs.
@@ -111,6 +114,7 @@ impl ConsistentHashingKvStore {
             indeterminate_keys: IndeterminateKeys::default(),
             open_updates: Mutex::default(),
             contended_slots: ContendedSlots::default(),
+            unconfirmed_slots: UnconfirmedSlots::new(),
             delivered: Delivered::default(),
             throttle: throttle::Throttle::new(config.request_timeout()),
             write_finisher: OnceLock::new(),

@@ -16,7 +16,7 @@ use crate::command::{
     replicate_functions, replicate_settings, replicate_users, start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{ClusterConfig, Secret};
-use crate::coordinator::{Executor, run_eviction, run_field_expiry, run_throttle, trim_ledger};
+use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
 use crate::disk::Writer;
 use crate::fsync::SmallFiles;
 use crate::node::history::cluster_id;
@@ -142,6 +142,7 @@ impl Instance {
         self.spawn_background(updates().run());
         self.spawn_background(trim_ledger(Arc::clone(&self.server.coordinator)));
         self.spawn_background(run_throttle(Arc::clone(&self.server.coordinator)));
+        self.spawn_background(confirm_slots(Arc::clone(&self.server.coordinator)));
         self.spawn_background(run_eviction(updates()));
         self.spawn_background(run_field_expiry(updates()));
         let coordinator = Arc::clone(&self.server.coordinator);

@@ -442,6 +442,7 @@ impl RequestBatch {
         for &slot in slots {
             self.written_slots.insert(slot);
         }
+        coordinator.unconfirmed_slots.note_writes(&coordinator.replica, slots.iter().copied());
         self.recent_updates.add(
             slots.iter().copied(),
             coordinator.replica.wall.now(),

@@ -32,6 +32,10 @@ impl Batch<'_> {
         read.is_exhaustive = quorum.replicas == 1;
         let here = replicas.iter().position(|&node| node == coordinator.replica.number);
         let is_served_here = here.is_some() && coordinator.replica.may_serve_reads(*slot);
+        if quorum.read == 1 && !is_served_here {
+            read.replies_min = coordinator.unconfirmed_slots.replies_needed(&coordinator.replica, *slot);
+        }
+        let needed = u32::from(quorum.read.max(read.replies_min));
         let local_reply = is_served_here.then(|| coordinator.local_read_reply(quorum, *slot, key, now));
         if let Some((here, reply)) = here.zip(local_reply).filter(|(_, reply)| *reply != ReadReply::Undecided) {
             let found = if let ReadReply::Found(found) = reply { Some(found) } else { None };
@@ -49,7 +53,7 @@ impl Batch<'_> {
         }
         let has_message = |node| builder.has_short_message(node) || coordinator.peers.can_piggyback(node);
         for position in asking_order(replicas.len(), piggyback_mask(replicas, has_message)) {
-            if read.asked() >= u32::from(quorum.read) && !read.is_exhaustive {
+            if read.asked() >= needed && !read.is_exhaustive {
                 return;
             }
             let node = replicas[position];
@@ -58,7 +62,7 @@ impl Batch<'_> {
                 false => coordinator.is_healthy(node, *slot),
             };
             if Some(position) != here && may_ask {
-                let is_sent_by_another = quorum.read > 1 && (read.found.is_some() || read.awaited != 0);
+                let is_sent_by_another = needed > 1 && (read.found.is_some() || read.awaited != 0);
                 let is_brief = read.is_brief || is_sent_by_another;
                 read.awaited |= 1 << position;
                 builder.push_read(node, key, is_brief, ReplyTarget { operation, kind: RequestKind::Read { round: 0 } });
@@ -67,7 +71,7 @@ impl Batch<'_> {
         if read.is_exhaustive && read.replied != 0 && read.awaited == 0 {
             return self.complete_read(operation, None, now);
         }
-        if read.asked() < u32::from(quorum.read) {
+        if read.asked() < needed {
             // Too few are healthy, so suspects have to be asked as well.
             self.recover_read(operation);
             self.advance_read(operation, builder, now);
@@ -123,11 +127,14 @@ impl Batch<'_> {
     pub(super) fn recover_read(&mut self, operation: usize) {
         let (coordinator, quorum) = (self.coordinator, self.read_quorum());
         let OperationState { slot, progress: stage, .. } = &mut self.operations[operation];
-        let Progress::CountedRead(CountedRead { awaited, replied, found, is_brief, .. }) = stage else { return };
+        let Progress::CountedRead(CountedRead { awaited, replied, found, is_brief, replies_min, .. }) = stage else {
+            return;
+        };
         let order = coordinator.reading_order(*slot);
         let reachable = order.iter().map(|&node| coordinator.is_eligible(node, *slot));
         let mut progress = Box::new(ReadProgress::new(quorum, reachable));
         progress.is_brief = *is_brief;
+        progress.replies_min = if CountedRead::supports(quorum) { *replies_min } else { quorum.catch_up_quorum() };
         let slow = (0..order.len()).filter(|&replica| coordinator.replica.slow_nodes.contains(order[replica]));
         progress.set_slow(slow, self.quorum.write.min(coordinator.quorum().write));
         progress

@@ -255,6 +255,10 @@ impl<'a> Batch<'a> {
         if self.has_reads && self.quorum.read > 1 || !self.is_counted {
             Box::pin(self.finish()).await;
         }
+        if self.has_writes {
+            let written = self.operations.iter().filter(|state| state.is_write()).map(|state| state.slot);
+            self.coordinator.unconfirmed_slots.note_writes(&self.coordinator.replica, written);
+        }
         self.take_outcomes()
     }
 

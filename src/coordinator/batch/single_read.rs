@@ -44,7 +44,11 @@ impl<'a> SingleRead<'a> {
         now: UnixMs,
     ) -> Option<Box<Self>> {
         let [Operation { slot, kind: OperationKind::Read, .. }] = operations[..] else { return None };
-        if quorum.read > 1 || coordinator.is_replica(slot) || !CountedRead::supports(quorum) {
+        if quorum.read > 1
+            || coordinator.is_replica(slot)
+            || !CountedRead::supports(quorum)
+            || coordinator.unconfirmed_slots.replies_needed(&coordinator.replica, slot) > 1
+        {
             return None;
         }
         let replicas = coordinator.replica.topology.replicas(slot).as_slice();

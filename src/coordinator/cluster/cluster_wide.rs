@@ -118,6 +118,9 @@ impl ConsistentHashingKvStore {
             return Err(QuorumError::Indeterminate { acks, needed, reason });
         }
         self.commit_flush(marker, &others);
+        if acks < total {
+            self.unconfirmed_slots.note_writes(&self.replica, Slot::all());
+        }
         Ok(())
     }
 

@@ -17,6 +17,8 @@ pub(in crate::coordinator) struct CountedRead {
     pub(in crate::coordinator) is_exhaustive: bool,
     /// Whether the summary of a long string is enough.
     pub(in crate::coordinator) is_brief: bool,
+    /// With R = 1: how many replies it needs all the same (`unconfirmed_slots.rs`).
+    pub(in crate::coordinator) replies_min: u16,
 }
 
 /// What a reply means for a counted read.
@@ -64,7 +66,7 @@ impl CountedRead {
             // All reachable replicas have to reply that they have none.
             None if quorum.read == 1 && !self.is_exhaustive => ReplyEffect::Recover,
             None if quorum.read == 1 && self.awaited.count_ones() != 1 => ReplyEffect::NeedMore,
-            _ if replies < u32::from(quorum.read) => ReplyEffect::NeedMore,
+            _ if replies < u32::from(quorum.read.max(self.replies_min)) => ReplyEffect::NeedMore,
             // The record has to be written back first.
             Some(_) if quorum.read > 1 && replies < u32::from(quorum.write) => ReplyEffect::Recover,
             _ => ReplyEffect::Done,

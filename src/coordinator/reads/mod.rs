@@ -6,4 +6,5 @@ mod read_repair;
 pub(super) mod read_sampler;
 pub(super) mod replica_choice;
 pub(super) mod speculative_retry;
+pub(super) mod unconfirmed_slots;
 mod whole_values;

@@ -95,6 +95,12 @@ enum ReplicaState {
     Failed,
 }
 
+impl ReplicaState {
+    fn may_reply(&self) -> bool {
+        matches!(self, Self::Awaited | Self::Idle { reachable: true })
+    }
+}
+
 #[derive(PartialEq, Eq, Debug)]
 enum Phase {
     Reading,
@@ -117,6 +123,8 @@ enum Phase {
 pub(crate) struct ReadProgress {
     /// Whether the summary of a long string is enough for the result.
     pub(crate) is_brief: bool,
+    /// With R = 1: the result is the newest of so many replies, or of all that come.
+    pub(crate) replies_min: u16,
     quorum: Quorum,
     replicas: SmallVec<[ReplicaState; 5]>,
     /// The slow replicas.
@@ -157,6 +165,7 @@ impl ReadProgress {
         let replicas = reachable.map(|reachable| ReplicaState::Idle { reachable }).collect();
         Self {
             is_brief: false,
+            replies_min: 1,
             quorum,
             replicas,
             slow: Vec::new(),
@@ -304,39 +313,58 @@ impl ReadProgress {
         }
     }
 
-    /// R = 1: the first record found is the result.
+    /// R = 1: the first record found is the result, unless more replies are needed.
     fn evaluate_first(&mut self) -> ReadAction {
-        let found = self.replicas.iter().find_map(|replica| match replica {
-            ReplicaState::Found(found) => Some(found.clone()),
-            _ => None,
-        });
         let missing = self.count(|replica| matches!(replica, ReplicaState::Missing));
-        if found.is_some() {
-            self.disagreement.stale += u64::from(missing);
-            return self.done(ReadOutcome::Record(found));
-        }
-        if missing + self.copies_min > self.quorum.replicas && !self.is_undecided && self.are_only_slow_left() {
+        let lacking = self.replies_min.saturating_sub(self.reply_count());
+        if let Some(newest) = self.newest_found() {
+            if lacking == 0 || !self.is_undecided && !self.replicas.iter().any(ReplicaState::may_reply) {
+                let newest = newest.clone();
+                return self.ask_for_string(&newest).unwrap_or_else(|| {
+                    self.disagreement.stale += u64::from(missing);
+                    self.done(ReadOutcome::Record(Some(newest)))
+                });
+            }
+        } else if missing + self.copies_min > self.quorum.replicas && !self.is_undecided && self.are_only_slow_left() {
             return self.done(ReadOutcome::Record(None));
         }
         let is_speculating = std::mem::take(&mut self.is_speculating);
-        if self.awaited() > 0 && !is_speculating {
-            return ReadAction::Wait;
-        }
+        let unasked = lacking.max(1).saturating_sub(self.awaited()).max(is_speculating.into());
         // One without a record proves nothing: now all others are asked at once.
-        let asked = self.ask(if missing > 0 { usize::MAX } else { 1 });
+        let asked = self.ask(if missing > 0 && unasked > 0 { usize::MAX } else { unasked.into() });
         match asked.is_empty() {
             false => ReadAction::Ask(asked),
+            true if self.awaited() > 0 => ReadAction::Wait,
             true if missing > 0 && !self.is_undecided => self.done(ReadOutcome::Record(None)),
             true => self.no_quorum(0),
         }
     }
 
+    /// The newest record so far, with its string if any replica has sent that.
+    fn newest_found(&self) -> Option<&ReadRecord> {
+        let found = self.replicas.iter().filter_map(|replica| match replica {
+            ReplicaState::Found(found) => Some(found),
+            _ => None,
+        });
+        found.max_by_key(|found| (found.rank(), !found.lacks_string()))
+    }
+
+    /// Asks the replica that has shown this record again, if its string is needed and was left out.
+    fn ask_for_string(&mut self, record: &ReadRecord) -> Option<ReadAction> {
+        if self.is_brief || !record.lacks_string() {
+            return None;
+        }
+        let holder = self
+            .replicas
+            .iter()
+            .position(|replica| matches!(replica, ReplicaState::Found(found) if found == record))?;
+        self.asked(holder);
+        Some(ReadAction::Ask(SmallVec::from_slice(&[holder])))
+    }
+
     /// Whether all replicas that may still reply are slow.
     fn are_only_slow_left(&self) -> bool {
-        self.replicas.iter().enumerate().all(|(replica, state)| {
-            !matches!(state, ReplicaState::Awaited | ReplicaState::Idle { reachable: true })
-                || self.slow.contains(&replica)
-        })
+        self.replicas.iter().enumerate().all(|(replica, state)| !state.may_reply() || self.slow.contains(&replica))
     }
 
     /// R > 1: the newest of R records is the result.
@@ -354,11 +382,7 @@ impl ReadProgress {
         if self.awaited() > 0 {
             return ReadAction::Wait;
         }
-        let found = self.replicas.iter().filter_map(|replica| match replica {
-            ReplicaState::Found(found) => Some(found),
-            _ => None,
-        });
-        let Some(newest) = found.max_by_key(|found| (found.rank(), !found.lacks_string())).cloned() else {
+        let Some(newest) = self.newest_found().cloned() else {
             return self.done(ReadOutcome::Record(None));
         };
         self.confirm(newest)
@@ -373,15 +397,8 @@ impl ReadProgress {
         let is_checked_first = self.checks_left > 0 && newest.has_long_string();
         // The write-back needs the string, even if the client does not.
         self.is_brief &= is_confirmed || is_checked_first;
-        if newest.lacks_string()
-            && !self.is_brief
-            && let Some(holder) = self
-                .replicas
-                .iter()
-                .position(|replica| matches!(replica, ReplicaState::Found(found) if *found == newest))
-        {
-            self.asked(holder);
-            return ReadAction::Ask(SmallVec::from_slice(&[holder]));
+        if let Some(action) = self.ask_for_string(&newest) {
+            return action;
         }
         let stale = u64::from(self.reply_count() - holders);
         if is_confirmed {
