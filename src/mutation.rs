@@ -207,6 +207,8 @@ pub enum Mutation {
     WatchMissesEarlierMember,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
+    /// A read counts the write of a distributed transaction before its other keys are written.
+    DistributedWriteIsRead,
     /// A node without a copy reads one replica, which may lack a write that this node has acknowledged.
     UnconfirmedReplicaIsRead,
     /// MSET and DEL write each of their keys on its own.
@@ -380,6 +382,7 @@ impl Mutation {
         Self::PredictionIsNotConfirmed,
         Self::WatchMissesEarlierMember,
         Self::LaggingCopyIsRead,
+        Self::DistributedWriteIsRead,
         Self::UnconfirmedReplicaIsRead,
         Self::WriteGoesKeyByKey,
         Self::OverdueKeyIsRead,

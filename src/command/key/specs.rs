@@ -62,7 +62,7 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
         .keys(KeySpec::every(1, &["RO", "access"]))
         .arguments(KEYS)
         .handler(keys::get_all),
-    CommandSpec::new(CommandId::MSet, "mset", -3, "Writes the values of several keys, each on its own.")
+    CommandSpec::new(CommandId::MSet, "mset", -3, "Writes the values of several keys in one step.")
         .documented(Group::String, "1.0.1", PER_KEY)
         .flags(WRITE_DENYOOM)
         .also_in(Categories::STRING)

@@ -35,6 +35,7 @@ pub(super) fn read_reply(reply: Result<PeerReply, LinkFault>) -> ReadReply {
         Ok(PeerReply::Missing) => ReadReply::Missing,
         Ok(PeerReply::Record(record)) => ReadReply::Found(record),
         Ok(PeerReply::Unstable(_)) => ReadReply::Undecided,
+        Ok(PeerReply::Promised(version)) => ReadReply::Accepted(version),
         Ok(other) => ReadReply::Uncounted(refusal_reason(&other)),
         Err(fault) => ReadReply::Uncounted(fault.to_string()),
     }
@@ -49,7 +50,7 @@ pub(super) fn prepare_reply(reply: Result<PeerReply, LinkFault>) -> PrepareReply
         other => match read_reply(other) {
             ReadReply::Missing => PrepareReply::Granted(None),
             ReadReply::Found(found) => PrepareReply::Granted(Some(found)),
-            ReadReply::Undecided | ReadReply::Uncounted(_) => PrepareReply::Uncounted,
+            ReadReply::Undecided | ReadReply::Accepted(_) | ReadReply::Uncounted(_) => PrepareReply::Uncounted,
         },
     }
 }

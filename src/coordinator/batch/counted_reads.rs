@@ -37,7 +37,9 @@ impl Batch<'_> {
         }
         let needed = u32::from(quorum.read.max(read.replies_min));
         let local_reply = is_served_here.then(|| coordinator.local_read_reply(quorum, *slot, key, now));
-        if let Some((here, reply)) = here.zip(local_reply).filter(|(_, reply)| *reply != ReadReply::Undecided) {
+        if let Some((here, reply)) =
+            here.zip(local_reply).filter(|(_, reply)| matches!(reply, ReadReply::Found(_) | ReadReply::Missing))
+        {
             let found = if let ReadReply::Found(found) = reply { Some(found) } else { None };
             // One of several replicas without a record proves nothing: all others are asked.
             read.is_exhaustive |= quorum.read == 1 && found.is_none();

@@ -160,7 +160,10 @@ impl ConsistentHashingKvStore {
             1 => Ok(store.read(slot, key, now, copy_record)),
             _ => store.read_decided(slot, key, now, copy_record),
         };
-        found.map_or(ReadReply::Undecided, |found| found.map_or(ReadReply::Missing, ReadReply::Found))
+        match found {
+            Ok(found) => found.map_or(ReadReply::Missing, ReadReply::Found),
+            Err(_) => self.replica.accepted_version(slot, key, now).map_or(ReadReply::Undecided, ReadReply::Accepted),
+        }
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) enum ReadReply {
     Missing,
     /// It has a record of a transaction that may not be decided, and withholds it.
     Undecided,
+    /// The same, but the reply counts once another replica has shown this version or a newer one.
+    Accepted(Version),
     /// It did not reply, or its reply does not count: the reason.
     Uncounted(String),
 }
@@ -92,6 +94,7 @@ enum ReplicaState {
     Awaited,
     Missing,
     Found(ReadRecord),
+    Accepted(Version),
     Failed,
 }
 
@@ -268,6 +271,10 @@ impl ReadProgress {
         self.replicas[replica] = match reply {
             ReadReply::Found(found) => ReplicaState::Found(found),
             ReadReply::Missing => ReplicaState::Missing,
+            ReadReply::Accepted(version) => {
+                self.is_undecided = true;
+                ReplicaState::Accepted(version)
+            }
             ReadReply::Undecided => {
                 self.is_undecided = true;
                 ReplicaState::Failed
@@ -371,10 +378,12 @@ impl ReadProgress {
     fn evaluate_quorum(&mut self) -> ReadAction {
         let answers = self.reply_count();
         if answers < self.quorum.read {
-            let asked = self.ask(usize::from(self.quorum.read - answers - self.awaited()));
+            let asked = self.ask(usize::from((self.quorum.read - answers).saturating_sub(self.awaited())));
             return match asked.is_empty() {
                 false => ReadAction::Ask(asked),
-                true if answers + self.awaited() < self.quorum.read => self.no_quorum(answers),
+                true if answers + self.awaited() < self.quorum.read && !self.may_confirm_accepted() => {
+                    self.no_quorum(answers)
+                }
                 true => ReadAction::Wait,
             };
         }
@@ -390,8 +399,12 @@ impl ReadProgress {
 
     /// Returns the newest record if a write quorum has it. Otherwise writes it back first.
     fn confirm(&mut self, newest: ReadRecord) -> ReadAction {
-        let holds =
-            |replica: &ReplicaState| matches!(replica, ReplicaState::Found(found) if found.version == newest.version);
+        let holds = |replica: &ReplicaState| match replica {
+            ReplicaState::Found(ReadRecord { version, .. }) | ReplicaState::Accepted(version) => {
+                *version == newest.version
+            }
+            _ => false,
+        };
         let holders = self.count(holds);
         let is_confirmed = holders >= self.quorum.write || is_on(Mutation::NoWriteBack);
         let is_checked_first = self.checks_left > 0 && newest.has_long_string();
@@ -495,7 +508,16 @@ impl ReadProgress {
     }
 
     fn reply_count(&self) -> u16 {
-        self.count(|replica| matches!(replica, ReplicaState::Missing | ReplicaState::Found(_)))
+        self.count(|replica| match replica {
+            ReplicaState::Missing | ReplicaState::Found(_) => true,
+            ReplicaState::Accepted(version) => self.newest_found().is_some_and(|newest| newest.version >= *version),
+            _ => false,
+        })
+    }
+
+    /// Whether a reply that is awaited may let others count.
+    fn may_confirm_accepted(&self) -> bool {
+        self.awaited() > 0 && self.count(|replica| matches!(replica, ReplicaState::Accepted(_))) > 0
     }
 
     fn awaited(&self) -> u16 {

@@ -36,9 +36,16 @@ impl Replica {
                 true => self.settle_conflicts(key, Version::default(), now),
                 false => self.settle_for_plain_request(key, now),
             }
-            PeerReply::Unstable(undecided).encode(out);
+            self.accepted_version(slot, key, now)
+                .map_or(PeerReply::Unstable(undecided), PeerReply::Promised)
+                .encode(out);
             None
         })
+    }
+
+    /// The version of a record that is withheld, if a read may count it. It then cannot be reverted any more.
+    pub(crate) fn accepted_version(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<Version> {
+        self.decides_doubts().then(|| self.store.read_accepted(slot, key, now, |lookup| lookup.version()))??
     }
 
     /// As [`Self::read`], for a peer that catches up, whether this node is in sync or not.

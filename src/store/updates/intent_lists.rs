@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::intents::is_commit_record;
 use super::large_intents::{Large, is_large_record};
+use crate::mutation::{Mutation, is_on};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -51,6 +52,14 @@ impl Intent {
         let (covered, reported) = Default::default();
         let (begun_at, is_restored, refused_for) = (now, false, None);
         Self { keys, large, settles, begun_at, is_restored, is_distributed, refused_for, covered, reported }
+    }
+
+    /// Whether this replica has all writes of the transaction if it has one.
+    pub(super) fn is_accepted_whole(&self) -> bool {
+        (!self.is_distributed && self.large.is_none() || is_on(Mutation::DistributedWriteIsRead))
+            && !self.settles
+            && !self.is_restored
+            && self.refused_for.is_none()
     }
 
     /// Whether all its keys have arrived.

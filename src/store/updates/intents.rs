@@ -10,7 +10,8 @@
 //!
 //! * the replica promises nothing for these keys to another update. Two quorums of promises meet, so no update misses
 //!   the intent.
-//! * it gives no other node a record that the transaction has written, since a copy would spread one key alone.
+//! * it gives no other node a record that the transaction has written, since a copy would spread one key alone. A read may count
+//!   it, though, unless the transaction is distributed: W replicas that hold one of its writes hold them all, which decides it.
 //! * it stores a newer plain write of these keys, but *defers* its ack, and gives that record to no other node either. The
 //!   write comes after the transaction, so it must not take effect while the transaction's own writes may still be missing.
 //!   Every quorum meets that of the promises. Refusing the write would do as well, but it would have to be reverted where it
@@ -68,6 +69,14 @@ pub(in crate::store) struct Intents {
     pub(super) lists: Mutex<IntentLists>,
 }
 
+/// What a reader may do with a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Copy,
+    /// It only counts the replicas that hold it.
+    Count,
+}
+
 /// Whether this is the key of a commit record.
 #[must_use]
 pub fn is_commit_record(key: &[u8]) -> bool {
@@ -104,16 +113,24 @@ impl Intents {
         lists.blocking(hash, ballot).map(|(other, _)| other).max().or(refused_for)
     }
 
-    /// Whether the record of `version` must not be given to other nodes.
+    /// Whether the record of `version` must not be used so.
     #[cold]
-    fn withhold(&self, key: HashedKey<'_>, version: Version, request_timeout_ms: u64, now: UnixMs) -> bool {
+    fn withhold(
+        &self,
+        key: HashedKey<'_>,
+        version: Version,
+        purpose: Purpose,
+        request_timeout_ms: u64,
+        now: UnixMs,
+    ) -> bool {
         let lists = self.lists.lock();
         let Some(ballots) = lists.by_key.get(&key.hash) else { return false };
         let is_in_doubt = |(ballot, intent): (Version, &Intent)| {
             ballot < version && !is_on(Mutation::DeferredWriteIsRead)
                 || intent.is_overdue(request_timeout_ms, now) && !is_on(Mutation::OverdueKeyIsRead)
         };
-        ballots.contains(&version) && !is_on(Mutation::UndecidedIsCopied)
+        let may_count = || purpose == Purpose::Count && lists.by_ballot[&version].is_accepted_whole();
+        ballots.contains(&version) && !may_count() && !is_on(Mutation::UndecidedIsCopied)
             || lists.standing(key.hash).any(is_in_doubt) && !is_commit_record(key.bytes)
     }
 }
@@ -332,11 +349,35 @@ impl LocalKvStore {
         now: UnixMs,
         f: impl FnOnce(Lookup<'_>) -> T,
     ) -> Result<T, Version> {
+        self.read_for(Purpose::Copy, slot, key, now, f)
+    }
+
+    /// As [`Self::read_decided`], for a caller that relies on the record only if W replicas hold it, and copies it nowhere.
+    #[inline]
+    pub(crate) fn read_accepted<T>(
+        &self,
+        slot: Slot,
+        key: &[u8],
+        now: UnixMs,
+        f: impl FnOnce(Lookup<'_>) -> T,
+    ) -> Option<T> {
+        self.read_for(Purpose::Count, slot, key, now, f).ok()
+    }
+
+    #[inline]
+    fn read_for<T>(
+        &self,
+        purpose: Purpose,
+        slot: Slot,
+        key: &[u8],
+        now: UnixMs,
+        f: impl FnOnce(Lookup<'_>) -> T,
+    ) -> Result<T, Version> {
         let key = self.hashed(key);
         let table = self.slots[slot.as_usize()].lock();
         if self.intents.may_exist() {
             let version = table.newest(key).map(StoredRecord::version).unwrap_or_default();
-            if self.intents.withhold(key, version, self.commit_rules.commit_timeout_ms() / 2, now) {
+            if self.intents.withhold(key, version, purpose, self.commit_rules.commit_timeout_ms() / 2, now) {
                 return Err(version);
             }
         }
