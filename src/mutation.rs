@@ -207,6 +207,16 @@ pub enum Mutation {
     WatchMissesEarlierMember,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
+    /// The updates of a strict connection keep their order only for each key.
+    UpdatesGoSideBySide,
+    /// The reads and plain writes of a strict connection keep their order only for each key.
+    OperationsGoSideBySide,
+    /// Keys that were read one by one count as of one moment.
+    KeysAreReadOnce,
+    /// Keys count as of one moment although the own copies have changed while another replica checked them.
+    OwnCopiesAreReadOnce,
+    /// A replica confirms any version that a read has found at another one.
+    VersionIsNotChecked,
     /// A read counts the write of a distributed transaction before its other keys are written.
     DistributedWriteIsRead,
     /// A node without a copy reads one replica, which may lack a write that this node has acknowledged.
@@ -382,6 +392,11 @@ impl Mutation {
         Self::PredictionIsNotConfirmed,
         Self::WatchMissesEarlierMember,
         Self::LaggingCopyIsRead,
+        Self::UpdatesGoSideBySide,
+        Self::OperationsGoSideBySide,
+        Self::KeysAreReadOnce,
+        Self::OwnCopiesAreReadOnce,
+        Self::VersionIsNotChecked,
         Self::DistributedWriteIsRead,
         Self::UnconfirmedReplicaIsRead,
         Self::WriteGoesKeyByKey,

@@ -38,6 +38,7 @@ mod pubsub;
 mod query;
 mod scripting;
 mod server;
+mod strict_reads;
 mod string;
 #[cfg(test)]
 mod testing;
@@ -90,4 +91,5 @@ pub(crate) use pubsub::output::write_messages;
 pub(crate) use pubsub::subscriber::Subscriber;
 pub(crate) use pubsub::unsubscribe_from_all;
 pub(crate) use scripting::functions::replication::replicate_functions;
-pub(crate) use updates::run_batch;
+pub(crate) use strict_reads::read_strictly;
+pub(crate) use updates::{LONG_RUN, run_batch};

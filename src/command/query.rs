@@ -11,13 +11,19 @@ use crate::handler::{CurrentValue, UpdateContext};
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 
+use super::batch::ReplyKind;
 use super::catalog::spec::CommandSpec;
 use super::context::{Context, Flow};
+use super::strict_reads;
 use super::updates::{Kind, Place, Route, route};
 
 impl Context<'_> {
     /// Serves a query whose keys are the arguments at `positions`; `slot` is that of the first.
     pub(super) fn query(&mut self, spec: &CommandSpec, slot: Slot, args: &[&[u8]], positions: &[usize]) -> Flow {
+        if self.batch.is_strict {
+            let is_brief = positions.len() == 1 && self.may_forward_query(slot);
+            return strict_reads::serve(self, positions, ReplyKind::Query, is_brief);
+        }
         let keys: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
         let slots: SmallVec<[Slot; 4]> =
             std::iter::once(slot).chain(keys[1..].iter().map(|key| Slot::of_key(key))).collect();

@@ -37,6 +37,7 @@ use crate::version::Version;
 
 use cluster::idle_nodes::IdleNodes;
 use ledger::delivered::Delivered;
+use reads::checks::Checks;
 use reads::read_sampler::ReadSampler;
 use reads::unconfirmed_slots::UnconfirmedSlots;
 use writes::contended_slots::ContendedSlots;
@@ -55,6 +56,7 @@ pub(crate) use ledger::floors::run as trim_ledger;
 pub(crate) use ledger::serve::serve as serve_ledger;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
+pub(crate) use reads::strict::StrictReads;
 pub(crate) use reads::unconfirmed_slots::run as confirm_slots;
 pub(crate) use throttle::{Cost, pass as pass_throttle, run as run_throttle};
 pub use update::transaction::TransactionError;
@@ -81,6 +83,7 @@ pub struct ConsistentHashingKvStore {
     stamp_lock: Mutex<InFlightWrites>,
     /// The next group of single writes, which leave as one batch.
     next_group: Mutex<WriteGroup>,
+    checks: Checks,
     /// Operations on keys of which this node is no replica.
     forwarded: AtomicU64,
     /// Keys that were read from one replica and are to be compared on all.
@@ -109,6 +112,7 @@ impl ConsistentHashingKvStore {
             peers,
             stamp_lock: Mutex::default(),
             next_group: Mutex::default(),
+            checks: Checks::default(),
             forwarded: AtomicU64::new(0),
             idle_nodes: IdleNodes::new(config.nodes.len()),
             indeterminate_keys: IndeterminateKeys::default(),

@@ -62,6 +62,7 @@ impl Node {
             PeerRequest::Removal(request) => removals::serve(self, request, now).encode(out),
             PeerRequest::ReadMany(keys) => replica.read_many(&[], &keys, now, out),
             PeerRequest::ReadBrief { marks, keys } => replica.read_brief(from, marks, &keys, now, out),
+            PeerRequest::Check(entries) => replica.check(entries, now).encode(out),
             PeerRequest::Watermark(watermark) => {
                 replica.note_watermark(from, watermark, now);
                 PeerReply::Ok.encode(out);

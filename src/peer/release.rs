@@ -23,6 +23,8 @@
 //! | captures | CAPTURE is refused, so a backup is not of one moment, and no export follows the cluster | `command/capture/commands.rs` |
 //! | the request for a frequency | OBJECT FREQ at other nodes leaves out its reads | `command/key/objects.rs` |
 //! | groups of several keys in one round, and assignments | such groups take two rounds, and proposers are fixed | `coordinator/update/one_round/computation.rs`, `coordinator/update/assigner.rs` |
+//! | checks of versions, and reads that count an undecided write | it sends its values, and such a write is waited for | `coordinator/reads/checks.rs`, `replica/requests/reads.rs` |
+//! | a ledger for MSET and DEL | they write key by key | `command/key/several_writes.rs` |
 //! | the backlog | a replica that is behind gets a large value whole, within an update or a fetch | `replica/peers/releases.rs`, `node/repair/large_values/mod.rs` |
 //! | the states of changed keys | it is sent only their names | `command/client/remote_tracking.rs` |
 //! | ids of clients that name their node | CLIENT UNBLOCK and REDIRECT do not reach its clients from other nodes | `command/client/view.rs` |

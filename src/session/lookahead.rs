@@ -4,6 +4,7 @@ use bytes::BytesMut;
 
 use super::buffers;
 use crate::codec::{DecodeLimits, ProtocolError, Request, RequestDecoder, Requests};
+use crate::command::LONG_RUN;
 use crate::database;
 use crate::ring::Slot;
 use crate::store::{LocalKvStore, PREFETCH_KEYS_MAX};
@@ -81,6 +82,16 @@ impl Lookahead {
     /// A request of the batch, whether it was served or not.
     pub(super) fn at(&self, position: usize) -> Option<Request<'_>> {
         self.batch.get(position)
+    }
+
+    /// Whether requests follow the current one. For a connection that `is_strict` they count only if another command is among
+    /// the next ones: a run costs less in a batch of its own.
+    #[cold]
+    pub(super) fn goes_on(&self, is_strict: bool) -> bool {
+        let mut names = (self.next..).map_while(|position| self.at(position)).map(|request| request.arg(0));
+        names
+            .next()
+            .is_some_and(|first| names.take(LONG_RUN).any(|name| !is_strict || !name.eq_ignore_ascii_case(first)))
     }
 
     /// Moves on to the next request.

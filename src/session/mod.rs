@@ -280,6 +280,7 @@ impl Session {
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }
+        self.batch.is_strict = self.state.is_strict();
         self.batch.share_with(self.server.coordinator.throttle.waiting());
         let mut end = self.dispatch_batch(now);
         let has_pending = self.batch.has_pending();
@@ -454,7 +455,7 @@ impl Session {
                 Flow::Barrier => {
                     self.resume_at = Some(from);
                     // Further commands would wait with it, so it may be worth an update of its own.
-                    if self.requests.at(self.requests.position() + 1).is_some() && self.batch.note_that_it_goes_on() {
+                    if self.requests.goes_on(self.batch.is_strict) && self.batch.note_that_it_goes_on() {
                         continue;
                     }
                     break BatchEnd::Continue;

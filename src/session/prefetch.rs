@@ -21,7 +21,7 @@ use smallvec::smallvec;
 use tokio::time::Instant;
 
 use crate::command::catalog::spec::Flags;
-use crate::coordinator::{ConsistentHashingKvStore, Cost, Operation, pass_throttle};
+use crate::coordinator::{ConsistentHashingKvStore, Cost, Operation, StrictReads, pass_throttle};
 use crate::store::PrefetchedKey;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
@@ -145,6 +145,9 @@ impl Session {
         };
         let outcome = if decide_to_coalesce(coordinator, quorum, &operation) {
             coordinator.submit(operation).await
+        } else if batch.is_strict && operation.is_read() {
+            let mut reads = StrictReads::new(coordinator, quorum, std::slice::from_ref(&operation));
+            reads.read(false, now).await.swap_remove(0)
         } else {
             speculative_retry.set_start(began);
             coordinator.start_with(quorum, smallvec![operation], now).wait_one(speculative_retry).await
@@ -152,12 +155,13 @@ impl Session {
         batch.finish_single(&outcome);
     }
 
-    /// Whether this node can most likely serve the next request alone, if the client repeats its last command.
+    /// Whether this node can most likely serve the next request from its own copy, if the client repeats its last command.
     #[inline]
     pub(super) fn is_likely_served_here(&self) -> bool {
         let (coordinator, last) = (&self.server.coordinator, self.batch.timer.current());
         let may_serve = |slot| {
-            coordinator.may_read_local(self.state.quorum, slot)
+            (coordinator.may_read_local(self.state.quorum, slot)
+                || self.batch.is_strict && coordinator.is_replica(slot))
                 && (!last.flags.contains(Flags::WRITE) || coordinator.is_only_replica(slot))
         };
         self.state.peer.is_none()

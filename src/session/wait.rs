@@ -29,9 +29,17 @@ impl Session {
             Some(ticket) => (ticket, began, now),
             None => Box::pin(pass_throttle(coordinator, cost)).await,
         };
-        let pending = (!operations.is_empty()).then(|| coordinator.start_with(quorum, operations, now));
+        let is_strict = batch.is_strict;
+        let (strict_reads, pending) = match operations.first() {
+            Some(first) if is_strict && first.is_read() => (Some(operations), None),
+            Some(_) => (None, Some(coordinator.start_with(quorum, operations, now))),
+            None => (None, None),
+        };
         speculative_retry.set_start(began);
         let operation_outcomes = async {
+            if let Some(reads) = &strict_reads {
+                return Box::pin(command::read_strictly(server, batch, quorum, reads, now)).await;
+            }
             let outcomes = match pending {
                 Some(pending) => pending.wait_with(speculative_retry).await,
                 None => Outcomes::new(),
@@ -54,10 +62,12 @@ impl Session {
         let (outcomes, updated) = match (updates.is_empty(), updates_wait) {
             (true, _) => (operation_outcomes.await, Vec::new()),
             (false, true) => {
-                Box::pin(async { (operation_outcomes.await, command::run_batch(server, updates).await) }).await
+                Box::pin(async { (operation_outcomes.await, command::run_batch(server, updates, is_strict).await) })
+                    .await
             }
             (false, false) => {
-                Box::pin(async { tokio::join!(operation_outcomes, command::run_batch(server, updates)) }).await
+                Box::pin(async { tokio::join!(operation_outcomes, command::run_batch(server, updates, is_strict)) })
+                    .await
             }
         };
         if !updated_slots.is_empty() {

@@ -71,6 +71,13 @@ impl Quorum {
         self.replicas > 1 && 2 * self.write > self.replicas
     }
 
+    /// Whether a client that has chosen this quorum is *strict*: its commands on keys are strictly serializable.
+    #[inline]
+    #[must_use]
+    pub fn is_strict(self, configured: Self) -> bool {
+        self.read > 1 && self.read + configured.write > self.replicas && configured.keeps_ledgers()
+    }
+
     /// For a read that has to see each update acknowledged before it, whichever node proposed it: an update is on the
     /// `configured` W, so among so many replicas is one that has it.
     #[must_use]

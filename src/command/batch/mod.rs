@@ -25,6 +25,7 @@ use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, Update,
     WrittenSlots,
 };
+use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
 use crate::ring::Slot;
 use crate::store::{LARGE_BYTES, StoredRecord};
@@ -83,6 +84,9 @@ pub struct RequestBatch {
     pub(crate) checks_writes: bool,
     /// Whether the plain writes of some slots had to be updates when the batch began.
     pub(crate) has_contended_slots: bool,
+    /// Whether its connection is strict. Then each command has to follow all before it, except within a run. So its operations
+    /// are reads, or a run of plain writes, and its updates come after them.
+    pub(crate) is_strict: bool,
     /// Whether its reply becomes an element of the reply to EXEC, among which no message may stand.
     pub(crate) is_within_exec: bool,
     /// Set once a tracking client has sent a write or a script.
@@ -114,8 +118,10 @@ pub struct RequestBatch {
     /// Whether the request that is being dispatched has them.
     pub(super) is_qualified: bool,
     /// Queries whose keys are among the reads, and then their replies.
-    queries: Vec<Update>,
+    pub(super) queries: Vec<Update>,
     query_replies: VecDeque<EncodedReply>,
+    /// The reads behind the first run of a strict batch, each with the position of its pending reply.
+    repeatable: Vec<(usize, Update)>,
     /// Messages that were sent to other nodes, whose subscribers are still to be counted.
     publishes: Vec<PendingPublish>,
     /// The numbers of subscribers that have got these messages.
@@ -194,7 +200,10 @@ impl RequestBatch {
 
     /// Whether everything that the connection has written before has been sent, so that a message may follow.
     pub(crate) fn may_publish(&self) -> bool {
-        self.write_slots.is_empty() && self.updates.is_empty() && self.publishes.len() < OPERATIONS_MAX
+        self.write_slots.is_empty()
+            && (!self.is_strict || self.read_slots.is_empty())
+            && self.updates.is_empty()
+            && self.publishes.len() < OPERATIONS_MAX
     }
 
     /// Adds the reply to a message that was sent to other nodes.
@@ -286,12 +295,25 @@ impl RequestBatch {
     /// Whether this batch writes or updates `slot`. A read of the slot has to wait for that, unless a write of the
     /// batch answers it.
     pub(crate) fn has_write_of(&self, slot: Slot) -> bool {
-        self.write_slots.contains(&slot) || self.has_update_of(slot)
+        self.has_writes() && (self.is_strict || self.write_slots.contains(&slot)) || self.has_update_of(slot)
     }
 
     /// Whether this batch reads or updates `slot`. A write of the slot has to wait for that.
     pub(crate) fn has_read_of(&self, slot: Slot) -> bool {
-        self.read_slots.contains(&slot) || self.has_update_of(slot)
+        self.is_strict && !self.continues_run() || self.read_slots.contains(&slot) || self.has_update_of(slot)
+    }
+
+    /// Whether all operations so far are of the command that is being dispatched, and may go side by side with it.
+    #[inline(never)]
+    pub(crate) fn continues_run(&self) -> bool {
+        let is_same = |last: &PendingReply| last.command == self.timer.current().id;
+        self.operations.is_empty() || self.repeatable.is_empty() && self.replies.last().is_some_and(is_same)
+    }
+
+    /// Whether updates keep their order with operations of other slots.
+    #[inline]
+    fn orders_all_slots(&self) -> bool {
+        self.is_strict && !is_on(Mutation::OperationsGoSideBySide)
     }
 
     /// What this batch holds of these slots, or of any if they are not known.
@@ -302,7 +324,9 @@ impl RequestBatch {
             writes: !self.write_slots.is_empty(),
             updates: !self.updates.is_empty(),
         };
-        let Some(slots) = (any != Earlier::default()).then(slots).flatten() else { return any };
+        let Some(slots) = (any != Earlier::default() && !self.orders_all_slots()).then(slots).flatten() else {
+            return any;
+        };
         let meets = |known: &[Slot]| !known.is_empty() && slots.as_ref().iter().any(|slot| known.contains(slot));
         Earlier {
             reads: meets(&self.read_slots),
@@ -319,7 +343,9 @@ impl RequestBatch {
     /// Notes that the pipeline goes on behind a command that has to wait. Returns whether that may change its route.
     #[cold]
     pub(crate) fn note_that_it_goes_on(&mut self) -> bool {
-        !self.updates.is_empty() && !std::mem::replace(&mut self.order.goes_on, true)
+        (self.is_strict || !self.updates.is_empty())
+            && self.has_pending()
+            && !std::mem::replace(&mut self.order.goes_on, true)
     }
 
     /// Counts an update whose reply may be large, like a read. Returns whether another one fits.
@@ -331,7 +357,8 @@ impl RequestBatch {
     /// Whether this batch may update `slot`. Commands that depend on the result have to wait for it.
     #[inline]
     pub(crate) fn has_update_of(&self, slot: Slot) -> bool {
-        !self.updated_slots.is_empty() && (self.order.is_open || self.updated_slots.contains(&slot))
+        !self.updated_slots.is_empty()
+            && (self.order.is_open || self.orders_all_slots() || self.updated_slots.contains(&slot))
     }
 
     /// Whether the batch has no replies and no operations yet.
@@ -388,6 +415,7 @@ impl RequestBatch {
         }
         self.read_slots.clear();
         self.write_slots.drain(..).for_each(|slot| self.written_slots.insert(slot));
+        self.order.goes_on = false;
         self.operations.pop()
     }
 

@@ -1,7 +1,8 @@
-//! The queries of a batch: commands whose replies a handler makes from what was read.
+//! The queries of a batch: commands whose replies a handler makes from what was read. Also the reads that are repeated as updates.
 
-use super::{EncodedReply, ReplyKind, RequestBatch, take_outcomes};
+use super::{EncodedReply, PendingReply, ReplyKind, RequestBatch, take_outcomes};
 use crate::coordinator::{Outcome, Update, UpdateEngine};
+use crate::peer::UpdateResult;
 use crate::ring::Slot;
 use crate::topology::Quorum;
 
@@ -27,6 +28,41 @@ impl RequestBatch {
             (reply.kind == ReplyKind::Query).then_some(own)
         });
         let queries = std::mem::take(&mut self.queries).into_iter().zip(read).collect();
-        self.query_replies = engine.answer_queries(quorum, queries).await.into_iter().map(EncodedReply::from).collect();
+        let results = engine.answer_queries(quorum, queries).await;
+        self.add_query_replies(results);
+    }
+
+    pub(crate) fn add_query_replies(&mut self, results: Vec<UpdateResult>) {
+        self.query_replies.extend(results.into_iter().map(EncodedReply::from));
+    }
+
+    /// Keeps the command of the next pending reply, which reads, in case it has to be repeated.
+    pub(crate) fn push_repeatable(&mut self, command: Update) {
+        self.repeatable.push((self.replies.len(), command));
+    }
+
+    pub(crate) fn has_repeatable(&self) -> bool {
+        !self.repeatable.is_empty()
+    }
+
+    /// Takes the commands that have to be repeated if the key of the read at this position is the first that has `changed`.
+    /// Their replies are those of queries from now on, which the caller adds.
+    pub(crate) fn take_repeated(&mut self, changed: Option<usize>) -> Vec<Update> {
+        let repeatable = std::mem::take(&mut self.repeatable);
+        let Some(changed) = changed else { return Vec::new() };
+        let mut reads = 0;
+        let is_before = |reply: &&PendingReply| {
+            reads += reply.operations;
+            reads <= changed
+        };
+        let valid = self.replies.iter().take_while(is_before).count();
+        let mut repeated = Vec::new();
+        for (reply, command) in repeatable.into_iter().filter(|(reply, _)| *reply >= valid) {
+            if std::mem::replace(&mut self.replies[reply].kind, ReplyKind::Query) == ReplyKind::Query {
+                self.query_replies.pop_back();
+            }
+            repeated.push(command);
+        }
+        repeated
     }
 }

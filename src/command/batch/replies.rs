@@ -1,11 +1,13 @@
 //! Replies that are made from the outcomes of operations.
 
-use crate::codec::Protocol;
+use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::CommandId;
+use crate::command::collections::replies::check_reply_bytes;
 use crate::command::key::read_query::{self, ReadQuery};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::store::LARGE_BYTES;
+use crate::value::Value;
 
 use super::multi_key::{MultiKeyResult, PartialReply};
 use super::quorum_errors::FirstQuorumError;
@@ -16,6 +18,8 @@ use super::reply_writer::{LargeValue, push_large};
 pub(crate) enum ReplyKind {
     /// The reply to this query, from the outcome of one read.
     Read(ReadQuery),
+    /// The strings that its reads have found, as an array.
+    Strings,
     /// The number of reads that found a live record, plus the count in `RequestBatch::multi_key`.
     Existing,
     /// The number of deleted live records, by writes and by updates, plus the count in `RequestBatch::multi_key`.
@@ -74,17 +78,11 @@ pub(super) fn render(
 ) {
     multi_key.count += pending.counted;
     match pending.kind {
-        ReplyKind::Read(query) => match outcomes.first() {
-            Some(Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(value)), .. })))
-                if query.wants_string()
-                    && value.as_ref().as_string().is_some_and(|string| string.len() >= LARGE_BYTES) =>
-            {
-                push_large(out, large, value.clone());
-            }
-            Some(Outcome::Read(found)) => reply_from_quorum(query, found.as_ref(), pending.protocol, out),
-            Some(Outcome::Failed(error)) => quorum_error.append(out, &error.clone().into()),
-            Some(Outcome::Written(_)) | None => unreachable!("a read ends as a read"),
-        },
+        ReplyKind::Read(_) | ReplyKind::Strings if let Some(error) = first_failure(outcomes) => {
+            quorum_error.append(out, &error.clone().into());
+        }
+        ReplyKind::Read(query) => render_read(query, &outcomes[0], pending.protocol, out, large),
+        ReplyKind::Strings => render_strings(outcomes, pending.protocol, out, large),
         ReplyKind::Existing => {
             multi_key.add(PartialReply::Existing, outcomes);
             multi_key.reply_count(out, quorum_error);
@@ -101,6 +99,43 @@ pub(super) fn render(
         ReplyKind::Updated | ReplyKind::Query | ReplyKind::Published | ReplyKind::Group { .. } => {
             unreachable!("neither an update nor a message is an outcome, and wholes do not nest")
         }
+    }
+}
+
+#[inline]
+fn render_read(
+    query: ReadQuery,
+    outcome: &Outcome,
+    protocol: Protocol,
+    out: &mut Vec<u8>,
+    large: &mut Vec<LargeValue>,
+) {
+    match outcome {
+        Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(Value::String(string))), .. }))
+            if query.wants_string() && string.len() < LARGE_BYTES =>
+        {
+            reply::bulk(out, string);
+        }
+        Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(value)), .. }))
+            if query.wants_string() && value.as_ref().as_string().is_some_and(|string| string.len() >= LARGE_BYTES) =>
+        {
+            push_large(out, large, value.clone());
+        }
+        Outcome::Read(found) => reply_from_quorum(query, found.as_ref(), protocol, out),
+        Outcome::Failed(_) | Outcome::Written(_) => unreachable!("the read has succeeded"),
+    }
+}
+
+/// Large strings are not copied, so only the others count toward the limit of a reply.
+#[inline(never)]
+fn render_strings(outcomes: &[Outcome], protocol: Protocol, out: &mut Vec<u8>, large: &mut Vec<LargeValue>) {
+    let sizes = outcomes.chunks(1).map(|outcome| ReadTotals::of(outcome).bytes);
+    if let Err(error) = check_reply_bytes(sizes.filter(|&bytes| bytes < LARGE_BYTES).sum()) {
+        return reply::error(out, &error.to_string());
+    }
+    reply::array(out, outcomes.len());
+    for outcome in outcomes {
+        render_read(ReadQuery::ValueOrNil, outcome, protocol, out, large);
     }
 }
 

@@ -23,6 +23,8 @@ pub(crate) struct BlockingCommand {
     /// `None` waits for ever. Zero is for a read of streams without BLOCK.
     pub(super) timeout: Option<Duration>,
     pub(super) protocol: Protocol,
+    /// Whether its connection is strict.
+    pub(super) is_strict: bool,
 }
 
 impl PartialEq for BlockingCommand {
@@ -50,7 +52,7 @@ impl BlockingCommand {
         let keys = Some(first..first + 1 + positions.len()).filter(|keys| keys.end < args.len())?;
         // They are kept for long, and their buffer is not.
         let words = args.into_iter().map(Bytes::copy_from_slice).collect();
-        Some(Self { spec, blocking, words, keys, timeout, protocol })
+        Some(Self { spec, blocking, words, keys, timeout, protocol, is_strict: false })
     }
 
     /// Whether it reads all of its streams, and has an ID for each. Any other command pops from one of its keys.
@@ -81,6 +83,11 @@ impl BlockingCommand {
     /// Whether it reads streams that no node has all. Then each is read alone, so that none has to travel.
     pub(super) fn is_divided(&self, coordinator: &ConsistentHashingKvStore) -> bool {
         self.reads_streams() && !coordinator.have_same_replicas(self.slots())
+    }
+
+    /// Whether it reads several streams, and has to find them as they are at one moment.
+    pub(super) fn needs_one_moment(&self) -> bool {
+        self.is_strict && self.reads_streams() && self.keys.len() > 1
     }
 
     /// The slots that it may change.

@@ -44,7 +44,10 @@ impl Context<'_> {
             None => self.update(spec).expect("a blocking command has a handler"),
             // The replies before it must not wait with it.
             Some(_) if !self.batch.is_empty() => Ok(Flow::Barrier),
-            Some(command) => Ok(Flow::Block(Box::new(command))),
+            Some(mut command) => {
+                command.is_strict = self.batch.is_strict;
+                Ok(Flow::Block(Box::new(command)))
+            }
         }
     }
 }

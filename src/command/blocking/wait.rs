@@ -14,7 +14,7 @@ use crate::command::client::pause::PauseScope;
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::command::{acl, parse_update, updates};
-use crate::coordinator::Outcome;
+use crate::coordinator::{Operation, OperationKind, Outcome, StrictReads};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 use crate::topology::Quorum;
@@ -79,7 +79,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     if !command.waits() {
         return Some(
-            divided::read(server, quorum, &command).await.into_reply().unwrap_or_else(|| nil(command.protocol)),
+            read_streams(server, quorum, &command).await.into_reply().unwrap_or_else(|| nil(command.protocol)),
         );
     }
     if let Some(reply) = try_first(server, quorum, &mut command).await {
@@ -109,6 +109,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 Some(Attempt::Found(reply)) => (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply)),
                 Some(Attempt::Nothing) => continue,
                 Some(Attempt::Unknown(reply)) => return Some(reply),
+                None if command.needs_one_moment() => (position, read_streams(server, quorum, command).await),
                 // A key of another type is no reason to stop waiting for the others.
                 _ => (position, attempt(server, quorum, command, command.for_key(position)).await),
             };
@@ -174,12 +175,34 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
             command.words[id] = strings_of(&reply).first().map_or("0-0".into(), |id| Bytes::copy_from_slice(id));
         }
     }
-    let outcome = match command.reads_streams() {
-        true if command.is_divided(&server.coordinator) => divided::read(server, quorum, command).await,
-        true => attempt(server, quorum, command, command.words.clone()).await,
-        false => return None,
-    };
-    outcome.into_reply()
+    if command.reads_streams() { read_streams(server, quorum, command).await.into_reply() } else { None }
+}
+
+/// Carries out XREAD or XREADGROUP without waiting. For one moment it takes an update, unless the streams stay unchanged.
+async fn read_streams(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Attempt {
+    let read = Box::pin(async {
+        match command.is_divided(&server.coordinator) {
+            true => divided::read(server, quorum, command).await,
+            false => attempt(server, quorum, command, command.words.clone()).await,
+        }
+    });
+    if !command.needs_one_moment() {
+        return read.await;
+    } else if !command.writes() {
+        let brief =
+            |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
+        let keys: Vec<_> = command.words[command.keys.clone()].iter().map(brief).collect();
+        let mut reads = StrictReads::new(&server.coordinator, quorum, &keys);
+        let before = reads.read(false, server.replica.wall.now()).await;
+        let outcome = read.await;
+        if reads.first_change(&before).await.is_none() {
+            return outcome;
+        }
+    }
+    match parse_update(command.words.clone(), command.protocol) {
+        Ok(update) => updates::run(server, update).await.into(),
+        Err(error) => Attempt::NotDone(reply::encoded_error(&error).into()),
+    }
 }
 
 /// Whether this node keeps a key, and has no value for it.

@@ -103,6 +103,12 @@ impl SessionState {
         }
     }
 
+    /// Whether its commands on keys are strictly serializable.
+    #[inline]
+    pub(crate) fn is_strict(&self) -> bool {
+        self.quorum.read > 1 && self.chosen_quorum().is_strict(self.configured_quorum)
+    }
+
     /// The memory of the commands that wait for EXEC.
     #[inline]
     pub(crate) fn queued_bytes(&self) -> usize {

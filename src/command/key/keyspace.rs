@@ -9,6 +9,7 @@ use crate::command::batch::{PartialReply, ReplyKind};
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::strict_reads;
 use crate::command::updates::{self, Kind, Motive, Place, Route, WriteWay, route};
 use crate::record::Record;
 use crate::ring::Slot;
@@ -29,7 +30,9 @@ impl Context<'_> {
     pub(crate) fn read(&mut self, query: ReadQuery) -> Flow {
         let request = self.request;
         let slot = self.slot;
-        if self.batch.has_update_of(slot) {
+        if self.batch.is_strict {
+            return strict_reads::serve(self, &[1], ReplyKind::Read(query), query.is_brief());
+        } else if self.batch.has_update_of(slot) {
             return self.follow();
         }
         self.read_key(request, 1, slot, query);
@@ -46,7 +49,9 @@ impl Context<'_> {
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         let query = parse(&args, self.now)?;
         let slot = if argument == 1 { self.slot } else { Slot::of_key(args[argument]) };
-        if self.batch.has_update_of(slot) {
+        if self.batch.is_strict {
+            return Ok(strict_reads::serve(self, &[argument], ReplyKind::Read(query), query.is_brief()));
+        } else if self.batch.has_update_of(slot) {
             return Ok(if argument == 1 { self.follow() } else { Flow::Barrier });
         }
         self.read_key(request, argument, slot, query);
@@ -73,10 +78,18 @@ impl Context<'_> {
         }
     }
 
+    /// Serves MGET or EXISTS if the connection is strict.
+    fn read_all_strictly(&mut self, kind: ReplyKind) -> Option<Flow> {
+        (self.batch.is_strict && self.resume_at == 0).then(|| {
+            let positions: SmallVec<[usize; 16]> = (1..self.request.len()).collect();
+            strict_reads::serve(self, &positions, kind, kind == ReplyKind::Existing)
+        })
+    }
+
     /// MGET. If one key fails, the whole command fails, unless it has too many keys for one batch: then the error takes
     /// the place of that key's value.
     pub(crate) fn read_many(&mut self) -> Flow {
-        if let Some(flow) = snapshot_reads::read_many(self) {
+        if let Some(flow) = self.read_all_strictly(ReplyKind::Strings).or_else(|| snapshot_reads::read_many(self)) {
             return flow;
         }
         let (request, from) = (self.request, self.resume_at.max(1));
@@ -102,7 +115,8 @@ impl Context<'_> {
 
     /// EXISTS: the number of keys that have a value. A key that is given several times counts several times.
     pub(crate) fn count_existing(&mut self) -> Flow {
-        if let Some(flow) = snapshot_reads::count_existing(self) {
+        if let Some(flow) = self.read_all_strictly(ReplyKind::Existing).or_else(|| snapshot_reads::count_existing(self))
+        {
             return flow;
         }
         let (request, from) = (self.request, self.resume_at.max(1));

@@ -188,7 +188,7 @@ async fn serve_alone(
         }
     };
     if batch.has_pending() {
-        let replies = updates::run_batch(server, batch.take_updates().0).await;
+        let replies = updates::run_batch(server, batch.take_updates().0, false).await;
         batch.count_receivers(&server.coordinator).await;
         batch.finish(Outcomes::new(), replies);
     }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashSet, HashSetExt};
 use smallvec::SmallVec;
 
+use super::stages::Order;
 use crate::codec::split_array;
 use crate::coordinator::{Action, Traits, Update};
 use crate::peer::{Reason, UpdateResult};
@@ -58,7 +59,7 @@ fn keeps_to_one_key(update: &Update) -> bool {
     update.has_one_key() && !update.is_open()
 }
 
-fn is_push(update: &Update) -> bool {
+pub(super) fn is_push(update: &Update) -> bool {
     update.traits.contains(Traits::PUSH)
 }
 
@@ -83,8 +84,8 @@ fn have_different_keys(updates: &[Update]) -> bool {
 }
 
 /// For each update, the position of the first one of its chain.
-fn find_chains(updates: &[Update]) -> Vec<usize> {
-    if updates.iter().any(Update::is_open) {
+fn find_chains(updates: &[Update], order: Order) -> Vec<usize> {
+    if order == Order::Total || updates.iter().any(Update::is_open) {
         return vec![0; updates.len()];
     }
     // Each update points to an earlier one of its chain, and the first to itself.
@@ -107,8 +108,8 @@ fn find_chains(updates: &[Update]) -> Vec<usize> {
 
 impl Chains {
     /// Sorts updates into chains. They form series only if all nodes `know_series`.
-    pub(super) fn new(updates: Vec<Update>, know_series: bool) -> Self {
-        let (mut chains, mut numbers, results) = (Vec::new(), find_chains(&updates), vec![None; updates.len()]);
+    pub(super) fn new(updates: Vec<Update>, order: Order, know_series: bool) -> Self {
+        let (mut chains, mut numbers, results) = (Vec::new(), find_chains(&updates, order), vec![None; updates.len()]);
         for (position, update) in updates.into_iter().enumerate() {
             if numbers[position] == position {
                 numbers[position] = chains.len();
@@ -242,7 +243,8 @@ mod tests {
 
     /// The pieces that are sent together, step by step, if series of more than `members_max` are refused.
     fn steps(updates: &[&'static str], know_series: bool, members_max: usize) -> Vec<String> {
-        let (mut chains, mut steps) = (Chains::new(updates.iter().map(update).collect(), know_series), Vec::new());
+        let (mut chains, mut steps) =
+            (Chains::new(updates.iter().map(update).collect(), Order::ByKey, know_series), Vec::new());
         let names = |piece: &Update| -> Vec<String> {
             piece.members().iter().map(|member| String::from_utf8_lossy(&member.words()[0]).into_owned()).collect()
         };

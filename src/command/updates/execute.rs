@@ -9,10 +9,13 @@ use crate::command::client::own_writes::OwnWrites;
 use crate::command::metrics::ScriptTrace;
 use crate::command::server::Server;
 use crate::coordinator::{Cost, LocalResult, Traits, Update, UpdateEngine};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
+use crate::ring::Slot;
 use crate::time::UnixMs;
 
-use super::chains::{Chains, Step, are_independent};
+use super::chains::{Chains, Step, are_independent, is_push};
+use super::stages::{Order, stages};
 
 /// The client's reply.
 #[must_use]
@@ -61,9 +64,13 @@ fn take_trace(server: &Server, result: &mut UpdateResult) {
     }
 }
 
-/// As [`run_in_order`], for a client of this server.
-pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>) -> Vec<UpdateResult> {
-    let mut results = run_in_order(&server.updates, updates).await;
+/// As [`run_in_order`], for a client of this server. If that `is_strict`, the order holds across keys, except within a run.
+pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>, is_strict: bool) -> Vec<UpdateResult> {
+    let mut results = if is_strict && updates.len() > 1 && !is_on(Mutation::UpdatesGoSideBySide) {
+        Box::pin(run_in_stages(&server.updates, updates)).await
+    } else {
+        run_in_order(&server.updates, updates).await
+    };
     for result in &mut results {
         take_trace(server, result);
     }
@@ -103,13 +110,42 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
     if are_independent(&updates) {
         return engine.update(updates).await;
     }
-    let replica = &engine.coordinator.replica;
-    let mut chains = Chains::new(updates, !replica.topology.is_unreplicated());
+    Box::pin(run_chains(engine, updates, Order::ByKey)).await
+}
+
+async fn run_in_stages(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
+    let stages =
+        stages(&updates, |updates| engine.coordinator.have_same_replicas(updates.iter().flat_map(Update::slots)));
+    let mut results = Vec::with_capacity(updates.len());
+    let mut updates = updates.into_iter();
+    let mut written = Vec::new();
+    for (len, order) in stages {
+        let stage: Vec<_> = updates.by_ref().take(len).collect();
+        if stage.iter().any(is_push) {
+            wait_before_push(engine, std::mem::take(&mut written)).await;
+        }
+        written.extend(stage.iter().filter(|update| !is_push(update)).flat_map(Update::slots));
+        results.extend(match order {
+            Order::ByKey => run_in_order(engine, stage).await,
+            Order::Total => run_chains(engine, stage, order).await,
+        });
+    }
+    results
+}
+
+/// Lets what was written to these slots reach all replicas, for those who pop an element and then read one replica.
+async fn wait_before_push(engine: &UpdateEngine, slots: Vec<Slot>) {
+    let quorum = engine.coordinator.quorum();
+    if !slots.is_empty() && quorum.replicas > 1 && !quorum.is_strict(quorum) {
+        Box::pin(engine.coordinator.wait_for_updates(slots)).await;
+    }
+}
+
+async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Order) -> Vec<UpdateResult> {
+    let mut chains = Chains::new(updates, order, !engine.coordinator.replica.topology.is_unreplicated());
     loop {
         let Step { awaited, pieces } = chains.next_step();
-        if !awaited.is_empty() && !replica.topology.is_unreplicated() {
-            Box::pin(engine.coordinator.wait_for_updates(awaited)).await;
-        }
+        wait_before_push(engine, awaited).await;
         let results = match <[Update; 1]>::try_from(pieces) {
             Ok([only]) => vec![Box::pin(run_in_cluster(engine, only)).await],
             Err(none) if none.is_empty() => return chains.into_results(),

@@ -12,6 +12,7 @@ mod handler;
 mod plain_writes;
 mod route;
 mod serve;
+mod stages;
 
 pub(super) use call::call;
 pub(crate) use execute::run_batch;
@@ -22,3 +23,4 @@ pub use executor::{Commands, parse_update};
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
 pub(super) use plain_writes::{Motive, WriteWay, write_way};
 pub(super) use route::{Earlier, Kind, Place, Route, route};
+pub(crate) use stages::LONG_RUN;

@@ -48,7 +48,10 @@ pub(in crate::command) fn write_way(
         Motive::Events | Motive::SeveralKeys => connection.write >= cluster.update_quorum() || can_update(),
         // No other write can keep a write from its first ack.
         Motive::Contention => connection.write > 1 && connection.write == cluster.write && can_update(),
-        Motive::Pipeline => connection == cluster && can_update(),
+        Motive::Pipeline => {
+            (connection == cluster || connection.write == cluster.write && connection.is_strict(cluster))
+                && can_update()
+        }
     };
     match motive {
         _ if !is_update => WriteWay::Plain,

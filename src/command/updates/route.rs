@@ -3,6 +3,7 @@
 //! Commands of one connection that have a key in common take effect in order. A batch keeps that order in these ways: its
 //! updates are ordered among each other (`chains.rs`), they may wait for its reads and plain writes, a read or a plain write
 //! that follows an update may become one, and all else waits for the next batch.
+//! For a strict connection, all commands count as having a key in common.
 
 use crate::mutation::{Mutation, is_on};
 

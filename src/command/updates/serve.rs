@@ -126,17 +126,22 @@ impl Context<'_> {
     /// it can travel with them, which saves a round trip for each such command of a pipeline.
     #[cold]
     pub(in crate::command) fn follow(&mut self) -> Flow {
-        let slot = self.slot;
+        self.follow_with(self.slot, &[1])
+    }
+
+    /// The same for the keys at `positions`, the first of which has `slot`. Only a strict connection has several.
+    pub(in crate::command) fn follow_with(&mut self, slot: Slot, positions: &[usize]) -> Flow {
         let spec = self.batch.timer.current();
         // An update does not know of a client's tracking.
         let may_follow = self.batch.order.goes_on
             && self.request.frame_len() <= FOLLOWER_BYTES_MAX
             && self.state.tracking().is_none()
             && !self.server.replica.topology.is_unreplicated()
-            && self.write_way(Motive::Pipeline, 1..2) == WriteWay::Update;
-        match route(Kind::Follower, Place::Cluster, self.batch.earlier(|| Some([slot]))) {
+            && self.write_way(Motive::Pipeline, positions.iter().copied()) == WriteWay::Update;
+        let kind = if self.batch.is_strict { Kind::Update } else { Kind::Follower };
+        match route(kind, Place::Cluster, self.batch.earlier(|| Some([slot]))) {
             route @ (Route::WithBatch | Route::AfterOperations) if may_follow => {
-                let flow = self.join_batch(self.to_update(spec, slot, &[1]), route);
+                let flow = self.join_batch(self.to_update(spec, slot, positions), route);
                 if spec.flags.contains(Flags::WRITE) { flow } else { self.count_large_reply() }
             }
             _ => Flow::Barrier,
@@ -153,6 +158,10 @@ impl Context<'_> {
         let slots = || (!update.is_open()).then(|| update.slots());
         let route = match (update.keys.is_empty(), self.server.replica.topology.is_unreplicated()) {
             (false, _) => self.route_of(update.slot, slots),
+            // A script without keys may publish.
+            (true, _) if !update.is_open() && self.batch.is_strict && matches!(update.action, Action::Script(_)) => {
+                route(Kind::Update, Place::Here, self.batch.earlier(slots))
+            }
             (true, _) if !update.is_open() => route(Kind::Update, Place::Nowhere, self.batch.earlier(slots)),
             (true, true) => route(Kind::Update, Place::Here, self.batch.earlier(slots)),
             (true, false) => route(Kind::Update, Place::Cluster, self.batch.earlier(slots)),

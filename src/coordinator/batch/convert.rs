@@ -6,7 +6,8 @@ use crate::coordinator::update::prepare::{PrepareOutcome, PrepareReply};
 use crate::coordinator::writes::write::{ReplacedRecord, WriteOutcome, WriteReply};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{LinkFault, PeerReply};
+use crate::peer::{LinkFault, PeerReply, ReadRecord, ReadValue};
+use crate::store::Lookup;
 
 pub(super) fn write_reply(reply: Result<PeerReply, LinkFault>) -> WriteReply {
     match reply {
@@ -131,5 +132,19 @@ pub(super) fn read_outcome(progress: ReadProgress) -> Outcome {
         ReadOutcome::NotWrittenBack { holders, reason } => {
             Outcome::Failed(QuorumError::NotWrittenBack { holders, needed: quorum.write, reason })
         }
+    }
+}
+
+/// The record that a lookup has found. A large value is shared, any other copied.
+#[inline]
+pub(in crate::coordinator) fn copy_record(lookup: Lookup<'_>) -> Option<ReadRecord> {
+    match lookup {
+        Lookup::Missing => None,
+        Lookup::Tombstone { version } => Some(ReadRecord { version, expires_at: None, value: None }),
+        Lookup::Live(record) => Some(ReadRecord {
+            version: record.version(),
+            expires_at: record.expires_at(),
+            value: record.to_value().map(ReadValue::Whole),
+        }),
     }
 }

@@ -162,7 +162,7 @@ impl Batch<'_> {
 
 impl ConsistentHashingKvStore {
     /// Whether `node` is eligible and to be asked before suspects and slow nodes.
-    pub(super) fn is_healthy(&self, node: NodeNumber, slot: Slot) -> bool {
+    pub(in crate::coordinator) fn is_healthy(&self, node: NodeNumber, slot: Slot) -> bool {
         self.is_eligible(node, slot)
             && self.peers.health(node) == Health::Alive
             && !self.replica.slow_nodes.contains(node)

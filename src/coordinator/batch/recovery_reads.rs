@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::Batch;
 use super::operation_state::Completion;
 use super::write_backs::{WriteBack, WriteBacks};
-use crate::coordinator::batch::convert::read_outcome;
+use crate::coordinator::batch::convert::{copy_record, read_outcome};
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::ledger::marks::{OpenWrite, mark};
@@ -13,9 +13,8 @@ use crate::coordinator::reads::read::{ReadAction, ReadReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Health, PeerRequest, ReadRecord, ReadValue};
+use crate::peer::{Health, PeerRequest};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::Lookup;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
@@ -164,18 +163,5 @@ impl ConsistentHashingKvStore {
             Ok(found) => found.map_or(ReadReply::Missing, ReadReply::Found),
             Err(_) => self.replica.accepted_version(slot, key, now).map_or(ReadReply::Undecided, ReadReply::Accepted),
         }
-    }
-}
-
-/// The record that a lookup has found. A large value is shared, any other copied.
-pub(super) fn copy_record(lookup: Lookup<'_>) -> Option<ReadRecord> {
-    match lookup {
-        Lookup::Missing => None,
-        Lookup::Tombstone { version } => Some(ReadRecord { version, expires_at: None, value: None }),
-        Lookup::Live(record) => Some(ReadRecord {
-            version: record.version(),
-            expires_at: record.expires_at(),
-            value: record.to_value().map(ReadValue::Whole),
-        }),
     }
 }

@@ -165,7 +165,7 @@ impl Batch<'_> {
 
 impl ConsistentHashingKvStore {
     fn prepare_local(&self, slot: Slot, key: &[u8], terms: (Version, bool, Option<Hlc>), now: UnixMs) -> PrepareReply {
-        match self.replica.prepare(slot, key, terms, now, super::recovery_reads::copy_record) {
+        match self.replica.prepare(slot, key, terms, now, super::convert::copy_record) {
             Ok(found) => PrepareReply::Granted(found),
             Err(refusal) => prepare_reply(Ok(refusal)),
         }

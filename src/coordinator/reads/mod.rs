@@ -1,10 +1,12 @@
 //! Reads: when replies are enough, which replicas are asked, and read repair.
 
+pub(super) mod checks;
 pub(super) mod counted_read;
 pub(super) mod read;
 mod read_repair;
 pub(super) mod read_sampler;
 pub(super) mod replica_choice;
 pub(super) mod speculative_retry;
+pub(super) mod strict;
 pub(super) mod unconfirmed_slots;
 mod whole_values;

@@ -87,7 +87,14 @@ impl UpdateEngine {
                 match self.replica.known_value(Slot::of_key(key), key, *version) {
                     Some(own) => *value = ReadValue::Whole(own),
                     None if may_forward && self.coordinator.supports_transaction(&query.slots()) => return Ok(None),
-                    None => *record = Some(self.coordinator.fetch_whole(key, *version).await?),
+                    None => {
+                        let fetched = self.coordinator.fetch_whole(key, *version).await?;
+                        // No quorum has shown a newer value.
+                        if fetched.version != *version && quorum.is_strict(self.coordinator.quorum()) {
+                            return Ok(None);
+                        }
+                        *record = Some(fetched);
+                    }
                 }
             }
             let now = self.replica.wall.now();

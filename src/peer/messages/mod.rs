@@ -4,6 +4,7 @@
 mod backlog_golden_tests;
 pub(super) mod backlog_request;
 pub(super) mod batched_writes;
+pub(super) mod checks;
 pub(super) mod conditional_writes;
 pub(super) mod digest;
 pub(super) mod disk_request;

@@ -101,6 +101,8 @@ pub enum PeerRequest<'a> {
         /// The keys.
         keys: Vec<&'a [u8]>,
     },
+    /// A coordinator asks whether keys have the versions that it has read itself: `RCHECK KEYS entries`, see `checks.rs`.
+    Check(&'a [u8]),
     /// The sender's watermark, sent before its requests and whenever a link is idle:
     /// `RMARK incarnation lowest-uncommitted blank|syncing|caught-up`. Every version of that incarnation below
     /// `lowest_uncommitted`, and every version of the sender's earlier incarnations, is committed.
@@ -252,10 +254,8 @@ impl<'a> PeerRequest<'a> {
             Self::Disk(request) => request.encode(out),
             Self::Removal(request) => request.encode(out),
             Self::Ledger(request) => request.encode(out),
-            Self::Membership(json) => {
-                out.extend_from_slice(b"*2\r\n$7\r\nRMEMBER\r\n");
-                reply::bulk(out, json);
-            }
+            Self::Membership(json) => encode_with_argument(b"*2\r\n$7\r\nRMEMBER\r\n", json, out),
+            Self::Check(entries) => encode_with_argument(b"*3\r\n$6\r\nRCHECK\r\n$4\r\nKEYS\r\n", entries, out),
             Self::ReadMany(keys) => encode_reads(&[], keys, out),
             Self::ReadBrief { marks, keys } => encode_reads(marks, keys, out),
             Self::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
@@ -363,6 +363,7 @@ impl<'a> PeerRequest<'a> {
             (b"RPICK", [slot, key, nodes]) => scan::parse_random_key([slot, key], nodes),
             (b"RGET", [key, b"HELD"]) => Ok(Self::ReadHeld { key }),
             (b"RFLUSH", [horizon, b"EVICTED"]) => Ok(Self::Evict { horizon: parse_version(horizon)? }),
+            (b"RCHECK", [b"KEYS", entries]) => Ok(Self::Check(entries)),
             (b"RMEMBER", [json]) => Ok(Self::Membership(json)),
             (b"RDISK", args) => DiskRequest::parse(args).map(Self::Disk),
             (b"RREMOVAL", args) => RemovalRequest::parse(args).map(Self::Removal),
@@ -461,6 +462,11 @@ fn encode_set_tail(version: Version, expires_at: Option<UnixMs>, out: &mut Vec<u
         out.extend_from_slice(b"$4\r\nPXAT\r\n");
         bulk_number(at.0, out);
     }
+}
+
+fn encode_with_argument(head: &[u8], argument: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(head);
+    reply::bulk(out, argument);
 }
 
 fn encode_versioned(head: &[u8], key: &[u8], version: Version, out: &mut Vec<u8>) {

@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 51] = [
+pub(super) const NAMES: [&str; 52] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -42,6 +42,7 @@ pub(super) const NAMES: [&str; 51] = [
     "RLEDGER",
     "RSTOP",
     "RBRIEF",
+    "RCHECK",
     "RVALUE",
     "RBACKLOG",
     "RBLOCK",

@@ -1,12 +1,13 @@
 //! Replies of a replica to its peers' reads, of one key or of many.
 
 use super::payloads::{Trees, encode_lookup};
-use crate::peer::{Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Summary};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{CheckedKey, Difference, Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Summary};
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{Lookup, PREFETCH_KEYS_MAX};
 use crate::time::UnixMs;
-use crate::version::Version;
+use crate::version::{Base, Version};
 
 impl Replica {
     /// Appends the reply to a read of one key by the peer `from` ([`PeerRequest::Read`](crate::peer::PeerRequest::Read)).
@@ -60,6 +61,45 @@ impl Replica {
         if let Some(large) = self.read((from, Slot::of_key(key)), key, Trees::SummarizedWithStrings, now, out) {
             large.encode(out);
         }
+    }
+
+    /// Compares keys, in their order, with what a peer has read from its own copies. Open writes that both hold are marked.
+    pub(crate) fn check(&self, entries: &[u8], now: UnixMs) -> PeerReply {
+        let Some(keys) = CheckedKey::decode_all(entries) else {
+            return PeerReply::Refused("ERR the entries of a check are malformed".to_owned());
+        };
+        let mut differences = Vec::new();
+        let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
+        for (chunk, keys) in keys.chunks(PREFETCH_KEYS_MAX).enumerate() {
+            self.store.prefetch(keys.iter().map(|checked| checked.key), &mut slots);
+            for ((&slot, &CheckedKey { key, state }), position) in
+                slots.iter().zip(keys).zip(chunk * PREFETCH_KEYS_MAX..)
+            {
+                let shown = self.checked_state(slot, key, now);
+                if shown != Some(state) && !is_on(Mutation::VersionIsNotChecked) {
+                    Difference { position, shown }.encode(&mut differences);
+                } else if !self.mark_if_open(slot, key, state.version) {
+                    Difference { position, shown: None }.encode(&mut differences);
+                }
+            }
+        }
+        PeerReply::Text(differences.into())
+    }
+
+    /// What a key holds, if this replica counts for a check of it.
+    #[inline]
+    pub(crate) fn checked_state(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<Base> {
+        let state = |lookup: Lookup<'_>| Base {
+            version: lookup.version().unwrap_or_default(),
+            is_live: lookup.live().is_some(),
+        };
+        self.may_serve_reads(slot).then(|| self.store.read_accepted(slot, key, now, state))?
+    }
+
+    /// Notes that W replicas have shown this version to a read. False if the read must not rely on it.
+    #[inline]
+    pub(crate) fn mark_if_open(&self, slot: Slot, key: &[u8], version: Version) -> bool {
+        !self.is_open_write(key, version) || is_on(Mutation::ReadLeavesNoMark) || self.mark(slot, key, version)
     }
 
     /// Appends the one reply to a read of several keys.

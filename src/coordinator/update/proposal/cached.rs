@@ -7,13 +7,31 @@ use bytes::Bytes;
 
 use super::{Effect, KeyState, Proposal, ProposalKey, Rewrite, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::Update;
 use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
 use crate::peer::{ReadValue, Summary};
 use crate::record::Record;
 use crate::value::ValueRef;
 use crate::version::Version;
 
+/// A series fetches no value of this size that its members would not fetch one by one.
+const SERIES_FETCH_BYTES: usize = 4 << 20;
+
 impl Proposal {
+    /// Whether it has a series that is better divided, because a large value would travel only to keep its members together.
+    pub(super) fn fetches_for_series(&self, context: &StepContext<'_>) -> bool {
+        let cluster = &context.cluster;
+        let is_missing = |key: &ProposalKey| {
+            matches!(&key.state, KeyState::Seen { prepared: PreparedKey { newest: Some(found), .. }, content: (None, _) }
+                if found.value.as_ref().is_some_and(|value| value.byte_len() >= SERIES_FETCH_BYTES)
+                    && !cluster.is_replica(key.slot)
+                    && context.host.known_value(key.slot, &key.name, found.version).is_none())
+        };
+        let is_distributed = |update: &Update| update.is_open() || !cluster.have_same_replicas(update.slots());
+        let is_loose = |update: &Update| is_distributed(update) && !update.members().iter().any(is_distributed);
+        self.keys.iter().any(is_missing) && self.updates.iter().any(|update| is_loose(&update.command))
+    }
+
     /// Whether values have to be fetched before its next attempt.
     pub(in crate::coordinator::update) fn has_values_to_fetch(&self) -> bool {
         self.keys.iter().any(|key| key.is_to_fetch)

@@ -368,6 +368,9 @@ impl Proposal {
     /// anything may rely on it. False: the attempt has ended.
     fn compute_values(&mut self, context: &mut StepContext<'_>, needed: usize) -> bool {
         let settles = self.settles();
+        if self.fetches_for_series(context) && self.divide(context) {
+            return self.end_attempt();
+        }
         self.keys.iter_mut().for_each(|key| key.find_value(context, settles));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return false;

@@ -1,0 +1,127 @@
+//! Has another replica check the versions that this node has read. The checks of all connections share their messages.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::coordinator::batch::message_builder::SHARED_BYTES_MAX;
+use crate::coordinator::silence::Silence;
+use crate::coordinator::writes::write_coalescer::gather;
+use crate::coordinator::{ConsistentHashingKvStore, Operation};
+use crate::peer::{CheckedKey, Difference, PeerMessage, PeerReply, PeerRequest};
+use crate::ring::{NodeNumber, Slot};
+use crate::time::UnixMs;
+
+/// For this long the order of the peers is kept.
+const RANKING_MS: u64 = 250;
+
+/// Round trips are compared in such steps. Peers in one step share the checks of the cluster evenly.
+const ROUND_TRIP_STEP: Duration = Duration::from_micros(500);
+
+/// The checks that have not left yet.
+#[derive(Default)]
+pub(in crate::coordinator) struct Checks(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The peers that can check, the quickest first.
+    ranking: Vec<NodeNumber>,
+    ranked_at: UnixMs,
+    groups: Vec<Group>,
+}
+
+/// The next message to one peer.
+struct Group {
+    to: NodeNumber,
+    entries: Vec<u8>,
+    count: usize,
+    /// The positions of each reader's keys.
+    waiters: Vec<(Range<usize>, oneshot::Sender<Vec<Difference>>)>,
+}
+
+/// The quickest healthy peer that keeps all these keys, provided that this node does, too.
+pub(super) fn choose_peer(
+    coordinator: &ConsistentHashingKvStore,
+    reads: &[Operation],
+    now: UnixMs,
+) -> Option<NodeNumber> {
+    let replica = &coordinator.replica;
+    let keeps_all = |node| match replica.topology.is_fully_replicated() {
+        // Looking up the slots would only miss the cache.
+        true => replica.topology.replicas(Slot::FIRST).contains(node),
+        false => reads.iter().all(|read| replica.topology.replicas(read.slot).contains(node)),
+    };
+    if !keeps_all(replica.number) {
+        return None;
+    }
+    let mut state = coordinator.checks.0.lock();
+    if now.0.abs_diff(state.ranked_at.0) >= RANKING_MS {
+        state.ranking = rank_peers(coordinator);
+        state.ranked_at = now;
+    }
+    state.ranking.iter().copied().find(|&node| keeps_all(node) && coordinator.is_healthy(node, reads[0].slot))
+}
+
+#[cold]
+fn rank_peers(ConsistentHashingKvStore { replica, peers, .. }: &ConsistentHashingKvStore) -> Vec<NodeNumber> {
+    if !replica.decides_doubts() {
+        return Vec::new();
+    }
+    let rank = |node| {
+        let steps = peers.status(node)?.round_trip.as_micros() / ROUND_TRIP_STEP.as_micros();
+        Some((steps, node < replica.number, node))
+    };
+    let mut ranks: Vec<_> =
+        replica.topology.numbers().filter(|&node| node != replica.number).filter_map(rank).collect();
+    ranks.sort_unstable();
+    ranks.into_iter().map(|(.., node)| node).collect()
+}
+
+/// Adds keys to the next check by a peer. The receiver gets their differences, or an error if that peer does not reply.
+pub(super) fn check<'k>(
+    coordinator: &Arc<ConsistentHashingKvStore>,
+    to: NodeNumber,
+    keys: impl Iterator<Item = CheckedKey<'k>>,
+) -> oneshot::Receiver<Vec<Difference>> {
+    let (waiter, differences) = oneshot::channel();
+    let groups = &mut coordinator.checks.0.lock().groups;
+    let open = groups.iter().rposition(|group| group.to == to && group.entries.len() < SHARED_BYTES_MAX);
+    let position = open.unwrap_or_else(|| {
+        tokio::spawn(send_next(Arc::clone(coordinator)));
+        groups.push(Group { to, entries: Vec::with_capacity(SHARED_BYTES_MAX / 8), count: 0, waiters: Vec::new() });
+        groups.len() - 1
+    });
+    let group = &mut groups[position];
+    let first = group.count;
+    keys.for_each(|key| {
+        key.encode(&mut group.entries);
+        group.count += 1;
+    });
+    group.waiters.push((first..group.count, waiter));
+    differences
+}
+
+/// Sends the oldest group once no more readers join it, and passes on the reply. Each group has started one such task.
+async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
+    gather(|| coordinator.checks.0.lock().groups[0].count).await;
+    let Group { to, entries, waiters, .. } = coordinator.checks.0.lock().groups.remove(0);
+    let mut message = PeerMessage::with_capacity(2 * entries.len());
+    message.push(&PeerRequest::Check(&entries));
+    let exchange = coordinator.peers.exchange(to, message);
+    coordinator.peers.send_now();
+    if let Some(response) = Silence(&coordinator).wait_for(to, exchange).await
+        && let [PeerReply::Text(reply)] = &response.replies[..]
+        && let Some(differences) = Difference::decode_all(reply)
+    {
+        for (positions, waiter) in waiters {
+            let own = differences.iter().filter(|difference| positions.contains(&difference.position));
+            let own =
+                own.map(|&Difference { position, shown }| Difference { position: position - positions.start, shown });
+            // The session may have ended.
+            drop(waiter.send(own.collect()));
+        }
+    }
+}
