@@ -207,6 +207,8 @@ pub enum Mutation {
     WatchMissesEarlierMember,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
+    /// A strict connection is told of a change as soon as one replica has stored it.
+    InvalidationOvertakesWrite,
     /// The updates of a strict connection keep their order only for each key.
     UpdatesGoSideBySide,
     /// The reads and plain writes of a strict connection keep their order only for each key.
@@ -392,6 +394,7 @@ impl Mutation {
         Self::PredictionIsNotConfirmed,
         Self::WatchMissesEarlierMember,
         Self::LaggingCopyIsRead,
+        Self::InvalidationOvertakesWrite,
         Self::UpdatesGoSideBySide,
         Self::OperationsGoSideBySide,
         Self::KeysAreReadOnce,

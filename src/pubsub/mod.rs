@@ -12,6 +12,7 @@
 //! confirmation reaches it. A publisher counts from when it sent the message, which is before the promise was made, so
 //! no clocks are compared and no announcement can be late.
 
+mod delayed;
 mod events;
 mod feed;
 mod followers;
@@ -49,6 +50,7 @@ pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery}
 pub use tracking::{Tracker, Tracking};
 pub use watchers::{Changed, Watchers};
 
+pub(crate) use delayed::StoredChange;
 pub(crate) use followers::{Follower, Outdated};
 pub(crate) use peer_counts::PeerCounts;
 

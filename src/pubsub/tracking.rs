@@ -19,11 +19,14 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::MessageFeed;
+use super::delayed::{DelayedChanges, StoredChange};
 use super::history::{History, Moment};
 use super::invalidation::{Redirect, invalidation};
 use super::key_use::{Accesses, KeyState, KeyUse};
 use crate::codec::Protocol;
 use crate::database::{Database, name_of};
+use crate::mutation::{Mutation, is_on};
+use crate::version::Version;
 
 /// The memory of the table. Beyond it, keys are invalidated although they have not changed.
 const TABLE_BYTES_MAX: usize = 64 << 20;
@@ -65,6 +68,10 @@ struct Table {
     bytes: usize,
     windows: HashMap<u64, Window>,
     history: History,
+    /// Whether the cluster's quorums are strict, and the trackers whose own are.
+    is_strict: bool,
+    strict: BTreeSet<u64>,
+    delayed: DelayedChanges,
 }
 
 /// What waits until the commands of a client have ended.
@@ -92,12 +99,55 @@ impl Tracking {
     pub(crate) fn remove(&self, client: u64) -> bool {
         let mut table = self.0.lock();
         table.broadcast.remove(&client);
+        table.strict.remove(&client);
         table.windows.remove(&client);
         let was_tracking = table.trackers.remove(&client).is_some();
         if table.trackers.is_empty() {
-            *table = Table::default();
+            *table = Table { delayed: std::mem::take(&mut table.delayed), ..Table::default() };
         }
         was_tracking
+    }
+
+    /// Notes whether a tracking client is strict.
+    pub(crate) fn set_strict(&self, client: u64, is_strict: bool) {
+        let mut table = self.0.lock();
+        if is_strict && table.trackers.contains_key(&client) {
+            table.strict.insert(client);
+        } else {
+            table.strict.remove(&client);
+        }
+    }
+
+    /// Notes whether the cluster's quorums are strict. A client that only listens does not learn of their changes.
+    pub(crate) fn set_all_strict(&self, is_strict: bool) {
+        self.0.lock().is_strict = is_strict;
+    }
+
+    /// Waits for changes that strict clients are to be told of, once [`Self::release`] is called.
+    pub(crate) async fn next_delayed(&self) -> Vec<StoredChange> {
+        let has_new = Arc::clone(&self.0.lock().delayed.has_new);
+        has_new.notified().await;
+        std::mem::take(&mut self.0.lock().delayed.new)
+    }
+
+    pub(crate) fn release(&self, change: &StoredChange) {
+        let mut table = self.0.lock();
+        for client in table.delayed.take(change) {
+            table.send(client, Some(name_of(&change.0)));
+        }
+    }
+
+    /// Tells a client of a write that was stored here before it has read the key, and that this read may have missed.
+    pub(crate) fn invalidate_when_readable(&self, client: u64, key: &[u8], version: Version) {
+        self.0.lock().tell(client, key, Some(version));
+    }
+
+    /// Invalidates at once those of these keys for which a client waits. It has written them, and must not find its old copies.
+    pub(crate) fn invalidate_delayed<'k>(&self, client: u64, keys: impl Iterator<Item = &'k Bytes>) {
+        let table = self.0.lock();
+        for key in keys.filter(|key| table.delayed.concerns(client, key)) {
+            table.send(client, Some(name_of(key)));
+        }
     }
 
     /// Notes that a client is about to read a key.
@@ -153,8 +203,9 @@ impl Tracking {
         let Some(Window { since, mut held, mut used, mut invalid, .. }) = table.windows.remove(&client) else { return };
         held.retain(|(key, state)| table.history.writer(key, || *state) != Some(client));
         used.retain(|key| table.history.has_news(client, key, since));
-        for key in held.iter().map(|(key, _)| key).chain(&used) {
-            if table.take_interest(client, name_of(key)) {
+        let held = held.iter().map(|(key, state)| (key, state.map(|state| state.version)));
+        for (key, version) in held.chain(used.iter().map(|key| (key, Some(Version::default())))) {
+            if table.take_interest(client, name_of(key)) && !table.delay(client, key, version) {
                 invalid.insert(key.slice_ref(name_of(key)));
             }
         }
@@ -193,7 +244,8 @@ impl Tracking {
             let is_spared =
                 writer == Some(client) || table.windows.get_mut(&client).is_some_and(|window| window.hold(key, *state));
             if !is_spared {
-                table.send(client, Some(name));
+                let version = table.is_strict(client).then(|| Some(state.as_ref()?.version)).flatten();
+                table.tell(client, key, version);
             } else if !table.broadcast.contains(&client) {
                 table.add_reader(client, name);
             }
@@ -283,6 +335,22 @@ impl Table {
                 Some(window) => window.invalid.extend([Bytes::copy_from_slice(name)]),
                 None => self.send(client, Some(name)),
             }
+        }
+    }
+
+    fn is_strict(&self, client: u64) -> bool {
+        (self.is_strict || self.strict.contains(&client)) && !is_on(Mutation::InvalidationOvertakesWrite)
+    }
+
+    /// Has a strict client told of a write later. Returns whether it will be.
+    fn delay(&mut self, client: u64, key: &[u8], version: Option<Version>) -> bool {
+        self.is_strict(client) && version.is_some_and(|version| self.delayed.add(client, key, version))
+    }
+
+    /// Tells a client of a change, which has a version if it was a write.
+    fn tell(&mut self, client: u64, key: &[u8], version: Option<Version>) {
+        if !self.delay(client, key, version) {
+            self.send(client, Some(name_of(key)));
         }
     }
 

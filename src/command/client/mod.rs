@@ -3,6 +3,7 @@
 pub(super) mod commands;
 pub(super) mod connection;
 pub(super) mod control;
+mod delayed_invalidations;
 mod filter;
 pub(super) mod kill_token;
 pub(super) mod monitor;

@@ -19,6 +19,7 @@ use crate::peer::{PeerMessage, PeerReply, Release, ServerRequest, TrackingReques
 use crate::pubsub::Changed;
 use crate::ring::{NodeNumber, Slot};
 
+use super::delayed_invalidations::release_when_readable;
 use super::redirect;
 
 /// Leases are renewed after this fraction of `request_timeout`, and last so many whole ones.
@@ -32,9 +33,9 @@ pub(super) fn is_informed(Server { replica, .. }: &Server) -> bool {
     replica.topology.is_fully_replicated() || !replica.store.observers().watchers.own_leases.lock().is_empty()
 }
 
-/// Watches the other nodes while that is needed, and serves this node's own watchers, until the future is dropped.
+/// Watches the other nodes while that is needed, serves this node's own watchers, and releases delayed invalidations, until the future is dropped.
 pub(crate) async fn track_remote_keys(server: Arc<Server>) {
-    tokio::join!(keep_watching(&server), report_changes(&server));
+    tokio::join!(keep_watching(&server), report_changes(&server), release_when_readable(&server.coordinator));
 }
 
 async fn keep_watching(server: &Server) {
@@ -45,6 +46,7 @@ async fn keep_watching(server: &Server) {
         let pause = replica.config.request_timeout() / RENEWAL_DIVISOR;
         let _ = timeout(pause, membership.until(|state| state.epoch > epoch)).await;
         observers.end_watchers(None, Instant::now());
+        observers.tracking.set_all_strict(replica.topology.quorum.is_strict(replica.topology.quorum));
         let has_moved = std::mem::replace(&mut epoch, membership.state().epoch) != epoch;
         let is_watching = {
             let mut leases = server.replica.store.observers().watchers.own_leases.lock();

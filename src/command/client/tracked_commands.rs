@@ -84,6 +84,13 @@ pub(crate) fn serve(
     }
     for key in read {
         tracking.add_reader(client.id, key);
+        // The read may go past this copy, which then does not change again.
+        if context.batch.is_strict
+            && server.replica.store.has_intents()
+            && let Err(withheld) = server.replica.store.read_decided(Slot::of_key(key), key, context.now, |_| ())
+        {
+            tracking.invalidate_when_readable(client.id, key, withheld);
+        }
     }
     let flow = if may_write {
         let wanted = has_report.then_some(if tracks_reads { Accesses::all() } else { Accesses::CHANGED });
@@ -159,4 +166,6 @@ pub(crate) fn settle_own_writes(server: &Server, client: &Client, batch: &mut Re
         tracking.invalidate_own(client.id, key);
     }
     tracking.close_window(client.id);
+    let changed = own.uses.iter().filter(|used| used.accesses.contains(Accesses::CHANGED));
+    tracking.invalidate_delayed(client.id, changed.map(|used| &used.key).chain(&own.unreported));
 }

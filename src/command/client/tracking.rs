@@ -79,6 +79,7 @@ fn begin(
     let mut subscriber = pubsub::take_subscriber(server, client, state);
     let (feed, prefixes, no_loop) = (Arc::clone(&subscriber.feed), options.prefixes.clone(), options.no_loop);
     server.replica.store.observers().add_tracker(client.id, Tracker { feed, redirect, prefixes, no_loop });
+    server.replica.store.observers().tracking.set_strict(client.id, state.is_strict());
     subscriber.tracking = Some(options);
     state.subscriber = Some(Box::new(subscriber));
 }

@@ -127,12 +127,14 @@ impl<'a> StrictReads<'a> {
                 match (own_copy(replica, read, now), shown) {
                     // The peer has not marked what it has shown.
                     (Some(own), Some(shown))
-                        if state_of(&own) == Some(shown) && !replica.is_open_write(&read.key, shown.version) =>
+                        if state_of(&own) == Some(shown)
+                            && shown.version > checked_key((read, &outcomes[position])).state.version
+                            && !replica.is_open_write(&read.key, shown.version) =>
                     {
                         outcomes[position] = own;
                     }
                     (Some(own), _) if state_of(&own) != state_of(&outcomes[position]) && checks < CHECKS_MAX => {
-                        changed.push(position)
+                        changed.push(position);
                     }
                     _ => left.push(position),
                 }

@@ -46,7 +46,7 @@ impl Replica {
 
     /// The version of a record that is withheld, if a read may count it. It then cannot be reverted any more.
     pub(crate) fn accepted_version(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<Version> {
-        self.decides_doubts().then(|| self.store.read_accepted(slot, key, now, |lookup| lookup.version()))??
+        self.decides_doubts().then(|| self.checked_state(slot, key, now))?.map(|state| state.version)
     }
 
     /// As [`Self::read`], for a peer that catches up, whether this node is in sync or not.

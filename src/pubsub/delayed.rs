@@ -1,0 +1,83 @@
+//! The invalidations of strict connections that wait until a read of a quorum finds their change.
+//!
+//! A replica reports a write when it stores it, which may be before any other has. A client that is told then could read the old
+//! value at another node, and keep it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use tokio::sync::Notify;
+
+use crate::version::Version;
+
+/// The memory of all that waits. Clients are told of further changes at once.
+const BYTES_MAX: usize = 16 << 20;
+
+/// What a change takes beside its key, and for each client.
+const CHANGE_BYTES: usize = 256;
+const CLIENT_BYTES: usize = size_of::<u64>();
+
+/// A key, and the version that a replica has stored.
+pub(crate) type StoredChange = (Bytes, Version);
+
+/// The changes of which clients are still to be told.
+#[derive(Debug, Default)]
+pub(super) struct DelayedChanges {
+    clients: BTreeMap<StoredChange, SmallVec<[u64; 2]>>,
+    bytes: usize,
+    /// Those that nobody reads yet.
+    pub(super) new: Vec<StoredChange>,
+    pub(super) has_new: Arc<Notify>,
+}
+
+impl DelayedChanges {
+    /// Returns whether there was room.
+    pub(super) fn add(&mut self, client: u64, key: &[u8], version: Version) -> bool {
+        if self.bytes + key.len() > BYTES_MAX {
+            return false;
+        }
+        let clients = self.clients.entry((Bytes::copy_from_slice(key), version)).or_insert_with_key(|change| {
+            self.bytes += CHANGE_BYTES + key.len();
+            self.new.push(change.clone());
+            self.has_new.notify_one();
+            SmallVec::new()
+        });
+        if let Err(position) = clients.binary_search(&client) {
+            self.bytes += CLIENT_BYTES;
+            clients.insert(position, client);
+        }
+        true
+    }
+
+    /// Takes the clients that wait for a change.
+    pub(super) fn take(&mut self, change: &StoredChange) -> SmallVec<[u64; 2]> {
+        let Some(clients) = self.clients.remove(change) else { return SmallVec::new() };
+        self.bytes -= CHANGE_BYTES + change.0.len() + CLIENT_BYTES * clients.len();
+        clients
+    }
+
+    /// Whether a client waits for any change of a key.
+    pub(super) fn concerns(&self, client: u64, key: &Bytes) -> bool {
+        let changes = self.clients.range((key.clone(), Version::default())..);
+        changes.take_while(|((other, _), _)| other == key).any(|(_, clients)| clients.contains(&client))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_take_bounded_memory_and_give_it_back() {
+        let mut delayed = DelayedChanges::default();
+        let key = Bytes::from(vec![0; BYTES_MAX / 2]);
+        assert!(delayed.add(1, &key, Version::default()) && !delayed.add(2, &key, Version::default()));
+        assert!(delayed.concerns(1, &key) && !delayed.concerns(2, &key));
+
+        let change = delayed.new.pop().unwrap();
+        assert_eq!(delayed.take(&change)[..], [1]);
+        assert_eq!(delayed.bytes, 0);
+    }
+}
