@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures plain commands and the loads of applications beside Valkey in the same run: BullMQ, Celery, and the patterns that libraries
-# for caches, sessions, rate limits and queues send. They run on one, three and five nodes, and on three nodes that are 1 ms apart.
+# for caches, sessions, rate limits and queues send. They run on one, three and five nodes, and on three with R = 2 or 1 ms apart.
 # Three nodes are also compared with Valkey with two replicas and WAIT 1, with and without `appendfsync always`. Also measures memory
 # per key, and counts the round trips between nodes that each kind of request waits for. Takes about eleven minutes.
 #

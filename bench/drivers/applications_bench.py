@@ -17,7 +17,7 @@ from pathlib import Path
 
 from measure.basics import CLIENTS, VALUE_BYTES, ask, child, info, machine, redis_version
 from measure.patterns import CONNECTIONS, PATTERNS, Pattern, Rate, measure_pattern
-from measure.plain import KEYS, MEMORY_KEYS, PLAIN_COMMANDS, measure_memory, measure_plain
+from measure.plain import KEYS, MEMORY_KEYS, PLAIN_COMMANDS, compare_processor_time, measure_memory, measure_plain
 from measure.results import markdown_table, publish
 from measure.round_trips import REQUESTS, ROUND_TRIP_US, TRIES, count_round_trips
 from measure.rows import ONE_INSTALLED, THREE_INSTALLED, VALKEY_INSTALLED
@@ -26,9 +26,16 @@ from measure.servers import Redis, Ringkv, Server, Servers
 DRIVERS = Path(__file__).resolve().parent
 FIVE_INSTALLED = replace(THREE_INSTALLED, nodes=5)
 THREE_APART = replace(THREE_INSTALLED, round_trip_us=1000)
+THREE_STRICT = replace(THREE_INSTALLED, read_quorum=2)
 VALKEY_REPLICATED = replace(VALKEY_INSTALLED, replicas=2)
 VALKEY_IN_ZONES = replace(VALKEY_INSTALLED, round_trip_us=1000, has_distant_clients=True)
-CLUSTERS = {"one node": ONE_INSTALLED, "three nodes": THREE_INSTALLED, "five nodes": FIVE_INSTALLED, "three, 1 ms apart": THREE_APART}
+CLUSTERS = {
+    "one node": ONE_INSTALLED,
+    "three nodes": THREE_INSTALLED,
+    "three, R = 2": THREE_STRICT,
+    "five nodes": FIVE_INSTALLED,
+    "three, 1 ms apart": THREE_APART,
+}
 # Valkey and ringkv with three copies, of which two have a write before the client goes on.
 PEERS = {
     "no disk": (VALKEY_REPLICATED, THREE_INSTALLED),
@@ -39,6 +46,8 @@ PEERS = {
 SLOW_CLUSTERS = {
     "three nodes": replace(THREE_INSTALLED, round_trip_us=ROUND_TRIP_US),
     "five nodes": replace(FIVE_INSTALLED, round_trip_us=ROUND_TRIP_US),
+    "three, R = 2": replace(THREE_STRICT, round_trip_us=ROUND_TRIP_US),
+    "five, R = 2": replace(THREE_STRICT, nodes=5, round_trip_us=ROUND_TRIP_US),
 }
 # The phases of bench/drivers/measure/jobs.mjs.
 BULLMQ_TITLES = {"add": "BullMQ: add, 20 callers", "addBulk": "BullMQ: addBulk", "workers": "BullMQ: workers"}
@@ -193,6 +202,17 @@ class Bench:
             yield markdown_table(["load", *(f"{system}, {name}" for name in PEERS for system in ("Valkey", "ringkv"))], rows)
         yield self.errors_text()
 
+    def strict_section(self) -> Iterator[str]:
+        """The paragraphs about the processor time of reads with R = 2."""
+        reads = [title for title, (command, _) in PLAIN_COMMANDS.items() if command == "get" and self.only.search(f"plain: {title}")]
+        if not reads:
+            return
+        pair = (self.servers.get(THREE_INSTALLED), self.servers.get(THREE_STRICT))
+        rows = shown([title, *compare_processor_time(self.generator, title, pair, self.seconds, 2 * self.runs + 1)] for title in reads)
+        yield "## Processor time of reads"
+        yield f"Microseconds of all three nodes together for one GET, and their ratio: medians of {2 * self.runs + 1} turns."
+        yield markdown_table(["load", "R = 1", "R = 2", "ratio"], rows)
+
     def memory_section(self) -> Iterator[str]:
         """The paragraphs about memory."""
         if self.only.search(MEMORY_TITLE):
@@ -221,9 +241,10 @@ class Bench:
         yield (
             f"Written by `scripts/applications_bench.sh`, with BullMQ {bullmq}{celery}.\n"
             "Unless a column says otherwise, all servers have their default settings and no disk. They share the cores with the clients.\n"
-            "Clusters have N = 3, W = 2 and R = 1, and the clients are spread over their nodes."
+            "Clusters have N = 3 and W = 2, and R = 1 unless a column says otherwise. The clients are spread over their nodes."
         )
         yield from self.rate_sections()
+        yield from self.strict_section()
         yield from self.memory_section()
         self.servers.stop_all_except()
         if rows := shown(self.round_trip_rows()):

@@ -10,7 +10,7 @@ from pathlib import Path
 from measure.results import markdown_table
 
 BEGIN, END = "<!-- Written by scripts/figures.sh. -->", "<!-- End of the figures. -->"
-CLUSTERS = ("one node", "three nodes", "five nodes", "three, 1 ms apart", "zones")
+CLUSTERS = ("one node", "three nodes", "three, R = 2", "five nodes", "three, 1 ms apart", "zones")
 # The README shows these loads, and for each cluster the one with its lowest ratio.
 LOADS = ("GET", "SET", "SET, 16 per pipeline", "session: HSET, EXPIRE, HGETALL", "BullMQ: add, 20 callers", "BullMQ: workers")
 PEERS = {

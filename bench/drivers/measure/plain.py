@@ -1,6 +1,7 @@
 """GET and SET from the load generator: how many a server does per second, and the memory that their keys take."""
 
 import json
+import statistics
 import subprocess
 import sys
 from collections import Counter
@@ -37,6 +38,17 @@ def measure_plain(generator: Path, title: str, server: Server, at: Sequence[int]
     seen = json.loads(done.stdout)
     errors = +Counter({seen.get("error", ""): seen["errors"], "a key that was written was not found": seen["missing"]})
     return Rate((seen["requests"] - errors.total()) / seen["seconds"], errors)
+
+
+def compare_processor_time(generator: Path, title: str, servers: tuple[Server, Server], seconds: float, turns: int) -> list[str]:
+    """The microseconds that two servers take for one of `PLAIN_COMMANDS`, and the ratio of the second to the first."""
+    load = Load(*PLAIN_COMMANDS[title], KEYS, at_all_nodes=True)
+    for server in servers:
+        fill(generator, server, KEYS)
+    runner = LoadGenerator(generator, core=None, seconds=seconds)
+    times = [[runner.run(server, load, []).cpu_us for server in servers] for _ in range(turns)]
+    columns = zip(*((first, second, second / first) for first, second in times), strict=True)
+    return [f"{statistics.median(column):.2f}" for column in columns]
 
 
 def measure_memory(generator: Path, servers: Servers, kind: Redis | Ringkv) -> float:
