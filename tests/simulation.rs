@@ -35,6 +35,8 @@ mod large_transaction_scenarios;
 mod ledger_scenarios;
 #[path = "simulation/member_scenarios.rs"]
 mod member_scenarios;
+#[path = "simulation/model/mod.rs"]
+mod model;
 #[path = "simulation/mutations.rs"]
 mod mutations;
 #[path = "simulation/quiet.rs"]
@@ -84,6 +86,8 @@ const SEEDS: u64 = 400;
 const SEEDS_PER_SHARED_KEYS_SEED: u64 = 4;
 /// The same for the themes of sessions.
 const SEEDS_PER_SESSIONS_SEED: u64 = 8;
+/// The same for the themes of the model.
+const SEEDS_PER_MODEL_SEED: u64 = 4;
 /// The seeds of each family of themes that run twice, unless `RINGKV_SIM_REPEATS` asks for more.
 const REPEATED_SEEDS: u64 = 8;
 
@@ -128,6 +132,7 @@ fn promises_hold_under_random_faults() {
     if requested_themes().is_empty() {
         run_seeds(&[theme::SHARED_KEYS], count / SEEDS_PER_SHARED_KEYS_SEED);
         run_seeds(&[theme::SESSIONS], count / SEEDS_PER_SESSIONS_SEED);
+        run_seeds(&[theme::MODEL], count / SEEDS_PER_MODEL_SEED);
     }
 }
 
@@ -139,12 +144,14 @@ fn replay(seed: u64) {
     prepare(requested_themes());
     let result = runner::run(seed);
     runner::print(&result.history);
-    assert_eq!(result.verdict, Ok(()));
+    if let Err(violation) = result.verdict {
+        panic!("seed {seed}: {violation}");
+    }
 }
 
 #[test]
 fn a_seed_is_reproducible() {
-    for themes in [&[][..], &[theme::SHARED_KEYS], &[theme::SESSIONS]] {
+    for themes in [&[][..], &[theme::SHARED_KEYS], &[theme::SESSIONS], &[theme::MODEL]] {
         theme::select_themes(themes);
         for seed in 0..env_number("RINGKV_SIM_REPEATS").unwrap_or(REPEATED_SEEDS) {
             let [once, again] = [seed; 2].map(|seed| runner::run(seed).history);

@@ -132,6 +132,31 @@ impl FaultInjector {
         }
     }
 
+    /// Makes a third of the links slow in one direction, so that several requests on the others can overtake one message.
+    pub(crate) fn congest_links(&mut self) {
+        self.slow_down_links(33, 8..30);
+    }
+
+    /// Makes fewer links slower than a node would wait for a replica that its quorum does not need.
+    pub(crate) fn congest_links_badly(&mut self) {
+        self.slow_down_links(25, 40..90);
+    }
+
+    fn slow_down_links(&mut self, percent: u64, delays_ms: std::ops::Range<u64>) {
+        let mut slow = Vec::new();
+        for from in self.cluster().indices() {
+            for to in self.cluster().indices().filter(|&to| to != from) {
+                let is_slow = self.rng.happens(percent);
+                let delay = self.rng.millis(if is_slow { delays_ms.clone() } else { 0..2 });
+                self.cluster().network.set_delay(index(from), index(to), delay);
+                if is_slow {
+                    slow.push(format!("{from} -> {to} {delay:?}"));
+                }
+            }
+        }
+        self.log(format!("delays below 2 ms, except [{}]", slow.join(", ")));
+    }
+
     /// Delays the messages from node 0 and no others. It proposes most transactions, which then last for several requests.
     pub(crate) fn slow_down_transactions(&mut self) {
         let millis = self.rng.pick(self.simulation.scenario.theme.delays_ms);
@@ -330,7 +355,7 @@ impl FaultInjector {
     /// all are required, since the others have the write as well.
     fn can_lose(&self, node: usize) -> bool {
         let theme = self.simulation.scenario.theme;
-        if theme.changes_members() || theme.tests_sessions() {
+        if theme.changes_members() || theme.tests_sessions() || theme.workload().is_some() {
             return self.are_all_others_sound(node);
         }
         let cluster = self.cluster();

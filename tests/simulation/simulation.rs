@@ -15,6 +15,7 @@ use crate::checker::{self, Violation};
 use crate::clients::SimClient;
 use crate::fault_injector::FaultInjector;
 use crate::fault_injector::eviction::despite_eviction;
+use crate::model::{Model, Workload};
 use crate::scenario::Scenario;
 use crate::sessions::Sessions;
 use crate::shared_keys::{self, SharedKeys};
@@ -56,6 +57,8 @@ pub(crate) struct Simulation {
     pub(crate) shared_keys: Option<SharedKeys>,
     /// What clients were told in the themes of sessions.
     pub(crate) sessions: Option<Sessions>,
+    /// What clients were told in the themes of the model.
+    pub(crate) model: Option<Model>,
     /// Whether keyspace events are on.
     pub(crate) has_events: bool,
     /// Whether keys are deleted by plain writes of values that have expired. DEL is an update with most quorums.
@@ -109,12 +112,15 @@ impl Simulation {
         let cluster = Setup { disks: scenario.theme.disks, part_keys, ..setup }.start().await;
         let has_transactions =
             ["transactions", "disks and transfers"].iter().any(|start| scenario.theme.name.starts_with(start));
+        let workload = scenario.theme.workload();
+        let tests_events = scenario.theme.tests_sessions() || workload == Some(Workload::Notifications);
         let simulation = Arc::new(Self {
             collections: (has_transactions && seed % 2 == 1).then(Collections::default),
             has_two_databases: seed % 3 == 1 && scenario.theme.mix.flushes > 0,
             shared_keys: scenario.theme.shares_keys().then(SharedKeys::default),
             sessions: if scenario.theme.tests_sessions() { Some(Sessions::new().await) } else { None },
-            has_events: if scenario.theme.tests_sessions() { seed % 2 == 1 } else { seed % 29 < 2 },
+            model: workload.map(|workload| Model::new(workload, &mut rng)),
+            has_events: if tests_events { seed % 2 == 1 } else { seed % 29 < 2 },
             has_plain_deletes: seed % 31 < 20,
             scenario,
             cluster,
@@ -151,6 +157,9 @@ impl Simulation {
         simulation.check_history()?;
         if let Some(sessions) = &simulation.sessions {
             sessions.check(&simulation).await?;
+        }
+        if let Some(model) = &simulation.model {
+            model.check(&simulation.cluster).await?;
         }
         crate::quiet::check(&simulation.cluster).await
     }

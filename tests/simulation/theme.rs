@@ -7,6 +7,7 @@
 mod disk_themes;
 mod exclusion_themes;
 mod member_themes;
+mod model_themes;
 mod session_themes;
 mod shared_key_themes;
 mod single_failure_themes;
@@ -17,9 +18,11 @@ use std::cell::Cell;
 use ringkv::config::AppendFsync;
 
 use crate::fault_injector::FaultAction;
+use crate::model::Workload;
 
 use disk_themes::DISK_THEMES;
 use member_themes::MEMBER_THEMES;
+use model_themes::MODEL_THEMES;
 use session_themes::SESSION_THEMES;
 use shared_key_themes::SHARED_KEY_THEMES;
 use themes::THEMES;
@@ -37,6 +40,8 @@ pub(crate) const GROUPS: &str = "shared keys in groups";
 
 /// What the names of the themes of `sessions/` begin with. They have seeds of their own, too.
 pub(crate) const SESSIONS: &str = "sessions";
+/// The same for the themes of `model/`.
+pub(crate) const MODEL: &str = "model";
 
 /// What a scenario may choose from. The entries of a list are equally likely; a double entry is twice as likely.
 pub(crate) struct Theme {
@@ -73,7 +78,7 @@ pub(crate) struct Theme {
 
 impl Theme {
     pub(crate) fn changes_members(&self) -> bool {
-        self.name.starts_with("members")
+        self.name.starts_with("members") || self.name.ends_with("while nodes join and leave")
     }
 
     /// Whether no tombstone waits for an absent node.
@@ -96,9 +101,14 @@ impl Theme {
         self.name.starts_with(SESSIONS)
     }
 
+    /// What its clients do, if they are those of `model/`.
+    pub(crate) fn workload(&self) -> Option<Workload> {
+        MODEL_THEMES.iter().find(|(_, theme)| theme.name == self.name).map(|(workload, _)| *workload)
+    }
+
     /// Whether only one node fails at a time, so that no client of another may get an error.
     pub(crate) fn has_single_failures(&self) -> bool {
-        self.name.ends_with("while one node fails")
+        self.name.ends_with("while one node fails") || self.name.ends_with("under single failures")
     }
 
     /// Whether messages only take their time, so that no request may fail.
@@ -141,7 +151,7 @@ pub(crate) struct Mix {
 
 thread_local! {
     /// Seeds on this thread draw from the themes whose names contain one of these words. If there are none, they draw
-    /// from all but those of shared keys and of sessions.
+    /// from all but those of shared keys, of sessions and of the model.
     static WANTED: Cell<&'static [&'static str]> = const { Cell::new(&[]) };
 }
 
@@ -165,7 +175,7 @@ pub(crate) fn selection() -> &'static [&'static str] {
 pub(crate) fn themes() -> impl Iterator<Item = &'static Theme> {
     let wanted = WANTED.get();
     all_themes().filter(move |theme| match wanted {
-        [] => !theme.shares_keys() && !theme.tests_sessions(),
+        [] => !theme.shares_keys() && !theme.tests_sessions() && theme.workload().is_none(),
         words => words.iter().any(|word| theme.name.contains(word)),
     })
 }
@@ -179,4 +189,5 @@ fn all_themes() -> impl Iterator<Item = &'static Theme> {
         .chain(&SHARED_KEY_THEMES)
         .chain(&SESSION_THEMES)
         .chain(&single_failure_themes::SINGLE_FAILURE_THEMES)
+        .chain(MODEL_THEMES.iter().map(|(_, theme)| theme))
 }

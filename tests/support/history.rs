@@ -200,7 +200,7 @@ impl History {
     }
 
     /// The time of an event, in milliseconds since the first.
-    fn millis(&self, event: u64) -> u128 {
+    pub(crate) fn millis(&self, event: u64) -> u128 {
         let events = self.events.lock().expect("no test panics with it");
         let at = |event: usize| events.get(event).copied();
         let (first, event) = (at(0), usize::try_from(event).ok().and_then(at));

@@ -1,6 +1,7 @@
 //! Checks the replies that clients got for one key against what was promised.
 
 mod linearizability;
+pub(crate) mod one_redis;
 pub(crate) mod serializability;
 mod tests;
 

@@ -65,6 +65,11 @@ impl Client {
         if self.pushes.is_empty() { self.frame().await } else { Some(self.pushes.remove(0)) }
     }
 
+    /// Drops the pushes that have arrived before the last reply.
+    pub(crate) fn forget_pushes(&mut self) {
+        self.pushes.clear();
+    }
+
     pub(crate) async fn pipeline(&mut self, commands: &[impl AsRef<str>]) -> Vec<Option<String>> {
         self.send(commands);
         let mut replies = Vec::new();

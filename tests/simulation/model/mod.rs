@@ -1,0 +1,102 @@
+//! Clients that expect of a cluster what one Redis would give them. Each of their *trials* has a few connections and keys of its
+//! own, so it can be judged alone.
+
+mod caches;
+mod commands;
+mod histories;
+mod node_reads;
+mod notifications;
+mod trial;
+
+use std::sync::{Arc, OnceLock};
+
+use crate::checker::Violation;
+use crate::checker::one_redis::{Command, Form, Order};
+use crate::simulation::Simulation;
+use crate::support::cluster::TestCluster;
+use crate::support::rng::SeededRng;
+
+use commands::CommandMix;
+use trial::Trial;
+
+/// What the clients of a theme do, and what they are promised.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// With R = 2, all commands and pipelines have one order.
+    AllCommands,
+    /// The same without pipelines, for commands of one key and for transactions and scripts that write.
+    SimpleCommands,
+    /// With R = 1, all commands that write have one order.
+    Writes,
+    /// With R = 1, a node shows what it has acknowledged.
+    NodeReads,
+    /// With R = 2, whoever is told of a change finds it at any node.
+    Notifications,
+    /// With R = 2, a client's cache keeps no old value.
+    Caches,
+}
+
+/// What the trials of a seed share.
+pub(crate) struct Model {
+    workload: Workload,
+    mix: CommandMix,
+    histories: histories::Histories,
+    caches: caches::Caches,
+    first_violation: OnceLock<Violation>,
+}
+
+impl Workload {
+    fn read_quorum(self) -> u16 {
+        if matches!(self, Self::Writes | Self::NodeReads) { 1 } else { 2 }
+    }
+
+    fn order(self) -> Order {
+        if self.read_quorum() == 1 { Order::PerKey } else { Order::AcrossKeys }
+    }
+
+    fn admits(self, command: &Command) -> bool {
+        match self {
+            Self::AllCommands | Self::Notifications | Self::Caches => true,
+            Self::SimpleCommands if command.form == Form::Plain => command.keys().len() == 1,
+            Self::SimpleCommands | Self::Writes => command.may_write(),
+            Self::NodeReads => !command.is_watch(),
+        }
+    }
+}
+
+impl Model {
+    pub(crate) fn new(workload: Workload, rng: &mut SeededRng) -> Self {
+        Self {
+            workload,
+            mix: CommandMix::draw(workload, rng),
+            histories: histories::Histories::default(),
+            caches: caches::Caches::default(),
+            first_violation: OnceLock::new(),
+        }
+    }
+
+    /// Runs a trial, whose name no other has.
+    pub(crate) async fn ask(&self, simulation: &Arc<Simulation>, mut rng: SeededRng, node: usize, name: String) {
+        let trial = Trial::new(Arc::clone(simulation), name);
+        let rng = &mut rng;
+        // A trial ends early at an error, which its connection reports if no fault explains it.
+        let _: Option<()> = match self.workload {
+            Workload::AllCommands | Workload::SimpleCommands | Workload::Writes => {
+                self.histories.add(&trial, rng).await
+            }
+            Workload::NodeReads if rng.happens(25) => node_reads::count_together(&trial, rng, node).await,
+            Workload::NodeReads => node_reads::take_turns(&trial, rng, node).await,
+            Workload::Notifications => notifications::read_when_told(&trial, rng, node).await,
+            Workload::Caches => self.caches.add(&trial, rng, node).await,
+        };
+    }
+
+    /// Checks all trials after the last fault.
+    pub(crate) async fn check(&self, cluster: &TestCluster) -> Result<(), Violation> {
+        let is_settled = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
+        cluster.wait_until("all transactions are decided", |_| cluster.running().into_iter().all(is_settled)).await;
+        let histories = self.histories.check().await;
+        let caches = self.caches.check().await;
+        self.first_violation.get().cloned().map_or(histories.and(caches), Err)
+    }
+}
