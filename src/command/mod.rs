@@ -87,7 +87,7 @@ pub(crate) use dispatch::{Invocation, dispatch};
 pub(crate) use key::wait::wait;
 pub(crate) use metrics::OpsPerSecond;
 pub(crate) use notifications::start_notifications;
-pub(crate) use pubsub::output::write_messages;
+pub(crate) use pubsub::output::append_messages;
 pub(crate) use pubsub::subscriber::Subscriber;
 pub(crate) use pubsub::unsubscribe_from_all;
 pub(crate) use scripting::functions::replication::replicate_functions;

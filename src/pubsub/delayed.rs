@@ -1,7 +1,7 @@
 //! The invalidations of strict connections that wait until a read of a quorum finds their change.
 //!
 //! A replica reports a write when it stores it, which may be before any other has. A client that is told then could read the old
-//! value at another node, and keep it.
+//! value at another node, and keep it. Meanwhile its messages and replies are held back, so that none makes it use the old value.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
+use super::feed::Hold;
 use crate::version::Version;
 
 /// The memory of all that waits. Clients are told of further changes at once.
@@ -17,15 +18,18 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// What a change takes beside its key, and for each client.
 const CHANGE_BYTES: usize = 256;
-const CLIENT_BYTES: usize = size_of::<u64>();
+const CLIENT_BYTES: usize = 64;
 
 /// A key, and the version that a replica has stored.
 pub(crate) type StoredChange = (Bytes, Version);
 
+/// The clients that wait for a change, in the order of their ids.
+type Clients = SmallVec<[(u64, Option<Hold>); 1]>;
+
 /// The changes of which clients are still to be told.
 #[derive(Debug, Default)]
 pub(super) struct DelayedChanges {
-    clients: BTreeMap<StoredChange, SmallVec<[u64; 2]>>,
+    clients: BTreeMap<StoredChange, Clients>,
     bytes: usize,
     /// Those that nobody reads yet.
     pub(super) new: Vec<StoredChange>,
@@ -34,7 +38,7 @@ pub(super) struct DelayedChanges {
 
 impl DelayedChanges {
     /// Returns whether there was room.
-    pub(super) fn add(&mut self, client: u64, key: &[u8], version: Version) -> bool {
+    pub(super) fn add(&mut self, client: u64, key: &[u8], version: Version, hold: Option<Hold>) -> bool {
         if self.bytes + key.len() > BYTES_MAX {
             return false;
         }
@@ -44,24 +48,34 @@ impl DelayedChanges {
             self.has_new.notify_one();
             SmallVec::new()
         });
-        if let Err(position) = clients.binary_search(&client) {
+        if let Err(position) = clients.binary_search_by_key(&client, |(client, _)| *client) {
             self.bytes += CLIENT_BYTES;
-            clients.insert(position, client);
+            clients.insert(position, (client, hold));
         }
         true
     }
 
     /// Takes the clients that wait for a change.
-    pub(super) fn take(&mut self, change: &StoredChange) -> SmallVec<[u64; 2]> {
+    pub(super) fn take(&mut self, change: &StoredChange) -> Clients {
         let Some(clients) = self.clients.remove(change) else { return SmallVec::new() };
         self.bytes -= CHANGE_BYTES + change.0.len() + CLIENT_BYTES * clients.len();
         clients
     }
 
-    /// Whether a client waits for any change of a key.
-    pub(super) fn concerns(&self, client: u64, key: &Bytes) -> bool {
-        let changes = self.clients.range((key.clone(), Version::default())..);
-        changes.take_while(|((other, _), _)| other == key).any(|(_, clients)| clients.contains(&client))
+    /// Ends the holds of a client for all changes of a key. Returns whether it waits for any.
+    pub(super) fn end_holds_of(&mut self, client: u64, key: &Bytes) -> bool {
+        let changes =
+            self.clients.range_mut((key.clone(), Version::default())..).take_while(|((other, _), _)| other == key);
+        let mut is_waiting = false;
+        for (_, hold) in changes.flat_map(|(_, clients)| clients).filter(|(other, _)| *other == client) {
+            *hold = None;
+            is_waiting = true;
+        }
+        is_waiting
+    }
+
+    pub(super) fn end_holds(&mut self, change: &StoredChange) {
+        self.clients.get_mut(change).into_iter().flatten().for_each(|(_, hold)| *hold = None);
     }
 }
 
@@ -73,11 +87,11 @@ mod tests {
     fn changes_take_bounded_memory_and_give_it_back() {
         let mut delayed = DelayedChanges::default();
         let key = Bytes::from(vec![0; BYTES_MAX / 2]);
-        assert!(delayed.add(1, &key, Version::default()) && !delayed.add(2, &key, Version::default()));
-        assert!(delayed.concerns(1, &key) && !delayed.concerns(2, &key));
+        assert!(delayed.add(1, &key, Version::default(), None) && !delayed.add(2, &key, Version::default(), None));
 
+        assert!(delayed.end_holds_of(1, &key) && !delayed.end_holds_of(2, &key));
         let change = delayed.new.pop().unwrap();
-        assert_eq!(delayed.take(&change)[..], [1]);
+        assert_eq!(delayed.take(&change)[0].0, 1);
         assert_eq!(delayed.bytes, 0);
     }
 }

@@ -4,7 +4,8 @@
 //! does not read is bounded as in Redis: one that has more bytes to take than the hard limit, or more than the soft limit
 //! for too long, gets nothing more and is closed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,12 +44,28 @@ struct FeedState {
     protocol: Protocol,
     has_subscriptions: bool,
     queue: VecDeque<Bytes>,
+    /// How many were ever added at its end.
+    pushed: usize,
+    /// That count when each [`Hold`] began, by the number of the hold.
+    holds: BTreeMap<u64, usize>,
+    next_hold: u64,
     /// The bytes in `queue`, and those that the session is sending.
     unsent: usize,
     limit: OutputLimit,
     /// Since when `unsent` has been above the soft limit.
     over_soft_limit_since: Option<Instant>,
     is_closed: bool,
+}
+
+/// Until it is dropped, the client is sent no later message or reply, because these must not overtake an invalidation.
+#[derive(Debug)]
+pub(super) struct Hold(Arc<MessageFeed>, u64);
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.0.state.lock().holds.remove(&self.1);
+        self.0.changed.notify_one();
+    }
 }
 
 impl MessageFeed {
@@ -59,6 +76,9 @@ impl MessageFeed {
             protocol,
             has_subscriptions: false,
             queue: VecDeque::new(),
+            pushed: 0,
+            holds: BTreeMap::new(),
+            next_hold: 0,
             unsent: 0,
             limit,
             over_soft_limit_since: None,
@@ -105,10 +125,37 @@ impl MessageFeed {
         let encoded = encoded(state.protocol);
         state.unsent += encoded.len();
         state.queue.push_back(encoded);
+        state.pushed = state.pushed.wrapping_add(1);
         let is_open = state.check_limit();
         drop(state);
         self.changed.notify_one();
         is_open
+    }
+
+    pub(super) fn hold(self: &Arc<Self>) -> Hold {
+        let state = &mut *self.state.lock();
+        state.holds.insert(state.next_hold, state.pushed);
+        state.next_hold += 1;
+        Hold(Arc::clone(self), state.next_hold - 1)
+    }
+
+    /// Queues an invalidation, before the messages that are held back.
+    pub(super) fn push_invalidation(&self, encoded: Bytes) {
+        let state = &mut *self.state.lock();
+        if !state.is_closed {
+            state.unsent += encoded.len();
+            state.queue.insert(state.ready(), encoded);
+            state.check_limit();
+            self.changed.notify_one();
+        }
+    }
+
+    /// Waits until the holds that exist now have ended.
+    pub(crate) async fn wait_for_holds(&self) {
+        let end = self.state.lock().next_hold;
+        while self.state.lock().holds.range(..end).next().is_some() {
+            self.changed.notified().await;
+        }
     }
 
     /// Waits for messages and takes the first ones. `limit` applies from now on.
@@ -134,10 +181,16 @@ impl MessageFeed {
     /// Takes all messages that have arrived.
     #[must_use]
     pub fn take_all(&self) -> Vec<Bytes> {
-        let mut state = self.state.lock();
-        let taken: Vec<Bytes> = std::mem::take(&mut state.queue).into();
-        state.unsent -= taken.iter().map(Bytes::len).sum::<usize>();
-        taken
+        let state = &mut *self.state.lock();
+        if state.ready() < state.queue.len() {
+            state.holds.values_mut().for_each(|pushed| *pushed = state.pushed);
+        }
+        state.take_ready()
+    }
+
+    /// Takes those that are not held back.
+    pub(crate) fn take_ready(&self) -> Vec<Bytes> {
+        self.state.lock().take_ready()
     }
 
     /// Counts `bytes` that the session begins to send. They count until [`Self::end_sending`].
@@ -166,16 +219,31 @@ impl MessageFeed {
 }
 
 impl FeedState {
+    /// How many messages at the front of the queue are not held back.
+    fn ready(&self) -> usize {
+        let held = self.holds.values().next().map_or(0, |&before| self.pushed.wrapping_sub(before));
+        self.queue.len().saturating_sub(held)
+    }
+
+    fn take_ready(&mut self) -> Vec<Bytes> {
+        let held = self.queue.split_off(self.ready());
+        let taken: Vec<Bytes> = std::mem::replace(&mut self.queue, held).into();
+        self.unsent -= taken.iter().map(Bytes::len).sum::<usize>();
+        taken
+    }
+
     /// The first messages: a large one, or small ones joined.
     fn take_output(&mut self) -> Option<Bytes> {
-        let first = self.queue.pop_front()?;
+        let held = self.queue.len() - self.ready();
+        let first = (self.queue.len() > held).then(|| self.queue.pop_front())??;
         let is_small = |next: &Bytes| next.len() < LARGE_MESSAGE_BYTES;
         let output = match self.queue.front() {
             Some(next) if is_small(&first) && is_small(next) => {
                 let mut joined = Vec::with_capacity(self.unsent.min(OUTPUT_BYTES_MAX));
                 joined.extend_from_slice(&first);
-                while let Some(next) =
-                    self.queue.pop_front_if(|next| is_small(next) && joined.len() + next.len() <= OUTPUT_BYTES_MAX)
+                while self.queue.len() > held
+                    && let Some(next) =
+                        self.queue.pop_front_if(|next| is_small(next) && joined.len() + next.len() <= OUTPUT_BYTES_MAX)
                 {
                     joined.extend_from_slice(&next);
                 }

@@ -132,9 +132,14 @@ impl Tracking {
 
     pub(crate) fn release(&self, change: &StoredChange) {
         let mut table = self.0.lock();
-        for client in table.delayed.take(change) {
+        for (client, _hold) in table.delayed.take(change) {
             table.send(client, Some(name_of(&change.0)));
         }
+    }
+
+    /// Lets messages and replies go on, although the invalidations of this change still wait.
+    pub(crate) fn end_holds(&self, change: &StoredChange) {
+        self.0.lock().delayed.end_holds(change);
     }
 
     /// Tells a client of a write that was stored here before it has read the key, and that this read may have missed.
@@ -144,9 +149,11 @@ impl Tracking {
 
     /// Invalidates at once those of these keys for which a client waits. It has written them, and must not find its old copies.
     pub(crate) fn invalidate_delayed<'k>(&self, client: u64, keys: impl Iterator<Item = &'k Bytes>) {
-        let table = self.0.lock();
-        for key in keys.filter(|key| table.delayed.concerns(client, key)) {
-            table.send(client, Some(name_of(key)));
+        let mut table = self.0.lock();
+        for key in keys {
+            if table.delayed.end_holds_of(client, key) {
+                table.send(client, Some(name_of(key)));
+            }
         }
     }
 
@@ -344,7 +351,9 @@ impl Table {
 
     /// Has a strict client told of a write later. Returns whether it will be.
     fn delay(&mut self, client: u64, key: &[u8], version: Option<Version>) -> bool {
-        self.is_strict(client) && version.is_some_and(|version| self.delayed.add(client, key, version))
+        let Some(version) = version.filter(|_| self.is_strict(client)) else { return false };
+        let hold = self.trackers.get(&client).map(|tracker| tracker.feed.hold());
+        self.delayed.add(client, key, version, hold)
     }
 
     /// Tells a client of a change, which has a version if it was a write.
@@ -360,7 +369,7 @@ impl Table {
         if let Some(redirect) = redirect {
             redirect.invalidate(name, feed);
         } else if feed.protocol() == Protocol::Resp3 {
-            feed.push(invalidation(name, Protocol::Resp3));
+            feed.push_invalidation(invalidation(name, Protocol::Resp3));
         }
     }
 }

@@ -311,7 +311,7 @@ impl Session {
             self.requests.release();
         }
         if self.state.subscriber.is_some() {
-            self.append_pushes();
+            Box::pin(self.append_pushes()).await;
         }
         let (out, large) = (std::mem::take(&mut self.batch.out), self.batch.take_large());
         let mut sent = Ok(());

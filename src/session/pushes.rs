@@ -27,11 +27,10 @@ impl Session {
 
     /// Puts what the batch has caused behind its replies, unless the last of them is incomplete. So a client has the invalidation
     /// for its own write before it acts on the reply.
-    #[cold]
-    pub(super) fn append_pushes(&mut self) {
+    pub(super) async fn append_pushes(&mut self) {
         command::settle_own_writes(&self.server, &self.client, &mut self.batch);
         if self.resume_at.is_none_or(|argument| argument == 0) {
-            command::write_messages(&self.client, &self.state, &mut self.batch);
+            command::append_messages(&self.client, &self.state, &mut self.batch).await;
         }
     }
 
