@@ -39,6 +39,11 @@ impl Events {
             Self::Expiry => events.expire_all(),
             Self::Custom(list) => list(&mut events),
         }
+        // A command may name a key twice.
+        let mut created = foldhash::HashSet::default();
+        events.found.retain(|(position, event)| {
+            *event != EventList::NEW || context.keys.len() == 1 || created.insert(context.keys[*position])
+        });
         for (position, event) in events.found {
             event.add_messages(context.keys[position], classes, &mut context.messages);
         }
