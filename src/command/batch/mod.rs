@@ -530,7 +530,7 @@ impl RequestBatch {
             if pending.kind == ReplyKind::Updated {
                 let reply = EncodedReply::from(updated.next().expect("each update has a result"));
                 writer.push_encoded(&reply);
-                if table::spec_of(pending.command).counts_lookup {
+                if pending.command == CommandId::Get || table::spec_of(pending.command).counts_lookup {
                     self.timer.add_lookup_from_reply(&reply.bytes);
                 }
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);

@@ -109,7 +109,12 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 Some(Attempt::Found(reply)) => (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply)),
                 Some(Attempt::Nothing) => continue,
                 Some(Attempt::Unknown(reply)) => return Some(reply),
-                None if command.needs_one_moment() => (position, read_streams(server, quorum, command).await),
+                None if command.needs_one_moment() => match read_streams(server, quorum, command).await {
+                    Attempt::Rejected(..) => {
+                        (position, attempt(server, quorum, command, command.for_key(position)).await)
+                    }
+                    outcome => (position, outcome),
+                },
                 // A key of another type is no reason to stop waiting for the others.
                 _ => (position, attempt(server, quorum, command, command.for_key(position)).await),
             };

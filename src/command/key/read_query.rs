@@ -75,7 +75,8 @@ impl ReadQuery {
 }
 
 /// Replies from this node's own store, without an intermediate copy of the value.
-#[inline]
+#[inline(always)]
+#[allow(clippy::inline_always, reason = "a call would cost each GET one percent")]
 pub(crate) fn reply_from_store(query: ReadQuery, lookup: Lookup<'_>, protocol: Protocol, out: &mut Vec<u8>) {
     if let (true, Some(value)) = (query.wants_string(), lookup.live().and_then(StoredRecord::string)) {
         return reply::bulk(out, value);

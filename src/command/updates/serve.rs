@@ -135,6 +135,7 @@ impl Context<'_> {
         // An update does not know of a client's tracking.
         let may_follow = self.batch.order.goes_on
             && self.request.frame_len() <= FOLLOWER_BYTES_MAX
+            && self.server.coordinator.is_within_transaction_limits(positions.len(), self.request.frame_len())
             && self.state.tracking().is_none()
             && !self.server.replica.topology.is_unreplicated()
             && self.write_way(Motive::Pipeline, positions.iter().copied()) == WriteWay::Update;
