@@ -58,6 +58,8 @@ mod rolling_restarts;
 mod scans;
 #[path = "quorum/slow_nodes.rs"]
 mod slow_nodes;
+#[path = "quorum/strict.rs"]
+mod strict;
 mod support;
 #[path = "quorum/tombstones.rs"]
 mod tombstones;

@@ -61,6 +61,8 @@ mod shared_key_scenarios;
 mod shared_keys;
 #[path = "simulation/simulation.rs"]
 mod simulation;
+#[path = "simulation/strict_scenarios.rs"]
+mod strict_scenarios;
 mod support;
 #[path = "simulation/theme.rs"]
 mod theme;

@@ -131,6 +131,15 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::MessagesDieWithProposer
         | Mutation::MessagesAreDeliveredTwice
         | Mutation::ReplyOvertakesMessages => &["while one node fails"],
+        Mutation::WriteGoesKeyByKey => &["model of writes"],
+        Mutation::UnconfirmedReplicaIsRead => &["model of node reads"],
+        Mutation::DistributedWriteIsRead
+        | Mutation::VersionIsNotChecked
+        | Mutation::OwnCopiesAreReadOnce
+        | Mutation::KeysAreReadOnce
+        | Mutation::OperationsGoSideBySide
+        | Mutation::UpdatesGoSideBySide => &["model of all commands"],
+        Mutation::InvalidationOvertakesWrite => &["model of notifications", "model of caches"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase
         | Mutation::ExpiredBaseCounts

@@ -2,9 +2,9 @@
 
 use ringkv::mutation::Mutation;
 
-use crate::ledger_scenarios::steps::{majorities, mute, reply, send, start};
+use crate::ledger_scenarios::steps::{majorities, mute, reply, send, start, unlink};
 use crate::support::cluster::transfers::{TRANSFER, read_and_write, total_of};
-use crate::support::cluster::{ClientReply, TestCluster, index};
+use crate::support::cluster::{ClientReply, index};
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -19,11 +19,6 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::NewProposerOvertakesMessages => messages_keep_their_order_when_the_proposer_changes,
         _ => return None,
     })
-}
-
-async fn unlink(cluster: &TestCluster, one: usize, other: usize) {
-    cluster.network.cut(index(one), index(other));
-    cluster.wait_until("the link is down", |_| !cluster.is_linked(one, other) && !cluster.is_linked(other, one)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -35,6 +35,12 @@ pub(crate) fn mute(cluster: &TestCluster, from: usize, to: &[usize]) {
     cluster.delay(from, to, 600_000);
 }
 
+/// Cuts the link between two nodes, and lets both notice it.
+pub(crate) async fn unlink(cluster: &TestCluster, one: usize, other: usize) {
+    cluster.network.cut(index(one), index(other));
+    cluster.wait_until("the link is down", |_| !cluster.is_linked(one, other) && !cluster.is_linked(other, one)).await;
+}
+
 /// Sends a command, and returns its client when the messages without a delay have arrived.
 pub(crate) async fn send(cluster: &TestCluster, node: usize, command: &str) -> Client {
     let client = cluster.connect(node);

@@ -1,0 +1,109 @@
+//! What reads cost with R = 2, and writes of many keys.
+
+use std::sync::Mutex;
+
+use super::*;
+use crate::support::cluster::transfers::TRANSFER;
+
+const ROUND_TRIP_MS: u64 = 20;
+
+async fn distant_nodes(nodes: u16) -> Arc<TestCluster> {
+    let cluster = Setup::new(nodes, (3, 2, 2)).start().await;
+    let all: Vec<_> = cluster.indices().collect();
+    all.iter().for_each(|&node| cluster.delay(node, &all, ROUND_TRIP_MS / 2));
+    cluster
+}
+
+async fn round_trips<T>(cluster: &TestCluster, request: impl Future<Output = T>) -> (u64, T) {
+    let began_ms = cluster.elapsed_ms();
+    let reply = request.await;
+    ((cluster.elapsed_ms() - began_ms) / ROUND_TRIP_MS, reply)
+}
+
+/// A client of each node moves an amount between two keys, again and again.
+fn keep_transferring(cluster: &TestCluster, keys: &str) {
+    for node in cluster.indices() {
+        let (mut client, transfer) = (cluster.connect(node), format!("{TRANSFER} {keys} 1"));
+        tokio::spawn(async move { while client.call(&transfer).await == ClientReply::value(":0") {} });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_takes_one_round_trip_and_one_of_several_keys_at_most_two() {
+    for (nodes, round_trips_max) in [(3, 1), (5, 2)] {
+        let cluster = distant_nodes(nodes).await;
+        assert_eq!(cluster.call(0, "MSET a 1 b 1 c 1").await, ClientReply::value("+OK"));
+        cluster.sleep_ms(1_000).await;
+        for node in cluster.indices() {
+            assert_eq!(round_trips(&cluster, cluster.get(node, "a")).await, (1, ClientReply::value("1")));
+            assert_eq!(round_trips(&cluster, cluster.get(node, "missing")).await, (1, ClientReply::nil()));
+            let (taken, count) = round_trips(&cluster, cluster.call(node, "EXISTS a b c missing")).await;
+            assert_eq!(count, ClientReply::value(":3"));
+            assert!(taken <= round_trips_max, "{taken} at {nodes} nodes");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reads_of_all_connections_share_one_message() {
+    let cluster = distant_nodes(3).await;
+    let checks = Arc::new(Mutex::new(0));
+    let counted = Arc::clone(&checks);
+    cluster
+        .network
+        .watch(move |sent| *counted.lock().unwrap() += String::from_utf8_lossy(sent).matches("RCHECK").count());
+    let clients: Vec<_> = (0..20).map(|_| cluster.connect(0)).collect();
+    clients.iter().enumerate().for_each(|(number, client)| client.send(&[format!("GET k{number}")]));
+    for mut client in clients {
+        assert_eq!(ClientReply::of(client.reply().await), ClientReply::nil());
+    }
+    assert_eq!(*checks.lock().unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_of_several_keys_does_not_starve_beside_busy_writers() {
+    for nodes in [3, 5] {
+        let cluster = distant_nodes(nodes).await;
+        let last = usize::from(nodes) - 1;
+        let keys = format!("{} {{{}}}to", cluster.key_on(&[0, 1, 2]), cluster.key_on(&[0, last - 1, last]));
+        keep_transferring(&cluster, &keys);
+        cluster.sleep_ms(1_000).await;
+        let mut moved = Vec::new();
+        for node in cluster.indices().cycle().take(20) {
+            let (mut client, command) = (cluster.connect(node), [format!("MGET {keys}")]);
+            let (taken, replies) = round_trips(&cluster, client.pipeline(&command)).await;
+            let amounts: Vec<i64> = replies[0].as_ref().unwrap().lines().filter_map(|line| line.parse().ok()).collect();
+            assert!(matches!(amounts[..], [from, to] if from == -to), "{replies:?}");
+            assert!(taken <= 25, "{taken} round trips at {nodes} nodes");
+            moved.push(amounts[1]);
+        }
+        assert!(moved[18] > moved[10], "the writers have stopped: {moved:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_keys_are_written_and_deleted_with_any_quorums() {
+    let keys: Vec<_> = (0..3_000).map(|number| format!("k{number}")).collect();
+    let (pairs, keys) = (keys.join(" v "), keys.join(" "));
+    for (nodes, quorums, write_quorum) in [
+        (1, (1, 1, 1), 1),
+        (3, (1, 1, 1), 1),
+        (3, (3, 1, 1), 1),
+        (3, (3, 2, 1), 1),
+        (3, (3, 2, 1), 3),
+        (5, (3, 2, 2), 2),
+    ] {
+        let cluster = Setup::new(nodes, quorums).start().await;
+        let commands = [
+            format!("QUORUM WRITE {write_quorum}"),
+            format!("MSET {pairs} v k0 last"),
+            "GET k0".to_owned(),
+            format!("EXISTS {keys}"),
+            format!("DEL {keys} k0 missing"),
+            format!("EXISTS {keys}"),
+        ];
+        let replies = cluster.connect(0).pipeline(&commands).await;
+        let ends: Vec<_> = replies.iter().map(|reply| reply.as_ref().unwrap().lines().next_back().unwrap()).collect();
+        assert_eq!(ends, ["+OK", "+OK", "last", ":3000", ":3000", ":0"], "{nodes} nodes, {quorums:?}, {write_quorum}");
+    }
+}

@@ -1,0 +1,139 @@
+//! Fixed scenarios for the rules by which a cluster behaves as one Redis (docs/internals/strict.md).
+
+use std::sync::Arc;
+
+use ringkv::mutation::Mutation;
+
+use crate::ledger_scenarios::steps::{majorities, reply, send, start, unlink};
+use crate::support::cluster::{ClientReply, Setup, TestCluster};
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    Some(match mutation {
+        Mutation::WriteGoesKeyByKey | Mutation::DistributedWriteIsRead => a_write_of_several_keys_is_one_step,
+        Mutation::OperationsGoSideBySide | Mutation::UpdatesGoSideBySide => a_pipeline_takes_effect_in_its_order,
+        Mutation::UnconfirmedReplicaIsRead => a_node_without_a_copy_shows_what_it_has_acknowledged,
+        Mutation::VersionIsNotChecked => a_replica_reads_a_write_that_it_has_missed,
+        Mutation::KeysAreReadOnce => keys_with_different_replicas_are_read_at_one_moment,
+        Mutation::OwnCopiesAreReadOnce => keys_with_the_same_replicas_are_read_at_one_moment,
+        Mutation::InvalidationOvertakesWrite => the_write_of_an_invalidation_is_found_at_any_node,
+        _ => return None,
+    })
+}
+
+/// A cluster with two keys: one at node 0 and the nodes near it, and one at nodes 3 to 5, which it reaches slowly.
+async fn near_and_far() -> (Arc<TestCluster>, [String; 2]) {
+    let cluster = majorities(6, 3).with(|config| config.virtual_nodes = 64).start().await;
+    let keys = [[0, 1, 2], [3, 4, 5]].map(|nodes| cluster.key_kept_by(&nodes));
+    cluster.delay(0, &[3, 4, 5], 50);
+    (cluster, keys)
+}
+
+/// Sends commands that change both keys. Whoever has seen the change of the near one has to find that of the far one.
+async fn assert_far_key_is_not_later(pipeline: &str) {
+    let (cluster, [near, far]) = near_and_far().await;
+    assert_eq!(cluster.call(1, &format!("MSET {near} 0 {far} 0")).await, ClientReply::value("+OK"));
+    cluster.sleep_ms(500).await;
+    let commands = pipeline.replace("$near", &near).replace("$far", &far);
+    let client = cluster.connect(0);
+    client.send(&commands.split(", ").collect::<Vec<_>>());
+    while cluster.get(1, &near).await == ClientReply::value("0") {
+        assert!(cluster.elapsed_ms() < 10_000, "{pipeline} has no effect");
+        cluster.sleep_ms(5).await;
+    }
+    let found = cluster.get(3, &far).await;
+    assert!([ClientReply::nil(), ClientReply::value("1")].contains(&found), "{pipeline}: {found:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_of_several_keys_is_one_step() {
+    for command in ["MSET $near 1 $far 1", "DEL $near $far", "UNLINK $far $near"] {
+        assert_far_key_is_not_later(command).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pipeline_takes_effect_in_its_order() {
+    for pipeline in
+        ["SET $far 1, DEL $near", "SET $far 1, INCR $near", "INCR $far, SET $near 1", "INCR $far, DECR $near"]
+    {
+        assert_far_key_is_not_later(pipeline).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_copy_shows_what_it_has_acknowledged() {
+    for behind in 0..3 {
+        let (cluster, nodes @ [.., origin]) = start::<4>(Setup::new(4, (3, 2, 1)).without_anti_entropy()).await;
+        assert!(cluster.set(origin, "k", "1").await.is_done());
+        cluster.assign("k", nodes[(behind + 1) % 3]);
+        cluster.sleep_ms(100).await;
+        cluster.delay(nodes[(behind + 1) % 3], &[nodes[behind]], 100);
+        cluster.delay(origin, &[nodes[(behind + 1) % 3], nodes[(behind + 2) % 3]], 2);
+        assert_eq!(cluster.call(origin, "INCR k").await, ClientReply::value(":2"));
+        assert_eq!(cluster.get(origin, "k").await, ClientReply::value("2"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_reads_a_write_that_it_has_missed() {
+    let (cluster, [writer, _, reader]) = start(majorities(3, 3)).await;
+    unlink(&cluster, writer, reader).await;
+    assert!(cluster.set(writer, "k", "1").await.is_done());
+    assert_eq!(cluster.get(reader, "k").await, ClientReply::value("1"));
+}
+
+fn values(reply: Option<String>) -> Vec<String> {
+    reply.unwrap().lines().filter(|line| !line.starts_with(['*', '$'])).map(str::to_owned).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_with_different_replicas_are_read_at_one_moment() {
+    let (cluster, [near, far]) = near_and_far().await;
+    let mut reader = send(&cluster, 0, &format!("MGET {near} {far}")).await;
+    assert!(cluster.set(1, &near, "first").await.is_done());
+    assert!(cluster.set(3, &far, "second").await.is_done());
+    assert_eq!(values(reader.reply().await), ["first", "second"]);
+}
+
+/// The node and its peer each have `k` without `{k}b`, though a reader has seen them take effect in the other order.
+#[tokio::test(start_paused = true)]
+async fn keys_with_the_same_replicas_are_read_at_one_moment() {
+    let (cluster, [node, peer, third, slow, quick, reader]) = start(majorities(6, 3)).await;
+    unlink(&cluster, node, reader).await;
+    unlink(&cluster, node, third).await;
+    cluster.delay(slow, &[peer, third], 50);
+    cluster.delay(node, &[peer], 100);
+    cluster.delay(quick, &[peer], 300);
+    let _set = send(&cluster, slow, "SET k 1").await;
+    let count = send(&cluster, node, "EXISTS k {k}b").await;
+    assert!(cluster.set(quick, "{k}b", "1").await.is_done());
+    assert_eq!(cluster.get(reader, "k").await, ClientReply::nil());
+    assert_eq!(reply(count).await, ClientReply::value(":2"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_write_of_an_invalidation_is_found_at_any_node() {
+    let (cluster, [first, second, third, writer]) = start(majorities(4, 3)).await;
+    unlink(&cluster, first, second).await;
+    let mut tracker = cluster.connect(first);
+    tracker.pipeline(&["HELLO 3", "CLIENT TRACKING ON", "GET k"]).await;
+    cluster.delay(writer, &[second, third], 100);
+    let _set = send(&cluster, writer, "SET k 1").await;
+    assert!(tracker.push().await.unwrap().contains("invalidate"));
+    assert_eq!(cluster.get(second, "k").await, ClientReply::value("1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_does_not_overtake_a_delayed_invalidation() {
+    let (cluster, [node, second, third]) = start(majorities(3, 3)).await;
+    let mut tracker = cluster.connect(node);
+    tracker.pipeline(&["HELLO 3", "CLIENT TRACKING ON", "GET k"]).await;
+    tracker.send(&["SUBSCRIBE news"]);
+    assert!(tracker.push().await.unwrap().contains("subscribe"));
+    cluster.delay(node, &[second, third], 20);
+    cluster.call_all(second, &["MULTI", "SET k 1", "PUBLISH news changed", "EXEC"]).await;
+    for kind in ["invalidate", "message"] {
+        assert!(tracker.push().await.unwrap().contains(kind), "{kind}");
+    }
+}
