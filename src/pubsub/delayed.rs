@@ -3,10 +3,12 @@
 //! A replica reports a write when it stores it, which may be before any other has. A client that is told then could read the old
 //! value at another node, and keep it. Meanwhile its messages and replies are held back, so that none makes it use the old value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
@@ -20,6 +22,9 @@ const BYTES_MAX: usize = 16 << 20;
 const CHANGE_BYTES: usize = 256;
 const CLIENT_BYTES: usize = 64;
 
+/// So many of the newest changes that a quorum has shown are remembered.
+const READABLE_MAX: usize = 4096;
+
 /// A key, and the version that a replica has stored.
 pub(crate) type StoredChange = (Bytes, Version);
 
@@ -31,6 +36,9 @@ type Clients = SmallVec<[(u64, Option<Hold>); 1]>;
 pub(super) struct DelayedChanges {
     clients: BTreeMap<StoredChange, Clients>,
     bytes: usize,
+    /// Those changes, by their versions and the hashes of their keys.
+    readable: BTreeSet<(Version, u64)>,
+    hasher: RandomState,
     /// Those that nobody reads yet.
     pub(super) new: Vec<StoredChange>,
     pub(super) has_new: Arc<Notify>,
@@ -53,6 +61,18 @@ impl DelayedChanges {
             clients.insert(position, (client, hold));
         }
         true
+    }
+
+    pub(super) fn note_readable(&mut self, key: &[u8], version: Version) {
+        if self.readable.len() == READABLE_MAX {
+            self.readable.pop_first();
+        }
+        self.readable.insert((version, self.hasher.hash_one(key)));
+    }
+
+    /// Whether every read from now on is known to find this change.
+    pub(super) fn is_readable(&self, key: &[u8], version: Version) -> bool {
+        self.readable.contains(&(version, self.hasher.hash_one(key)))
     }
 
     /// Takes the clients that wait for a change.

@@ -130,8 +130,12 @@ impl Tracking {
         std::mem::take(&mut self.0.lock().delayed.new)
     }
 
-    pub(crate) fn release(&self, change: &StoredChange) {
+    /// Tells the clients of a change that `is_readable`, or has waited for too long.
+    pub(crate) fn release(&self, change: &StoredChange, is_readable: bool) {
         let mut table = self.0.lock();
+        if is_readable {
+            table.delayed.note_readable(&change.0, change.1);
+        }
         for (client, _hold) in table.delayed.take(change) {
             table.send(client, Some(name_of(&change.0)));
         }
@@ -144,7 +148,11 @@ impl Tracking {
 
     /// Tells a client of a write that was stored here before it has read the key, and that this read may have missed.
     pub(crate) fn invalidate_when_readable(&self, client: u64, key: &[u8], version: Version) {
-        self.0.lock().tell(client, key, Some(version));
+        let mut table = self.0.lock();
+        // Otherwise a client that reads again after each invalidation would go on for as long as the write is undecided here.
+        if !table.delayed.is_readable(key, version) {
+            table.tell(client, key, Some(version));
+        }
     }
 
     /// Invalidates at once those of these keys for which a client waits. It has written them, and must not find its old copies.

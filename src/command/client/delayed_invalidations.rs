@@ -45,7 +45,7 @@ async fn release(coordinator: Arc<ConsistentHashingKvStore>, mut changes: Vec<St
     }
     release_within(&coordinator, &mut changes, request_timeout * TIMEOUTS_MAX).await;
     for change in &changes {
-        tracking.release(change);
+        tracking.release(change, false);
     }
 }
 
@@ -69,7 +69,7 @@ async fn release_within(coordinator: &Arc<ConsistentHashingKvStore>, changes: &m
         for (change, outcome) in std::mem::take(changes).into_iter().zip(outcomes) {
             match outcome {
                 Outcome::Read(found) if found.as_ref().map(|found| found.version).unwrap_or_default() >= change.1 => {
-                    tracking.release(&change);
+                    tracking.release(&change, true);
                 }
                 _ => changes.push(change),
             }
