@@ -86,7 +86,7 @@ const LAGGING: Theme = Theme {
 const SINGLE_NODE: Theme =
     Theme { name: "model of a single node as a healthy cluster", weight: 1, clusters: &[(1, (1, 1, 1))], ..HEALTHY };
 
-pub(super) static MODEL_THEMES: [(Workload, Theme); 15] = [
+pub(super) static MODEL_THEMES: [(Workload, Theme); 16] = [
     (Workload::AllCommands, HEALTHY),
     (Workload::AllCommands, FAULTS),
     (Workload::AllCommands, SINGLE_FAILURES),
@@ -97,9 +97,19 @@ pub(super) static MODEL_THEMES: [(Workload, Theme); 15] = [
     (Workload::Writes, Theme { name: "model of writes in a healthy cluster", clusters: READ_ONE, ..HEALTHY }),
     (Workload::Writes, Theme { name: "model of writes under faults", clusters: READ_ONE, ..FAULTS }),
     (Workload::NodeReads, Theme { name: "model of node reads in a healthy cluster", clusters: READ_ONE, ..LAGGING }),
+    // A node without a copy keeps this promise while two replicas answer.
     (
         Workload::NodeReads,
-        Theme { name: "model of node reads under faults", clients: 4..7, clusters: READ_ONE, ..FAULTS },
+        Theme { name: "model of node reads under faults", clients: 4..7, clusters: &[(3, (3, 2, 1))], ..FAULTS },
+    ),
+    (
+        Workload::NodeReads,
+        Theme {
+            name: "model of node reads under single failures",
+            clients: 4..7,
+            clusters: READ_ONE,
+            ..SINGLE_FAILURES
+        },
     ),
     (Workload::Notifications, Theme { name: "model of notifications in a healthy cluster", clients: 5..8, ..LAGGING }),
     (Workload::Notifications, Theme { name: "model of notifications under faults", clients: 5..8, ..FAULTS }),
