@@ -1,7 +1,7 @@
 //! What replicas compare: a digest per slot, and the list of its records if the digests differ.
 //!
-//! A digest does not count expired records, so they are removed first. Millions may expire together, and then a request
-//! for digests removes only some. It reports the other slots as busy until the sweep has been there.
+//! A digest does not count expired records, so they are removed first. Millions may expire together, and then requests
+//! for digests remove only some, however many of them arrive at once. They report the other slots as busy until the sweep has been there.
 
 use bytes::Bytes;
 
@@ -89,6 +89,9 @@ impl LocalKvStore {
             if table.pending.is_empty() && !table.stats.may_have_expired(now) {
                 return SlotDigest { sum: table.digest(slot, kind), is_busy: false };
             }
+        }
+        if !self.expiry_index.lets_requests_free() {
+            *budget = 0;
         }
         self.change(slot, now, |table, context| {
             let unfinished = self.expire(table, ExpiryPass::new(now), budget, context);

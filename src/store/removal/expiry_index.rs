@@ -17,6 +17,8 @@ use crate::time::UnixMs;
 /// Slots per group.
 const GROUP_SLOTS: u16 = 16;
 const GROUPS: usize = (SLOT_COUNT / GROUP_SLOTS) as usize;
+/// How many records all requests together may free between two steps of the sweep: about a millisecond.
+const FREED_BY_REQUESTS_MAX: u64 = 2048;
 
 /// The second in which the first record of each group expires, or an earlier one. It is lowered under the lock of a
 /// slot, and reset only before all slots of the group are locked one after another, so relaxed access suffices.
@@ -24,11 +26,17 @@ pub(in crate::store) struct ExpiryIndex {
     earliest_expiries: [AtomicU32; GROUPS],
     /// Records that the sweep found expired since the start.
     expired: AtomicU64,
+    /// That number after its last step.
+    expired_at_last_step: AtomicU64,
 }
 
 impl Default for ExpiryIndex {
     fn default() -> Self {
-        Self { earliest_expiries: [const { AtomicU32::new(NEVER) }; GROUPS], expired: AtomicU64::new(0) }
+        Self {
+            earliest_expiries: [const { AtomicU32::new(NEVER) }; GROUPS],
+            expired: AtomicU64::new(0),
+            expired_at_last_step: AtomicU64::new(0),
+        }
     }
 }
 
@@ -39,6 +47,11 @@ impl ExpiryIndex {
         if stats.has_expiries() {
             self.lower(group_of(slot), stats.earliest_expiry());
         }
+    }
+
+    /// Whether a request may free expired records, or has to leave them to the sweep.
+    pub(in crate::store) fn lets_requests_free(&self) -> bool {
+        self.expired.load(Ordering::Relaxed) < self.expired_at_last_step.load(Ordering::Relaxed) + FREED_BY_REQUESTS_MAX
     }
 
     #[inline]
@@ -84,7 +97,13 @@ impl LocalKvStore {
     /// Frees the values of expired records from `from` on, and stops after the table in which it has visited `budget` records
     /// and slots. Groups in which nothing is due do not count. Returns where to continue; `None` after the last slot.
     #[must_use = "the next call goes on from there"]
-    pub fn sweep_expired(&self, from: ExpiryCursor, mut budget: usize, now: UnixMs) -> Option<ExpiryCursor> {
+    pub fn sweep_expired(&self, from: ExpiryCursor, budget: usize, now: UnixMs) -> Option<ExpiryCursor> {
+        let next = self.sweep_groups(from, budget, now);
+        self.expiry_index.expired_at_last_step.store(self.expired_keys(), Ordering::Relaxed);
+        next
+    }
+
+    fn sweep_groups(&self, from: ExpiryCursor, mut budget: usize, now: UnixMs) -> Option<ExpiryCursor> {
         let starts = (0..SLOT_COUNT).step_by(GROUP_SLOTS.into()).skip(group_of(from.slot) + 1).filter_map(Slot::new);
         for begin in std::iter::once(from).chain(starts.map(|slot| ExpiryCursor { slot, pass: None })) {
             let group = group_of(begin.slot);

@@ -96,6 +96,17 @@ fn the_digests_of_many_slots_share_a_budget_for_expiry() {
 }
 
 #[test]
+fn many_requests_for_digests_free_few_keys_between_two_steps_of_the_sweep() {
+    let bench = filled(Bench::new(), Some(LATER));
+    for _ in 0..2 {
+        let before = bench.store.expired_keys();
+        assert!((0..1000).all(|_| bench.store.digest(bench.slot, DigestKind::Keyed, LATER).is_busy));
+        assert!((2000..2500).contains(&(bench.store.expired_keys() - before)));
+        assert!(bench.store.sweep_expired(ExpiryCursor::FIRST, 100, LATER).is_some());
+    }
+}
+
+#[test]
 fn an_eviction_applies_to_each_key_wholly_or_not_yet() {
     let bench = filled(Bench::new(), None);
     let horizon = v(KEYS / 2);
