@@ -120,8 +120,8 @@ impl LocalKvStore {
             (FeedBatch { value_room: value_bytes.max(1), ..FeedBatch::default() }, feed);
         let add = |batch: &mut FeedBatch, (slot, table): (Slot, &SlotTable), record: &StoredRecord| {
             (batch.visited, batch.key_bytes) = (batch.visited + 1, batch.key_bytes + record.key().len());
-            let entry = table.pending.position(self.hashed(record.key()).hash, record.version());
-            let is_uncommitted = entry.is_some_and(|at| table.pending.is_uncommitted(at, &self.context(slot, now)));
+            let hash = self.hashed(record.key()).hash;
+            let is_uncommitted = table.pending.has_uncommitted(hash, record.version(), &self.context(slot, now));
             let is_put_off = is_uncommitted && (!is_final || is_on(Mutation::UncommittedStaysBehind));
             if is_put_off {
                 changed.note(slot, record.key());

@@ -383,8 +383,7 @@ impl SlotTable {
     /// The version of a key's newest record if that is unread and a node other than the proposer may still revert it.
     fn unstable_version(&self, key: HashedKey<'_>, proposer: NodeNumber, context: &SlotContext<'_>) -> Option<Version> {
         let newest = self.newest(key).filter(|shown| !shown.is_observed() && shown.version().node() != proposer)?;
-        let at = self.pending.position(key.hash, newest.version())?;
-        self.pending.is_uncommitted(at, context).then(|| newest.version())
+        self.pending.has_uncommitted(key.hash, newest.version(), context).then(|| newest.version())
     }
 
     /// Whether `version` is here, or was and has not been reverted, as far as that is remembered.

@@ -197,6 +197,12 @@ impl PendingWrites {
             .map_or(UndoPosition::Superseded, |lists| lists.undo_log.undo_position(hash, top, version, context))
     }
 
+    /// Whether this version of a key is here, and may still be reverted.
+    pub(in crate::store) fn has_uncommitted(&self, hash: u64, version: Version, context: &SlotContext<'_>) -> bool {
+        let Some(lists) = &self.0 else { return false };
+        lists.undo_log.uncommitted_before(lists.undo_log.len(), hash, version, context).is_some()
+    }
+
     /// Whether the entry at `at` may still be reverted.
     pub(in crate::store) fn is_uncommitted(&self, at: usize, context: &SlotContext<'_>) -> bool {
         self.0.as_ref().is_some_and(|lists| lists.undo_log.is_uncommitted(at, context))

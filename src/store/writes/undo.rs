@@ -147,6 +147,21 @@ impl UndoLog {
         !entry.committed && !context.is_committed(entry.version) && !context.is_timed_out(entry.arrived_at)
     }
 
+    /// The index of a version's entry among the first `end`, if it may still be reverted. A repair asks this for each record of a
+    /// slot, whose log is long if all keys have one hash tag. So a version that its watermark has passed is not searched for.
+    pub(super) fn uncommitted_before(
+        &self,
+        end: usize,
+        hash: u64,
+        version: Version,
+        context: &SlotContext<'_>,
+    ) -> Option<usize> {
+        if context.is_committed(version) {
+            return None;
+        }
+        position_before(&self.entries, end, hash, version).filter(|&at| self.is_uncommitted(at, context))
+    }
+
     /// Where `version` belongs in a key whose newest version is `top`, which is larger.
     pub(super) fn undo_position(
         &self,
@@ -157,9 +172,7 @@ impl UndoLog {
     ) -> UndoPosition {
         let (mut newer, mut end) = (top, self.entries.len());
         loop {
-            let uncommitted =
-                position_before(&self.entries, end, hash, newer).filter(|&at| self.is_uncommitted(at, context));
-            let Some(at) = uncommitted else { return UndoPosition::Superseded };
+            let Some(at) = self.uncommitted_before(end, hash, newer, context) else { return UndoPosition::Superseded };
             match &self.entries[at].undo {
                 Some(below) if below.version() > version => (newer, end) = (below.version(), at),
                 _ => return UndoPosition::Below(at),
