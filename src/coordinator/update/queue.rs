@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
@@ -22,6 +22,8 @@ const MEMBERS_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 /// How many keys are taken or released under the lock at a time, so that a large transaction does not stop other updates.
 const LOCKED_KEYS_MAX: usize = 4096;
+/// A group that takes more keys than this at once has no queues for them until somebody waits.
+const QUEUED_KEYS_MAX: usize = 1024;
 /// A table with room for more keys gives it back when they are released.
 const CAPACITY_KEPT: usize = 1 << 16;
 
@@ -46,8 +48,10 @@ struct QueueState {
     incoming: Vec<Vec<QueuedUpdate>>,
     /// Whether somebody has undertaken to ask for the next groups.
     is_scheduled: bool,
-    /// The keys that are in use or waited for.
+    /// The keys that are in use or waited for, unless they are in `unqueued`.
     keys: HashMap<Bytes, KeyQueue>,
+    /// Keys of large running groups for which nobody waits. They take less than half the memory here.
+    unqueued: HashSet<Bytes>,
     waiting: HashMap<Ticket, Waiting>,
     /// The updates that have come to the front of a queue, or whose key has become free.
     candidates: Vec<Ticket>,
@@ -70,7 +74,7 @@ enum User {
     Nobody,
     /// The group with this number among those of this pass. In later passes it is running.
     Group { pass: u64, number: u32 },
-    /// A running group, which has taken the key as a further one.
+    /// A running group, which has taken the key as a further one or without a queue.
     Running,
 }
 
@@ -199,6 +203,7 @@ impl KeyQueues {
         for update in updates.rev() {
             state.first -= 1;
             let keys = sorted_keys(&update);
+            state.add_queues(&keys);
             let ticket = state.first;
             state.enqueue(QueuedUpdate { ticket, ..update }, keys, VecDeque::push_front);
         }
@@ -220,10 +225,15 @@ impl KeyQueues {
         let is_earlier =
             |ticket: &Ticket| state.waiting.get(ticket).is_some_and(|first| first.update.arrived_at < arrived_at);
         let is_taken = |queue: &KeyQueue| queue.user != User::Nobody || queue.tickets.front().is_some_and(is_earlier);
-        let are_free = !keys.iter().filter_map(|key| state.keys.get(key)).any(is_taken);
+        let are_free =
+            !keys.iter().any(|key| state.keys.get(key).map_or_else(|| state.unqueued.contains(key), is_taken));
         if are_free {
             for key in keys {
-                state.keys.entry(key.clone()).or_default().user = User::Running;
+                if keys.len() > QUEUED_KEYS_MAX && !state.keys.contains_key(key) {
+                    state.unqueued.insert(key.clone());
+                } else {
+                    state.keys.entry(key.clone()).or_default().user = User::Running;
+                }
             }
         }
         are_free
@@ -242,9 +252,11 @@ impl KeyQueues {
     pub(super) fn release_at_once<'k>(&self, keys: impl IntoIterator<Item = &'k Bytes>) -> bool {
         let state = &mut *self.0.lock();
         for key in keys {
-            if let Some((key, KeyQueue { tickets, .. })) = state.keys.remove_entry(key)
-                && let Some(&ticket) = tickets.front()
-            {
+            let Some((key, KeyQueue { tickets, .. })) = state.keys.remove_entry(key) else {
+                state.release_unqueued(key);
+                continue;
+            };
+            if let Some(&ticket) = tickets.front() {
                 state.candidates.push(ticket);
                 state.keys.insert(key, KeyQueue { tickets, user: User::Nobody });
             }
@@ -269,6 +281,29 @@ fn sorted_keys(update: &QueuedUpdate) -> Keys {
 }
 
 impl QueueState {
+    /// Gives a queue to those of these keys that are in use without one.
+    #[inline]
+    fn add_queues(&mut self, keys: &[Bytes]) {
+        if self.unqueued.is_empty() {
+            return;
+        }
+        for key in keys {
+            if self.release_unqueued(key) {
+                self.keys.insert(key.clone(), KeyQueue { tickets: VecDeque::new(), user: User::Running });
+            }
+        }
+    }
+
+    /// Takes a key out of `unqueued`, and returns whether it was there.
+    #[cold]
+    fn release_unqueued(&mut self, key: &Bytes) -> bool {
+        let was_there = self.unqueued.remove(key);
+        if self.unqueued.is_empty() {
+            self.unqueued.shrink_to_fit();
+        }
+        was_there
+    }
+
     fn enqueue(&mut self, update: QueuedUpdate, keys: Keys, push: fn(&mut VecDeque<Ticket>, Ticket)) {
         for key in &keys {
             push(&mut self.keys.entry(key.clone()).or_default().tickets, update.ticket);
@@ -302,6 +337,7 @@ impl QueueState {
         update.ticket = self.next;
         self.next += 1;
         let keys = sorted_keys(&update);
+        self.add_queues(&keys);
         // Most updates have one key that nobody uses, for which one lookup is enough.
         if let [only] = &keys[..]
             && let Entry::Vacant(free) = self.keys.entry(only.clone())
@@ -318,6 +354,11 @@ impl QueueState {
             None => Some(User::Nobody),
         };
         match pass.find_place(&update, keys.iter().map(user)) {
+            // No other update fits into its group, so all its keys were free.
+            Some(place) if keys.len() > QUEUED_KEYS_MAX.max(pass.keys_max) => {
+                self.unqueued.extend(keys.iter().cloned());
+                pass.add_group(update, keys, place.load);
+            }
             Some(place) => self.join(update, keys, &place, pass),
             None => self.enqueue(update, keys, VecDeque::push_back),
         }
@@ -504,6 +545,27 @@ pub(super) mod tests {
             assert_eq!(queue.next(KEYS_MAX).len(), 1);
             assert_eq!(queue.release(&large.keys), is_awaited);
         }
+    }
+
+    #[test]
+    fn the_keys_of_a_large_group_get_queues_only_when_somebody_waits() {
+        let queue = KeyQueues::default();
+        let keys: Vec<Bytes> = (0..4000).map(|number| number.to_string().into()).collect();
+        let (named, further) = keys.split_at(2000);
+        queue.submit(vec![QueuedUpdate::new(Update { keys: named.into(), ..command("0") }, ReplyTo::Discard)]);
+        let members = queue.next(KEYS_MAX).remove(0).updates;
+        assert!(queue.try_acquire(further, Instant::now()));
+        assert!(!queue.try_acquire(&named[..1], Instant::now()) && !queue.try_acquire(further, Instant::now()));
+        assert_eq!(next(&queue, &[(1, "7"), (2, "3000 a")]), NONE);
+        assert_eq!(queue.0.lock().keys.len(), 3);
+        queue.put_back(members.into_iter());
+        assert!(queue.release(&keys));
+        assert_eq!(next(&queue, &[]), [[0], [2]]);
+        assert!(queue.release(named));
+        assert_eq!(next(&queue, &[]), [[1]]);
+        release(&queue, "7 3000 a");
+        let state = queue.0.lock();
+        assert_eq!((state.keys.len(), state.unqueued.capacity()), (0, 0));
     }
 
     #[test]
