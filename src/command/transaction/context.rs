@@ -47,7 +47,7 @@ use crate::version::Version;
 
 use super::queue::{is_executable, is_message};
 use growth::Growth;
-use working_copies::{WorkingCopies, WorkingCopy};
+use working_copies::{WorkingCopies, WorkingCopy, take_names};
 
 pub(in crate::command) use node::{NodeCommands, Serving, is_about_node};
 
@@ -225,11 +225,10 @@ impl<'a> TransactionContext<'a> {
         let mut keys = keys.into_all();
         let further = &mut keys[update.keys.len()..];
         update.peeked = further.iter().map(|key| Some(key.before()?.version)).collect();
-        update.more_keys = further
-            .iter_mut()
-            .map(|key| Bytes::from(std::mem::take(&mut key.name).into_owned()))
-            .chain(missing)
-            .collect();
+        update.more_keys = take_names(further);
+        if !missing.is_empty() {
+            update.more_keys.extend(missing);
+        }
         update.interruption = interruption;
         if !is_stopped {
             let changed = keys.into_iter().enumerate();

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ops::{Index, IndexMut};
 
+use bytes::Bytes;
 use foldhash::HashMap;
 
 use crate::codec::reply;
@@ -14,6 +15,8 @@ use crate::value::fingerprint::fingerprint;
 
 /// Up to so many keys are searched one by one, which takes less than hashing them.
 const FEW_KEYS: usize = 16;
+/// So many names share an allocation, if there are more than that.
+const NAMES_PER_ALLOCATION: usize = 64;
 
 /// The working copies by their positions and names. Of a key that occurs twice the first is used.
 pub(super) struct WorkingCopies<'a> {
@@ -79,6 +82,21 @@ impl IndexMut<usize> for WorkingCopies<'_> {
     fn index_mut(&mut self, position: usize) -> &mut Self::Output {
         &mut self.all[position]
     }
+}
+
+/// Takes the names of these copies. A name with an allocation of its own needs a second one as soon as it is cloned.
+#[inline]
+pub(super) fn take_names(copies: &mut [WorkingCopy<'_>]) -> Vec<Bytes> {
+    if copies.len() <= NAMES_PER_ALLOCATION {
+        return copies.iter_mut().map(|copy| std::mem::take(&mut copy.name).into_owned().into()).collect();
+    }
+    let mut names = Vec::with_capacity(copies.len());
+    for copies in copies.chunks_mut(NAMES_PER_ALLOCATION) {
+        let taken: Vec<_> = copies.iter_mut().map(|copy| std::mem::take(&mut copy.name)).collect();
+        let mut joined = Bytes::from(taken.concat());
+        names.extend(taken.iter().map(|name| joined.split_to(name.len())));
+    }
+    names
 }
 
 /// A key's value when the update began, and its change by the commands so far.
