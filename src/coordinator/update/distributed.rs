@@ -90,18 +90,14 @@ impl DistributedWrites {
         let together: Vec<_> = single.extract_if(.., |write| proposal.settles_together(&write.key)).collect();
         let cluster = ClusterView::of(&coordinator.replica);
         let groups = cluster.group_by_replicas(together, |write| write.slot).into_iter().map(accept_all).collect();
-        single.chunks_mut(1).for_each(add_entry);
-        if let Some(participants) = proposal.large_participants() {
-            for write in &mut single {
-                write.restrict_to(participants);
-            }
-        }
+        complete_single(&mut single, proposal);
         let (settles, is_large) = (proposal.settles(), proposal.is_large());
         let transaction = Arc::clone(proposal.transaction().expect("only transactions take steps"));
         Self { settles, is_large, records, groups, single, entries, requesters, deletions, transaction }
     }
 
-    /// Takes the steps. Returns itself if [`Self::clean_up`] has to follow. Unless the error is INDETERMINATE, nothing was written.
+    /// Takes the steps. Returns itself if [`Self::clean_up`] has to follow, or in a large transaction [`Self::write_part`].
+    /// Unless the error is INDETERMINATE, nothing was written.
     pub(super) async fn write(
         mut self: Box<Self>,
         coordinator: &ConsistentHashingKvStore,
@@ -118,10 +114,38 @@ impl DistributedWrites {
             Err(failure) => return Err(failure),
         };
         match is_written {
-            true if cleans_up_later => Ok(Some(self)),
-            true if delete_all(coordinator, std::mem::take(&mut self.deletions)).await => Ok(None),
-            _ => Err(unfinished(coordinator)),
+            true if cleans_up_later || self.is_large => Ok(Some(self)),
+            true => self.delete_records(coordinator).await,
+            false => Err(unfinished(coordinator)),
         }
+    }
+
+    /// Goes on with these writes of a large transaction, and returns itself for the next ones. Without any, it takes the last step.
+    pub(super) fn write_part<'a>(
+        mut self: Box<Self>,
+        coordinator: &'a ConsistentHashingKvStore,
+        mut writes: Vec<KeyWrite>,
+        proposal: &Proposal,
+    ) -> impl Future<Output = Result<Option<Box<Self>>, Completion>> + use<'a> {
+        complete_single(&mut writes, proposal);
+        self.single = writes;
+        async move {
+            if self.single.is_empty() {
+                self.delete_records(coordinator).await
+            } else if self.write_keys(coordinator).await {
+                Ok(Some(self))
+            } else {
+                Err(unfinished(coordinator))
+            }
+        }
+    }
+
+    /// Takes the third step, after which nothing has to follow.
+    async fn delete_records(
+        self: Box<Self>,
+        coordinator: &ConsistentHashingKvStore,
+    ) -> Result<Option<Box<Self>>, Completion> {
+        if delete_all(coordinator, self.deletions).await { Ok(None) } else { Err(unfinished(coordinator)) }
     }
 
     /// Deletes the commit record and resolves the intent, or else has the transaction settled.
@@ -165,6 +189,18 @@ impl DistributedWrites {
             } else if single.len() == 0 {
                 return true;
             }
+        }
+    }
+}
+
+/// Gives writes that are accepted one by one their entries, and leaves out the replicas that take no part.
+fn complete_single(writes: &mut [KeyWrite], proposal: &Proposal) {
+    for write in writes {
+        if proposal.settles() {
+            proposal.add_settling_entry(std::slice::from_mut(write));
+        }
+        if let Some(participants) = proposal.large_participants() {
+            write.restrict_to(participants);
         }
     }
 }

@@ -323,10 +323,7 @@ impl Round<'_> {
                 StepEnd::Reviewed(place, ballot, found) => {
                     self.resume(place, |proposal| proposal.reviewed(ballot, found.as_ref()));
                 }
-                StepEnd::Written(place, Ok(Some(writes))) => {
-                    self.cleanups.insert(place, writes);
-                    self.resume(place, Proposal::complete_before_cleanup);
-                }
+                StepEnd::Written(place, Ok(Some(writes))) => self.continue_writes(place, writes),
                 StepEnd::Written(place, result) => {
                     self.resume(place, |proposal| proposal.complete_distributed(result.map(drop)));
                 }
@@ -338,6 +335,18 @@ impl Round<'_> {
             }
         }
         self.collect_completions();
+    }
+
+    /// Sends the next part of a large transaction. Any other distributed one replies now, and is cleaned up afterwards.
+    fn continue_writes(&mut self, place: usize, writes: Box<DistributedWrites>) {
+        if let Some(proposal) = self.proposals[place].as_mut().filter(|proposal| proposal.is_large()) {
+            let part = driver::step(self.engine, |context| proposal.next_writes(context));
+            let written = writes.write_part(&self.engine.coordinator, part, proposal);
+            self.steps.push(task::boxed(async move { StepEnd::Written(place, written.await) }));
+        } else {
+            self.cleanups.insert(place, writes);
+            self.resume(place, Proposal::complete_before_cleanup);
+        }
     }
 
     /// Tells a proposal how its step has ended, and lets it continue.

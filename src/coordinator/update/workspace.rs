@@ -138,6 +138,17 @@ impl Workspace {
         self.keys.drain(..)
     }
 
+    /// Frees the keys, whose changes are about to be written. The outputs stay.
+    pub(super) fn free_keys(&mut self) {
+        self.keys = Vec::new();
+        self.sorted = 0;
+        self.further = HashMap::default();
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     /// How many bytes of replies and messages the ledgers have to store.
     pub(super) fn stored_bytes(&self) -> usize {
         self.stored_bytes

@@ -317,7 +317,9 @@ impl Promises {
         let mut shard = self.shard(hash).lock();
         if let Some(promise) = shard.get(&hash).filter(|promise| promise.ballot == ballot) {
             self.assert_may_end(hash, promise, end);
-            shard.remove(&hash);
+            if shard.remove(&hash).is_some_and(|promise| promise.is_held) {
+                shrink(&mut shard);
+            }
             self.count.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -364,13 +366,18 @@ impl Promises {
             is_kept
         });
         self.count.fetch_sub(before - shard.len(), Ordering::Relaxed);
-        if shard.capacity() > SHARD_CAPACITY_KEPT.max(4 * shard.len()) {
-            shard.shrink_to(SHARD_CAPACITY_KEPT / 2);
-        }
+        shrink(shard);
     }
 
     fn shard(&self, hash: u64) -> &Mutex<FnvHashMap<u64, Promise>> {
         &self.shards[usize::from(hash.to_le_bytes()[7]) % SHARDS]
+    }
+}
+
+/// Gives back the memory of a shard once most of its promises have ended.
+fn shrink(shard: &mut FnvHashMap<u64, Promise>) {
+    if shard.capacity() > SHARD_CAPACITY_KEPT.max(4 * shard.len()) {
+        shard.shrink_to(SHARD_CAPACITY_KEPT / 2);
     }
 }
 

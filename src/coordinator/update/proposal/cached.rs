@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Effect, KeyState, Proposal, ProposalKey, Rewrite, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::Update;
-use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
+use crate::coordinator::update::prepare::LONG_BYTES;
 use crate::peer::{ReadValue, Summary};
 use crate::record::Record;
 use crate::value::ValueRef;
@@ -22,10 +22,12 @@ impl Proposal {
     pub(super) fn fetches_for_series(&self, context: &StepContext<'_>) -> bool {
         let cluster = &context.cluster;
         let is_missing = |key: &ProposalKey| {
-            matches!(&key.state, KeyState::Seen { prepared: PreparedKey { newest: Some(found), .. }, content: (None, _) }
-                if found.value.as_ref().is_some_and(|value| value.byte_len() >= SERIES_FETCH_BYTES)
+            let KeyState::Seen { prepared, content: (None, _) } = &key.state else { return false };
+            prepared.newest.as_ref().is_some_and(|found| {
+                found.value.as_ref().is_some_and(|value| value.byte_len() >= SERIES_FETCH_BYTES)
                     && !cluster.is_replica(key.slot)
-                    && context.host.known_value(key.slot, &key.name, found.version).is_none())
+                    && context.host.known_value(key.slot, &key.name, found.version).is_none()
+            })
         };
         let is_distributed = |update: &Update| update.is_open() || !cluster.have_same_replicas(update.slots());
         let is_loose = |update: &Update| is_distributed(update) && !update.members().iter().any(is_distributed);
@@ -88,7 +90,8 @@ impl ProposalKey {
 
     /// After its prepare: takes a value that the replicas have left out from this node. If it is not here, the attempt ends.
     pub(super) fn find_value(&mut self, context: &mut StepContext<'_>, settles: bool) {
-        let KeyState::Seen { prepared: PreparedKey { newest, .. }, content } = &mut self.state else { return };
+        let KeyState::Seen { prepared, content } = &mut self.state else { return };
+        let newest = &mut prepared.newest;
         let cache = context.cache;
         let version = newest.as_ref().map(|newest| newest.version).unwrap_or_default();
         let is_left_out =

@@ -46,6 +46,8 @@ impl Proposal {
         if self.conflicting_ballot().is_some() && self.may_move() {
             context.effects.push(Effect::Assign(self.keys_to_assign()));
         }
+        // Without its keys, the next attempt could not confirm it.
+        self.computation.latest.take_if(|computed| !computed.has_keys());
         self.attempts.plan_retry(self.conflicting_ballot(), context);
         Next::Retry
     }

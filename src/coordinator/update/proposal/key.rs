@@ -3,10 +3,12 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::context::StepContext;
 use crate::coordinator::batch::operation_state::Completion;
-use crate::coordinator::update::key_write::KeyContent;
+use crate::coordinator::update::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::{Outcome, QuorumError};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadValue;
 use crate::ring::Slot;
 use crate::version::{Hlc, Version};
@@ -30,7 +32,7 @@ pub(super) struct ProposalKey {
     /// The version on which the current attempt builds: the one that was shown, or that of a recorded write.
     pub(super) base: Version,
     /// The encoded verdict of that attempt, or nothing.
-    pub(super) verdict: Vec<u8>,
+    pub(super) verdict: Box<[u8]>,
     /// Whether the ledgers have to find a receipt of that attempt by this key.
     pub(super) has_receipt: bool,
     /// The version with which the current attempt leaves it.
@@ -59,8 +61,9 @@ pub(super) enum Rewrite {
 pub(super) enum KeyState {
     /// The key was not read yet.
     Unknown,
-    /// The key was read. `content` is its value after the updates that were computed so far.
-    Seen { prepared: PreparedKey, content: KeyContent },
+    /// The key was read. `content` is its value after the updates that were computed so far. `prepared` is freed when the key is
+    /// written, which makes room for what this node's own replica then keeps.
+    Seen { prepared: Box<PreparedKey>, content: KeyContent },
     /// The result is on its quorum, or the key needed no write.
     Done,
     /// Nothing was done, because of this larger version or ballot.
@@ -88,7 +91,7 @@ impl ProposalKey {
             is_settled_alone: false,
             version,
             base: version,
-            verdict: Vec::new(),
+            verdict: Box::default(),
             has_receipt: false,
             misses: 0,
             uses_cache: false,
@@ -105,6 +108,19 @@ impl ProposalKey {
             Rewrite::Always => true,
         };
         self.is_changed || prepared.holder_count() < needed || is_rewritten
+    }
+
+    /// Turns a key that was read into its write. `None`: that takes long, and the thread may not block.
+    pub(super) fn take_write(&mut self, context: &StepContext<'_>, settles: bool, may_block: bool) -> Option<KeyWrite> {
+        let KeyState::Seen { prepared, content } = std::mem::replace(&mut self.state, KeyState::Done) else {
+            unreachable!("only a key that was read is written");
+        };
+        self.to_cache = self.uses_cache.then(|| Box::new(content.clone()));
+        // Bases are stored one by one, so a replica could be left with a part of the transaction that is settled.
+        let copies_base = !settles || self.is_settled_alone || is_on(Mutation::SettlingCopiesBases);
+        let is_large = |bytes| context.host.is_large_value(bytes);
+        let named = (self.slot, self.name.clone());
+        KeyWrite::new(&context.cluster, named, content, &prepared, (may_block, copies_base), is_large)
     }
 
     /// Whether the key has to be written or is that of a transaction, but its newest record is above the ballot.
@@ -145,7 +161,7 @@ impl From<Completion> for KeyState {
                 let content = newest
                     .map(|found| (found.value.as_ref().and_then(ReadValue::whole).cloned(), found.expires_at))
                     .unwrap_or_default();
-                Self::Seen { prepared, content }
+                Self::Seen { prepared: Box::new(prepared), content }
             }
             Completion::Outcome(Outcome::Written(_)) => Self::Done,
             Completion::Conflict(above) => Self::Conflict(above),

@@ -10,6 +10,7 @@
 //! | [`Proposal::complete`] | notes the result of each prepare | goes on after the last one |
 //! | [`Proposal::advance`] | computes the updates | sends the writes, unless the attempt has ended or needs a review |
 //! | [`Proposal::reviewed`] | notes the result of a review | has it advance again |
+//! | [`Proposal::next_writes`] | makes the next part of a large transaction's writes | sends it, until none is left |
 //! | [`Proposal::complete`] | notes the result of each write | goes on after the last one |
 //! | [`Proposal::advance`] | ends the attempt | replies, or begins again after a pause |
 //!
@@ -83,6 +84,8 @@ pub(super) struct Proposal {
     proof: Proof,
     /// How many operations of the current phase are not done.
     awaited: usize,
+    /// The position at which [`Self::next_writes`] goes on.
+    next_written: usize,
 }
 
 /// What is kept from one computation of the updates to the next.
@@ -110,7 +113,8 @@ pub(super) enum Next {
     WriteEach(Vec<SeparateWrite>),
     /// It writes these keys all at once.
     WriteTogether(TransactionWrites),
-    /// It writes these keys, commit records among them, in the steps of a distributed transaction.
+    /// It writes these keys, commit records among them, in the steps of a distributed transaction. Those of a large one are
+    /// followed by [`Proposal::next_writes`].
     WriteInSteps(TransactionWrites),
     /// It begins another attempt after [`Proposal::pause`].
     Retry,
@@ -153,6 +157,7 @@ impl Proposal {
             attempts: Attempts::new(request_timeout, now),
             proof: Proof::default(),
             awaited: 0,
+            next_written: 0,
         }
     }
 
@@ -255,6 +260,7 @@ impl Proposal {
         self.kind = self.choose_kind(context);
         self.attempts.begin(context);
         self.awaited = self.keys.len();
+        self.next_written = 0;
         self.proof = Proof::default();
         let awaits_holders = self.records_writes();
         // The keys of a large transaction would only push all others out of the cache.
@@ -263,7 +269,7 @@ impl Proposal {
             key.state = KeyState::Unknown;
             key.is_changed = false;
             key.version = Version::default();
-            key.verdict.clear();
+            key.verdict = Box::default();
             key.has_receipt = false;
             key.options.oldest_id = None;
             key.options.awaits_holders |= awaits_holders;
@@ -328,6 +334,12 @@ impl Proposal {
         let may_write = match self.phase {
             Phase::Preparing => {
                 let is_computed = self.compute_values(context, needed) && self.may_write(context, needed);
+                if is_computed
+                    && self.writes_in_parts()
+                    && let Some(computed) = &mut self.computation.latest
+                {
+                    computed.free_keys();
+                }
                 if is_computed && let Some(review) = self.begin_review(context) {
                     return Next::Review(review);
                 }
@@ -419,33 +431,38 @@ impl Proposal {
         true
     }
 
-    /// The writes of changed keys, and of records that too few replicas have to be relied on. The other keys are done.
+    /// Whether the attempt is a large transaction that writes a commit record.
+    fn writes_in_parts(&self) -> bool {
+        self.is_large() && self.keys.iter().any(|key| key.is_changed && key.is_commit_record())
+    }
+
+    /// The writes of changed keys, and of records that too few replicas have to be relied on, except those that are left to
+    /// [`Self::next_writes`]. The other keys are done.
     /// `None`: the attempt has ended, perhaps because no key needs a write.
     fn make_writes(&mut self, context: &StepContext<'_>, needed: usize) -> Option<Vec<SeparateWrite>> {
         let may_block = self.is_slow();
         let settles = self.settles();
         let mut ballot = Version::default();
-        let mut writes = Vec::with_capacity(self.keys.len());
+        let has_parts = self.writes_in_parts();
+        let mut writes = Vec::with_capacity(if has_parts { 1 } else { self.keys.len() });
 
         for (position, key) in self.keys.iter_mut().enumerate() {
-            let KeyState::Seen { prepared, content } = std::mem::replace(&mut key.state, KeyState::Done) else {
+            let KeyState::Seen { prepared, .. } = &key.state else {
+                key.state = KeyState::Done;
                 continue;
             };
             ballot = prepared.ballot;
-            if !key.must_be_written(&prepared, needed) {
+            if !key.must_be_written(prepared, needed) {
                 key.version = prepared.base();
+                key.state = KeyState::Done;
                 continue;
             }
-            key.version = prepared.ballot;
-            key.to_cache = key.uses_cache.then(|| Box::new(content.clone()));
-            // Bases are stored one by one, so a replica could be left with a part of the transaction that is settled.
-            let copies_base = !settles || key.is_settled_alone || is_on(Mutation::SettlingCopiesBases);
-
-            let is_large = |bytes| context.host.is_large_value(bytes);
-            let named = (key.slot, key.name.clone());
-            let Some(write) =
-                KeyWrite::new(&context.cluster, named, content, &prepared, (may_block, copies_base), is_large)
-            else {
+            key.version = ballot;
+            // The entry of the commit record has the keys with receipts.
+            if has_parts && !key.is_commit_record() && !key.has_receipt && (!settles || key.is_settled_alone) {
+                continue;
+            }
+            let Some(write) = key.take_write(context, settles, may_block) else {
                 self.repeat_slowly(context.now.instant);
                 return None;
             };
@@ -487,6 +504,23 @@ impl Proposal {
             true => Next::WriteInSteps(writes),
             false => Next::WriteTogether(writes),
         }
+    }
+
+    /// The next writes of a large transaction whose commit record is written; none after the last. They are made only now, since
+    /// a write takes more memory than its key.
+    pub(super) fn next_writes(&mut self, context: &StepContext<'_>) -> Vec<KeyWrite> {
+        let settles = self.settles();
+        let count = context.cluster.part_len(std::iter::repeat(0));
+        let mut writes = Vec::with_capacity(count);
+        while writes.len() < count
+            && let Some(key) = self.keys.get_mut(self.next_written)
+        {
+            self.next_written += 1;
+            if let KeyState::Seen { .. } = key.state {
+                writes.push(key.take_write(context, settles, true).expect("a thread that may block makes any write"));
+            }
+        }
+        writes
     }
 
     /// Gives writes that a settling attempt has accepted together an entry of their own.

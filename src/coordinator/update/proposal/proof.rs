@@ -168,7 +168,7 @@ impl Proof {
         self.publications.sort();
         let verdicts: Vec<_> = keys.iter().map(|key| history.verdict(&key.name, since)).collect();
         for (key, verdict) in keys.iter_mut().zip(verdicts) {
-            key.verdict = verdict;
+            key.verdict = verdict.into();
         }
     }
 

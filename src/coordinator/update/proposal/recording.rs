@@ -93,14 +93,15 @@ impl Proposal {
             return true;
         }
         let now = context.now.wall;
-        let writes: Vec<_> = written
-            .map(|(key, prepared, content)| (key, prepared, content, recorded_delta(prepared, content, now)))
+        let deltas: Vec<_> = written
+            .clone()
+            .map(|(_, prepared, content)| recorded_delta(prepared, content, now).map(Box::new))
             .collect();
-        let sizes = writes.iter().map(|(key, _, (value, _), delta)| match delta {
+        let sizes = written.clone().zip(&deltas).map(|((key, _, (value, _)), delta)| match delta {
             Some(delta) => key.name.len() + delta.bytes.len(),
             None => key.name.len() + value.as_ref().map_or(0, |value| value.as_ref().byte_len()),
         });
-        let bytes = sizes.sum::<usize>() + writes.len() * WRITE_OVERHEAD_BYTES;
+        let bytes = sizes.sum::<usize>() + deltas.len() * WRITE_OVERHEAD_BYTES;
         let bytes_max = context.cluster.limits.bytes_max.load(Ordering::Relaxed);
         if bytes > bytes_max && self.is_divisible() {
             self.purpose = Purpose::UpdateKeyByKey;
@@ -118,8 +119,8 @@ impl Proposal {
             return false;
         }
         let mut record = Vec::with_capacity(bytes);
-        for (key, prepared, (value, expires_at), delta) in writes {
-            let payload = delta.or_else(|| value.as_ref().map(Payload::of));
+        for ((key, prepared, (value, expires_at)), delta) in written.zip(deltas) {
+            let payload = delta.map(|delta| *delta).or_else(|| value.as_ref().map(Payload::of));
             let body = match &payload {
                 None => Body::Tombstone,
                 Some(Payload { format: Format::Delta, bytes }) => Body::Delta { base: prepared.base(), delta: bytes },

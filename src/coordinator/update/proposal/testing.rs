@@ -205,6 +205,11 @@ impl Player {
                 self.proposal.complete(Some(position), completion);
             }
             self.advance();
+        } else if input == "written"
+            && let part @ [_, ..] = &self.step(|proposal, context| proposal.next_writes(context))[..]
+        {
+            self.writes.clear();
+            self.send_writes("write part", None, part);
         } else {
             for (position, result) in std::mem::take(&mut self.writes).into_iter().zip(input.split(", ")) {
                 self.proposal.complete(position, parse_completion(result, self.ballot));

@@ -326,10 +326,48 @@ fn a_large_transaction_is_prepared_in_parts_at_the_nodes_that_can_be_reached() {
         # The receipt is at a, which is therefore in the entry of the record.
           review entry
         > the review succeeds
-          write in steps a=6 b=1 c=2 record=[a=6 b=1 c=2]
+          write in steps a=6 record=[a=6 b=1 c=2]
+        > written
+          write part b=1 c=2
         > written
           resolve 12
           reply [6 1 2]
+        ",
+    );
+}
+
+#[test]
+fn a_large_transaction_whose_record_is_refused_is_computed_anew() {
+    let mut node = TestNode::one_of(3);
+    node.limits.part_keys = 2.into();
+    node.traits = Traits::OPEN;
+    node.play(
+        "
+        > incr a b c
+          ballot 12: large transaction at nodes 0 1 2
+          prepare a record, after 0 of 4 keys
+        > a is absent, record is absent
+          prepare b c, after 2 of 4 keys
+        > b is absent, c is absent
+          review entry
+        > the review succeeds
+          write in steps a=1 record=[a=1 b=1 c=1]
+        > refused for 9
+          resolve 12
+          retry after a pause
+          ballot 14: large transaction at nodes 0 1 2
+          prepare a record, after 0 of 4 keys
+        > a is absent, record is absent
+          prepare b c, after 2 of 4 keys
+        > b is 7@9, c is absent
+          review entry
+        > the review succeeds
+          write in steps a=1 record=[a=1 b=8 c=1]
+        > written
+          write part b=8 c=1
+        > outcome unknown
+          ask to settle a record
+          reply unknown
         ",
     );
 }
