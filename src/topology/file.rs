@@ -88,6 +88,8 @@ impl TopologyFile {
     }
 
     /// The configuration that the cluster began with. What nodes do not tell each other is taken from `own`.
+    ///
+    /// Nodes may differ in R, so `own` can raise it. It cannot lower it, because a file that only has passwords says 1.
     #[must_use]
     pub fn config(&self, own: ClusterConfig) -> ClusterConfig {
         let initial = &self.initial;
@@ -101,7 +103,7 @@ impl TopologyFile {
             ports: VecMap::new(),
             replication_factor: initial.replication_factor,
             write_quorum: initial.write_quorum,
-            read_quorum: initial.read_quorum,
+            read_quorum: initial.read_quorum.max(own.read_quorum),
             virtual_nodes: initial.virtual_nodes,
             request_timeout_ms: initial.request_timeout_ms,
             max_clock_drift_ms: initial.max_clock_drift_ms,
