@@ -11,8 +11,8 @@ pub(crate) const OF_CLUSTER_FIELD: &str = "cluster_settings";
 pub(crate) const VALUE_PREFIX: &str = "setting_";
 /// Begins the field with the reason why a node cannot use the value for all nodes.
 pub(crate) const REFUSAL_PREFIX: &str = "refused_setting_";
-/// The only setting that a node of 0.2.0 is compared in.
-const POLICY: &str = "maxmemory_policy";
+/// The only settings that a node of 0.2.0 is compared in.
+const OF_EVERY_RELEASE: [&str; 2] = ["maxmemory_policy", "read_quorum"];
 
 /// The settings of one node, by their keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,7 +33,9 @@ impl ReportedSettings {
                 .collect()
         };
         let mut values = with_prefix(VALUE_PREFIX);
-        values.extend(fields.get(POLICY).map(|policy| (POLICY.to_owned(), sanitize(policy))));
+        for key in OF_EVERY_RELEASE {
+            values.extend(fields.get(key).map(|value| (key.to_owned(), sanitize(value))));
+        }
         Self { follows_cluster: fields.contains_key(OF_CLUSTER_FIELD), values, refusals: with_prefix(REFUSAL_PREFIX) }
     }
 }
@@ -70,6 +72,16 @@ fn difference(nodes: &[(&str, &ReportedSettings)], key: &str) -> Option<String> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_read_quorum_of_an_earlier_release_is_compared() {
+        let earlier = ReportedSettings::of(&[("read_quorum", "1")].into(), str::to_owned);
+        let later = ReportedSettings::of(&[("setting_read_quorum", "2")].into(), str::to_owned);
+        assert_eq!(
+            warnings(&[("a", &earlier), ("b", &later)]),
+            ["read_quorum differs (1 at a; 2 at b); set the same at all nodes with `ringkv set`"]
+        );
+    }
 
     #[test]
     fn nodes_are_compared_in_the_settings_that_they_report() {
