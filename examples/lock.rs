@@ -1,10 +1,13 @@
 //! A lock with a fencing token.
 //!
-//! Run `scripts/start_cluster.sh`, then `cargo run --example lock`.
+//! Run `scripts/start_cluster.sh --read-quorum 2`, then `cargo run --example lock`.
 //!
 //! A lock has to expire, or a client that dies would hold it for ever. But a client that stalls can then still write after its lock
 //! has expired. So each holder gets a number that is higher than all earlier ones, the fencing token, and the protected system
 //! refuses a write with a lower token than it has seen. The cluster must not evict keys, which is the default.
+//!
+//! Keys that are read under a lock need R = 2. With R = 1, the next holder may read a copy that lacks the writes of the one before.
+//! The connections of the examples ask for R = 2 themselves, so they are also right in a cluster with R = 1.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "the example says what it does")]
 

@@ -3,13 +3,16 @@
 # peers and is in sync; the nodes keep running. On an error before that, prints a message, stops the nodes that it started, and
 # exits with a non-zero status. scripts/stop_cluster.sh stops the cluster; the next start finds its data again.
 #
-# Usage: scripts/start_cluster.sh [--config FILE | --nodes COUNT [--base-port PORT]] [--dir DIR] [--threads COUNT] [--fresh] [--in-memory]
+# Usage: scripts/start_cluster.sh [--config FILE | --nodes COUNT [--base-port PORT]] [--read-quorum R] [--dir DIR] [--threads COUNT]
+#                                 [--fresh] [--in-memory]
 #        scripts/start_cluster.sh --restart ID [--dir DIR] [--threads COUNT]
 #
 #   --config FILE     the cluster to start (default: cluster.toml at the top of the repository)
 #   --nodes COUNT     generate a configuration instead: node-1 to node-COUNT on 127.0.0.1, three copies of each key (or as
 #                     many as there are nodes), writes acknowledged by a majority of them
 #   --base-port PORT  with --nodes: the port of node-1; the other nodes get the ports after it (default: 7001)
+#   --read-quorum R   without --config: how many copies a read asks. With 2 it sees every acknowledged write. The cluster
+#                     keeps its data when it is started with another R (default: 1)
 #   --dir DIR         the state directory, for data, process ids and logs; each running cluster needs its own (default: .cluster)
 #   --threads COUNT   worker threads of each node (default: as configured, else one per processor)
 #   --fresh           delete the data that this cluster has in the state directory first
@@ -34,7 +37,7 @@ HTTP_PORT_OFFSET=1000
 # And the Sentinel protocol this far, as Redis has 6379 and 26379.
 SENTINEL_PORT_OFFSET=20000
 
-CONFIG='' NODES='' BASE_PORT='' THREADS='' RESTART='' FRESH='' IN_MEMORY=''
+CONFIG='' NODES='' BASE_PORT='' READ_QUORUM='' THREADS='' RESTART='' FRESH='' IN_MEMORY=''
 # The directory in which each node gets one for its data; empty if this script gives them none.
 DATA=''
 DASHBOARD=''
@@ -47,19 +50,21 @@ LAUNCHED=()
 
 parse_arguments() {
     read_options --config=CONFIG --nodes=NODES --base-port=BASE_PORT --dir=DIR --threads=THREADS --restart=RESTART \
-        --fresh:FRESH --in-memory:IN_MEMORY -- "$@"
+        --read-quorum=READ_QUORUM --fresh:FRESH --in-memory:IN_MEMORY -- "$@"
     check_arguments
 }
 
 check_arguments() {
     [[ -z $CONFIG || -z $NODES$BASE_PORT ]] || usage_error "--config already says which nodes there are: leave out --nodes and --base-port"
-    [[ -z $RESTART || -z $CONFIG$NODES$BASE_PORT$FRESH$IN_MEMORY ]] || usage_error "--restart takes the configuration of the running cluster: leave out the others"
+    [[ -z $CONFIG || -z $READ_QUORUM ]] || usage_error "with --config, write read_quorum into that file and leave out --read-quorum"
+    [[ -z $RESTART || -z $CONFIG$NODES$BASE_PORT$READ_QUORUM$FRESH$IN_MEMORY ]] || usage_error "--restart takes the configuration of the running cluster: leave out the others"
     if [[ -n $BASE_PORT && -z $NODES ]]; then NODES=3; fi
     if [[ -n $NODES ]]; then
         require_number --nodes "$NODES" 1 64
         BASE_PORT=${BASE_PORT:-7001}
         require_number --base-port "$BASE_PORT" 1 $((65536 - NODES))
     fi
+    if [[ -n $READ_QUORUM ]]; then require_number --read-quorum "$READ_QUORUM" 1 $((${NODES:-3} < 3 ? NODES : 3)); fi
     if [[ -n $THREADS ]]; then require_number --threads "$THREADS" 1 1024; fi
 }
 
@@ -99,6 +104,11 @@ choose_config() {
     elif [[ -n $NODES ]]; then
         CONFIG=$DIR/generated.toml
         generate_config >"$CONFIG"
+    elif [[ -n $READ_QUORUM ]]; then
+        CONFIG=$DIR/generated.toml
+        grep -q '^read_quorum *=' "$ROOT/cluster.toml" || die "--read-quorum needs a line for read_quorum in $ROOT/cluster.toml"
+        # The copy may hold a password.
+        sed "s/^read_quorum *=.*/read_quorum = $READ_QUORUM/" "$ROOT/cluster.toml" | install -m 600 /dev/stdin "$CONFIG"
     else
         CONFIG=${CONFIG:-$ROOT/cluster.toml}
     fi
@@ -114,7 +124,7 @@ generate_config() {
 name = "local-$NODES"
 replication_factor = $copies
 write_quorum = $((copies / 2 + 1))
-read_quorum = 1
+read_quorum = ${READ_QUORUM:-1}
 TOML
     node_tables "$BASE_PORT" "$NODES"
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use ringkv::config::ClusterConfig;
 use tempfile::TempDir;
 
 use crate::harness::members::{run, spawn, wait_until_stable};
@@ -134,4 +135,49 @@ fn the_password_is_set_from_a_file() {
     let mut client = cluster.node(1).client();
     assert!(client.ask(&["PING"]).is_error("NOAUTH"));
     assert_eq!(client.ask(&["AUTH", "open sesame"]), Reply::ok());
+}
+
+#[test]
+fn the_read_quorum_of_the_file_is_raised_node_by_node_also_at_a_node_that_has_joined() {
+    let (_data, mut cluster) = start(2);
+    let port = cluster.ports[0];
+    let ports = Ports::reserve(1);
+    let join = |cluster: &Cluster| spawn(cluster, "join", "node-3", ports.numbers[0]);
+    let mut third = join(&cluster);
+    wait_until_stable(&third, "nodes = 3");
+    assert_eq!(third.client().ask(&["SET", "key", "kept"]), Reply::ok());
+    let raised = fs::read_to_string(&cluster.config).unwrap().replace("read_quorum = 1", "read_quorum = 2");
+    fs::write(&cluster.config, raised).unwrap();
+
+    third.kill();
+    third = join(&cluster);
+    assert_eq!(value(&third, "read-quorum"), "2");
+    run(port, "status --wait ready 60").unwrap();
+    assert!(status(port).contains("read_quorum differs"), "{}", status(port));
+    for node in 0..2 {
+        cluster.kill(node);
+        cluster.spawn(node);
+        run(port, "status --wait ready 60").unwrap();
+        assert_eq!(value(cluster.node(node), "read-quorum"), "2");
+        assert_eq!(cluster.node(node).client().ask(&["GET", "key"]), Reply::bulk("kept"));
+    }
+
+    run(port, "set read_quorum=1").unwrap();
+    wait_until("the node has the new quorum", || value(&third, "read-quorum") == "1");
+    third.kill();
+    assert_eq!(value(&join(&cluster), "read-quorum"), "1");
+}
+
+#[test]
+fn only_the_files_for_production_read_from_two_copies() {
+    let manifest = include_str!("../deploy/kubernetes/ringkv.yaml").split_once("cluster.toml: |").unwrap().1;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (text, expected) in [
+        (include_str!("../cluster.toml"), 1),
+        (include_str!("../deploy/compose/cluster.toml"), 2),
+        (manifest.split_once("---").unwrap().0, 2),
+    ] {
+        fs::write(&file, text).unwrap();
+        assert_eq!(ClusterConfig::load(file.path()).unwrap().cluster.read_quorum, expected, "{text}");
+    }
 }

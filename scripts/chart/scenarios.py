@@ -58,6 +58,7 @@ def plain(machines: Machines) -> None:
     with load.during("3 to 5 nodes"):
         release.apply({"replicaCount": 5})
     expect_setting(release, "timeout", "900")
+    expect_setting(release, "read-quorum", "2")
     with load.during("5 to 3 nodes"):
         release.apply({"replicaCount": 3})
     assert machines.pods == founders and all(pod.starts == 1 for pod in founders.values()), "scaling has restarted a node"

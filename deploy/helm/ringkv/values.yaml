@@ -18,6 +18,7 @@ clusterDomain: cluster.local
 bindAddress: 0.0.0.0
 
 # Settings of each node, with their keys and types in cluster.toml. A change restarts the nodes one by one.
+# The quorums are N = 3, W = 2 and R = 2, and only `ringkv set` changes them.
 settings:
   # The Service is a balancer. For clients in cluster mode, write "cluster".
   client_view: single

@@ -13,6 +13,7 @@
 {{- end -}}
 [cluster]
 name = "{{ $name }}"
+read_quorum = 2
 {{- range $key, $value := .Values.settings }}
 {{- if has $key $inClusterTable }}
 {{ $key }} = {{ toJson $value }}
