@@ -39,7 +39,8 @@ pub async fn run(local: Arc<Node>) {
         replica.sweep_lagging_keys(replica.wall.now());
         local.large_values.sweep(local.memory.ledger_room(), local.membership.state().change_began());
         replica.value_cache.sweep(replica.wall.now());
-        replica.value_cache.shrink_to(local.memory.cache_room());
+        let captured = replica.store.observers().set_capture_room(local.memory.capture_room());
+        replica.value_cache.shrink_to(local.memory.cache_room().saturating_sub(captured));
         replica.key_proposers.sweep(replica.wall.now());
         replica.assignments.sweep(Instant::now());
         from = expire(replica, from).await;

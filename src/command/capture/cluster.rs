@@ -26,7 +26,7 @@ pub(super) enum CaptureError {
     )]
     Full,
     #[error(
-        "NOCAPTURE too few nodes have kept track of the changes, after restarts, a change of members, a large flush or a long delay"
+        "NOCAPTURE too few nodes have kept track of the changes, after restarts, a change of members, a large flush, a long delay or a lack of memory"
     )]
     Lost,
 }

@@ -82,6 +82,22 @@ async fn a_batch_of_changes_can_be_asked_for_again_until_the_lease_ends() {
     assert_eq!(serve(&bench, Step::Changes(start.number)), Answer::Lost);
 }
 
+#[tokio::test]
+async fn a_large_collection_counts_only_as_far_as_the_store_no_longer_shares_it() {
+    let mut bench = TestBench::single_node();
+    let kept_bytes = |bench: &TestBench| bench.server.replica.store.observers().set_capture_room(usize::MAX);
+    for _ in 0..1000 {
+        bench.ask(&format!("RPUSH list {}", "v".repeat(1000)));
+    }
+    assert_eq!(serve(&bench, Step::Mark), Answer::Done);
+    for (change, expected) in
+        [("LPOP list", 1000..100_000), ("LTRIM list 0 499", 450_000..700_000), ("DEL list", 1_000_000..1_400_000)]
+    {
+        bench.ask(change);
+        assert!(expected.contains(&kept_bytes(&bench)), "{change}: {}", kept_bytes(&bench));
+    }
+}
+
 #[test]
 fn the_newest_record_counts_and_is_stable_on_a_write_quorum() {
     let bench = TestBench::three_nodes();

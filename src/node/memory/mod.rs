@@ -155,6 +155,13 @@ impl Memory {
         self.budget().map_or(usize::MAX, |budget| budget.room(AtLimit::Refuses))
     }
 
+    /// How much memory backups and exports may keep at present. They give way to the keys: as working memory they would
+    /// cause `OOM`, or evictions that free nothing, since a snapshot keeps what is evicted.
+    pub(super) fn capture_room(&self) -> usize {
+        let room = |Budget { limit, stored, .. }| limit.saturating_sub(stored).saturating_add(allowance(limit));
+        self.budget().map_or(usize::MAX, room)
+    }
+
     fn budget(&self) -> Option<Budget> {
         let limit = self.key_limit();
         (limit > 0).then(|| Budget { limit, stored: self.stored_bytes(), working: self.working_bytes() })

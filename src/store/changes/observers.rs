@@ -75,12 +75,17 @@ impl Observers {
 
     /// As [`Self::change_feeds`], for captures.
     pub(super) fn change_captures(&self, change: impl FnOnce(&mut Vec<Arc<Capture>>)) {
-        let mut captures = self.captures.0.write();
+        let mut captures = self.captures.open.write();
         change(&mut captures);
         match captures.is_empty() {
             true => self.present.fetch_and(!CAPTURES, Ordering::SeqCst),
             false => self.present.fetch_or(CAPTURES, Ordering::SeqCst),
         };
+    }
+
+    /// Limits the memory of the captures, and returns how much they take. One that does not fit is lost.
+    pub(crate) fn set_capture_room(&self, room: usize) -> usize {
+        self.captures.set_room(room)
     }
 
     /// The captures, if there are any. They may need the record before a change, so none is changed in place meanwhile.

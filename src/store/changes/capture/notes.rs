@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -10,9 +11,11 @@ use parking_lot::{Mutex, RwLock};
 use crate::database::Database;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
+use crate::store::records::memory::record_memory;
 use crate::store::records::segments::position_of;
+use crate::task;
 
-/// A capture whose notes take more than this is lost. Old records do not count: there is at most one for each key of the snapshot.
+/// A capture whose notes take more than this is lost. Old records count only toward the room of all captures.
 const NOTED_BYTES_MAX: usize = 256 << 20;
 /// What a note takes beside the name of its key.
 const NOTE_BYTES: usize = 100;
@@ -65,11 +68,20 @@ pub(super) enum Kind {
 #[derive(Default)]
 pub(super) struct OldRecords {
     /// What each changed key held when the capture began.
-    pub(super) by_key: BTreeMap<(Position, Bytes), Option<StoredRecord>>,
+    pub(super) by_key: BTreeMap<(Position, Bytes), OldRecord>,
+    /// The memory of these records.
+    bytes: usize,
     /// The reader is done with the keys before this position.
     pub(super) from: Position,
     /// The nodes that have stamped the writes since the capture began.
     writers: Vec<NodeNumber>,
+}
+
+pub(super) struct OldRecord {
+    /// `None` if the key did not exist.
+    pub(super) record: Option<StoredRecord>,
+    /// About how much of its memory the store no longer shares.
+    bytes: usize,
 }
 
 /// The changed keys in the order of their first changes, and as a set.
@@ -117,20 +129,69 @@ impl Capture {
         old.from = old.from.max(position);
         while let Some(first) = old.by_key.first_entry().filter(|first| first.key().0 < position) {
             *bytes -= NOTE_BYTES + first.key().1.len();
-            first.remove();
+            old.bytes -= first.remove().bytes;
         }
     }
 }
 
+impl Notes {
+    /// Takes its memory from `room`, or is lost if it does not fit.
+    fn fit_into(&mut self, room: &mut usize) {
+        if self.is_lost {
+            return;
+        }
+        let old_bytes = if let Kind::Snapshot(old) = &self.kind { old.bytes } else { 0 };
+        let bytes = self.bytes + old_bytes;
+        if bytes <= *room && self.bytes <= NOTED_BYTES_MAX {
+            *room -= bytes;
+        } else {
+            tracing::warn!(bytes, "too many changes wait for a backup or an export; this node drops them");
+            self.is_lost = true;
+        }
+    }
+
+    /// Frees notes that are of no more use, since their reader may not ask again for minutes.
+    fn free_if_lost(&mut self) {
+        if !self.is_lost || self.bytes == 0 {
+            return;
+        }
+        let kind = match self.kind {
+            Kind::Snapshot(_) => Kind::Snapshot(OldRecords::default()),
+            Kind::Live(_) => Kind::Live(ChangedNames::default()),
+        };
+        let lost = std::mem::replace(self, Self { kind, bytes: 0, is_lost: true });
+        task::spawn_blocking(move || drop(lost));
+    }
+}
+
+impl OldRecord {
+    /// Counts a change that leaves `after` in the store, and returns by how much this record's memory has grown. A large
+    /// collection shares its tree with the next one, except for what each change copies or removes.
+    fn count_change(&mut self, after: Option<&StoredRecord>) -> usize {
+        let Some(record) = &self.record else { return 0 };
+        let whole = memory_of(record);
+        let removed = whole.saturating_sub(after.map_or(0, memory_of));
+        let before = self.bytes;
+        self.bytes = (before + record.heap_bytes()).clamp(removed, whole);
+        self.bytes - before
+    }
+}
+
+fn memory_of(record: &StoredRecord) -> usize {
+    let of_value = |value| record_memory(record.key().len(), value, record.expires_at().is_some());
+    record.value().map_or_else(|| record.heap_bytes(), of_value)
+}
+
 impl OldRecords {
     /// Returns whether the key got a note.
-    fn keep(&mut self, key: &[u8], before: Option<&StoredRecord>) -> bool {
+    fn keep(&mut self, key: &[u8], before: Option<&StoredRecord>, after: Option<&StoredRecord>) -> bool {
         let position = Position::of_key(key);
         let count = self.by_key.len();
         if position >= self.from {
             // The record will be read, so it must not be reverted any more.
-            let kept = || before.inspect(|record| record.mark_observed()).cloned();
-            self.by_key.entry((position, Bytes::copy_from_slice(key))).or_insert_with(kept);
+            let kept = || OldRecord { record: before.inspect(|record| record.mark_observed()).cloned(), bytes: 0 };
+            let old = self.by_key.entry((position, Bytes::copy_from_slice(key))).or_insert_with(kept);
+            self.bytes += old.count_change(after);
         }
         self.by_key.len() > count
     }
@@ -149,10 +210,32 @@ impl ChangedNames {
 }
 
 /// The open captures of a store.
-#[derive(Default)]
-pub(in crate::store) struct Captures(pub(in crate::store::changes) RwLock<Vec<Arc<Capture>>>);
+pub(in crate::store) struct Captures {
+    /// The oldest is first, and has the first claim to the room.
+    pub(in crate::store::changes) open: RwLock<Vec<Arc<Capture>>>,
+    /// The memory that they may take together.
+    room: AtomicUsize,
+}
+
+impl Default for Captures {
+    fn default() -> Self {
+        Self { open: RwLock::default(), room: AtomicUsize::new(usize::MAX) }
+    }
+}
 
 impl Captures {
+    /// Limits the memory of the captures, frees the lost ones, and returns how much the others take.
+    pub(in crate::store::changes) fn set_room(&self, room: usize) -> usize {
+        self.room.store(room, Ordering::Relaxed);
+        let mut left = room;
+        for capture in self.open.read().iter() {
+            let mut notes = capture.0.lock();
+            notes.fit_into(&mut left);
+            notes.free_if_lost();
+        }
+        room - left
+    }
+
     /// Notes that `record` takes the place of `before`.
     #[cold]
     pub(in crate::store) fn note_write(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
@@ -163,7 +246,7 @@ impl Captures {
                 if !old.writers.contains(&writer) {
                     old.writers.push(writer);
                 }
-                old.keep(key, before)
+                old.keep(key, before, Some(record))
             }
             Kind::Live(names) => names.add(key),
         });
@@ -174,7 +257,7 @@ impl Captures {
     #[cold]
     pub(in crate::store) fn note_removal(&self, record: &StoredRecord) {
         self.note(record.key(), |kind| match kind {
-            Kind::Snapshot(old) => old.keep(record.key(), Some(record)),
+            Kind::Snapshot(old) => old.keep(record.key(), Some(record), None),
             Kind::Live(names) => !record.is_tombstone() && names.add(record.key()),
         });
     }
@@ -190,7 +273,7 @@ impl Captures {
 
     /// Gives up all captures, because more changes than can be noted.
     pub(in crate::store) fn lose_all(&self) {
-        for capture in self.0.read().iter() {
+        for capture in self.open.read().iter() {
             capture.0.lock().is_lost = true;
         }
     }
@@ -199,12 +282,13 @@ impl Captures {
         if Database::of(key) == Database::INTERNAL {
             return;
         }
-        for capture in self.0.read().iter() {
+        let mut room = self.room.load(Ordering::Relaxed);
+        for capture in self.open.read().iter() {
             let notes = &mut *capture.0.lock();
             if !notes.is_lost && add(&mut notes.kind) {
                 notes.bytes += NOTE_BYTES + key.len();
-                notes.is_lost = notes.bytes > NOTED_BYTES_MAX;
             }
+            notes.fit_into(&mut room);
         }
     }
 }

@@ -55,7 +55,7 @@ impl CaptureReader<'_> {
                 if position < old.from {
                     return None;
                 }
-                record = old.by_key.get(&(position, key.clone())).map_or(record, Option::as_ref);
+                record = old.by_key.get(&(position, key.clone())).map_or(record, |old| old.record.as_ref());
             }
             records.push(record.and_then(shown));
         }
@@ -113,7 +113,7 @@ fn put_back<'a>(old: &'a OldRecords, from: Position, end: &mut Position, records
             let position = Position::of_key(record.key());
             position < *end && !old.by_key.contains_key(&(position, Bytes::copy_from_slice(record.key())))
         });
-        records.extend(changed_before(*end).filter_map(|(_, record)| record.as_ref()));
+        records.extend(changed_before(*end).filter_map(|(_, old)| old.record.as_ref()));
     }
     count
 }

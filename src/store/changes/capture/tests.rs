@@ -119,6 +119,28 @@ fn a_live_capture_names_a_key_once_until_it_is_taken() {
     assert_eq!(live.take_changed(), Some((Vec::new(), 0)));
 }
 
+#[tokio::test]
+async fn old_records_count_until_they_are_read_and_the_younger_capture_gives_way() {
+    const ROOM: usize = 150_000;
+    let bench = Bench::new(false);
+    let value = "v".repeat(10_000);
+    let write_all = || {
+        for key in 0..10 {
+            bench.write(&key.to_string(), Some(&value));
+        }
+    };
+    let kept_bytes = || bench.store.observers().set_capture_room(ROOM);
+    write_all();
+    let [older, younger] = [(); 2].map(|()| bench.reader().open_snapshot().unwrap());
+    assert_eq!(kept_bytes(), 0);
+    write_all();
+    write_all();
+    assert!(!older.is_lost() && younger.is_lost());
+    assert!((100_000..110_000).contains(&kept_bytes()), "{}", kept_bytes());
+    bench.reader().page(&older, Position::END);
+    assert_eq!(kept_bytes(), 0);
+}
+
 #[test]
 fn a_flush_of_very_many_keys_loses_the_captures() {
     let bench = Bench::new(false);
