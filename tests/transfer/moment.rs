@@ -1,12 +1,14 @@
 //! Backups and exports of one moment.
 
-use std::fs;
-use std::io::Read;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Stdio;
+use std::time::Duration;
+use std::{fs, io, thread};
 
 use super::bank::Bank;
 use super::setup::{Redis, Transfer, ask, run};
-use crate::harness::{Cluster, Layout, Reply, members, ringkv_command};
+use crate::harness::{Cluster, Layout, Reply, members, ringkv_command, wait_until};
 
 fn assert_backup_is_of_one_moment(bank: &Bank, port: u16) {
     let transfers = bank.work();
@@ -37,6 +39,73 @@ fn a_backup_of_keys_with_one_copy_has_the_right_total() {
     let bank = Bank::open(&[cluster.ports[0]; 2]);
     assert_backup_is_of_one_moment(&bank, cluster.ports[0]);
     bank.close();
+}
+
+/// Makes a backup that has to succeed with a warning and to hold `key`. Returns what it has said.
+fn back_up_without_a_moment(options: &str, port: u16) -> String {
+    let directory = tempfile::tempdir().unwrap();
+    let mut backup = Transfer::start(&format!("backup {options} --to {}", directory.path().display()), port);
+    backup.expect_warning("the file is not of one moment");
+    let restored = Redis::start(Some(&fs::read(directory.path().join("dump.rdb")).unwrap()));
+    assert_eq!(ask(restored.port, "GET key"), Reply::bulk("value"));
+    backup.text()
+}
+
+#[test]
+fn a_backup_whose_pause_is_never_long_enough_goes_on_and_warns() {
+    let cluster = Cluster::start(&Layout { has_proxies: true, ..Layout::of(2) });
+    ask(cluster.ports[0], "SET key value");
+    cluster.links.as_ref().unwrap().delay_one_way(0, 1, Duration::from_millis(30));
+    let text = back_up_without_a_moment("--max-pause 1 --retry-for 1", cluster.ports[0]);
+    assert!(text.contains("trying again") && text.contains("raise --max-pause"), "{text}");
+    ask(cluster.ports[1], "SET key later");
+}
+
+#[test]
+fn a_backup_without_a_quorum_fails_and_does_not_blame_its_pause() {
+    let mut cluster = Cluster::start(&Layout::of(3));
+    cluster.kill(1);
+    cluster.kill(2);
+    wait_until("the nodes are missed", || cluster.node(0).info("peers_up").as_deref() == Some("0"));
+    let directory = tempfile::tempdir().unwrap();
+    let line = format!("backup --retry-for 0 --to {}", directory.path().display());
+    let mut backup = Transfer::start(&line, cluster.ports[0]);
+    backup.expect(1, "NOQUORUM");
+    assert!(!backup.text().contains("Warning"), "{}", backup.text());
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+}
+
+/// Passes a connection on to the node at `port`, but answers each request for a page as if the snapshot were lost.
+fn relay_without_pages(mut client: TcpStream, port: u16) -> io::Result<()> {
+    let mut node = TcpStream::connect(("127.0.0.1", port))?;
+    let mut replies = node.try_clone()?;
+    let mut to_client = client.try_clone()?;
+    thread::spawn(move || io::copy(&mut replies, &mut to_client));
+    let mut request = [0; 4096];
+    while let length @ 1.. = client.read(&mut request)? {
+        if request[..length].windows(4).any(|word| word == b"PAGE") {
+            client.write_all(b"-NOCAPTURE lost\r\n")?;
+        } else {
+            node.write_all(&request[..length])?;
+        }
+    }
+    node.shutdown(Shutdown::Both)
+}
+
+#[test]
+fn a_backup_that_keeps_losing_its_snapshot_begins_again_twice_and_then_warns() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let port = cluster.ports[0];
+    ask(port, "SET key value");
+    let relay = TcpListener::bind("127.0.0.1:0").unwrap();
+    let relay_port = relay.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for client in relay.incoming() {
+            thread::spawn(move || relay_without_pages(client?, port));
+        }
+    });
+    let text = back_up_without_a_moment("", relay_port);
+    assert_eq!(text.matches("beginning again").count(), 2, "{text}");
 }
 
 /// Exports more than a pipe holds, and calls `meanwhile` when the export has begun. The file has to hold the keys from before that.
@@ -87,6 +156,26 @@ fn an_export_that_loses_its_snapshot_reads_the_rest_and_warns() {
         members::run(cluster.ports[0], "set write_quorum=3").unwrap();
     });
     assert!(text.contains("not of one moment") && text.contains("NOCAPTURE"), "{text}");
+}
+
+#[test]
+fn a_snapshot_that_outgrows_maxmemory_is_dropped_and_no_writer_is_refused() {
+    let cluster = Cluster::start(&Layout { server: "maxmemory = '100mb'".to_owned(), ..Layout::of(1) });
+    let mut client = cluster.node(0).client();
+    let write = |keys: u32| {
+        let value = "v".repeat(500_000);
+        let mut writer = cluster.node(0).client();
+        for key in 0..keys {
+            assert_eq!(writer.ask(&["SET", &key.to_string(), &value]), Reply::ok());
+        }
+    };
+    write(140);
+    let Reply::Array(begun) = client.ask(&["CAPTURE", "SNAPSHOT", "5000"]) else { panic!("no array") };
+    let mut is_lost = || client.ask(&["CAPTURE", "READ", &begun[0].text(), "0"]).is_error("NOCAPTURE");
+    write(40);
+    assert!(!is_lost());
+    write(140);
+    wait_until("the snapshot is lost", is_lost);
 }
 
 #[test]

@@ -74,6 +74,8 @@ pub(super) struct Client {
     idle: Option<(Connection, u64)>,
     /// How often requests had to be sent again.
     pub(super) retries: u64,
+    /// The last `TRYAGAIN` that the latest requests got. A node that says so is there and has its quorums.
+    pub(super) obstacle: Option<String>,
 }
 
 impl Client {
@@ -89,6 +91,7 @@ impl Client {
                         read_quorum: None,
                         idle: Some((connection, 0)),
                         retries: 0,
+                        obstacle: None,
                     });
                 }
                 Err(error) => reasons.push(format!("{}: {error}", endpoints[0].address)),
@@ -166,6 +169,7 @@ impl Client {
     ) -> Result<(), Failure> {
         let mut pending: Vec<usize> = (0..requests.len()).collect();
         let mut backoff = Backoff::new(self.retry_period);
+        self.obstacle = None;
         while !pending.is_empty() {
             let mut connection = self.send(database, pending.iter().map(|&index| &requests[index]));
             let mut reason = String::new();
@@ -177,6 +181,9 @@ impl Client {
                 match replies.iter().find_map(Reply::transient_error) {
                     Some(text) => {
                         reason = format!("{}: {text}", self.address());
+                        if replies.iter().any(|reply| reply.error_code() == Some("TRYAGAIN")) {
+                            self.obstacle = Some(text.to_owned());
+                        }
                         pending.push(index);
                     }
                     None => handle(index, replies)?,

@@ -38,6 +38,14 @@ enum Target {
     Version(RdbVersion),
 }
 
+/// How a file gets the keys of one moment.
+#[derive(Clone, Copy)]
+struct Attempt {
+    pause_ms_max: u32,
+    /// If so, the keys that a lost snapshot still owes are read as they are by then.
+    is_last: bool,
+}
+
 /// The keys that have lost something in the file.
 #[derive(Default)]
 struct Losses {
@@ -70,8 +78,9 @@ pub(in crate::cli) fn export(arguments: &ExportArguments, config: Option<&Path>)
         return Err(Failure::usage_error("ringkv: export writes a binary file; add `> dump.rdb`".to_owned()));
     }
     let target = arguments.rdb_version.map_or(Target::AnyServer, Target::Version);
-    let summary =
-        write_file(&mut connect(&arguments.cluster, config)?, target, arguments.max_pause, &mut io::stdout().lock())?;
+    // What has gone to standard output cannot be taken back.
+    let attempt = Attempt { pause_ms_max: arguments.max_pause, is_last: true };
+    let summary = write_file(&mut connect(&arguments.cluster, config)?, target, attempt, &mut io::stdout().lock())?;
     progress::note(format!("Exported {summary}").trim_end());
     Ok(())
 }
@@ -118,13 +127,13 @@ fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client
 
 fn write_backup(cluster: &mut Client, pause_ms_max: u32, mut file: &File) -> Result<Summary, Failure> {
     for _ in 1..ATTEMPTS_MAX {
-        match write_file(cluster, Target::Backup, pause_ms_max, &mut file) {
+        match write_file(cluster, Target::Backup, Attempt { pause_ms_max, is_last: false }, &mut file) {
             Err(CaptureError::Lost(reason)) => progress::note(format!("{reason}; beginning again")),
             outcome => return Ok(outcome?),
         }
         file.set_len(0).and_then(|()| file.rewind()).map_err(unwritable)?;
     }
-    Ok(write_file(cluster, Target::Backup, pause_ms_max, &mut file)?)
+    Ok(write_file(cluster, Target::Backup, Attempt { pause_ms_max, is_last: true }, &mut file)?)
 }
 
 fn unwritable(error: impl std::fmt::Display) -> Failure {
@@ -134,16 +143,14 @@ fn unwritable(error: impl std::fmt::Display) -> Failure {
 /// Visits all keys and libraries. Where no snapshot is offered, as during an upgrade, a file with a warning is better than none.
 fn read(
     mut scan: Scan<'_>,
-    target: Target,
-    pause_ms_max: u32,
+    Attempt { pause_ms_max, is_last }: Attempt,
     warnings: &Warnings,
     visit: &mut dyn FnMut(Item) -> Result<(), Failure>,
 ) -> Result<(), CaptureError> {
     if pause_ms_max > 0 {
         let reason = match scan.read_moment(pause_ms_max, visit) {
             Err(CaptureError::Refused(reason)) => reason,
-            // Only a backup can take back what it has written, and begin again.
-            Err(CaptureError::Lost(reason)) if target != Target::Backup => reason,
+            Err(CaptureError::Lost(reason)) if is_last => reason,
             outcome => return outcome,
         };
         warnings.add(format!("the file is not of one moment, so it may have parts of transactions ({reason})"));
@@ -154,7 +161,7 @@ fn read(
 fn write_file(
     cluster: &mut Client,
     target: Target,
-    pause_ms_max: u32,
+    attempt: Attempt,
     sink: &mut dyn Write,
 ) -> Result<Summary, CaptureError> {
     let sink = BufWriter::with_capacity(BUFFER_BYTES, sink);
@@ -170,7 +177,7 @@ fn write_file(
     let scan = Scan::new(cluster, &warnings)?;
     let (total, mut done, mut lost_libraries) = (scan.total(), 0, 0);
     let (mut hashes, mut streams) = (Losses::default(), Losses::default());
-    read(scan, target, pause_ms_max, &warnings, &mut |item| {
+    read(scan, attempt, &warnings, &mut |item| {
         let (database, key, expires_at, value) = match item {
             Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
                 if unsupported.is_empty() =>

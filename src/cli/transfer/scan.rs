@@ -134,8 +134,8 @@ impl<'a> Scan<'a> {
     ) -> Result<(), CaptureError> {
         const ADVICE: &str = "if the nodes are slow or far apart, raise --max-pause";
         let (mut capture, libraries) = match Capture::snapshot(self.server, pause_ms_max) {
-            Err(CaptureError::Failed(failure)) => {
-                return Err(CaptureError::Refused(format!("{}; {ADVICE}", failure.message.trim_end())));
+            Err(CaptureError::Failed(_)) if let Some(obstacle) = &self.server.obstacle => {
+                return Err(CaptureError::Refused(format!("{obstacle}; {ADVICE}")));
             }
             begun => begun?,
         };
