@@ -134,7 +134,10 @@ pub(in crate::cli) fn read_line(source: &mut impl BufRead) -> io::Result<String>
         if line.first() == Some(&TLS_ALERT) {
             return Err(io::Error::new(ErrorKind::InvalidData, TlsExpected));
         }
-        read?;
+        // TLS reports the end of a server that has died as an error, whose text is meant for programmers.
+        if !(line.is_empty() && read.as_ref().is_err_and(|error| error.kind() == ErrorKind::UnexpectedEof)) {
+            read?;
+        }
         match line.as_slice() {
             b"\n" => {}
             [text @ .., b'\r', b'\n'] => return Ok(String::from_utf8_lossy(text).into_owned()),
@@ -159,6 +162,18 @@ mod tests {
         let expected = Reply::Array(vec![Reply::Bulk(b"a".to_vec()), inner, Reply::Simple("OK".to_owned())]);
         assert_eq!(Reply::read(&mut &bytes[..]).unwrap(), expected);
         assert!((0..bytes.len()).all(|len| Reply::read(&mut &bytes[..len]).is_err()));
+    }
+
+    #[test]
+    fn an_abrupt_end_of_tls_is_a_closed_connection() {
+        struct Abrupt;
+        impl io::Read for Abrupt {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(io::Error::new(ErrorKind::UnexpectedEof, "no close_notify"))
+            }
+        }
+        let error = Reply::read(&mut io::BufReader::new(Abrupt)).unwrap_err();
+        assert_eq!(error.to_string(), "the server has closed the connection");
     }
 
     #[test]
