@@ -25,7 +25,7 @@ use keeping::Keeping;
 
 /// About what a transaction takes for each key beside the values: at each replica, and in addition at a proposer of several copies.
 const TRANSACTION_KEY_BYTES: usize = 450;
-const PROPOSED_KEY_BYTES: usize = 1000;
+const PROPOSED_KEY_BYTES: usize = 850;
 /// A transaction that takes no more than this is refused only as its commands are: on a full node.
 const SMALL_TRANSACTION_BYTES: usize = 1 << 20;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
