@@ -65,3 +65,30 @@ async fn a_busy_queue_leaves_a_dead_proposer_and_does_not_return_to_it() {
     assert!(!cluster.is_syncing(2) && proposer_of(&cluster, 0) != 2);
     assert_eq!(cluster.call(2, "INCRBY to0 0").await, ClientReply::value(":400"));
 }
+
+/// No key is busy, but nearly every group shares one with a group of each other node. Each takes two thirds of the timeout.
+#[tokio::test(start_paused = true)]
+async fn transactions_that_overlap_at_random_all_succeed() {
+    let cluster = Setup::new(5, (3, 2, 1)).start().await;
+    let nodes: Vec<_> = cluster.indices().collect();
+    nodes.iter().for_each(|&node| cluster.delay(node, &nodes, cluster.config.request_timeout_ms / 12));
+    let mut clients = tokio::task::JoinSet::new();
+    for (seed, node) in (0..30).zip(cluster.indices().cycle()) {
+        let (mut client, mut rng) = (cluster.connect(node), fastrand::Rng::with_seed(seed));
+        clients.spawn(async move {
+            let mut longest = Duration::ZERO;
+            for _ in 0..4 {
+                let mut pairs = || [(); 10].map(|()| format!("k{} v", rng.u64(..2_000))).join(" ");
+                let commands = [(); 8].map(|()| format!("MSET {}", pairs()));
+                let began = Instant::now();
+                for reply in client.pipeline(&commands).await {
+                    assert_eq!(reply.as_deref(), Some("+OK"));
+                }
+                longest = longest.max(began.elapsed());
+            }
+            longest
+        });
+    }
+    let longest = clients.join_all().await.into_iter().max().unwrap();
+    assert!(longest < cluster.config.request_timeout() * 8, "{longest:?}");
+}

@@ -32,6 +32,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     }
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired(spec.name))?;
     let Context { server, slot, now, .. } = *context;
+    server.replica.note_request(peer, now);
     let request = PeerRequest::parse(context.request).map_err(|error| CommandError::text(format!("ERR {error}")))?;
     let out = &mut context.batch.out;
     let membership = &server.node.membership;

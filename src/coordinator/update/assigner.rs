@@ -172,7 +172,7 @@ impl<'a> Assigner<'a> {
     fn assign(&mut self, id: Version, mut keys: Vec<&[u8]>) {
         keys.retain(|key| !is_commit_record(key));
         if !keys.is_empty() {
-            self.replica.assignments.note(id, &keys, self.now);
+            self.replica.assignments.note(id, &keys, self.replica.topology.is_fully_replicated(), self.now);
             self.changes.push(&PeerRequest::Transaction(TransactionRequest::Assign { id, keys }));
         }
     }

@@ -36,6 +36,8 @@ pub(in crate::replica) struct PeerInfo {
     pub(super) unsupported_at: Mutex<Option<Instant>>,
     /// Whether the link to it is up.
     is_linked: AtomicBool,
+    /// When its last request has arrived, in milliseconds of the wall clock.
+    heard_at: AtomicU64,
 }
 
 impl PeerInfo {
@@ -125,6 +127,20 @@ impl Replica {
 
     pub(crate) fn is_linked(&self, peer: NodeNumber) -> bool {
         self.peers[peer.as_usize()].is_linked.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn note_request(&self, peer: NodeNumber, now: UnixMs) {
+        self.peers[peer.as_usize()].heard_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// For how long a node has sent this one no request.
+    pub(in crate::replica) fn silence_ms(&self, node: NodeNumber, now: UnixMs) -> u64 {
+        if node == self.number {
+            0
+        } else {
+            now.0.abs_diff(self.peers[node.as_usize()].heard_at.load(Ordering::Relaxed))
+        }
     }
 
     pub(crate) fn set_linked(&self, peer: NodeNumber, is_linked: bool) {

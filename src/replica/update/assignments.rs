@@ -20,6 +20,10 @@ use crate::version::Version;
 /// An assignment lasts for this fraction of `request_timeout`. It can be renewed after half of that.
 const LIFETIME_DIVISOR: u32 = 2;
 
+/// It holds so many times as long where transactions can be distributed, because these take as many rounds. If it ended while a queue
+/// is still at work, the next updates would go to other nodes, and all would refuse each other.
+const DISTRIBUTED_FACTOR: u32 = 4;
+
 /// An assignment is busy if it has so many updates in its lifetime. As many are counted before it moves.
 const BUSY_UPDATES: u32 = 16;
 
@@ -47,6 +51,7 @@ struct Table {
 struct Assignment {
     id: Version,
     noted_at: Instant,
+    expires_at: Instant,
     /// Whether a node has since assigned the key under a larger id, and so does not know of this one.
     is_contested: bool,
 }
@@ -81,17 +86,18 @@ impl Assignments {
     }
 
     fn get(&self, table: &Table, key: &[u8], now: Instant) -> Option<Assignment> {
-        table.keys.get(&self.hasher.hash_one(key)).filter(|known| now < known.noted_at + self.lifetime).copied()
+        table.keys.get(&self.hasher.hash_one(key)).filter(|known| now < known.expires_at).copied()
     }
 
     /// Assigns these keys, except for those that have a smaller id.
-    pub(crate) fn note(&self, id: Version, keys: &[&[u8]], now: Instant) {
+    pub(crate) fn note(&self, id: Version, keys: &[&[u8]], is_fully_replicated: bool, now: Instant) {
+        let expires_at = now + self.lifetime * if is_fully_replicated { 1 } else { DISTRIBUTED_FACTOR };
         let mut table = self.table.lock();
         for &key in keys {
             let assignment = match self.get(&table, key, now) {
                 Some(known) if known.id < id => Assignment { is_contested: true, ..known },
                 None if table.keys.len() >= KEYS_MAX => continue,
-                _ => Assignment { id, noted_at: now, is_contested: false },
+                _ => Assignment { id, noted_at: now, expires_at, is_contested: false },
             };
             table.keys.insert(self.hasher.hash_one(key), assignment);
         }
@@ -151,7 +157,7 @@ impl Assignments {
     /// Forgets the assignments that have expired.
     pub(crate) fn sweep(&self, now: Instant) {
         let mut table = self.table.lock();
-        table.keys.retain(|_, known| now < known.noted_at + self.lifetime);
+        table.keys.retain(|_, known| now < known.expires_at);
         table.uses.retain(|_, uses| {
             now < uses.since + self.lifetime * uses.by_client_node.values().sum::<u32>().clamp(1, BUSY_UPDATES)
         });
@@ -180,8 +186,8 @@ mod tests {
     fn the_smallest_id_holds_until_it_expires() {
         let (table, at) = setup();
         let keys = ["a", "b", "c", "d"].map(Bytes::from);
-        table.note(id(1, 2), &[b"a", b"b"], at(0));
-        table.note(id(2, 0), &[b"b", b"c"], at(100));
+        table.note(id(1, 2), &[b"a", b"b"], true, at(0));
+        table.note(id(2, 0), &[b"b", b"c"], true, at(100));
         assert_eq!(table.find(&keys[1..], at(100)), Some(id(1, 2)));
         assert_eq!(table.outdated(id(1, 2), &keys, true, at(100)), [b"b", b"c"]);
         assert_eq!(table.outdated(id(1, 2), &keys, true, at(250)), [b"a", b"b", b"c"]);

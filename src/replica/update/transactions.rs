@@ -16,8 +16,8 @@ use crate::store::{IntentPart, PartResult, RevertResult, UpdateWrite, is_large_r
 use crate::time::UnixMs;
 use crate::version::Version;
 
-/// A transaction that keeps others waiting is settled once it has taken this fraction of `request_timeout`, or at once
-/// if its proposer is gone. One that is merely slow starts again.
+/// A transaction that keeps others waiting is settled once its proposer has been silent for this fraction of
+/// `request_timeout`, or at once if that is gone. One that is merely slow has all of that time.
 const SETTLE_DIVISOR: u64 = 4;
 /// It has a millisecond more for each so many keys.
 const KEYS_PER_MS: u64 = 16;
@@ -71,7 +71,7 @@ impl Replica {
                 PeerReply::Ok
             }
             TransactionRequest::Assign { id, keys } => {
-                self.assignments.note(id, &keys, Instant::now());
+                self.assignments.note(id, &keys, self.topology.is_fully_replicated(), Instant::now());
                 PeerReply::Ok
             }
             TransactionRequest::Ask { question, version, key } => self.answer(question, key, version, now),
@@ -247,7 +247,13 @@ impl Replica {
     pub(in crate::replica) fn settle_conflicts(&self, key: &[u8], ballot: Version, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
         self.store.large_intents().drop_incomplete(self.is_abandoned(patience_ms, 0, now));
-        if let Some(keys) = self.store.keys_to_settle(key, ballot, self.is_abandoned(patience_ms, 0, now)) {
+        // Settling takes more rounds than a proposer that is merely slow, so it would be interrupted in its turn.
+        let is_abandoned = |ballot: Version, begun_at, keys| {
+            let is_at_work = self.silence_ms(ballot.node(), now) < patience_ms;
+            let more_ms = if is_at_work { self.config.request_timeout_ms - patience_ms } else { 0 };
+            self.is_abandoned(patience_ms, more_ms, now)(ballot, begun_at, keys)
+        };
+        if let Some(keys) = self.store.keys_to_settle(key, ballot, is_abandoned) {
             self.settle(keys, patience_ms, now);
         }
     }
