@@ -37,7 +37,7 @@ use crate::version::Version;
 
 use cluster::idle_nodes::IdleNodes;
 use ledger::delivered::Delivered;
-use reads::checks::Checks;
+use reads::check_groups::Checks;
 use reads::read_sampler::ReadSampler;
 use reads::unconfirmed_slots::UnconfirmedSlots;
 use writes::contended_slots::ContendedSlots;

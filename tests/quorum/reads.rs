@@ -26,6 +26,8 @@ async fn concurrent_reads_go_to_few_nodes() {
     let keys = [[0, 1, 2], [0, 1, 3], [0, 2, 3], [1, 2, 3]].map(|replicas| cluster.key_on(&replicas));
     for key in &keys {
         assert!(cluster.set(4, key, key).await.is_done());
+        // This has its slot confirmed. Until then, a read asks two replicas.
+        assert_eq!(cluster.get(4, key).await, ClientReply::value(key));
     }
     cluster.sleep_ms(1_000).await;
     let coordinator = cluster.node(4).coordinator;

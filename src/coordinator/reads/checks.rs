@@ -1,12 +1,11 @@
 //! Has another replica check the versions that this node has read. The checks of all connections share their messages.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::check_groups::Group;
 use crate::coordinator::batch::message_builder::SHARED_BYTES_MAX;
 use crate::coordinator::silence::Silence;
 use crate::coordinator::writes::write_coalescer::gather;
@@ -20,27 +19,6 @@ const RANKING_MS: u64 = 250;
 
 /// Round trips are compared in such steps. Peers in one step share the checks of the cluster evenly.
 const ROUND_TRIP_STEP: Duration = Duration::from_micros(500);
-
-/// The checks that have not left yet.
-#[derive(Default)]
-pub(in crate::coordinator) struct Checks(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    /// The peers that can check, the quickest first.
-    ranking: Vec<NodeNumber>,
-    ranked_at: UnixMs,
-    groups: Vec<Group>,
-}
-
-/// The next message to one peer.
-struct Group {
-    to: NodeNumber,
-    entries: Vec<u8>,
-    count: usize,
-    /// The positions of each reader's keys.
-    waiters: Vec<(Range<usize>, oneshot::Sender<Vec<Difference>>)>,
-}
 
 /// The quickest healthy peer that keeps all these keys, provided that this node does, too.
 pub(super) fn choose_peer(
