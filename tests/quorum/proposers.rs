@@ -71,7 +71,7 @@ async fn a_busy_queue_leaves_a_dead_proposer_and_does_not_return_to_it() {
 async fn transactions_that_overlap_at_random_all_succeed() {
     let cluster = Setup::new(5, (3, 2, 1)).start().await;
     let nodes: Vec<_> = cluster.indices().collect();
-    nodes.iter().for_each(|&node| cluster.delay(node, &nodes, cluster.config.request_timeout_ms / 12));
+    cluster.indices().for_each(|node| cluster.delay(node, &nodes, cluster.config.request_timeout_ms / 12));
     let mut clients = tokio::task::JoinSet::new();
     for (seed, node) in (0..30).zip(cluster.indices().cycle()) {
         let (mut client, mut rng) = (cluster.connect(node), fastrand::Rng::with_seed(seed));

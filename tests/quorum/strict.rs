@@ -10,7 +10,7 @@ const ROUND_TRIP_MS: u64 = 20;
 async fn distant_nodes(nodes: u16) -> Arc<TestCluster> {
     let cluster = Setup::new(nodes, (3, 2, 2)).start().await;
     let all: Vec<_> = cluster.indices().collect();
-    all.iter().for_each(|&node| cluster.delay(node, &all, ROUND_TRIP_MS / 2));
+    cluster.indices().for_each(|node| cluster.delay(node, &all, ROUND_TRIP_MS / 2));
     cluster
 }
 

@@ -31,6 +31,8 @@ fn write_taken(client: &Client, state: &SessionState, batch: &mut RequestBatch, 
         && !batch.is_within_exec
         && let Some(feed) = client.inbox.feed()
     {
-        take(&feed).iter().for_each(|message| batch.out.extend_from_slice(message));
+        for message in take(&feed) {
+            batch.out.extend_from_slice(&message);
+        }
     }
 }
