@@ -197,10 +197,10 @@ impl ConsistentHashingKvStore {
         self.replica.topology.is_unreplicated().then_some(records)
     }
 
-    /// On a single node: writes keys and their values in one step. False if a change of the cluster has begun.
-    pub(crate) fn write_all_local(&self, pairs: &[[&[u8]; 2]], now: UnixMs) -> bool {
+    /// On a single node: writes or deletes keys in one step, and counts the deleted values. `None` if a change of the cluster has begun.
+    pub(crate) fn write_all_local(&self, writes: &[(&[u8], Option<&[u8]>)], now: UnixMs) -> Option<usize> {
         let may_write = || self.replica.topology.is_unreplicated() && !self.replica.awaits_flush(now);
-        self.replica.store.write_at_once(pairs, now, may_write, |newest| self.stamp_above(newest, now))
+        self.replica.store.write_at_once(writes, now, may_write, |newest| self.stamp_above(newest, now))
     }
 
     /// Whether a client with this quorum may read keys of `slot` from this node alone.

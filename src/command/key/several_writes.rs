@@ -17,7 +17,7 @@ use crate::coordinator::{Update, UpdateEngine, check_reachable, ensure_copies};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 
-/// So many keys are written at a time without a thread of their own, and without asking whether their transaction fits into memory.
+/// So many keys are written at a time without asking whether their transaction fits into memory.
 const KEYS_AT_ONCE: usize = 1024;
 
 /// Serves the command as one step; `None` if it has only one key, or has to go key by key.
@@ -31,15 +31,16 @@ pub(in crate::command) fn write_at_once(
     if context.resume_at > 0 || positions.len() == 1 || is_on(Mutation::WriteGoesKeyByKey) {
         return None;
     }
+    if server.replica.topology.is_single_node() {
+        match write_here(context, positions, is_deletion) {
+            Some(deleted) if is_deletion => reply::count(&mut context.batch.out, deleted),
+            Some(_) => reply::ok(&mut context.batch.out),
+            None => return context.update(spec),
+        }
+        return Some(Ok(Flow::Next));
+    }
     let added_bytes = if is_deletion { 0 } else { request.frame_len() };
     let is_short = positions.len() <= KEYS_AT_ONCE && added_bytes < LARGE_BULK_BYTES;
-    if server.replica.topology.is_single_node() {
-        return if is_short && !is_deletion && set_here(context) {
-            Some(Ok(context.ok()))
-        } else {
-            context.update(spec)
-        };
-    }
     let is_possible = server.replica.decides_doubts()
         && server.coordinator.is_within_transaction_limits(positions.len(), request.frame_len())
         && (is_short || server.node.memory.fits_transaction(positions.len(), added_bytes));
@@ -54,13 +55,16 @@ pub(in crate::command) fn write_at_once(
     }
 }
 
-/// Carries out MSET on a single node without reading the keys. False, and nothing has happened, if it needs an update.
-fn set_here(context: &Context<'_>) -> bool {
-    if context.batch.checks_writes || context.batch.has_pending() {
-        return false;
+/// Carries out the command on a single node, and returns how many values it has deleted. `None`, and nothing has happened, if it needs an update.
+fn write_here(context: &Context<'_>, positions: impl Iterator<Item = usize>, is_deletion: bool) -> Option<usize> {
+    let Context { server, request, now, ref batch, .. } = *context;
+    if batch.checks_writes || batch.has_pending() || is_deletion && batch.own_writes.is_some() {
+        return None;
     }
-    let words: SmallVec<[&[u8]; 32]> = context.request.args().skip(1).collect();
-    context.server.coordinator.write_all_local(words.as_chunks().0, context.now)
+    let write = |position| (request.arg(position), (!is_deletion).then(|| request.arg(position + 1)));
+    let writes: SmallVec<[_; 16]> = positions.map(write).collect();
+    let are_short = writes.iter().filter_map(|(_, value)| *value).all(|value| value.len() < LARGE_BULK_BYTES);
+    are_short.then(|| server.coordinator.write_all_local(&writes, now))?
 }
 
 /// Has a write carried out by these updates after its batch, with so many `copies` if these are given.

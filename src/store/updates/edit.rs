@@ -98,32 +98,39 @@ impl LocalKvStore {
         records
     }
 
-    /// Gives keys with a single replica these short values in one step, if it `may_write` once they are locked. Returns whether it has.
+    /// Gives keys with a single replica short values, or deletes them, in one step. Returns how many values it has deleted; `None` unless it
+    /// `may_write` once they are locked.
     pub(crate) fn write_at_once(
         &self,
-        pairs: &[[&[u8]; 2]],
+        writes: &[(&[u8], Option<&[u8]>)],
         now: UnixMs,
         may_write: impl FnOnce() -> bool,
         clock: impl Fn(Version) -> Version,
-    ) -> bool {
-        let order = self.order_by_slots(pairs, |[key, _]| key);
+    ) -> Option<usize> {
+        let order = self.order_by_slots(writes, |(key, _)| key);
         let by_slots = order.chunk_by(|one, next| one.0 == next.0);
         let mut locked = SmallVec::<[_; FEW_KEYS]>::new();
         by_slots.clone().for_each(|of_slot| locked.push(self.lock_slot(of_slot[0].0, now)));
         let is_written = may_write();
+        let mut deleted = 0;
         let group = self.journal().map(Journal::group);
         for (of_slot, LockedSlot { table, context, .. }) in by_slots.zip(&mut locked).filter(|_| is_written) {
-            for [key, value] in of_slot.iter().map(|&(_, position)| pairs[position]) {
-                let content = Record::new(key, Some(value), None);
-                let key = self.hashed(key);
-                if table.overwrite(key, content, &clock, (now, context.max_hlc), &self.commit_rules).is_none() {
-                    table.stamp_and_write(key, StoredRecord::unstamped(content, false), context, &clock);
+            for (name, value) in of_slot.iter().map(|&(_, position)| writes[position]) {
+                let key = self.hashed(name);
+                if value.is_some() {
+                    let content = Record::new(name, value, None);
+                    if table.overwrite(key, content, &clock, (now, context.max_hlc), &self.commit_rules).is_none() {
+                        table.stamp_and_write(key, StoredRecord::unstamped(content, false), context, &clock);
+                    }
+                } else if table.look_up(key, now).live().is_some() {
+                    SlotEditor { store: self, table, context }.stamp_and_write(Record::new(name, None, None), &clock);
+                    deleted += 1;
                 }
             }
         }
         drop(group);
         self.unlock_all(locked.drain(..));
-        is_written
+        is_written.then_some(deleted)
     }
 
     /// The slot and the position of each item, in ascending order. The records of their keys are prefetched.
