@@ -1,6 +1,9 @@
 //! Tests that large values are stored and sent without a copy, for clients and for peers.
 
+use std::sync::Arc;
+
 use super::testing::{NOW, TestBench, request};
+use super::updates::{reply_of, run_batch};
 use super::{Flow, RequestBatch};
 use crate::codec::{LARGE_BULK_BYTES, Requests};
 use crate::ring::{NodeNumber, Slot};
@@ -40,12 +43,15 @@ fn a_clients_large_value_is_stored_and_sent_without_a_copy() {
     assert_ne!(address_of(&bench, "k"), Some(requests.first().arg(2).as_ptr()), "it is copied");
 }
 
-#[test]
-fn a_large_value_received_with_other_data_is_copied() {
+#[tokio::test]
+async fn a_large_value_received_with_other_data_is_copied() {
     let (mut bench, mut batch, large) =
         (TestBench::single_node(), RequestBatch::default(), "v".repeat(LARGE_BULK_BYTES));
     let requests = array(&["MSET", "one", &large, "other", &large]);
-    assert_eq!(bench.dispatch_first(&requests, &mut batch), Flow::Next);
+    assert_eq!(bench.dispatch_first(&requests, &mut batch), Flow::Yield, "it is a slow update");
+    tokio::spawn(Arc::clone(&bench.server.updates).run());
+    let results = run_batch(&bench.server, batch.take_updates().0, false).await;
+    assert_eq!(results.into_iter().map(reply_of).collect::<Vec<_>>(), ["+OK\r\n"]);
     for (key, argument) in [("one", 2), ("other", 4)] {
         let place = address_of(&bench, key);
         assert!(place.is_some() && place != Some(requests.first().arg(argument).as_ptr()), "{key}");

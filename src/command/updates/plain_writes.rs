@@ -77,7 +77,8 @@ mod tests {
         for (connection, cluster, can_update, expected) in [
             ((2, 1), (2, 1), true, [Update, Update, Update, Update]),
             ((2, 1), (2, 1), false, [Update, Update, Plain, Plain]),
-            ((2, 2), (2, 1), true, [Update, Update, Update, Plain]),
+            ((2, 2), (2, 1), true, [Update, Update, Update, Update]),
+            ((2, 1), (2, 2), true, [Update, Update, Update, Plain]),
             ((3, 1), (2, 1), true, [Update, UpdateWithCopies(3), Plain, Plain]),
             ((1, 1), (2, 1), true, [Update, Update, Plain, Plain]),
             ((1, 1), (2, 1), false, [Update, Plain, Plain, Plain]),
@@ -85,8 +86,9 @@ mod tests {
             ((1, 1), (1, 1), false, [Plain, Plain, Plain, Plain]),
             ((2, 1), (1, 1), true, [Plain, UpdateWithCopies(2), Plain, Plain]),
         ] {
-            let ways = motives.map(|motive| write_way(motive, quorum(connection), quorum(cluster), || can_update));
-            assert_eq!(ways, expected, "{connection:?} in {cluster:?}, {can_update}");
+            let way = |motive| write_way(motive, quorum(connection), quorum(cluster), || can_update);
+            assert_eq!(motives.map(way), expected, "{connection:?} in {cluster:?}, {can_update}");
+            assert_eq!(way(Motive::SeveralKeys), way(Motive::Events), "{connection:?} in {cluster:?}, {can_update}");
         }
     }
 }

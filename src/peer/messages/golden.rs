@@ -10,6 +10,7 @@ pub(crate) const ONE_ROUND: &str = include_str!("../../../tests/golden/one-round
 pub(crate) const CONTENTION: &str = include_str!("../../../tests/golden/contention.txt");
 pub(crate) const LEDGER: &str = include_str!("../../../tests/golden/ledger.txt");
 pub(crate) const BACKLOG: &str = include_str!("../../../tests/golden/backlog.txt");
+pub(crate) const CHECKS: &str = include_str!("../../../tests/golden/checks.txt");
 pub(crate) const REMOVALS: &str = include_str!("../../../tests/golden/removals.txt");
 pub(crate) const SETTLING: &str = include_str!("../../../tests/golden/settling.txt");
 pub(crate) const DATABASE_FLUSHES: &str = include_str!("../../../tests/golden/database-flushes.txt");

@@ -22,8 +22,8 @@ use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    BACKLOG, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, HORIZONS, KEYED_DIGESTS, LEDGER, MEMBERSHIP,
-    ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
+    BACKLOG, CHECKS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, HORIZONS, KEYED_DIGESTS, LEDGER,
+    MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -534,7 +534,8 @@ fn every_command_is_in_a_golden_file() {
                 COLLECTIONS,
                 SERVER,
                 LEDGER,
-                BACKLOG
+                BACKLOG,
+                CHECKS
             ]
             .into_iter()
             .any(is_in),

@@ -5,6 +5,8 @@ mod backlog_golden_tests;
 pub(super) mod backlog_request;
 pub(super) mod batched_writes;
 pub(super) mod checks;
+#[cfg(test)]
+mod checks_golden_tests;
 pub(super) mod conditional_writes;
 pub(super) mod digest;
 pub(super) mod disk_request;
