@@ -86,7 +86,7 @@ impl RecoverArguments {
         let words = [&self.dead[..], &["DRYRUN".to_owned()]].concat();
         let preview = block_on(async { ask(&members(seeds, &access).await[0], &access, "RECOVER", &words).await });
         if self.dry_run {
-            return print(&format!("{}\n", preview?));
+            return print(&format!("{}\nnothing was changed, since this is a dry run\n", preview?));
         }
         // If the dry run fails, the request itself reports the reason.
         if let Ok(line) = preview {

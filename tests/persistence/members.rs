@@ -67,7 +67,8 @@ fn leave_names_the_remedy_and_recover_the_loss_before_anything_changes() {
     assert!(run(machine.port(0), "recover --dead node-2 --dry-run").unwrap_err().contains("node-2 is not dead"));
     drop(others);
     wait_until("they are missed", || machine.ask(0, &["INFO", "ring"]).text().contains("peers_up:0"));
-    assert!(run(machine.port(0), "recover --dead node-2 --dry-run").unwrap().contains("no acknowledged write is lost"));
+    let preview = run(machine.port(0), "recover --dead node-2 --dry-run").unwrap();
+    assert!(preview.contains("no acknowledged write is lost") && preview.contains("nothing was changed"), "{preview}");
     let loss = "0 lose all keys and 16384 may lose their latest writes";
     assert!(run(machine.port(0), "recover --dead node-2,node-3 --dry-run").unwrap().contains(loss));
     assert!(machine.ask(0, &["CLUSTER", "PROGRESS"]).text().contains("nodes = 3"));

@@ -73,6 +73,19 @@ fn following_outlives_nodes_that_die_in_turn_and_lost_connections() {
 }
 
 #[test]
+fn a_second_signal_aborts_with_a_warning() {
+    let (target, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    let mut export = follow(target.port, "", &cluster);
+    export.wait_for("Following the cluster");
+    ask(target.port, "CLIENT PAUSE 60000 WRITE");
+    ask(cluster.ports[0], "SET key value");
+    export.interrupt();
+    export.wait_for("press Ctrl-C again");
+    export.interrupt();
+    export.expect(1, "may lack the last writes");
+}
+
+#[test]
 fn a_target_is_emptied_only_on_request_and_never_if_it_is_ringkv() {
     let (target, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     ask(cluster.ports[0], "SET key value");

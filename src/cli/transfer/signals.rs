@@ -29,6 +29,7 @@ pub(super) fn watch_signals(is_stopping: Arc<AtomicBool>, activity: &'static str
         progress::note(format!("{activity} the last writes; press Ctrl-C again to abort."));
         is_stopping.store(true, Ordering::Relaxed);
         next_signal();
+        progress::note("Aborted: the copy may lack the last writes, so do not switch over to it.");
         std::process::exit(FAILURE.into());
     })?;
     Ok(())
