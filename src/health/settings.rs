@@ -65,7 +65,8 @@ fn difference(nodes: &[(&str, &ReportedSettings)], key: &str) -> Option<String> 
     let groups: Vec<String> =
         nodes_by_value.iter().map(|(value, ids)| format!("{value} at {}", ids.join(", "))).collect();
     let can_be_set = Setting::of_key(key).is_some_and(|setting| setting.is_mutable() || !setting.is_of_node());
-    let means = if can_be_set { " with `ringkv set`" } else { "" };
+    let is_refused = nodes.iter().any(|(_, settings)| settings.refusals.contains_key(key));
+    let means = if can_be_set && !is_refused { " with `ringkv set`" } else { "" };
     (groups.len() > 1).then(|| format!("{key} differs ({}); set the same at all nodes{means}", groups.join("; ")))
 }
 
@@ -93,7 +94,7 @@ mod tests {
             warnings(&[("a", &a), ("b", &b), ("c", &c)]),
             [
                 "client_view differs (mixed at a; single at c); set the same at all nodes",
-                "save differs (60 1 at a; none at b); set the same at all nodes with `ringkv set`",
+                "save differs (60 1 at a; none at b); set the same at all nodes",
                 "b cannot use the save of the cluster and keeps its own (no disk)",
             ]
         );

@@ -43,8 +43,11 @@ impl Role {
 impl Endpoint {
     /// A connection on which the server serves this client.
     pub(super) fn connect(&self) -> io::Result<Connection> {
-        let opened = Connection::open(&self.address, self.access.tls.as_ref());
-        let mut connection = opened.map_err(|error| with_certificate_advice(error, self.role))?;
+        self.open_and_log_in().map_err(|error| with_certificate_advice(error, self.role))
+    }
+
+    fn open_and_log_in(&self) -> io::Result<Connection> {
+        let mut connection = Connection::open(&self.address, self.access.tls.as_ref())?;
         let login = connection.log_in(&self.access)?;
         if login != Login::Accepted {
             let ping = connection.first_call(login, &Request::new(&[b"PING"]))?;
@@ -71,18 +74,20 @@ pub(super) fn override_client_settings(connection: &mut Connection) -> io::Resul
     connection.call(&[b"QUORUM", b"ERRORS", b"reply"]).map(drop)
 }
 
-/// Adds the options that help if the certificate of another server is not trusted.
+/// Adds the options that help if the certificate of another server is not trusted, or if that server wants one.
 fn with_certificate_advice(error: io::Error, role: Role) -> io::Error {
-    let is_untrusted =
-        matches!(error.get_ref().and_then(|inner| inner.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)));
-    if role == Role::Node || !is_untrusted {
-        return error;
-    }
     let option = role.option();
-    let advice = format!(
-        "Name its authority with {option}-cacert. If the certificate is for another name, add {option}-sni NAME; \
-         if it has no subjectAltName, add {option}-any-name to trust the authority alone."
-    );
+    let advice = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        _ if role == Role::Node => return error,
+        Some(rustls::Error::InvalidCertificate(_)) => format!(
+            "Name its authority with {option}-cacert. If the certificate is for another name, add {option}-sni NAME; \
+             if it has no subjectAltName, add {option}-any-name to trust the authority alone."
+        ),
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired)) => {
+            format!("It wants a certificate of its clients: add {option}-cert and {option}-key.")
+        }
+        _ => return error,
+    };
     io::Error::new(error.kind(), format!("{error}\n{advice}"))
 }
 
@@ -137,6 +142,13 @@ fn percent_decode(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_that_wants_a_certificate_gets_the_options_of_its_role() {
+        let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired);
+        let error = with_certificate_advice(io::Error::other(alert), Role::Destination);
+        assert!(error.to_string().ends_with("add --follow-cert and --follow-key."), "{error}");
+    }
 
     #[test]
     fn urls_are_taken_apart() {
