@@ -31,6 +31,7 @@ use crate::topology::TopologyFile;
 pub use addresses::Addresses;
 pub use history::NodeHistory;
 pub use membership::Membership;
+pub(crate) use memory::LongWrite;
 pub use memory::Memory;
 use pace::Pace;
 use password_change::PasswordChange;

@@ -107,3 +107,27 @@ async fn thousands_of_keys_are_written_and_deleted_with_any_quorums() {
         assert_eq!(ends, ["+OK", "+OK", "last", ":3000", ":3000", ":0"], "{nodes} nodes, {quorums:?}, {write_quorum}");
     }
 }
+
+/// All at once, their working memory would cause `OOM` although the data fit.
+#[tokio::test(start_paused = true)]
+async fn writes_of_many_keys_take_turns_under_a_limit_of_memory() {
+    const KEYS: usize = 4_000;
+    let cluster = distant_nodes(3).await;
+    cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(16 << 20));
+    let mut clients = tokio::task::JoinSet::new();
+    for client in 0..5 {
+        let pairs: Vec<_> = (0..KEYS).map(|number| format!("{client}:{number} v")).collect();
+        let mut client = cluster.connect(0);
+        clients.spawn(async move { client.call(&format!("MSET {}", pairs.join(" "))).await });
+    }
+    let mut most_keys = 0;
+    while !clients.is_empty() {
+        cluster.sleep_ms(ROUND_TRIP_MS / 2).await;
+        let intents = cluster.node(0).replica().store.undecided_transactions();
+        most_keys = most_keys.max(intents.iter().map(|(.., keys)| keys.len()).sum());
+        while let Some(reply) = clients.try_join_next() {
+            assert_eq!(reply.unwrap(), ClientReply::value("+OK"));
+        }
+    }
+    assert!((KEYS..4 * KEYS).contains(&most_keys), "{most_keys} keys were in transactions at once");
+}

@@ -15,6 +15,7 @@ use crate::command::errors::CommandError;
 use crate::command::updates::{self, Motive, WriteWay};
 use crate::coordinator::{Update, UpdateEngine, check_reachable, ensure_copies};
 use crate::mutation::{Mutation, is_on};
+use crate::node::LongWrite;
 use crate::ring::Slot;
 
 /// So many keys are written at a time without asking whether their transaction fits into memory.
@@ -39,20 +40,22 @@ pub(in crate::command) fn write_at_once(
         }
         return Some(Ok(Flow::Next));
     }
-    let added_bytes = if is_deletion { 0 } else { request.frame_len() };
-    let is_short = positions.len() <= KEYS_AT_ONCE && added_bytes < LARGE_BULK_BYTES;
+    let memory = &server.node.memory;
+    let write = LongWrite { keys: positions.len(), added_bytes: if is_deletion { 0 } else { request.frame_len() } };
+    let is_long = write.keys > KEYS_AT_ONCE || write.added_bytes >= LARGE_BULK_BYTES;
+    let waiting_write = (is_long && memory.limit() > 0).then_some(write);
     let is_possible = server.replica.decides_doubts()
         && server.coordinator.is_within_transaction_limits(positions.len(), request.frame_len())
-        && (is_short || server.node.memory.fits_transaction(positions.len(), added_bytes));
+        && waiting_write.is_none_or(|write| memory.fits_long_write(write));
     let motive = if is_deletion { Motive::Deletion } else { Motive::SeveralKeys };
-    match is_possible.then(|| context.write_way(motive, positions.clone()))? {
-        WriteWay::Plain => None,
-        WriteWay::Update => context.update(spec),
-        WriteWay::UpdateWithCopies(copies) => {
-            let update = context.to_update(spec, context.slot, &positions.collect::<Vec<_>>());
-            Some(Ok(defer_write(spec, vec![update], Some(copies))))
-        }
-    }
+    let copies = match is_possible.then(|| context.write_way(motive, positions.clone()))? {
+        WriteWay::Plain => return None,
+        WriteWay::Update if waiting_write.is_none() => return context.update(spec),
+        WriteWay::Update => None,
+        WriteWay::UpdateWithCopies(copies) => Some(copies),
+    };
+    let update = context.to_update(spec, context.slot, &positions.collect::<Vec<_>>());
+    Some(Ok(defer_write(spec, vec![update], copies, waiting_write)))
 }
 
 /// Carries out the command on a single node, and returns how many values it has deleted. `None`, and nothing has happened, if it needs an update.
@@ -67,11 +70,20 @@ fn write_here(context: &Context<'_>, positions: impl Iterator<Item = usize>, is_
     are_short.then(|| server.coordinator.write_all_local(&writes, now))?
 }
 
-/// Has a write carried out by these updates after its batch, with so many `copies` if these are given.
-pub(in crate::command) fn defer_write(spec: &CommandSpec, updates: Vec<Update>, copies: Option<u16>) -> Flow {
+/// Has a write carried out by these updates after its batch, with so many `copies` if these are given. A long one waits for its turn.
+pub(in crate::command) fn defer_write(
+    spec: &CommandSpec,
+    updates: Vec<Update>,
+    copies: Option<u16>,
+    long_write: Option<LongWrite>,
+) -> Flow {
     let counts_keys = matches!(spec.id, CommandId::Del | CommandId::Unlink);
     Flow::defer(move |DeferredContext { server, batch, .. }| {
         Box::pin(async move {
+            let _turn = match long_write {
+                Some(write) => Some(server.node.memory.wait_for_turn(write).await),
+                None => None,
+            };
             match update_each(&server.updates, &updates, copies).await {
                 Ok(deleted) if counts_keys => reply::count(&mut batch.out, deleted),
                 Ok(_) => reply::ok(&mut batch.out),

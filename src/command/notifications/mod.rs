@@ -88,6 +88,6 @@ impl Context<'_> {
             _ if copies.is_some() => vec![self.to_update(spec, self.slot, &[1])],
             _ => return self.update(spec).expect("plain writes have handlers"),
         };
-        Ok(defer_write(spec, each, copies))
+        Ok(defer_write(spec, each, copies, None))
     }
 }

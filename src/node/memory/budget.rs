@@ -54,6 +54,11 @@ impl Budget {
         self.ceiling(at_limit).saturating_add(allowance(self.limit)).saturating_sub(self.stored + self.working)
     }
 
+    /// The same once what is within the allowance has been given back.
+    pub(super) fn room_soon(self, at_limit: AtLimit) -> usize {
+        Self { working: self.excess(), ..self }.room(at_limit)
+    }
+
     fn excess(self) -> usize {
         self.working.saturating_sub(allowance(self.limit))
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use crate::config::MaxmemoryPolicy;
 use crate::peer::PeerReply;
@@ -28,6 +28,11 @@ const TRANSACTION_KEY_BYTES: usize = 450;
 const PROPOSED_KEY_BYTES: usize = 850;
 /// A transaction that takes no more than this is refused only as its commands are: on a full node.
 const SMALL_TRANSACTION_BYTES: usize = 1 << 20;
+/// Under a limit, the long writes of this node's clients take so much working memory at a time. With those of other nodes, they
+/// stay within the smallest allowance.
+const LONG_WRITES_BYTES: u32 = 16 << 20;
+/// The values of a long write are also in its commit record, and in the message that brings this to a replica.
+const VALUE_COPIES: usize = 3;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
 const PROCESS_BYTES: usize = 20 << 20;
 /// The keys may fill a limit up to this size alone, or a small one would leave them nothing.
@@ -60,6 +65,21 @@ pub struct Memory {
     tombstone_bytes_max: AtomicUsize,
     /// For each peer, whether it is reachable and last reported that its memory is full.
     full_peers: NodeTable<AtomicBool>,
+    /// The bytes of [`LONG_WRITES_BYTES`] that are free.
+    long_writes: Semaphore,
+}
+
+/// An MSET or a DEL of so many keys or bytes that the memory of its transaction matters.
+#[derive(Clone, Copy)]
+pub(crate) struct LongWrite {
+    pub(crate) keys: usize,
+    pub(crate) added_bytes: usize,
+}
+
+impl LongWrite {
+    fn working_bytes(self) -> usize {
+        self.keys * (TRANSACTION_KEY_BYTES + PROPOSED_KEY_BYTES) + self.added_bytes * VALUE_COPIES
+    }
 }
 
 impl Memory {
@@ -76,6 +96,7 @@ impl Memory {
             counts_tombstones: AtomicBool::new(false),
             tombstone_bytes_max: AtomicUsize::new(usize::MAX),
             full_peers: NodeTable::new(replica.config.nodes.len()),
+            long_writes: Semaphore::new(LONG_WRITES_BYTES as usize),
             replica,
         }
     }
@@ -148,6 +169,17 @@ impl Memory {
         let proposed = if self.replica.topology.quorum.replicas > 1 { PROPOSED_KEY_BYTES } else { 0 };
         let needed = keys * (TRANSACTION_KEY_BYTES + proposed) + added_bytes;
         needed <= SMALL_TRANSACTION_BYTES || self.budget().is_none_or(|budget| needed <= budget.room(self.at_limit()))
+    }
+
+    /// Whether a long write can be a transaction when its turn has come.
+    pub(crate) fn fits_long_write(&self, write: LongWrite) -> bool {
+        self.budget().is_none_or(|budget| write.working_bytes() <= budget.room_soon(self.at_limit()))
+    }
+
+    /// Waits for the turn of a long write, which lasts until the result is dropped. All at once would cause `OOM` or evictions.
+    pub(crate) async fn wait_for_turn(&self, write: LongWrite) -> SemaphorePermit<'_> {
+        let bytes = u32::try_from(write.working_bytes()).unwrap_or(u32::MAX).min(LONG_WRITES_BYTES);
+        self.long_writes.acquire_many(bytes).await.expect("the semaphore is never closed")
     }
 
     /// How much memory the value cache may keep at present.
