@@ -253,7 +253,7 @@ impl Replica {
             let more_ms = if is_at_work { self.config.request_timeout_ms - patience_ms } else { 0 };
             self.is_abandoned(patience_ms, more_ms, now)(ballot, begun_at, keys)
         };
-        if let Some(keys) = self.store.keys_to_settle(key, ballot, is_abandoned) {
+        if let Some(keys) = self.store.keys_to_settle(key, ballot, is_abandoned, now) {
             self.settle(keys, patience_ms, now);
         }
     }
@@ -263,7 +263,7 @@ impl Replica {
     pub(in crate::replica) fn settle_for_plain_request(&self, key: &[u8], now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
         let is_abandoned = self.is_abandoned(patience_ms, self.config.request_timeout_ms - patience_ms, now);
-        if let Some(keys) = self.store.keys_to_settle(key, Version::default(), is_abandoned) {
+        if let Some(keys) = self.store.keys_to_settle(key, Version::default(), is_abandoned, now) {
             self.settle(keys, patience_ms, now);
         }
     }
@@ -293,10 +293,7 @@ impl Replica {
         let bytes: usize = large.iter().map(|(_, bytes)| bytes).sum();
         let sending_ms = (bytes as u64 / BYTES_PER_MS).min(2 * self.config.request_timeout_ms - patience_ms);
         let is_abandoned = self.is_abandoned(patience_ms, sending_ms, now);
-        if large
-            .first()
-            .is_none_or(|(key, _)| self.store.keys_to_settle(key, Version::default(), is_abandoned).is_some())
-        {
+        if large.first().is_none_or(|(key, _)| self.store.needs_settling(key, is_abandoned)) {
             self.forwarded.refresh(keys);
         }
     }

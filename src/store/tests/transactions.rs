@@ -83,15 +83,33 @@ fn an_undecided_transaction_keeps_its_keys_from_others_until_it_is_resolved() {
     assert!(is_promised(&store, KEYS[1], v(20)));
 }
 
+/// Otherwise a pipeline on these keys would take quadratic time.
+#[test]
+fn many_keys_of_an_abandoned_transaction_are_not_returned_for_each_request() {
+    let store = store();
+    let names: Vec<_> = (0..12_800).map(|number| format!("k{number}")).collect();
+    let many: Vec<_> = names.iter().map(String::as_bytes).collect();
+    begin(&store, v(10), &many, false);
+    begin(&store, v(11), &KEYS, false);
+    let count = |key, after_ms| {
+        store.keys_to_settle(key, v(20), |_, _, _| true, UnixMs(NOW.0 + after_ms)).map(|keys| keys.len())
+    };
+    assert_eq!(count(many[0], 0), Some(many.len()));
+    assert_eq!([count(many[1], 0), count(many[2], 99)], [None, None]);
+    assert!(store.needs_settling(many[1], |_, _, _| true));
+    assert_eq!(count(many[3], 100), Some(many.len()));
+    assert_eq!([count(KEYS[0], 0), count(KEYS[1], 0)], [Some(2), Some(2)]);
+}
+
 #[test]
 fn only_a_transaction_that_settles_all_of_its_keys_may_override_it() {
     let store = store();
     begin(&store, v(10), &KEYS, false);
     begin(&store, v(20), &KEYS[..1], true);
     assert!(!is_promised(&store, KEYS[0], v(20)), "it lacks a key");
-    let wanted = store.keys_to_settle(KEYS[0], v(20), |_, _, _| true).unwrap();
+    let wanted = store.keys_to_settle(KEYS[0], v(20), |_, _, _| true, NOW).unwrap();
     assert!(KEYS.iter().all(|key| wanted.iter().any(|wanted| wanted == *key)));
-    assert_eq!(store.keys_to_settle(KEYS[0], v(20), |_, _, _| false), None, "its proposer may be at work");
+    assert_eq!(store.keys_to_settle(KEYS[0], v(20), |_, _, _| false, NOW), None, "its proposer may be at work");
 
     store.resolve_transaction(v(20), false);
     begin(&store, v(30), &KEYS, true);

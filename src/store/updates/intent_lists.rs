@@ -1,6 +1,6 @@
 //! The tables of intents: which transactions have a key, and which of them override which. `intents.rs` has the rules.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 use fnv::{FnvHashMap, FnvHashSet};
@@ -24,6 +24,9 @@ pub(super) struct IntentLists {
 /// An index of keys that is larger than this is freed when the last intent has ended.
 const INDEX_CAPACITY_KEPT: usize = 1 << 16;
 
+/// The keys of an intent are returned to be settled again only after a millisecond for each so many of them.
+const REPORTED_KEYS_PER_MS: usize = 128;
+
 /// The keys of one transaction.
 pub(super) struct Intent {
     /// The keys, each with its hash; once all are here, in the order of these.
@@ -43,15 +46,32 @@ pub(super) struct Intent {
     pub(super) covered: RefCell<FnvHashMap<Version, bool>>,
     /// The sets of intents in its way whose keys were returned to be settled, which for the same reason happens once.
     pub(super) reported: RefCell<FnvHashSet<Vec<Version>>>,
+    /// When its own keys were last returned to be settled.
+    pub(super) reported_at: Cell<Option<UnixMs>>,
 }
 
 impl Intent {
     /// The intent of a transaction that begins now.
     pub(super) fn new(keys: Vec<(u64, Bytes)>, large: Option<Box<Large>>, settles: bool, now: UnixMs) -> Self {
         let is_distributed = keys.iter().any(|(_, key)| is_commit_record(key));
-        let (covered, reported) = Default::default();
-        let (begun_at, is_restored, refused_for) = (now, false, None);
-        Self { keys, large, settles, begun_at, is_restored, is_distributed, refused_for, covered, reported }
+        Self {
+            keys,
+            large,
+            settles,
+            begun_at: now,
+            is_restored: false,
+            is_distributed,
+            refused_for: None,
+            covered: RefCell::default(),
+            reported: RefCell::default(),
+            reported_at: Cell::default(),
+        }
+    }
+
+    /// Whether its keys may be returned to be settled. That takes time for each key, and each request that meets one of them asks.
+    pub(super) fn may_be_reported(&self, now: UnixMs) -> bool {
+        let keys = self.large.as_ref().map_or(self.keys.len(), |large| large.names.len());
+        self.reported_at.get().is_none_or(|at| now.0.abs_diff(at.0) >= (keys / REPORTED_KEYS_PER_MS) as u64)
     }
 
     /// Whether this replica has all writes of the transaction if it has one.

@@ -270,13 +270,14 @@ impl LocalKvStore {
     }
 
     /// The keys that have to be settled before an update under `ballot` may have this one: those of all transactions in
-    /// its way that `is_abandoned` names, by ballot, beginning and number of keys.
+    /// its way that `is_abandoned` names, by ballot, beginning and number of keys. `None` if they are many and were just returned.
     #[must_use]
     pub fn keys_to_settle(
         &self,
         key: &[u8],
         ballot: Version,
         is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
+        now: UnixMs,
     ) -> Option<Vec<Bytes>> {
         if !self.intents.may_exist() {
             return None;
@@ -292,12 +293,24 @@ impl LocalKvStore {
             .collect();
         let is_new =
             |asking: &Intent| asking.reported.borrow_mut().insert(abandoned.iter().map(|(other, _)| *other).collect());
-        if abandoned.is_empty() || !lists.by_ballot.get(&ballot).is_none_or(is_new) {
+        let is_due = abandoned.iter().any(|(_, intent)| own.is_some() || intent.may_be_reported(now));
+        if !is_due || !lists.by_ballot.get(&ballot).is_none_or(is_new) {
             return None;
+        }
+        for (_, intent) in &abandoned {
+            intent.reported_at.set(Some(now));
         }
         // A transaction that settles others has met one that has more keys: both are settled together.
         let added = abandoned.iter().flat_map(|(_, intent)| intent.keys_to_add(own));
         Some(added.chain(own.into_iter().flat_map(Intent::keys_to_settle)).collect())
+    }
+
+    /// Whether `is_abandoned` names a transaction of this key, and all that have begun to settle it.
+    #[must_use]
+    pub fn needs_settling(&self, key: &[u8], is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> bool {
+        let hash = self.hashed(key).hash;
+        let lists = self.intents.lists.lock();
+        lists.standing(hash).any(|(ballot, _)| lists.needs_settling(ballot, &is_abandoned))
     }
 
     /// All transactions that may not be decided: the ballot, whether it settles others, and the keys.
