@@ -225,6 +225,8 @@ pub enum Mutation {
     UnconfirmedReplicaIsRead,
     /// MSET and DEL write each of their keys on its own.
     WriteGoesKeyByKey,
+    /// A proposer counts as gone while the link to it is down, although its requests arrive.
+    UnlinkedProposerIsGone,
     /// A replica shows the old value of a key whose transaction may have been settled for other keys.
     OverdueKeyIsRead,
     /// A commit record keeps the writes of keys that were released.
@@ -403,6 +405,7 @@ impl Mutation {
         Self::DistributedWriteIsRead,
         Self::UnconfirmedReplicaIsRead,
         Self::WriteGoesKeyByKey,
+        Self::UnlinkedProposerIsGone,
         Self::OverdueKeyIsRead,
         Self::ReleasedWritesStayRecorded,
         Self::CancelledPopIsKept,

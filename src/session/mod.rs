@@ -94,6 +94,9 @@ impl Drop for Session {
         command::stop_monitoring(&self.server, &self.client, &mut self.state);
         command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
         self.server.query_buffers.remove(&self.client);
+        if let Some(peer) = self.state.peer {
+            self.server.replica.note_disconnection(peer);
+        }
         self.server.clients.disconnect(&self.client);
     }
 }

@@ -19,8 +19,8 @@ use crate::support::cluster::transfers::{TRANSFER, total_of};
 use crate::support::cluster::{ClientReply, Setup, index, slot};
 use crate::{
     disk_scenarios, exclusion_scenarios, large_transaction_scenarios, ledger_scenarios, member_scenarios,
-    quorum_scenarios, recorded_delta_scenarios, round_scenarios, shared_key_scenarios, strict_scenarios,
-    tombstone_scenarios, update_scenarios,
+    quorum_scenarios, recorded_delta_scenarios, round_scenarios, settling_scenarios, shared_key_scenarios,
+    strict_scenarios, tombstone_scenarios, update_scenarios,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -28,6 +28,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
     let finders = [
         ledger_scenarios::scenario_of,
         round_scenarios::scenario_of,
+        settling_scenarios::scenario_of,
         strict_scenarios::scenario_of,
         quorum_scenarios::scenario_of,
         update_scenarios::scenario_of,

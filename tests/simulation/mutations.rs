@@ -140,6 +140,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::OperationsGoSideBySide
         | Mutation::UpdatesGoSideBySide => &["model of all commands"],
         Mutation::InvalidationOvertakesWrite => &["model of notifications", "model of caches"],
+        Mutation::UnlinkedProposerIsGone => &["model of caches"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase
         | Mutation::ExpiredBaseCounts

@@ -3,12 +3,20 @@
 use std::collections::BTreeSet;
 
 use ringkv::database::Database;
+use ringkv::mutation::Mutation;
 use ringkv::peer::{OmittedValues, PeerReply, PeerRequest, TransactionRequest, UpdateRequest};
 use ringkv::record::Record;
 use ringkv::ring::Slot;
 use ringkv::version::Version;
 
-use crate::support::cluster::{Setup, TestCluster, encoded};
+use crate::ledger_scenarios::steps::unlink;
+use crate::support::cluster::{Setup, TestCluster, encoded, index};
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    (mutation == Mutation::UnlinkedProposerIsGone)
+        .then_some(a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_yet)
+}
 
 fn begin<'a>(ballot: Version, keys: &[&'a [u8]]) -> PeerRequest<'a> {
     PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys: keys.into() })
@@ -45,6 +53,30 @@ async fn one_node_settles_what_all_replicas_find_abandoned() {
         ballots.is_empty()
     };
     cluster.wait_until("no intent is left", is_settled).await;
+}
+
+/// Otherwise each reader would have its transactions settled, and also those that settle them, without an end.
+#[tokio::test(start_paused = true)]
+async fn a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_yet() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    unlink(&cluster, 0, 2).await;
+    cluster.sleep_ms(3000).await;
+    cluster.network.heal_all();
+    cluster.node(0).coordinator.peers.dial_now(index(2));
+    cluster.sleep_ms(1).await;
+    assert!(cluster.is_linked(0, 2) && !cluster.is_linked(2, 0));
+
+    let running = cluster.next_version(0);
+    cluster.deliver(0, 2, begin(running, &[b"a", b"b"]));
+    assert!(cluster.set(0, "other", "v").await.is_done());
+    cluster.sleep_ms(1).await;
+    let ballot = cluster.next_version(1);
+    let prepare =
+        UpdateRequest::Prepare { key: b"a", ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
+    cluster.deliver(1, 2, PeerRequest::Update(prepare));
+    cluster.sleep_ms(5).await;
+    assert_eq!(ballots(&cluster), [running].into());
+    until_settled(&cluster).await;
 }
 
 /// Its intent would keep every change of members from ending.

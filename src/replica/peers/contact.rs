@@ -36,7 +36,7 @@ pub(in crate::replica) struct PeerInfo {
     pub(super) unsupported_at: Mutex<Option<Instant>>,
     /// Whether the link to it is up.
     is_linked: AtomicBool,
-    /// When its last request has arrived, in milliseconds of the wall clock.
+    /// When its last request has arrived, in milliseconds of the wall clock; 0 if a connection with it has ended since.
     heard_at: AtomicU64,
 }
 
@@ -134,6 +134,11 @@ impl Replica {
         self.peers[peer.as_usize()].heard_at.store(now.0, Ordering::Relaxed);
     }
 
+    /// Notes that a connection to or from `peer` has ended. It counts as silent until its next request.
+    pub(crate) fn note_disconnection(&self, peer: NodeNumber) {
+        self.peers[peer.as_usize()].heard_at.store(0, Ordering::Relaxed);
+    }
+
     /// For how long a node has sent this one no request.
     pub(in crate::replica) fn silence_ms(&self, node: NodeNumber, now: UnixMs) -> u64 {
         if node == self.number {
@@ -145,6 +150,9 @@ impl Replica {
 
     pub(crate) fn set_linked(&self, peer: NodeNumber, is_linked: bool) {
         self.peers[peer.as_usize()].is_linked.store(is_linked, Ordering::Relaxed);
+        if !is_linked {
+            self.note_disconnection(peer);
+        }
     }
 
     pub(crate) fn is_peer_syncing(&self, peer: NodeNumber) -> bool {

@@ -302,7 +302,9 @@ impl Replica {
     fn is_abandoned(&self, patience_ms: u64, sending_ms: u64, now: UnixMs) -> impl Fn(Version, UnixMs, usize) -> bool {
         move |ballot, begun_at, keys| {
             let proposer = ballot.node();
-            let is_reachable = proposer == self.number || self.is_linked(proposer);
+            // Its own link may be up while this node still waits to dial it.
+            let is_heard = self.silence_ms(proposer, now) < patience_ms && !is_on(Mutation::UnlinkedProposerIsGone);
+            let is_reachable = proposer == self.number || is_heard || self.is_linked(proposer);
             let allowed_ms = patience_ms + keys as u64 / KEYS_PER_MS + if is_reachable { sending_ms } else { 0 };
             // A large transaction goes on without this node, as long as it renews its intent.
             let is_gone = !is_reachable
