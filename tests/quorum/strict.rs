@@ -131,3 +131,18 @@ async fn writes_of_many_keys_take_turns_under_a_limit_of_memory() {
     }
     assert!((KEYS..4 * KEYS).contains(&most_keys), "{most_keys} keys were in transactions at once");
 }
+
+/// In one message, a few of them would keep a replica from replying in time.
+#[tokio::test(start_paused = true)]
+async fn a_write_of_thousands_of_keys_travels_in_parts_whatever_the_timeout() {
+    let cluster = Setup::new(3, (3, 2, 1)).with(|config| config.request_timeout_ms = 10_000).start().await;
+    let longest = Arc::new(Mutex::new(0));
+    let noted = Arc::clone(&longest);
+    cluster.network.watch(move |sent| {
+        let mut longest = noted.lock().unwrap();
+        *longest = String::from_utf8_lossy(sent).matches("RPREPARE").count().max(*longest);
+    });
+    let pairs: Vec<_> = (0..5_000).map(|number| format!("k{number} v")).collect();
+    assert_eq!(cluster.call(0, &format!("MSET {}", pairs.join(" "))).await, ClientReply::value("+OK"));
+    assert_eq!(*longest.lock().unwrap(), 1024);
+}

@@ -16,7 +16,10 @@ use crate::topology::Topology;
 /// How many keys a transaction may send at once for each millisecond of `request_timeout`. Each of its rounds has to end within
 /// that time, and one that never does could not be settled either. With more keys it is *large*, and travels in parts.
 const KEYS_PER_TIMEOUT_MS: usize = 25;
-/// The same for the bytes of its writes. However short the timeout, so many may be sent at once.
+/// Where parts are possible, more keys than this are large with any timeout. A replica takes a small transaction in one step, so
+/// a few with more keys would make its replies late, and settling them even later.
+pub(super) const SMALL_KEYS_MAX: usize = 4096;
+/// How many bytes of writes it may send at once for each millisecond. However short the timeout, so many may be sent at once.
 const BYTES_PER_TIMEOUT_MS: usize = 16 << 10;
 const BYTES_AT_ONCE_MIN: usize = 4 << 20;
 /// The most keys of a part. They take a node a few milliseconds.
@@ -79,7 +82,7 @@ impl<'a> ClusterView<'a> {
     /// Whether a transaction of so many keys travels in parts.
     pub(super) fn is_large(&self, keys: usize) -> bool {
         let small_keys_max = match self.limits.part_keys.load(Ordering::Relaxed) {
-            0 => self.keys_at_once(),
+            0 => self.keys_at_once().min(SMALL_KEYS_MAX),
             keys => keys,
         };
         keys > small_keys_max && self.allows_commit_records()

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::context::KeysToSettle;
+use crate::coordinator::update::cluster_view::SMALL_KEYS_MAX;
 use crate::coordinator::update::transaction::TransactionKeys;
 use crate::version::Version;
-
-/// A proposal of more keys runs on a thread that serves no clients.
-const QUICK_KEYS_MAX: usize = 10_000;
 
 /// What a proposal is for.
 pub(super) enum Purpose {
@@ -78,9 +76,9 @@ impl Purpose {
 }
 
 impl Pace {
-    /// Whether its thread may work on so many keys.
+    /// Whether its thread may work on so many keys. A large transaction needs one that serves no clients.
     pub(super) fn allows_keys(self, count: usize) -> bool {
-        self != Self::Quick || count <= QUICK_KEYS_MAX
+        self != Self::Quick || count <= SMALL_KEYS_MAX
     }
 }
 
