@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
 from measure.basics import ErrorReply, machine
-from trouble import bursts, large_values, many_keys
+from trouble import bursts, costs, large_values, many_keys
 from trouble.plan import Failure, Plan, Row
 
 DIVISORS = {"full": 1, "tenth": 10, "short": 100}
@@ -20,9 +20,11 @@ TRIALS: dict[str, tuple[Callable[[Plan, str], Iterator[Row]], Collection[str]]] 
     "outage": (lambda plan, _: many_keys.outage(plan), ()),
     "expiry": (many_keys.expiry, many_keys.KEY_PREFIXES),
     "memory": (many_keys.memory, many_keys.FILLERS),
+    "transaction": (costs.transaction, costs.TRANSACTIONS),
+    "tag": (lambda plan, _: costs.tag(plan), ()),
 }
 TYPES = list(dict.fromkeys(kind for _, kinds in TRIALS.values() for kind in kinds))
-SHORT_TYPES = [*bursts.REQUESTS, *many_keys.KEY_PREFIXES, "string", "list"]
+SHORT_TYPES = [*bursts.REQUESTS, *many_keys.KEY_PREFIXES, *costs.TRANSACTIONS, "string", "list"]
 
 
 def some_of(known: Collection[str]) -> Callable[[str], list[str]]:

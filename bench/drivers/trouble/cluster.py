@@ -154,10 +154,14 @@ class Cluster:
         for process in self.nodes.values():
             Path(f"/proc/{process.pid}/clear_refs").write_text("5")
 
-    def peak_bytes(self) -> int:
-        """The most resident memory that one of the running nodes has had."""
+    def peaks(self) -> list[int]:
+        """The most resident memory that each running node has had, in bytes."""
         statuses = [Path(f"/proc/{process.pid}/status").read_text() for process in self.nodes.values()]
-        return max(int(status.partition("VmHWM:")[2].split()[0]) for status in statuses) << 10
+        return [int(status.partition("VmHWM:")[2].split()[0]) << 10 for status in statuses]
+
+    def peak_bytes(self) -> int:
+        """The largest of these."""
+        return max(self.peaks())
 
 
 @contextmanager
