@@ -142,7 +142,7 @@ async fn a_write_of_thousands_of_keys_travels_in_parts_whatever_the_timeout() {
         let mut longest = noted.lock().unwrap();
         *longest = String::from_utf8_lossy(sent).matches("RPREPARE").count().max(*longest);
     });
-    let pairs: Vec<_> = (0..5_000).map(|number| format!("k{number} v")).collect();
+    let pairs: Vec<_> = (0..2_000).map(|number| format!("k{number} v")).collect();
     assert_eq!(cluster.call(0, &format!("MSET {}", pairs.join(" "))).await, ClientReply::value("+OK"));
     assert_eq!(*longest.lock().unwrap(), 1024);
 }

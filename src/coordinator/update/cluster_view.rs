@@ -23,7 +23,7 @@ pub(super) const SMALL_KEYS_MAX: usize = 4096;
 const BYTES_PER_TIMEOUT_MS: usize = 16 << 10;
 const BYTES_AT_ONCE_MIN: usize = 4 << 20;
 /// The most keys of a part. They take a node a few milliseconds.
-const PART_KEYS_MAX: usize = 1024;
+pub(super) const PART_KEYS_MAX: usize = 1024;
 /// A part ends with the key or write with which it has so many bytes.
 const PART_BYTES: usize = 512 << 10;
 
@@ -86,6 +86,11 @@ impl<'a> ClusterView<'a> {
             keys => keys,
         };
         keys > small_keys_max && self.allows_commit_records()
+    }
+
+    /// The same for one that is a single update. A group gains more from one round, and its size follows the load.
+    pub(super) fn is_large_alone(&self, keys: usize) -> bool {
+        self.is_large(keys) || keys > PART_KEYS_MAX && self.allows_commit_records()
     }
 
     /// Whether a transaction that writes so many bytes travels in parts.

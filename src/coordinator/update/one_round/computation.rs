@@ -141,6 +141,7 @@ impl<'a> Computation<'a> {
             && group.updates[0].command.argument_bytes() <= BYTES_MAX
             && self.engine.coordinator.is_replica(slot)
             && self.engine.replica.may_serve_reads(slot)
+            && (group.updates.len() > 1 || group.keys.len() == 1 || !self.cluster.is_large_alone(group.keys.len()))
             && self.go_together(group.keys.iter().map(|key| Slot::of_key(key)))
     }
 

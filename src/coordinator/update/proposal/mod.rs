@@ -39,6 +39,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::cluster_view::PART_KEYS_MAX;
 use super::queue::UpdateGroup;
 use super::queued_update::{Company, QueuedUpdate, ReplyTo};
 use super::time_readings::TimeReadings;
@@ -245,7 +246,8 @@ impl Proposal {
             return false;
         }
         let goes_on = if self.settles() { self.choose_keys_to_settle(context) } else { self.predict(context) };
-        if goes_on && !self.pace.allows_keys(self.keys.len()) {
+        let needs_thread = || self.keys.len() > PART_KEYS_MAX && self.has_keys_for_parts(&context.cluster);
+        if goes_on && (!self.pace.allows_keys(self.keys.len()) || !self.is_slow() && needs_thread()) {
             self.become_slow(context.now.instant);
             return false;
         }

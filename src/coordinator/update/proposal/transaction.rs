@@ -42,7 +42,7 @@ impl Proposal {
         }
         let is_large = match self.settles() {
             true => self.keys.iter().any(|key| is_large_record(&key.name)),
-            false => cluster.is_large(key_count) || cluster.is_large_by_bytes(self.computation.bytes),
+            false => self.has_keys_for_parts(cluster) || cluster.is_large_by_bytes(self.computation.bytes),
         };
         // The commit record of a large transaction stands for the keys of one attempt.
         if is_large || self.own_record.as_deref().is_some_and(is_large_record) {
@@ -67,6 +67,12 @@ impl Proposal {
         } else {
             Kind::SameReplicas(keys)
         }
+    }
+
+    /// Whether its updates have so many keys that they travel in parts.
+    pub(super) fn has_keys_for_parts(&self, cluster: &ClusterView<'_>) -> bool {
+        let key_count = self.keys.len() - usize::from(self.own_record.is_some());
+        if self.updates.len() == 1 { cluster.is_large_alone(key_count) } else { cluster.is_large(key_count) }
     }
 
     /// Notes that it writes so many bytes. Returns whether its further attempts have to be large for that reason.
