@@ -38,13 +38,14 @@ async fn a_write_is_neither_acknowledged_nor_read_before_the_transaction_that_it
         assert!(cluster.set(1, &stop, "1").await.is_done());
         cluster.get(1, &count).await
     };
-    let read = async {
+    // One of these two has its reads checked by the other, and not by node 0.
+    let read = async |node| {
         cluster.sleep_ms(20).await;
-        assert_eq!(cluster.get(2, &stop).await, ClientReply::value("1"));
-        cluster.get(2, &count).await
+        assert_eq!(cluster.get(node, &stop).await, ClientReply::value("1"));
+        cluster.get(node, &count).await
     };
-    let replies: [ClientReply; 3] = tokio::join!(cluster.call(0, &transaction), set, read).into();
-    assert_eq!(replies, ["- -", "1", "1"].map(ClientReply::value));
+    let replies: [ClientReply; 4] = tokio::join!(cluster.call(0, &transaction), set, read(1), read(2)).into();
+    assert_eq!(replies, ["- -", "1", "1", "1"].map(ClientReply::value));
 }
 
 /// A transaction has read one key, and is settled while it waits for the other. Then both are set, in that order.
