@@ -45,7 +45,7 @@ pub(super) fn begin_transaction(
     let keys = transaction.keys.iter().map(|key| &**key).collect();
     let request = PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles, keys });
     // Also if this node keeps none of the keys: it may have the intent that is to be settled from a catch-up.
-    replica.store.begin_transaction(ballot, transaction.keys.iter().cloned(), settles, now);
+    replica.store.begin_transaction(ballot, transaction.keys.iter(), settles, now);
     for &node in &transaction.participants {
         if node != replica.number && plan.peer(node).incarnation.is_some() {
             builder.push(node, &request, ReplyTarget { operation, kind: RequestKind::Preliminary });

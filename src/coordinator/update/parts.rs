@@ -79,7 +79,7 @@ impl SentPart {
             coordinator.peers.exchange(node, message)
         };
         let exchanges = participants.iter().filter(|&&node| node != replica.number).map(send).collect();
-        Self { own_reply: replica.note_part(part, names.cloned(), replica.wall.now()), exchanges }
+        Self { own_reply: replica.note_part(part, names.map(|name| &name[..]), replica.wall.now()), exchanges }
     }
 
     /// Waits until all have noted it, and returns the keys of the small transactions that they have met.

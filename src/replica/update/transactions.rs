@@ -34,12 +34,12 @@ impl Replica {
     ) -> PeerReply {
         match request {
             TransactionRequest::Begin { ballot, settles, keys } => {
-                self.store.begin_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
+                self.store.begin_transaction(ballot, keys.into_iter(), settles, now);
                 PeerReply::Ok
             }
             TransactionRequest::Part { ballot, settles, before, total, keys } => {
                 let part = IntentPart { ballot, settles, before, total };
-                self.note_part(part, keys.into_iter().map(Bytes::copy_from_slice), now)
+                self.note_part(part, keys.into_iter(), now)
             }
             TransactionRequest::Renew { ballot } => {
                 self.renew_transaction(ballot, now);
@@ -102,7 +102,12 @@ impl Replica {
     }
 
     /// Notes the next keys of a large transaction.
-    pub(crate) fn note_part(&self, part: IntentPart, keys: impl Iterator<Item = Bytes>, now: UnixMs) -> PeerReply {
+    pub(crate) fn note_part<'k>(
+        &self,
+        part: IntentPart,
+        keys: impl Iterator<Item = &'k [u8]>,
+        now: UnixMs,
+    ) -> PeerReply {
         // A catch-up may bring further intents, of which the reply has to tell.
         if part.settles && self.syncing.count() > 0 {
             return PeerReply::Syncing;

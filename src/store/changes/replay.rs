@@ -52,7 +52,7 @@ impl<'a> Replay<'a> {
             }
             Entry::Intent { ballot, settles, keys } => {
                 self.newest = self.newest.max(ballot);
-                store.restore_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
+                store.restore_transaction(ballot, keys.into_iter(), settles, now);
             }
             Entry::Resolved { ballot, has_settled } => store.resolve_transaction(ballot, has_settled),
             Entry::Discarded { slot, up_to } => drop(store.discard(slot, up_to, now)),
@@ -141,9 +141,7 @@ impl SnapshotCursor {
     /// Appends what belongs to no slot, and returns the cursor for the rest.
     pub(crate) fn begin(store: &LocalKvStore, out: &mut Vec<u8>) -> Self {
         Entry::Flushed(store.flush_markers()).encode(out);
-        for (ballot, settles, keys) in store.undecided_transactions() {
-            Entry::Intent { ballot, settles, keys: keys.iter().map(|key| &key[..]).collect() }.encode(out);
-        }
+        store.encode_intents(out);
         Self { next: Some((Slot::FIRST, 0)), records: Vec::new() }
     }
 

@@ -6,6 +6,7 @@
 use smallvec::SmallVec;
 
 use super::edit::{LockedSlot, find_slot};
+use super::intents::is_commit_record;
 use super::promise::PromiseEnd;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -59,12 +60,17 @@ impl LocalKvStore {
     pub fn accept(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> AcceptResult {
         let key = self.hashed(write.record.key);
         let record = self.record_of(write, ballot, now);
-        let accepted = self.change(write.slot, now, |table, context| {
+        // A large transaction writes its keys after its commit record, so it needs no revert, and their old records can go.
+        let is_decided = self.intents.is_large(ballot) && !is_commit_record(key.bytes);
+        let (accepted, is_committed) = self.change(write.slot, now, |table, context| {
             let acceptance = self.check_acceptance(table, key, (ballot, write.base), context);
             self.assert_may_store(table, write, ballot, acceptance);
-            self.apply(table, (key, record), write, (ballot, acceptance), context)
+            let accepted = self.apply(table, (key, record), write, (ballot, acceptance), context);
+            (accepted, is_decided && table.pending.commit_leading(ballot, context))
         });
-        self.index_uncommitted(write.slot, ballot, accepted, now);
+        if !is_committed {
+            self.index_uncommitted(write.slot, ballot, accepted, now);
+        }
         accepted
     }
 

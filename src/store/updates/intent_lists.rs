@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 use fnv::{FnvHashMap, FnvHashSet};
-use smallvec::SmallVec;
 
+use super::intent_keys::{IntentIndex, IntentKeys};
 use super::intents::is_commit_record;
 use super::large_intents::{Large, is_large_record};
 use crate::mutation::{Mutation, is_on};
@@ -16,21 +16,16 @@ use crate::version::Version;
 #[derive(Default)]
 pub(super) struct IntentLists {
     pub(super) by_ballot: FnvHashMap<Version, Intent>,
-    /// By the hash of the key, the ballots of all intents that have it.
-    pub(super) by_key: FnvHashMap<u64, SmallVec<[Version; 1]>>,
+    pub(super) by_key: IntentIndex,
     pub(super) large_count: usize,
 }
-
-/// An index of keys that is larger than this is freed when the last intent has ended.
-const INDEX_CAPACITY_KEPT: usize = 1 << 16;
 
 /// The keys of an intent are returned to be settled again only after a millisecond for each so many of them.
 const REPORTED_KEYS_PER_MS: usize = 128;
 
 /// The keys of one transaction.
 pub(super) struct Intent {
-    /// The keys, each with its hash; once all are here, in the order of these.
-    pub(super) keys: Vec<(u64, Bytes)>,
+    pub(super) keys: IntentKeys,
     /// Set if the transaction is large.
     pub(super) large: Option<Box<Large>>,
     /// Whether the transaction settles others.
@@ -52,8 +47,8 @@ pub(super) struct Intent {
 
 impl Intent {
     /// The intent of a transaction that begins now.
-    pub(super) fn new(keys: Vec<(u64, Bytes)>, large: Option<Box<Large>>, settles: bool, now: UnixMs) -> Self {
-        let is_distributed = keys.iter().any(|(_, key)| is_commit_record(key));
+    pub(super) fn new(keys: IntentKeys, large: Option<Box<Large>>, settles: bool, now: UnixMs) -> Self {
+        let is_distributed = keys.names().any(is_commit_record);
         Self {
             keys,
             large,
@@ -96,28 +91,23 @@ impl Intent {
         is_abandoned(ballot, since, keys)
     }
 
-    pub(super) fn all_keys(&self) -> Vec<Bytes> {
-        self.keys.iter().map(|(_, key)| key.clone()).collect()
-    }
-
     /// The keys by which it is to be settled. A few stand for all those of a large transaction.
     pub(super) fn keys_to_settle(&self) -> Vec<Bytes> {
-        self.large.as_ref().map_or_else(|| self.all_keys(), |large| large.names.clone())
+        self.large.as_ref().map_or_else(|| self.keys.to_vec(), |large| large.names.clone())
     }
 
     /// The keys that a transaction which settles others has to add in order to override this one.
-    pub(super) fn keys_to_add(&self, settling: Option<&Self>) -> Vec<Bytes> {
+    pub(super) fn keys_to_add(&self, settling: Option<&Self>, hash: impl Fn(&[u8]) -> u64) -> Vec<Bytes> {
         let Some(settling) = settling.filter(|_| self.large.is_some()) else { return self.keys_to_settle() };
-        let lacking: Vec<&Bytes> =
-            self.keys.iter().filter(|(hash, _)| !settling.has(*hash)).map(|(_, key)| key).collect();
+        let lacking: Vec<&[u8]> = self.keys.names().filter(|key| !settling.has(hash(key))).collect();
         match lacking.iter().any(|key| is_large_record(key)) {
             true => self.keys_to_settle(),
-            false => lacking.into_iter().cloned().collect(),
+            false => lacking.into_iter().map(Bytes::copy_from_slice).collect(),
         }
     }
 
     pub(super) fn has(&self, hash: u64) -> bool {
-        self.keys.binary_search_by_key(&hash, |(known, _)| *known).is_ok()
+        self.keys.hashes.binary_search(&hash).is_ok()
     }
 
     /// Whether it may have been settled for other keys, which happens after two `request_timeout`s at the earliest.
@@ -129,7 +119,10 @@ impl Intent {
 
     /// Whether this transaction may override `other`.
     pub(super) fn covers(&self, other: &Self) -> bool {
-        self.settles && self.is_complete() && other.is_complete() && other.keys.iter().all(|(hash, _)| self.has(*hash))
+        self.settles
+            && self.is_complete()
+            && other.is_complete()
+            && other.keys.hashes.iter().all(|hash| self.has(*hash))
     }
 
     /// The same, remembered by the ballot of `other`.
@@ -141,6 +134,12 @@ impl Intent {
 }
 
 impl IntentLists {
+    /// The intents that may stand for writes.
+    pub(super) fn undecided(&self) -> impl Iterator<Item = (Version, &Intent)> {
+        let all = self.by_ballot.iter().map(|(ballot, intent)| (*ballot, intent));
+        all.filter(|(_, intent)| intent.is_complete() && intent.refused_for.is_none())
+    }
+
     /// The intents of a key that may have got promises here.
     pub(super) fn standing(&self, hash: u64) -> impl Iterator<Item = (Version, &Intent)> {
         self.blocking(hash, Version::default())
@@ -149,7 +148,7 @@ impl IntentLists {
     /// The other intents of a key that the transaction under `ballot` may not override, if it is one.
     pub(super) fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
         let own = self.by_ballot.get(&ballot);
-        let others = self.by_key.get(&hash).into_iter().flatten().filter(move |&&other| other != ballot);
+        let others = self.by_key.ballots(hash).iter().filter(move |&&other| other != ballot);
         others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
             intent.refused_for.is_none() && !own.is_some_and(|own| own.covers_cached(*other, intent))
         })
@@ -164,26 +163,16 @@ impl IntentLists {
     ) -> bool {
         let intent = &self.by_ballot[&ballot];
         let is_left = |ballot, intent: &Intent| intent.is_left(ballot, &is_abandoned);
-        let others = intent.keys.first().and_then(|(hash, _)| self.by_key.get(hash)).into_iter().flatten();
+        let others = intent.keys.hashes.iter().take(1).flat_map(|&hash| self.by_key.ballots(hash));
         let mut later = others.filter(|&&other| other > ballot).filter_map(|other| self.by_ballot.get_key_value(other));
         intent.is_complete()
             && is_left(ballot, intent)
             && later.all(|(&later, other)| is_left(later, other) || !other.covers_cached(ballot, intent))
     }
 
-    /// Notes that the transaction under `ballot` has the keys with these hashes.
-    pub(super) fn index(&mut self, ballot: Version, keys: &[(u64, Bytes)]) {
-        for (hash, _) in keys {
-            let ballots = self.by_key.entry(*hash).or_default();
-            if !ballots.contains(&ballot) {
-                ballots.push(ballot);
-            }
-        }
-    }
-
     pub(super) fn insert(&mut self, ballot: Version, intent: Intent) {
         debug_assert!(!self.by_ballot.contains_key(&ballot), "a ballot has one intent at most");
-        self.index(ballot, &intent.keys);
+        self.by_key.add(ballot, &intent.keys.hashes);
         self.large_count += usize::from(intent.large.is_some());
         self.by_ballot.insert(ballot, intent);
         self.assert_consistent(ballot);
@@ -198,9 +187,9 @@ impl IntentLists {
             let is_refusable = !intent.settles && !intent.is_restored;
             assert!(is_refusable || intent.refused_for.is_none(), "a settling or restored intent is never refused");
             if intent.is_complete() {
-                let is_indexed = |hash| self.by_key.get(hash).is_some_and(|ballots| ballots.contains(&ballot));
-                assert!(intent.keys.iter().all(|(hash, _)| is_indexed(hash)), "an intent is found by each of its keys");
-                assert!(intent.keys.is_sorted(), "the keys of a complete intent are sorted");
+                let is_indexed = |&hash| self.by_key.ballots(hash).contains(&ballot);
+                assert!(intent.keys.hashes.iter().all(is_indexed), "an intent is found by each of its keys");
+                assert!(intent.keys.hashes.is_sorted(), "the keys of a complete intent are sorted");
             }
         }
     }
@@ -211,9 +200,9 @@ impl IntentLists {
         if cfg!(debug_assertions) {
             let intent = &self.by_ballot[&ballot];
             let may_share = intent.settles || intent.is_restored || intent.refused_for.is_some();
-            let is_alone = |(hash, _): &(u64, Bytes)| self.standing(*hash).all(|(other, _)| other == ballot);
+            let is_alone = |hash: &u64| self.standing(*hash).all(|(other, _)| other == ballot);
             assert!(
-                may_share || intent.keys[before..].iter().all(is_alone),
+                may_share || intent.keys.hashes[before..].iter().all(is_alone),
                 "a transaction that meets an intent is refused, unless it settles others or is restored"
             );
         }
@@ -222,7 +211,7 @@ impl IntentLists {
     /// The ballots of the intents that have a key of this one, in order.
     pub(super) fn sharing_keys_with(&self, intent: &Intent) -> Vec<Version> {
         let ballots: FnvHashSet<Version> =
-            intent.keys.iter().filter_map(|(hash, _)| self.by_key.get(hash)).flatten().copied().collect();
+            intent.keys.hashes.iter().flat_map(|&hash| self.by_key.ballots(hash)).copied().collect();
         let mut ballots = Vec::from_iter(ballots);
         ballots.sort_unstable();
         ballots
@@ -231,7 +220,7 @@ impl IntentLists {
     /// Whether an intent was refused, and another one of its keys still stands. Settling them together would take more keys,
     /// and so more replicas, with each client that tries in vain.
     pub(super) fn is_behind_another(&self, intent: &Intent) -> bool {
-        intent.refused_for.is_some() && intent.keys.iter().any(|(hash, _)| self.standing(*hash).next().is_some())
+        intent.refused_for.is_some() && intent.keys.hashes.iter().any(|hash| self.standing(*hash).next().is_some())
     }
 
     /// Removes the intents that the transaction under `ballot` has settled, and returns them in the order of their ballots.
@@ -241,7 +230,7 @@ impl IntentLists {
         let remove = |other| {
             let intent = self.remove(other)?;
             debug_assert!(
-                settling.settles && intent.keys.iter().all(|key| settling.keys.binary_search(key).is_ok()),
+                settling.settles && intent.keys.hashes.iter().all(|&hash| settling.has(hash)),
                 "only a settling transaction with all keys of an intent ends it in place of its proposer"
             );
             Some((other, intent))
@@ -253,17 +242,11 @@ impl IntentLists {
         self.assert_consistent(ballot);
         let intent = self.by_ballot.remove(&ballot)?;
         self.large_count -= usize::from(intent.large.is_some());
-        if self.by_ballot.is_empty() && self.by_key.capacity() > INDEX_CAPACITY_KEPT {
-            self.by_key = FnvHashMap::default();
-            return Some(intent);
-        }
-        for (hash, _) in &intent.keys {
-            if let Some(ballots) = self.by_key.get_mut(hash) {
-                ballots.retain(|known| *known != ballot);
-                if ballots.is_empty() {
-                    self.by_key.remove(hash);
-                }
-            }
+        if self.by_ballot.is_empty() && intent.large.is_some() {
+            // That is quicker than a lookup for each key.
+            self.by_key = IntentIndex::default();
+        } else {
+            self.by_key.remove(ballot, &intent.keys.hashes);
         }
         Some(intent)
     }

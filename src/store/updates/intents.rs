@@ -45,6 +45,7 @@ use bytes::Bytes;
 use fnv::FnvHashSet;
 use parking_lot::Mutex;
 
+use super::intent_keys::IntentKeys;
 use super::intent_lists::{Intent, IntentLists};
 use super::large_intents::{Large, LargeIntents};
 use crate::database::Database;
@@ -83,6 +84,11 @@ pub fn is_commit_record(key: &[u8]) -> bool {
     Database::of(key) == Database::INTERNAL
 }
 
+/// What the disk has of an intent.
+fn entry_of(ballot: Version, intent: &Intent) -> Entry<'_> {
+    Entry::Intent { ballot, settles: intent.settles, keys: intent.keys.names().collect() }
+}
+
 impl Intents {
     /// Whether there may be any.
     #[inline]
@@ -94,7 +100,7 @@ impl Intents {
         let mut lists = self.lists.lock();
         let result = act(&mut lists);
         debug_assert!(
-            !lists.by_ballot.is_empty() || lists.by_key.is_empty() && lists.large_count == 0,
+            !lists.by_ballot.is_empty() || lists.by_key.len() == 0 && lists.large_count == 0,
             "nothing is left of intents that have ended"
         );
         self.count.store(lists.by_ballot.len(), Ordering::Release);
@@ -124,7 +130,7 @@ impl Intents {
         now: UnixMs,
     ) -> bool {
         let lists = self.lists.lock();
-        let Some(ballots) = lists.by_key.get(&key.hash) else { return false };
+        let ballots @ [_, ..] = lists.by_key.ballots(key.hash) else { return false };
         let is_in_doubt = |(ballot, intent): (Version, &Intent)| {
             ballot < version && !is_on(Mutation::DeferredWriteIsRead)
                 || intent.is_overdue(request_timeout_ms, now) && !is_on(Mutation::OverdueKeyIsRead)
@@ -137,31 +143,39 @@ impl Intents {
 
 impl LocalKvStore {
     /// Notes the keys of a transaction, before anything is promised to it.
-    pub fn begin_transaction(&self, ballot: Version, keys: impl Iterator<Item = Bytes>, settles: bool, now: UnixMs) {
-        self.add_intent((ballot, settles), keys, false, now);
+    pub fn begin_transaction(
+        &self,
+        ballot: Version,
+        keys: impl Iterator<Item = impl AsRef<[u8]>>,
+        settles: bool,
+        now: UnixMs,
+    ) {
+        self.add_intent((ballot, settles), self.intent_keys(keys), false, now);
     }
 
     /// Notes a transaction from the disk or from another replica, which may have promises already.
-    pub fn restore_transaction(&self, ballot: Version, keys: impl Iterator<Item = Bytes>, settles: bool, now: UnixMs) {
-        self.add_intent((ballot, settles), keys, true, now);
-    }
-
-    fn add_intent(
+    pub fn restore_transaction(
         &self,
-        (ballot, settles): (Version, bool),
-        keys: impl Iterator<Item = Bytes>,
-        is_restored: bool,
+        ballot: Version,
+        keys: impl Iterator<Item = impl AsRef<[u8]>>,
+        settles: bool,
         now: UnixMs,
     ) {
-        let mut keys: Vec<(u64, Bytes)> = keys.map(|key| (self.hashed(&key).hash, key)).collect();
-        keys.sort_unstable();
-        self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
+        self.add_intent((ballot, settles), self.intent_keys(keys), true, now);
+    }
+
+    pub(super) fn intent_keys(&self, names: impl Iterator<Item = impl AsRef<[u8]>>) -> IntentKeys {
+        IntentKeys::new(names, |name| self.hashed(name).hash)
+    }
+
+    fn add_intent(&self, (ballot, settles): (Version, bool), keys: IntentKeys, is_restored: bool, now: UnixMs) {
+        self.transaction_slots.note(keys.names().map(Slot::of_key), now);
         self.intents.change(|lists| {
             let known = lists.remove(ballot);
             let refused_for = match &known {
                 _ if settles || is_restored => None,
                 Some(known) => known.refused_for,
-                None => keys.iter().find_map(|(hash, _)| Some(lists.blocking(*hash, ballot).next()?.0)),
+                None => keys.hashes.iter().find_map(|hash| Some(lists.blocking(*hash, ballot).next()?.0)),
             };
             let large = Large::of_all(&keys, now);
             let intent = Intent { is_restored, refused_for, ..Intent::new(keys, large, settles, now) };
@@ -182,8 +196,7 @@ impl LocalKvStore {
         if let Some(journal) = self.journal()
             && intent.refused_for.is_none()
         {
-            let keys = intent.keys.iter().map(|(_, key)| &key[..]).collect();
-            journal.append(&Entry::Intent { ballot, settles: intent.settles, keys });
+            journal.append(&entry_of(ballot, intent));
         }
     }
 
@@ -212,7 +225,7 @@ impl LocalKvStore {
     #[must_use]
     pub fn has_old_intent(&self, key: &[u8], age_ms: u64, now: UnixMs) -> bool {
         let (hash, lists) = (self.hashed(key).hash, self.intents.lists.lock());
-        let mut ballots = lists.by_key.get(&hash).into_iter().flatten();
+        let mut ballots = lists.by_key.ballots(hash).iter();
         ballots.any(|ballot| now.0.abs_diff(lists.by_ballot[ballot].begun_at.0) >= age_ms)
     }
 
@@ -254,10 +267,12 @@ impl LocalKvStore {
         self.intents.change(|lists| {
             let Some(settling) = lists.remove(ballot) else { return };
             for (other, mut intent) in lists.remove_settled(ballot, &settling) {
-                intent.keys.retain(|(hash, _)| !released.contains(hash));
-                match intent.keys.iter().all(|(_, key)| is_commit_record(key)) {
-                    true => drop(log_resolved(other)),
-                    false => self.insert_intent(lists, other, intent),
+                let left = intent.keys.names().filter(|key| !released.contains(&self.hashed(key).hash));
+                intent.keys = self.intent_keys(left);
+                if intent.keys.names().all(is_commit_record) {
+                    log_resolved(other);
+                } else {
+                    self.insert_intent(lists, other, intent);
                 }
             }
             // What one intent knows of another may be out of date.
@@ -301,7 +316,7 @@ impl LocalKvStore {
             intent.reported_at.set(Some(now));
         }
         // A transaction that settles others has met one that has more keys: both are settled together.
-        let added = abandoned.iter().flat_map(|(_, intent)| intent.keys_to_add(own));
+        let added = abandoned.iter().flat_map(|(_, intent)| intent.keys_to_add(own, |key| self.hashed(key).hash));
         Some(added.chain(own.into_iter().flat_map(Intent::keys_to_settle)).collect())
     }
 
@@ -317,9 +332,19 @@ impl LocalKvStore {
     #[must_use]
     pub fn undecided_transactions(&self) -> Vec<(Version, bool, Vec<Bytes>)> {
         let lists = self.intents.lists.lock();
-        let complete =
-            lists.by_ballot.iter().filter(|(_, intent)| intent.is_complete() && intent.refused_for.is_none());
-        complete.map(|(ballot, intent)| (*ballot, intent.settles, intent.all_keys())).collect()
+        lists.undecided().map(|(ballot, intent)| (ballot, intent.settles, intent.keys.to_vec())).collect()
+    }
+
+    /// Appends their entries for a snapshot.
+    pub(in crate::store) fn encode_intents(&self, out: &mut Vec<u8>) {
+        self.intents.lists.lock().undecided().for_each(|(ballot, intent)| entry_of(ballot, intent).encode(out));
+    }
+
+    /// The ballots of all intents, in order.
+    pub(crate) fn intent_ballots(&self) -> Vec<Version> {
+        let mut ballots: Vec<_> = self.intents.lists.lock().by_ballot.keys().copied().collect();
+        ballots.sort_unstable();
+        ballots
     }
 
     /// Drops the refused intents that their proposers' watermarks have passed.

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::intent_keys::IntentKeys;
 use super::intent_lists::Intent;
 use super::intents::{Intents, is_commit_record};
 use crate::database;
@@ -68,19 +69,19 @@ pub(super) struct Large {
 
 impl Large {
     /// That of a transaction with exactly these keys, if it is large.
-    pub(super) fn of_all(keys: &[(u64, Bytes)], now: UnixMs) -> Option<Box<Self>> {
-        keys.iter().any(|(_, key)| is_large_record(key)).then(|| Self::complete(keys, now).into())
+    pub(super) fn of_all(keys: &IntentKeys, now: UnixMs) -> Option<Box<Self>> {
+        keys.names().any(is_large_record).then(|| Self::complete(keys, now).into())
     }
 
     fn arriving(missing: usize, now: UnixMs) -> Self {
         Self { missing, renewed_at: now, names: Vec::new(), slots: Vec::new() }
     }
 
-    fn complete(keys: &[(u64, Bytes)], now: UnixMs) -> Self {
-        let keys = || keys.iter().map(|(_, key)| key);
-        let first_other = keys().filter(|key| !is_large_record(key)).min();
-        let names = keys().filter(|key| is_large_record(key)).chain(first_other).cloned().collect();
-        let slots = ascending_slots(keys().map(|key| Slot::of_key(key))).to_vec();
+    fn complete(keys: &IntentKeys, now: UnixMs) -> Self {
+        let first_other = keys.names().filter(|key| !is_large_record(key)).min();
+        let names =
+            keys.names().filter(|key| is_large_record(key)).chain(first_other).map(Bytes::copy_from_slice).collect();
+        let slots = ascending_slots(keys.names().map(Slot::of_key)).to_vec();
         Self { missing: 0, renewed_at: now, names, slots }
     }
 
@@ -114,7 +115,7 @@ impl Intents {
     /// What `f` makes of each complete intent that has this commit record, and of its part for large transactions.
     fn map_with_record<T>(&self, hash: u64, f: impl Fn(&Intent, &Large) -> T) -> Vec<T> {
         let lists = self.lists.lock();
-        let intents = lists.by_key.get(&hash).into_iter().flatten().map(|ballot| &lists.by_ballot[ballot]);
+        let intents = lists.by_key.ballots(hash).iter().map(|ballot| &lists.by_ballot[ballot]);
         intents
             .filter(|intent| intent.is_complete())
             .filter_map(|intent| Some(f(intent, intent.large.as_ref()?)))
@@ -128,28 +129,28 @@ pub struct LargeIntents<'a>(pub(super) &'a LocalKvStore);
 
 impl LargeIntents<'_> {
     /// Notes the next keys of a large transaction, before anything is promised for them.
-    pub fn add_part(self, part: IntentPart, keys: impl Iterator<Item = Bytes>, now: UnixMs) -> PartResult {
+    pub fn add_part(self, part: IntentPart, keys: impl Iterator<Item = impl AsRef<[u8]>>, now: UnixMs) -> PartResult {
         let IntentPart { ballot, settles, before, total } = part;
-        let keys: Vec<(u64, Bytes)> = keys.map(|key| (self.0.hashed(&key).hash, key)).collect();
+        let keys = self.0.intent_keys(keys);
         let Some(missing) = total.checked_sub(before.saturating_add(keys.len())) else { return PartResult::OutOfOrder };
         self.0.promises.min_ballots.keep_by_key(true);
-        self.0.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
+        self.0.transaction_slots.note(keys.names().map(Slot::of_key), now);
         self.0.intents.change(|lists| {
             match lists.by_ballot.get(&ballot) {
                 None if before == 0 => {
                     lists.insert(
                         ballot,
-                        Intent::new(Vec::new(), Some(Large::arriving(total, now).into()), settles, now),
+                        Intent::new(IntentKeys::default(), Some(Large::arriving(total, now).into()), settles, now),
                     );
                 }
                 Some(known) if !known.is_complete() && known.keys.len() == before && known.settles == settles => {}
                 _ => return PartResult::OutOfOrder,
             }
-            let in_the_way = |(hash, _): &(u64, Bytes)| Some(lists.blocking(*hash, ballot).next()?.0);
-            let conflict = if settles { None } else { keys.iter().find_map(in_the_way) };
-            lists.index(ballot, &keys);
+            let in_the_way = |hash: &u64| Some(lists.blocking(*hash, ballot).next()?.0);
+            let conflict = if settles { None } else { keys.hashes.iter().find_map(in_the_way) };
+            lists.by_key.add(ballot, &keys.hashes);
             let Some(intent) = lists.by_ballot.get_mut(&ballot) else { unreachable!("it was found or added") };
-            intent.keys.extend(keys);
+            intent.keys.append(&keys);
             intent.large = Some(Large::arriving(missing, now).into());
             intent.refused_for = intent.refused_for.or(conflict);
             lists.assert_exclusive(ballot, before);
@@ -157,16 +158,22 @@ impl LargeIntents<'_> {
                 && let Some(intent) = lists.by_ballot.get_mut(&ballot)
             {
                 intent.large = Some(Large::complete(&intent.keys, now).into());
-                intent.keys.sort_unstable();
+                intent.keys.hashes.sort_unstable();
                 self.0.log_intent(ballot, intent);
             }
             lists.assert_consistent(ballot);
             let intent = &lists.by_ballot[&ballot];
-            let is_met = |other: &Intent| other.large.is_none() && other.keys.iter().any(|(hash, _)| intent.has(*hash));
+            let is_met =
+                |other: &Intent| other.large.is_none() && other.keys.hashes.iter().any(|hash| intent.has(*hash));
             let met = lists.by_ballot.iter().filter(|(_, other)| settles && missing == 0 && is_met(other));
-            let met = met.map(|(ballot, other)| (*ballot, other.settles, other.all_keys()));
+            let met = met.map(|(ballot, other)| (*ballot, other.settles, other.keys.to_vec()));
             intent.refused_for.map_or_else(|| PartResult::Noted(met.collect()), PartResult::Conflict)
         })
+    }
+
+    /// Whether there is one.
+    pub(crate) fn any(self) -> bool {
+        self.0.intents.large_count.load(Ordering::Acquire) > 0
     }
 
     /// How many keys all transactions have, whether they are large or not.
@@ -200,8 +207,7 @@ impl LargeIntents<'_> {
         is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
     ) -> bool {
         let lists = self.0.intents.lists.lock();
-        let has =
-            |ballot, key: &Bytes| lists.by_key.get(&self.0.hashed(key).hash).is_some_and(|all| all.contains(ballot));
+        let has = |ballot, key: &Bytes| lists.by_key.ballots(self.0.hashed(key).hash).contains(ballot);
         lists.by_ballot.iter().any(|(ballot, intent)| {
             let is_settling = intent.settles && intent.large.is_some() && !intent.is_left(*ballot, &is_abandoned);
             is_settling && ballot.node() != here && keys.iter().all(|key| has(ballot, key))
@@ -211,7 +217,7 @@ impl LargeIntents<'_> {
     /// The keys that the commit record of a large transaction stands for; `None` if its intent is not here.
     #[must_use]
     pub fn keys_of(self, record: &[u8]) -> Option<Vec<Bytes>> {
-        let keys = self.0.intents.map_with_record(self.0.hashed(record).hash, |intent, _| intent.all_keys());
+        let keys = self.0.intents.map_with_record(self.0.hashed(record).hash, |intent, _| intent.keys.to_vec());
         (!keys.is_empty()).then(|| keys.into_iter().flatten().collect())
     }
 

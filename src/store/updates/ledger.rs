@@ -2,6 +2,7 @@
 //!
 //! Entries may be dropped at any time. The ledger remembers up to which time it has done so, and no request up to then is decided by it.
 
+use std::cmp;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -49,13 +50,18 @@ struct RowId {
 
 /// One key of an entry.
 struct Row {
-    id: RowId,
-    is_first: bool,
+    /// The time of the ballot, which orders most rows without a look at their entries.
+    time: Hlc,
+    hash: u64,
     entry: Arc<HeldEntry>,
 }
 
 struct HeldEntry {
     state: AtomicU8,
+    is_mark: bool,
+    ballot: Version,
+    /// The hash of its first key.
+    first_hash: u64,
     bytes: SmallVec<[u8; INLINE_BYTES]>,
 }
 
@@ -76,9 +82,21 @@ impl HeldEntry {
 }
 
 impl Row {
+    fn id(&self) -> RowId {
+        RowId { ballot: self.entry.ballot, hash: self.hash, is_mark: self.entry.is_mark }
+    }
+
+    fn compare(&self, id: RowId) -> cmp::Ordering {
+        self.time.cmp(&id.ballot.hlc()).then_with(|| self.id().cmp(&id))
+    }
+
+    fn is_first(&self) -> bool {
+        self.hash == self.entry.first_hash
+    }
+
     fn bytes(&self) -> usize {
         let spilled = if self.entry.bytes.spilled() { self.entry.bytes.len() } else { 0 };
-        size_of::<Self>() + if self.is_first { size_of::<HeldEntry>() + spilled } else { 0 }
+        size_of::<Self>() + if self.is_first() { size_of::<HeldEntry>() + spilled } else { 0 }
     }
 }
 
@@ -140,10 +158,11 @@ impl Ledger {
         let state = AtomicU8::new(if was_shown { SHOWN } else { UNSEEN });
         let is_too_long = bytes.len() > INLINE_BYTES.max(self.bytes_max.load(Ordering::Relaxed) / ENTRY_DIVISOR);
         let bytes = if is_too_long { entry.without_replies().to_vec().into() } else { SmallVec::from_slice(bytes) };
-        let held = Arc::new(HeldEntry { state, bytes });
-        for (position, key) in entry.keys.iter().enumerate() {
-            let id = RowId { ballot: entry.ballot, hash: hash(key.name), is_mark: entry.is_mark };
-            self.insert_row(Row { id, is_first: position == 0, entry: Arc::clone(&held) }, was_shown);
+        let mut hashes = entry.keys.iter().map(|key| hash(key.name)).peekable();
+        let first_hash = *hashes.peek().expect("an entry has a key");
+        let held = Arc::new(HeldEntry { state, is_mark: entry.is_mark, ballot: entry.ballot, first_hash, bytes });
+        for hash in hashes {
+            self.insert_row(Row { time: entry.ballot.hlc(), hash, entry: Arc::clone(&held) }, was_shown);
         }
         if self.bytes() > self.bytes_max.load(Ordering::Relaxed) {
             self.make_room();
@@ -151,12 +170,12 @@ impl Ledger {
     }
 
     fn insert_row(&self, row: Row, was_shown: bool) {
-        let mut shard = self.shard(row.id.hash).lock();
+        let mut shard = self.shard(row.hash).lock();
         let bytes = row.bytes();
-        if shard.back().is_none_or(|last| last.id < row.id) {
+        if shard.back().is_none_or(|last| last.compare(row.id()).is_lt()) {
             shard.push_back(row);
         } else {
-            match shard.binary_search_by_key(&row.id, |known| known.id) {
+            match shard.binary_search_by(|known| known.compare(row.id())) {
                 Err(position) => shard.insert(position, row),
                 // Its revert has failed elsewhere.
                 Ok(position) if was_shown => return shard[position].entry.state.store(SHOWN, Ordering::Release),
@@ -174,12 +193,12 @@ impl Ledger {
     /// Withdraws the entry that the write of a key has carried, if any. False if it was shown, so that the write has to stay.
     pub(in crate::store) fn withdraw(&self, hash: u64, ballot: Version) -> bool {
         is_on(Mutation::RevertKeepsEntry)
-            || self.with_attempt(hash, ballot, |row| !row.is_first || row.entry.enter(WITHDRAWN)).unwrap_or(true)
+            || self.with_attempt(hash, ballot, |row| !row.is_first() || row.entry.enter(WITHDRAWN)).unwrap_or(true)
     }
 
     fn with_attempt<T>(&self, hash: u64, ballot: Version, look: impl FnOnce(&Row) -> T) -> Option<T> {
         let shard = self.shard(hash).lock();
-        let position = shard.binary_search_by_key(&RowId { ballot, hash, is_mark: false }, |row| row.id).ok()?;
+        let position = shard.binary_search_by(|row| row.compare(RowId { ballot, hash, is_mark: false })).ok()?;
         Some(look(&shard[position]))
     }
 
@@ -187,15 +206,15 @@ impl Ledger {
     pub(in crate::store) fn show(&self, hash: u64, since: Version, shown: &mut ShownEntries) {
         let shard = self.shard(hash).lock();
         let mut end = shard.len();
-        while let Some(row) = end.checked_sub(1).map(|last| &shard[last]).filter(|row| row.id.ballot >= since) {
+        while let Some(row) = end.checked_sub(1).map(|last| &shard[last]).filter(|row| row.entry.ballot >= since) {
             end -= 1;
-            let ballot = row.id.ballot;
-            if row.id.hash == hash {
+            let ballot = row.entry.ballot;
+            if row.hash == hash {
                 shown.add(&row.entry);
-            } else if end > 0 && shard[end - 1].id.ballot == ballot {
+            } else if end > 0 && shard[end - 1].entry.ballot == ballot {
                 // A large transaction has thousands of rows here.
-                let last_wanted = (ballot, (row.id.hash > hash).then_some(hash));
-                end = shard.partition_point(|row| (row.id.ballot, Some(row.id.hash)) <= last_wanted);
+                let last_wanted = (ballot, (row.hash > hash).then_some(hash));
+                end = shard.partition_point(|row| (row.entry.ballot, Some(row.hash)) <= last_wanted);
             }
         }
     }
@@ -205,7 +224,7 @@ impl Ledger {
         let mut shown = ShownEntries::default();
         let mut next = from.min(SHARDS);
         while next < SHARDS && shown.bytes < PAGE_BYTES {
-            self.shards[next].lock().iter().filter(|row| row.is_first).for_each(|row| shown.add(&row.entry));
+            self.shards[next].lock().iter().filter(|row| row.is_first()).for_each(|row| shown.add(&row.entry));
             next += 1;
         }
         Excerpt { next: next % SHARDS, ..self.excerpt(&shown) }
@@ -224,9 +243,9 @@ impl Ledger {
         for shard in &self.shards {
             let mut shard = shard.lock();
             let len = shard.len();
-            let count = shard.partition_point(|row| row.id.ballot.hlc() < time);
+            let count = shard.partition_point(|row| row.time < time);
             if count > 0 {
-                self.forget_up_to(shard[count - 1].id.ballot.hlc());
+                self.forget_up_to(shard[count - 1].time);
                 self.bytes.fetch_sub(shard.drain(..count).map(|row| row.bytes()).sum(), Ordering::Relaxed);
                 let capacity = if count == len { 0 } else { 2 * len };
                 shard.shrink_to(capacity);
@@ -239,7 +258,7 @@ impl Ledger {
     fn make_room(&self) {
         let span_of = |shard: &Mutex<VecDeque<Row>>| {
             let shard = shard.lock();
-            Some((shard.front()?.id.ballot.hlc().0, shard.back()?.id.ballot.hlc().0))
+            Some((shard.front()?.time.0, shard.back()?.time.0))
         };
         let join = |one: (u64, u64), other: (u64, u64)| (one.0.min(other.0), one.1.max(other.1));
         while self.bytes() > self.bytes_max.load(Ordering::Relaxed)

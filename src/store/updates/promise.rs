@@ -50,10 +50,10 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use fnv::FnvHashMap;
 use parking_lot::Mutex;
 
 use super::min_ballots::MinBallots;
+use super::promise_table::{Promise, PromiseTable};
 use super::reservations::Reservations;
 use crate::mutation::{Mutation, is_on};
 use crate::prefetch::prefetch;
@@ -69,28 +69,12 @@ use crate::version::{Hlc, Incarnation, Version};
 const SHARDS: usize = 64;
 /// Promises per shard: more than the largest transaction needs. Beyond that the oldest end early.
 const SHARD_PROMISES_MAX: usize = 20_480;
-/// A shard that has room for more promises than this gives it back once they have ended.
-const SHARD_CAPACITY_KEPT: usize = 2048;
 /// How many promises are evicted at once, because an eviction looks at all of them.
 const EVICTION_BATCH: usize = SHARD_PROMISES_MAX / 8;
 /// A promise is recent, and respected by tentative prepares, for this fraction of its timeout.
 const RECENT_DIVISOR: u64 = 200;
 /// After this fraction of its timeout, a promise is taken for that of an update that writes nothing.
 const UNUSED_DIVISOR: u64 = 25;
-
-#[derive(Clone, Copy)]
-pub(in crate::store) struct Promise {
-    pub(in crate::store) ballot: Version,
-    /// The key's newest version at that time.
-    pub(in crate::store) newest: Version,
-    slot: Slot,
-    made_at: UnixMs,
-    timeout_ms: u64,
-    /// Whether it is for a large transaction. Then it outlasts its timeout, until a sweep finds that transaction ended.
-    is_held: bool,
-    /// Whether its transaction has only read the key, and is accepted. It then refuses older writes, and is in no update's way.
-    is_fulfilled: bool,
-}
 
 impl Promise {
     fn is_active(&self, now: UnixMs) -> bool {
@@ -120,7 +104,7 @@ pub(super) enum PromiseEnd {
 /// The promises of one node, by the hash of the key. Each is used under the lock of its key's slot, unless it expires
 /// or is evicted: then it first raises the slot's minimum ballot.
 pub(in crate::store) struct Promises {
-    shards: Box<[Mutex<FnvHashMap<u64, Promise>>]>,
+    shards: Box<[Mutex<PromiseTable>]>,
     pub(in crate::store) count: AtomicUsize,
     pub(in crate::store) reservations: Reservations,
     /// By slot, the time of the largest ballot ever promised.
@@ -171,7 +155,7 @@ impl Promises {
     /// Whether no update of a key is under way, and `ballot` is above those that were.
     pub(super) fn is_free_for(&self, ballot: Version, slot: Slot, hash: u64, now: UnixMs) -> bool {
         if self.count.load(Ordering::Relaxed) > 0 {
-            let promise = self.shard(hash).lock().get(&hash).copied();
+            let promise = self.shard(hash).lock().get(hash);
             if let Some(promise) = promise.filter(|promise| !promise.is_fulfilled) {
                 if promise.is_active(now) {
                     return false;
@@ -243,7 +227,7 @@ impl Promises {
 
     /// The ballot promised for a key, even if that promise has timed out.
     pub(super) fn ballot(&self, hash: u64) -> Option<Version> {
-        self.shard(hash).lock().get(&hash).map(|promise| promise.ballot)
+        self.shard(hash).lock().get(hash).map(|promise| promise.ballot)
     }
 
     /// The ballot below which nothing new is accepted for a key, not even a copy.
@@ -267,19 +251,19 @@ impl Promises {
             return None;
         }
         let shard = self.shard(hash).lock();
-        let promise = shard.get(&hash).filter(|promise| promise.ballot.node() != proposer && !promise.is_fulfilled)?;
+        let promise = shard.get(hash).filter(|promise| promise.ballot.node() != proposer && !promise.is_fulfilled)?;
         (now.0.abs_diff(promise.made_at.0) < promise.timeout_ms / RECENT_DIVISOR).then_some(promise.ballot)
     }
 
     #[cold]
     fn find_active(&self, hash: u64, now: UnixMs) -> Option<Promise> {
-        self.shard(hash).lock().get(&hash).filter(|promise| promise.is_active(now)).copied()
+        self.shard(hash).lock().get(hash).filter(|promise| promise.is_active(now))
     }
 
     /// Adds a promise, whose ballot is larger than any promised before.
     fn insert(&self, hash: u64, promise: Promise, now: UnixMs) {
         let mut shard = self.shard(hash).lock();
-        if shard.len() >= SHARD_PROMISES_MAX && !shard.contains_key(&hash) {
+        if shard.len() >= SHARD_PROMISES_MAX && shard.get(hash).is_none() {
             self.retain(&mut shard, |promise| promise.is_active(now));
             if shard.len() >= SHARD_PROMISES_MAX {
                 self.evict_oldest(&mut shard);
@@ -315,11 +299,9 @@ impl Promises {
     /// Ends the promise to the update under `ballot`, if there is one.
     pub(super) fn remove(&self, hash: u64, ballot: Version, end: PromiseEnd) {
         let mut shard = self.shard(hash).lock();
-        if let Some(promise) = shard.get(&hash).filter(|promise| promise.ballot == ballot) {
-            self.assert_may_end(hash, promise, end);
-            if shard.remove(&hash).is_some_and(|promise| promise.is_held) {
-                shrink(&mut shard);
-            }
+        if let Some(promise) = shard.get(hash).filter(|promise| promise.ballot == ballot) {
+            self.assert_may_end(hash, &promise, end);
+            shard.remove(hash);
             self.count.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -347,17 +329,17 @@ impl Promises {
     /// Ends the oldest promises. An update that is still under way begins again. Most promises of that age were not
     /// used: a DEL of a missing key gets a promise and writes nothing.
     #[cold]
-    fn evict_oldest(&self, shard: &mut FnvHashMap<u64, Promise>) {
+    fn evict_oldest(&self, shard: &mut PromiseTable) {
         let age = |promise: &Promise| (promise.made_at, promise.ballot);
-        let mut ages: Vec<_> = shard.values().map(age).collect();
+        let mut ages: Vec<_> = shard.promises().map(|promise| age(&promise)).collect();
         let (_, &mut first_kept, _) = ages.select_nth_unstable(EVICTION_BATCH);
         self.retain(shard, |promise| age(promise) >= first_kept);
     }
 
     /// Turns all other promises into minimum ballots.
-    fn retain(&self, shard: &mut FnvHashMap<u64, Promise>, is_kept: impl Fn(&Promise) -> bool) {
+    fn retain(&self, shard: &mut PromiseTable, is_kept: impl Fn(&Promise) -> bool) {
         let before = shard.len();
-        shard.retain(|&hash, promise| {
+        shard.retain(|hash, promise| {
             let is_kept = is_kept(promise);
             if !is_kept {
                 self.raise_min_ballot(promise.slot, hash, promise.ballot);
@@ -366,18 +348,10 @@ impl Promises {
             is_kept
         });
         self.count.fetch_sub(before - shard.len(), Ordering::Relaxed);
-        shrink(shard);
     }
 
-    fn shard(&self, hash: u64) -> &Mutex<FnvHashMap<u64, Promise>> {
+    fn shard(&self, hash: u64) -> &Mutex<PromiseTable> {
         &self.shards[usize::from(hash.to_le_bytes()[7]) % SHARDS]
-    }
-}
-
-/// Gives back the memory of a shard once most of its promises have ended.
-fn shrink(shard: &mut FnvHashMap<u64, Promise>) {
-    if shard.capacity() > SHARD_CAPACITY_KEPT.max(4 * shard.len()) {
-        shard.shrink_to(SHARD_CAPACITY_KEPT / 2);
     }
 }
 

@@ -97,6 +97,19 @@ impl PendingWrites {
         self.0.as_mut().is_some_and(|lists| lists.undo_log.commit_oldest(context))
     }
 
+    /// Commits the oldest entries as long as they have this version. Returns whether no entry is left.
+    pub(in crate::store) fn commit_leading(&mut self, version: Version, context: &SlotContext<'_>) -> bool {
+        while self
+            .0
+            .as_ref()
+            .is_some_and(|lists| lists.undo_log.len() > 0 && lists.undo_log.entry(0).version == version)
+        {
+            self.commit_oldest(context);
+        }
+        self.purge_and_recycle(context);
+        self.uncommitted_records() == 0
+    }
+
     /// The lists. If there are none, takes those that were in use last.
     #[inline]
     fn lists(&mut self) -> &mut Lists {
