@@ -227,6 +227,10 @@ pub enum Mutation {
     WriteGoesKeyByKey,
     /// A proposer counts as gone while the link to it is down, although its requests arrive.
     UnlinkedProposerIsGone,
+    /// A node that starts or stops drops an intent that another node still has.
+    ListedIntentIsDropped,
+    /// It drops an intent because syncing nodes lack it.
+    SyncingNodeEndsIntent,
     /// A replica shows the old value of a key whose transaction may have been settled for other keys.
     OverdueKeyIsRead,
     /// A commit record keeps the writes of keys that were released.
@@ -406,6 +410,8 @@ impl Mutation {
         Self::UnconfirmedReplicaIsRead,
         Self::WriteGoesKeyByKey,
         Self::UnlinkedProposerIsGone,
+        Self::ListedIntentIsDropped,
+        Self::SyncingNodeEndsIntent,
         Self::OverdueKeyIsRead,
         Self::ReleasedWritesStayRecorded,
         Self::CancelledPopIsKept,

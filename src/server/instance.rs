@@ -20,6 +20,7 @@ use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry
 use crate::disk::Writer;
 use crate::fsync::SmallFiles;
 use crate::node::history::cluster_id;
+use crate::node::repair::LeftIntents;
 use crate::node::{Node, janitor, membership, pace};
 use crate::peer::{LinkOptions, MemorySocket, NodeCommunicator, Release};
 use crate::replica::{FastPaths, Replica};
@@ -129,6 +130,7 @@ impl Instance {
         let node = || Arc::clone(&self.server.node);
         let peers = || Arc::clone(&self.server.coordinator.peers);
         let updates = || Arc::clone(&self.server.updates);
+        self.spawn_background(self.left_intents().drop_ended());
         peers().start(&self.tasks, &self.stop_tasks);
         self.spawn_background(start_notifications(&self.server));
         self.spawn_background(replicate_functions(server()));
@@ -154,6 +156,10 @@ impl Instance {
         if let Some(directory) = self.small_files.clone() {
             self.spawn_background(follow_password(server(), directory, self.kept_secret.clone()));
         }
+    }
+
+    pub(super) fn left_intents(&self) -> LeftIntents {
+        LeftIntents::new(Arc::clone(&self.server.replica), Arc::clone(&self.server.coordinator.peers))
     }
 
     /// Starts the session of a client or a peer in this process, and returns the other end of its connection.

@@ -141,6 +141,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::UpdatesGoSideBySide => &["model of all commands"],
         Mutation::InvalidationOvertakesWrite => &["model of notifications", "model of caches"],
         Mutation::UnlinkedProposerIsGone => &["model of caches"],
+        Mutation::ListedIntentIsDropped | Mutation::SyncingNodeEndsIntent => &["disks and transfers across power cuts"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase
         | Mutation::ExpiredBaseCounts

@@ -1,7 +1,9 @@
 //! Fixed scenarios in which the settling of transactions has to come to an end.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use ringkv::config::AppendFsync;
 use ringkv::database::Database;
 use ringkv::mutation::Mutation;
 use ringkv::peer::{OmittedValues, PeerReply, PeerRequest, TransactionRequest, UpdateRequest};
@@ -14,8 +16,14 @@ use crate::support::cluster::{Setup, TestCluster, encoded, index};
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
-    (mutation == Mutation::UnlinkedProposerIsGone)
-        .then_some(a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_yet)
+    match mutation {
+        Mutation::UnlinkedProposerIsGone => {
+            Some(a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_yet)
+        }
+        Mutation::ListedIntentIsDropped => Some(a_restart_keeps_an_intent_that_another_node_has),
+        Mutation::SyncingNodeEndsIntent => Some(a_restart_keeps_an_intent_that_the_others_may_have_lost),
+        _ => None,
+    }
 }
 
 fn begin<'a>(ballot: Version, keys: &[&'a [u8]]) -> PeerRequest<'a> {
@@ -147,4 +155,68 @@ async fn a_replica_that_catches_up_takes_no_part_in_settling_a_large_transaction
     cluster.start(1);
     let keys = [&*Database::INTERNAL.qualify(b"large:1"), b"a", b"b"];
     assert_eq!(cluster.ask(0, 1, begin_large(cluster.next_version(0), true, &keys)), encoded(&PeerReply::Syncing));
+}
+
+/// Three nodes with disks, of which these have the intent of a transaction of node 0.
+async fn cluster_with_intent(nodes: &[usize]) -> (Arc<TestCluster>, Version) {
+    let setup = Setup::new(3, (3, 2, 2)).with(|config| config.request_timeout_ms = 1000);
+    let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+    assert!(cluster.set(0, "a", "1").await.is_done());
+    let ballot = cluster.next_version(0);
+    for &node in nodes {
+        cluster.deliver(0, node, begin(ballot, &[b"a", b"b"]));
+    }
+    (cluster, ballot)
+}
+
+/// Settling would write the keys again, and interrupt their updates.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_has_ended_while_a_node_was_down_is_not_settled() {
+    let (cluster, ballot) = cluster_with_intent(&[2]).await;
+    let before = cluster.version_at(0, "a");
+    cluster.stop(2);
+    cluster.start(2);
+    assert_eq!(ballots(&cluster), [ballot].into());
+    until_settled(&cluster).await;
+    cluster.until_in_sync().await;
+    assert_eq!(cluster.version_at(0, "a"), before);
+}
+
+/// 0.2.0 would have it settled.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_ends_while_a_node_shuts_down_leaves_no_intent_on_its_disk() {
+    let (cluster, ballot) = cluster_with_intent(&[0, 1, 2]).await;
+    tokio::join!(cluster.shut_down(2), async {
+        cluster.sleep_ms(50).await;
+        for node in [0, 1] {
+            cluster.deliver(
+                0,
+                node,
+                PeerRequest::Transaction(TransactionRequest::Resolve { ballot, has_settled: false }),
+            );
+        }
+    });
+    cluster.start(2);
+    assert_eq!(ballots(&cluster), [].into());
+}
+
+/// If the other node then loses its memory, this is the only intent that is left.
+#[tokio::test(start_paused = true)]
+async fn a_restart_keeps_an_intent_that_another_node_has() {
+    let (cluster, ballot) = cluster_with_intent(&[1, 2]).await;
+    cluster.shut_down(2).await;
+    cluster.start(2);
+    cluster.sleep_ms(200).await;
+    assert!(cluster.node(2).replica().store.is_transaction(ballot));
+    until_settled(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_keeps_an_intent_that_the_others_may_have_lost() {
+    let (cluster, ballot) = cluster_with_intent(&[2]).await;
+    cluster.indices().for_each(|node| cluster.stop(node));
+    cluster.indices().for_each(|node| cluster.start(node));
+    cluster.sleep_ms(900).await;
+    assert_eq!(ballots(&cluster), [ballot].into());
+    until_settled(&cluster).await;
 }

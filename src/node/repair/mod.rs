@@ -5,6 +5,7 @@ pub(super) mod catch_up;
 mod compare;
 mod drop_proof;
 mod early_drop;
+mod ended_intents;
 pub(super) mod exclusion;
 pub(super) mod fetch;
 mod lag;
@@ -14,4 +15,5 @@ mod rate_limiter;
 pub(super) mod tombstone_gc;
 
 pub use compare::PeerAgreement;
+pub(crate) use ended_intents::LeftIntents;
 pub use progress::{Repairs, SyncProgress};
