@@ -38,6 +38,7 @@ mod health;
 pub mod http;
 pub mod ledger;
 pub mod mutation;
+mod name_index;
 pub mod node;
 pub mod peer;
 mod prefetch;

@@ -61,9 +61,9 @@ pub(crate) use reads::unconfirmed_slots::run as confirm_slots;
 pub(crate) use throttle::{Cost, pass as pass_throttle, run as run_throttle};
 pub use update::transaction::TransactionError;
 pub use update::{
-    Action, ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Keys, LocalResult, Reading, RunScope,
-    ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update, UpdateEngine,
-    UpdateRef, WatchedKey,
+    Action, ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Keys, LocalResult, Reading,
+    RunScope, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
+    UpdateEngine, UpdateRef, WatchedKey, Word, WordList, Words,
 };
 
 pub use cluster::written_slots::WrittenSlots;

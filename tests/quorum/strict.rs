@@ -111,7 +111,7 @@ async fn thousands_of_keys_are_written_and_deleted_with_any_quorums() {
 /// All at once, their working memory would cause `OOM` although the data fit.
 #[tokio::test(start_paused = true)]
 async fn writes_of_many_keys_take_turns_under_a_limit_of_memory() {
-    const KEYS: usize = 4_000;
+    const KEYS: usize = 7_500;
     let cluster = distant_nodes(3).await;
     cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(16 << 20));
     let mut clients = tokio::task::JoinSet::new();

@@ -108,7 +108,7 @@ impl OwnWrites {
             Action::Script(call) => transaction.steps.push(Step::Script(Box::new((**call).clone()))),
             Action::Command(words) if update.has_one_key() || !update.traits.contains(Traits::DIVISIBLE) => {
                 transaction.steps.push(Step::Command(words.len()));
-                transaction.words.clone_from(words);
+                transaction.words.extend(words.iter().cloned());
             }
             _ => {
                 self.unreported.extend_from_slice(&update.keys);

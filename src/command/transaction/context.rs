@@ -15,7 +15,6 @@ mod listing;
 mod node;
 mod working_copies;
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
@@ -35,7 +34,7 @@ use crate::command::key::qualify::parse_database_below;
 use crate::command::key::read_query::{self, ReadQuery};
 use crate::command::updates::{self, Handler};
 use crate::config::EventClasses;
-use crate::coordinator::RunScope;
+use crate::coordinator::{GroupKeys, RunScope};
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
 use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
@@ -47,7 +46,7 @@ use crate::version::Version;
 
 use super::queue::{is_executable, is_message};
 use growth::Growth;
-use working_copies::{WorkingCopies, WorkingCopy, take_names};
+use working_copies::{Source, WorkingCopies, WorkingCopy, names_of};
 
 pub(in crate::command) use node::{NodeCommands, Serving, is_about_node};
 
@@ -99,8 +98,11 @@ impl<'a> TransactionContext<'a> {
         scope: Option<RunScope<'a>>,
         node: Option<&'a Weak<dyn NodeCommands>>,
     ) -> Self {
+        // A slow update has a group of its own, with all keys that an earlier run has found.
+        let expected_keys =
+            scope.filter(|scope| scope.may_block).and_then(|scope| scope.group).map_or(0, GroupKeys::count);
         Self {
-            keys: WorkingCopies::new(update.keys, update.current),
+            keys: WorkingCopies::new(update.keys, update.current, expected_keys),
             missing: BTreeSet::new(),
             now: update.now,
             scope,
@@ -153,7 +155,7 @@ impl<'a> TransactionContext<'a> {
     /// The version of a key's record; `None` if it has no value, or is no key of the update.
     pub(super) fn version_of(&self, key: &[u8]) -> Option<Version> {
         let position = self.keys.position_of(key)?;
-        self.keys[position].before().map(|before| before.version)
+        self.keys[position].before(self.now).map(|before| before.version)
     }
 
     /// Carries out a command and appends its reply, which may be an error. `args` begin with its name.
@@ -222,17 +224,19 @@ impl<'a> TransactionContext<'a> {
             return Err(CommandError::text(OUT_OF_MEMORY));
         }
         let Self { keys, missing, now, messages, interruption, .. } = self;
-        let mut keys = keys.into_all();
-        let further = &mut keys[update.keys.len()..];
-        update.peeked = further.iter().map(|key| Some(key.before()?.version)).collect();
-        update.more_keys = take_names(further);
+        let keys = keys.into_all();
+        let further = &keys[update.keys.len()..];
+        update.peeked = further.iter().map(|key| Some(key.before(now)?.version)).collect();
+        update.more_keys = names_of(further);
         if !missing.is_empty() {
             update.more_keys.extend(missing);
         }
         update.interruption = interruption;
         if !is_stopped {
             let changed = keys.into_iter().enumerate();
-            update.changes = changed.filter_map(|(position, key)| Some((position, key.into_change(now)?))).collect();
+            let changes = changed.filter_map(|(position, key)| Some((position, key.into_change(now)?)));
+            // A `Vec` is collected in the memory of the copies.
+            update.changes = changes.collect::<Vec<_>>().into();
             update.messages = messages;
         }
         Ok(())
@@ -242,17 +246,11 @@ impl<'a> TransactionContext<'a> {
     /// the run has to stop.
     fn peek(&mut self, key: &[u8]) -> Option<usize> {
         let scope = self.scope?;
-        let (given, peeked) = match scope.group.and_then(|group| group.get(key)) {
-            Some(given) => (given, None),
-            None => (None, self.own_copy(scope, key).ok()?),
+        let source = match scope.group.and_then(|group| group.get(key)) {
+            Some(key) => Source::Group(key),
+            None => self.own_copy(scope, key).ok()?.map_or_else(|| Source::Absent(key.into()), Source::Own),
         };
-        Some(self.keys.push(WorkingCopy {
-            name: Cow::Owned(key.to_vec()),
-            given,
-            peeked,
-            change: None,
-            reads: Accesses::empty(),
-        }))
+        Some(self.keys.push(source))
     }
 
     /// This node's own live record of a key, if the run can have it.
@@ -326,7 +324,7 @@ impl<'a> TransactionContext<'a> {
         let (mut keys, reply_at) = (SmallVec::<[usize; 4]>::from(keys), out.len());
         loop {
             let (result, interruption) = {
-                let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|&key| &*self.keys[key].name).collect();
+                let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|&key| self.keys[key].name()).collect();
                 let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
                     keys.iter().map(|&key| self.current(key)).collect();
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
@@ -389,7 +387,7 @@ impl<'a> TransactionContext<'a> {
 
     fn apply(&mut self, key: usize, change: Change) {
         let copy = &mut self.keys[key];
-        if copy.change.is_none() && copy.before().is_none() {
+        if copy.change.is_none() && copy.before(self.now).is_none() {
             self.created.push(key);
         }
         copy.apply(change);
@@ -415,7 +413,7 @@ impl<'a> TransactionContext<'a> {
         if self.current(key).is_none() {
             reply::null(out, protocol);
         } else if let Some(scope) = self.scope_without_locks() {
-            let name = &self.keys[key].name;
+            let name = self.keys[key].name();
             reply::integer(out, scope.replica.store.frequency(Slot::of_key(name), name, self.now).unwrap_or(0).into());
         }
     }

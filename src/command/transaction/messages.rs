@@ -33,9 +33,8 @@ impl QueuedMessage {
     pub(super) fn all_of(part: &Part) -> Vec<Self> {
         let message = |(&place, step): (&usize, StepRef<'_>)| {
             let StepRef::Command(words) = step else { return None };
-            let words: &[Bytes; 3] = words.try_into().ok()?;
-            let spec = table::lookup(&words[0]).filter(|spec| is_message(spec.id))?;
-            Some(Self { place, spec, words: words.clone() })
+            let spec = table::lookup(words.clone().next()?.bytes).filter(|spec| is_message(spec.id))?;
+            Some(Self { place, spec, words: words.handles().collect::<Vec<_>>().try_into().ok()? })
         };
         part.places.iter().zip(part.update.steps()).filter_map(message).collect()
     }

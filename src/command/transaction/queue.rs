@@ -9,15 +9,12 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::codec::{LARGE_BULK_BYTES, Request};
+use crate::codec::Request;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
 use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
-use crate::coordinator::{ScriptCall, Step, Transaction};
+use crate::coordinator::{ScriptCall, Step, Transaction, WordList};
 use crate::database::Database;
-
-/// Room for the words of a short transaction. To grow the list costs as much as to queue a command.
-const USUAL_WORDS: usize = 8;
 
 /// The place of a command relative to the transaction's update.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,11 +67,9 @@ struct QueuedCommand {
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(super) struct QueuedCommands {
     /// The words of all commands, one after the other.
-    words: Vec<Bytes>,
+    words: WordList,
     commands: Vec<QueuedCommand>,
     pub(super) bytes: usize,
-    /// So many words no longer keep their read buffers alive.
-    detached: usize,
     pub(super) has_scripts: bool,
     /// The scripts that are part of an update, in order, once they are prepared.
     scripts: Vec<ScriptCall>,
@@ -100,7 +95,7 @@ impl QueuedCommands {
 
     /// The words of each command.
     pub(super) fn iter(&self) -> impl Iterator<Item = Vec<&[u8]>> {
-        let mut words = self.words.iter().map(|word| &**word);
+        let mut words = self.words.words().slices();
         self.commands.iter().map(move |command| words.by_ref().take(command.words).collect())
     }
 
@@ -126,25 +121,13 @@ impl QueuedCommands {
             words: request.len(),
             placement: Placement::of(spec),
         });
-        if self.words.is_empty() {
-            self.words.reserve(USUAL_WORDS);
-        }
         self.words.extend((0..request.len()).map(|argument| request.bytes(argument)));
         Ok(())
     }
 
-    /// Copies the words that were added since the last call into a buffer of their own, so that they do not keep larger
-    /// ones alive. Only large words stay where they are.
+    /// Copies the words out of their read buffers, except large ones.
     pub(super) fn detach(&mut self) {
-        let count = self.words.len();
-        let added = &mut self.words[std::mem::replace(&mut self.detached, count)..];
-        let is_small = |word: &Bytes| word.len() < LARGE_BULK_BYTES;
-        let mut copy = Vec::with_capacity(added.iter().filter(|word| is_small(word)).map(Bytes::len).sum());
-        added.iter().filter(|word| is_small(word)).for_each(|word| copy.extend_from_slice(word));
-        let mut copy = Bytes::from(copy);
-        for word in added.iter_mut().filter(|word| is_small(word)) {
-            *word = copy.split_to(word.len());
-        }
+        self.words.pack();
     }
 
     /// The SHA1 of each script that is called by it, as the client has sent it.
@@ -161,13 +144,10 @@ impl QueuedCommands {
         &mut self,
         prepare: impl Fn(CommandId, Database, &[Bytes]) -> Result<Option<ScriptCall>, CommandError>,
     ) {
-        let mut rest = &self.words[..];
+        let mut rest = self.words.words();
         for command in &mut self.commands {
-            match prepare(
-                command.id,
-                command.database,
-                rest.split_off(..command.words).expect("each command has its words"),
-            ) {
+            let words: Vec<Bytes> = rest.split_to(command.words).handles().collect();
+            match prepare(command.id, command.database, &words) {
                 Ok(Some(call)) => {
                     command.placement = Placement::Script;
                     self.scripts.push(call);
@@ -187,8 +167,18 @@ impl QueuedCommands {
 
     /// Divides the commands into parts, one at least.
     pub(super) fn into_parts(self) -> Vec<Part> {
+        // Mostly the words can stay where they are.
+        if self.commands.iter().all(|command| command.placement == Placement::InUpdate) {
+            let places = (0..self.commands.len()).collect();
+            let steps = self.commands.into_iter().map(|command| Step::Command(command.words)).collect();
+            return vec![Part {
+                places,
+                update: Transaction { watched: Vec::new(), steps, words: self.words },
+                others: Vec::new(),
+            }];
+        }
         let (mut parts, mut words, mut scripts) =
-            (vec![Part::default()], self.words.into_iter(), self.scripts.into_iter());
+            (vec![Part::default()], self.words.words().handles(), self.scripts.into_iter());
         for (place, command) in self.commands.into_iter().enumerate() {
             let words = words.by_ref().take(command.words);
             let part = parts.last_mut().expect("there is a part from the start");
@@ -211,9 +201,6 @@ impl QueuedCommands {
             }
         }
         parts.pop_if(|last| *last == Part::default());
-        if parts.is_empty() {
-            parts.push(Part::default());
-        }
         parts
     }
 }
@@ -274,10 +261,11 @@ mod tests {
         queue.detach();
         let requests = request("APPEND bb ''");
         queue.push(table::lookup(b"append").unwrap(), &requests.first(), Database::DEFAULT).unwrap();
-        let before = queue.words.clone();
+        let before: Vec<Bytes> = queue.words.words().handles().collect();
         queue.detach();
-        assert_eq!(queue.words, before);
-        let is_moved = |position: usize| queue.words[position].as_ptr() != before[position].as_ptr();
+        let after: Vec<Bytes> = queue.words.words().handles().collect();
+        assert_eq!(after, before);
+        let is_moved = |position: usize| after[position].as_ptr() != before[position].as_ptr();
         assert!(!is_moved(0) && is_moved(3) && is_moved(4), "each word is copied once");
         assert_eq!(queue.into_parts()[0].update.steps, [3, 3].map(Step::Command));
     }

@@ -1,7 +1,5 @@
 //! A transaction as one update: its keys, and its run.
 
-use bytes::Bytes;
-use foldhash::{HashSet, HashSetExt};
 use smallvec::SmallVec;
 
 use crate::codec::reply;
@@ -10,8 +8,9 @@ use crate::command::errors::CommandError;
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::command::metrics::ScriptTrace;
 use crate::command::scripting;
-use crate::coordinator::{Keys, StepRef, Traits, Transaction, WatchedKey};
+use crate::coordinator::{Keys, StepRef, Traits, Transaction, WatchedKey, Word};
 use crate::handler::UpdateContext;
+use crate::name_index::NameIndex;
 
 use super::context::TransactionContext;
 use super::queue::is_message;
@@ -26,36 +25,51 @@ const FEW_KEYS: usize = 8;
 /// The keys that a transaction names, each once: the watched ones, then those of its commands and scripts. Also its traits.
 pub(in crate::command) fn describe(transaction: &Transaction) -> (Keys, Traits) {
     let mut traits = Traits::empty();
-    let mut named: SmallVec<[&Bytes; FEW_KEYS]> = transaction.watched.iter().map(|watched| &watched.key).collect();
+    let mut named = DistinctKeys::default();
+    transaction.watched.iter().for_each(|watched| named.add((&watched.key).into()));
     for step in transaction.steps() {
         match step {
             StepRef::Script(call) => {
                 traits |= Traits::OPEN | Traits::PUSH;
-                named.extend(call.keys());
+                call.keys().iter().for_each(|key| named.add(key.into()));
             }
             StepRef::Command(words) => {
-                if let Ok(spec) = table::resolve(words.iter().map(|word| &**word))
+                let words: SmallVec<[Word<'_>; 8]> = words.collect();
+                if let Ok(spec) = table::resolve(words.iter().map(|word| word.bytes))
                     && !is_message(spec.id)
                 {
                     if spec.pushes() {
                         traits |= Traits::PUSH;
                     }
-                    named.extend(spec.key_positions(words).into_iter().map(|argument| &words[argument]));
+                    spec.key_positions(&words).into_iter().for_each(|argument| named.add(words[argument]));
                 }
             }
         }
     }
-    (distinct(named), traits)
+    (named.keys, traits)
 }
 
 /// The first of each key.
-fn distinct(named: SmallVec<[&Bytes; FEW_KEYS]>) -> Keys {
-    if named.len() <= FEW_KEYS {
-        let is_first = |&(place, key): &(usize, &&Bytes)| !named[..place].contains(key);
-        return named.iter().enumerate().filter(is_first).map(|(_, &key)| key.clone()).collect();
+#[derive(Default)]
+struct DistinctKeys {
+    keys: Keys,
+    /// Those beyond the first few.
+    index: Option<NameIndex>,
+}
+
+impl DistinctKeys {
+    #[inline]
+    fn add(&mut self, key: Word<'_>) {
+        if self.keys.iter().take(FEW_KEYS).any(|known| known == key.bytes) {
+            return;
+        }
+        let position = self.keys.len();
+        self.keys.push(key.handle());
+        if position >= FEW_KEYS && !self.index.get_or_insert_default().insert(position, |position| &self.keys[position])
+        {
+            self.keys.pop();
+        }
     }
-    let mut known = HashSet::with_capacity(named.len());
-    named.into_iter().filter(|&key| known.insert(key)).cloned().collect()
 }
 
 /// Runs a transaction and replies as EXEC does, with nil if a watched key has changed.
@@ -82,7 +96,7 @@ pub(in crate::command) fn apply(
                 context.is_stopped()
             }
             StepRef::Command(words) => {
-                let args: SmallVec<[&[u8]; 8]> = words.iter().map(|word| &**word).collect();
+                let args: SmallVec<[&[u8]; 8]> = words.slices().collect();
                 context.execute(&args, update.protocol, update.out).is_err()
             }
         };
@@ -101,17 +115,18 @@ pub(in crate::command) fn apply(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::Step;
+    use crate::coordinator::{Step, WordList};
 
     #[test]
     fn each_key_is_named_once() {
-        for line in ["SET a 1 MGET b a w PING", "SET a 1 MGET b a w b a w b a w PING"] {
-            let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
-            let (watched, lengths) = (vec![WatchedKey { key: "w".into(), version: None }], [3, words.len() - 4, 1]);
-            assert_eq!(
-                describe(&Transaction { watched, steps: lengths.map(Step::Command).into(), words }).0[..],
-                ["w", "a", "b"]
-            );
+        for (line, keys) in
+            [("SET a 1 MGET b a w PING", "wab"), ("SET a 1 MGET b a w c d e f g h i g h i b PING", "wabcdefghi")]
+        {
+            let mut words = WordList::default();
+            words.extend(line.split(' ').map(Into::into));
+            let watched = vec![WatchedKey { key: "w".into(), version: None }];
+            let steps = [3, words.words().count() - 4, 1].map(Step::Command).into();
+            assert_eq!(describe(&Transaction { watched, steps, words }).0.concat(), keys.as_bytes());
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::coordinator::batch::in_flight_messages::InFlightMessage;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
-use crate::coordinator::update::prepare::{PrepareOptions, PrepareReply};
+use crate::coordinator::update::prepare::{PrepareFlags, PrepareOptions, PrepareReply};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::{OmittedValues, PeerRequest, UpdateRequest};
@@ -43,7 +43,8 @@ impl Batch<'_> {
             },
         };
         progress.stamp(ballot);
-        let PrepareOptions { force, needs_value, needs_tree, is_cached, oldest_id, .. } = progress.options();
+        let PrepareOptions { flags, oldest_id, .. } = progress.options();
+        let PrepareFlags { force, needs_value, needs_tree, is_cached, .. } = flags;
         let replicas = plan.replicas(*slot);
         if let Some(here) = replicas.iter().position(|&node| node == replica.number) {
             progress.sent(here);

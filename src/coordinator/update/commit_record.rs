@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::coordinator::update::key_write::KeyContent;
+use crate::coordinator::update::content::KeyContent;
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::{Body, Entry, LARGE_RECORD_PREFIX};

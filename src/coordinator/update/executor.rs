@@ -16,6 +16,7 @@ use crate::node::Node;
 use crate::replica::Replica;
 use crate::ring::ScanPosition;
 use crate::store::LockingReader;
+use crate::time::UnixMs;
 use crate::value::Kind;
 
 /// Knows the commands, which the engine does not.
@@ -49,9 +50,20 @@ pub trait ClusterReader: Sync {
 
 /// The keys of the group in which an update runs, as the updates before it have left them.
 pub trait GroupKeys {
-    /// The value of a key, if the group has it.
-    #[allow(clippy::option_option, reason = "a key that the group has may have no value")]
-    fn get(&self, key: &[u8]) -> Option<Option<CurrentValue<'_>>>;
+    /// A key, if the group has it.
+    fn get(&self, key: &[u8]) -> Option<&dyn GroupKey>;
+
+    /// How many keys it has.
+    fn count(&self) -> usize;
+}
+
+/// One of them.
+pub trait GroupKey {
+    /// Its name.
+    fn name(&self) -> &Bytes;
+
+    /// Its value, if it has one at that time.
+    fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>>;
 }
 
 /// The node on which an update runs, and what it may do there.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::cluster_view::ClusterView;
+use super::content::KeyContent;
 use super::prepare::{LONG_BYTES, PreparedKey, Shown};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest, VersionDelta};
@@ -21,9 +22,6 @@ use crate::store::{CopyResult, NewValue, UpdateWrite};
 use crate::time::UnixMs;
 use crate::value::{Value, ValueRef, delta};
 use crate::version::Version;
-
-/// A value, or none, and its expiry.
-pub(super) type KeyContent = (Option<Value>, Option<UnixMs>);
 
 /// The write of one key under a ballot that its replicas have promised.
 pub(in crate::coordinator) struct KeyWrite {
@@ -67,7 +65,7 @@ impl KeyWrite {
     /// A base of a size that `is_large` is never sent beside a delta, and none at all unless it `copies_base`.
     pub(super) fn new(
         cluster: &ClusterView<'_>,
-        (slot, key): (Slot, Bytes),
+        (slot, key, base): (Slot, Bytes, Version),
         (value, expires_at): KeyContent,
         prepared: &PreparedKey,
         (may_block, copies_base): (bool, bool),
@@ -99,7 +97,7 @@ impl KeyWrite {
             let payload = sent_base.map(Payload::of);
             Box::new(BaseRecord { content: (before.cloned(), newest.expires_at), payload })
         });
-        let (ballot, base) = (prepared.ballot, prepared.base());
+        let ballot = prepared.ballot;
         Some(Self {
             slot,
             key,

@@ -31,12 +31,14 @@ mod attempt;
 mod batch_results;
 mod cluster_view;
 mod commit_record;
+mod content;
 mod decision;
 mod distributed;
 mod driver;
 mod executor;
 mod forward;
 mod forwarding;
+mod key_set;
 pub(super) mod key_write;
 mod local;
 mod message_order;
@@ -63,6 +65,7 @@ mod slow;
 mod stopping;
 mod time_readings;
 pub(super) mod transaction;
+mod word_list;
 mod words;
 mod working_copy;
 mod workspace;
@@ -91,12 +94,13 @@ use request::RequestId;
 use rewrites::Rewrites;
 use settling::Settling;
 
-pub use executor::{ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
+pub use executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
 pub use local::LocalResult;
 pub use request::{
     Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
     UpdateRef, WatchedKey,
 };
+pub use word_list::{Word, WordList, Words};
 
 /// Carries out the updates of this node's clients, and those that other nodes forward to it.
 pub struct UpdateEngine {

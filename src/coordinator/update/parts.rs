@@ -7,9 +7,9 @@ use smallvec::SmallVec;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster_view::ClusterView;
-use super::driver;
 use super::proposal::{Parts, Proposal};
 use super::renewals::keep_renewing;
+use super::{UpdateEngine, driver};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
@@ -34,7 +34,8 @@ struct SentPart {
 
 impl<'a> LargeAttempt<'a> {
     /// Draws the ballot, and prepares all keys of a proposal. If a part is not confirmed, the attempt ends with a conflict.
-    pub(super) async fn prepare(proposal: &mut Proposal, coordinator: &'a Arc<ConsistentHashingKvStore>) -> Self {
+    pub(super) async fn prepare(proposal: &mut Proposal, engine: &'a UpdateEngine) -> Self {
+        let coordinator = &engine.coordinator;
         let transaction = Arc::clone(proposal.transaction().expect("a large proposal is a transaction"));
         let (ballot, guard) = draw_ballot(coordinator);
         let ballot = *transaction.ballot.get_or_init(|| ballot);
@@ -50,7 +51,7 @@ impl<'a> LargeAttempt<'a> {
             if part.is_prepared {
                 let prepares = driver::prepares(coordinator, proposal, part.positions.iter().copied()).collect();
                 let completions = Batch::run_step(coordinator, prepares, true).await;
-                parts.prepared(proposal, &part, completions);
+                driver::step(engine, |context| parts.prepared(proposal, &part, completions, context));
             }
             if let Some(sent) = sent {
                 let confirmation = sent.confirm(ballot).await;

@@ -17,8 +17,18 @@ pub(super) const LONG_BYTES: usize = 1 << 10;
 
 /// The options of a prepare.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct PrepareOptions {
+    pub(crate) flags: PrepareFlags,
+    /// A version whose record is needed although it is not the newest. All replies are awaited until one has it.
+    pub(crate) wanted: Option<Version>,
+    /// The time of the oldest id among the requests that the ledgers find by this key.
+    pub(crate) oldest_id: Option<Hlc>,
+}
+
+/// Those that every key has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub(crate) struct PrepareFlags {
     /// Whether replicas also return a record that may still be reverted.
     pub(crate) force: bool,
     /// Whether the value matters, and not just whether there is one.
@@ -29,23 +39,12 @@ pub(crate) struct PrepareOptions {
     pub(crate) is_cached: bool,
     /// Whether further replies are awaited while too few show the newest long value.
     pub(crate) awaits_holders: bool,
-    /// A version whose record is needed although it is not the newest. All replies are awaited until one has it.
-    pub(crate) wanted: Option<Version>,
-    /// The time of the oldest id among the requests that the ledgers find by this key.
-    pub(crate) oldest_id: Option<Hlc>,
 }
 
-impl PrepareOptions {
+impl PrepareFlags {
     /// Those of a first attempt.
-    pub(crate) const TENTATIVE: Self = Self {
-        force: false,
-        needs_value: true,
-        needs_tree: false,
-        is_cached: false,
-        awaits_holders: false,
-        oldest_id: None,
-        wanted: None,
-    };
+    pub(crate) const TENTATIVE: Self =
+        Self { force: false, needs_value: true, needs_tree: false, is_cached: false, awaits_holders: false };
 }
 
 /// A replica's reply to a prepare.
@@ -89,7 +88,7 @@ pub(crate) enum PrepareOutcome {
 pub(crate) struct PreparedKey {
     /// The ballot that was promised.
     pub(crate) ballot: Version,
-    /// The newest record.
+    /// The newest record. A proposal may take it out, so that keys can share the rest (`proposal/key.rs`).
     pub(crate) newest: Option<ReadRecord>,
     /// What is known of each replica, by its position in the preference list.
     pub(crate) replicas: SmallVec<[Shown; 5]>,
@@ -108,12 +107,7 @@ pub(crate) struct Shown {
 }
 
 impl PreparedKey {
-    /// The version of the newest record, the smallest of all if there is none.
-    pub(crate) fn base(&self) -> Version {
-        self.newest.as_ref().map(|found| found.version).unwrap_or_default()
-    }
-
-    /// How many replicas are known to have it.
+    /// How many replicas are known to have the newest record.
     pub(crate) fn holder_count(&self) -> usize {
         self.replicas.iter().filter(|shown| shown.is_holder).count()
     }
@@ -181,7 +175,7 @@ impl PrepareProgress {
 
     fn has_long_value(&self) -> bool {
         let value = self.newest.as_ref().and_then(|found| found.value.as_ref());
-        value.is_some_and(|value| value.byte_len() >= LONG_BYTES || self.options.is_cached)
+        value.is_some_and(|value| value.byte_len() >= LONG_BYTES || self.options.flags.is_cached)
     }
 
     /// Whether a reply is missing that is worth waiting for, although enough have come.
@@ -189,8 +183,9 @@ impl PrepareProgress {
         let is_awaited = |&replica: &usize| self.replicas[replica] == ReplicaState::Awaited;
         let newest = self.newest.as_ref().map(|found| ReplicaState::Granted(found.version));
         let holders = || self.replicas.iter().filter(|state| Some(*state) == newest.as_ref()).count();
-        let needs_any = self.options.awaits_holders && self.has_long_value() && holders() < usize::from(self.needed)
-            || self.options.wanted.is_some() && self.wanted.is_none();
+        let needs_any =
+            self.options.flags.awaits_holders && self.has_long_value() && holders() < usize::from(self.needed)
+                || self.options.wanted.is_some() && self.wanted.is_none();
         needs_any && self.replicas.contains(&ReplicaState::Awaited)
             || self.has_long_value() && self.required_replies.iter().any(is_awaited)
     }
@@ -271,7 +266,8 @@ impl PrepareProgress {
             let wanted = self.wanted.take();
             return Some(PrepareOutcome::Promised(PreparedKey { ballot: self.ballot, newest, replicas, wanted }));
         }
-        let withheld = if self.options.force { 0 } else { count(|state| matches!(state, ReplicaState::Unstable(_))) };
+        let withheld =
+            if self.options.flags.force { 0 } else { count(|state| matches!(state, ReplicaState::Unstable(_))) };
         // The withheld record is on a write quorum: force does it no harm, and the others may be slow.
         let may_force = withheld > 0 && replies + withheld >= self.needed && self.contested().is_none();
         let reachable = replies + count(|state| *state == ReplicaState::Awaited);
@@ -303,7 +299,7 @@ impl PrepareProgress {
 mod tests {
     use super::*;
 
-    const TENTATIVE: PrepareOptions = PrepareOptions::TENTATIVE;
+    const TENTATIVE: PrepareOptions = PrepareOptions { flags: PrepareFlags::TENTATIVE, wanted: None, oldest_id: None };
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
 
@@ -313,6 +309,10 @@ mod tests {
 
     fn granted(hlc: u64) -> PrepareReply {
         PrepareReply::Granted(Some(ReadRecord { version: version(hlc), expires_at: None, value: None }))
+    }
+
+    fn base(prepared: &PreparedKey) -> Version {
+        prepared.newest.as_ref().map(|found| found.version).unwrap_or_default()
     }
 
     fn holders(prepared: &PreparedKey) -> Vec<bool> {
@@ -333,7 +333,7 @@ mod tests {
         assert_eq!(progress.outcome(), None);
         progress.answered(0, granted(7));
         let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
-        assert_eq!((prepared.base(), prepared.holder_count()), (version(7), 1));
+        assert_eq!((base(&prepared), prepared.holder_count()), (version(7), 1));
         assert_eq!(holders(&prepared), [true, false, false]);
     }
 
@@ -348,7 +348,7 @@ mod tests {
         assert_eq!(progress.select_known(), Some(version(7)));
         progress.answered(2, PrepareReply::GrantedKnown);
         let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
-        assert_eq!((prepared.base(), holders(&prepared)), (version(7), vec![true, false, true]));
+        assert_eq!((base(&prepared), holders(&prepared)), (version(7), vec![true, false, true]));
 
         let mut progress = prepare_of_three(2);
         progress.answered(0, found(7, LONG_BYTES - 1));
@@ -363,7 +363,7 @@ mod tests {
         progress.answered(1, PrepareReply::Granted(None));
         progress.answered(2, PrepareReply::Granted(None));
         let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
-        assert_eq!((prepared.base(), prepared.holder_count()), (Version::default(), 2));
+        assert_eq!((base(&prepared), prepared.holder_count()), (Version::default(), 2));
     }
 
     #[test]

@@ -9,11 +9,12 @@ use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
-use foldhash::{HashMap, HashSet};
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::key_set::KeySet;
 use super::queued_update::{Company, QueuedUpdate};
 use super::{Action, Keys};
 
@@ -50,8 +51,8 @@ struct QueueState {
     is_scheduled: bool,
     /// The keys that are in use or waited for, unless they are in `unqueued`.
     keys: HashMap<Bytes, KeyQueue>,
-    /// Keys of large running groups for which nobody waits. They take less than half the memory here.
-    unqueued: HashSet<Bytes>,
+    /// Keys of large running groups for which nobody waits.
+    unqueued: KeySet,
     waiting: HashMap<Ticket, Waiting>,
     /// The updates that have come to the front of a queue, or whose key has become free.
     candidates: Vec<Ticket>,
@@ -230,7 +231,7 @@ impl KeyQueues {
         if are_free {
             for key in keys {
                 if keys.len() > QUEUED_KEYS_MAX && !state.keys.contains_key(key) {
-                    state.unqueued.insert(key.clone());
+                    state.unqueued.insert(key);
                 } else {
                     state.keys.entry(key.clone()).or_default().user = User::Running;
                 }
@@ -253,7 +254,7 @@ impl KeyQueues {
         let state = &mut *self.0.lock();
         for key in keys {
             let Some((key, KeyQueue { tickets, .. })) = state.keys.remove_entry(key) else {
-                state.release_unqueued(key);
+                state.unqueued.remove(key);
                 continue;
             };
             if let Some(&ticket) = tickets.front() {
@@ -288,20 +289,10 @@ impl QueueState {
             return;
         }
         for key in keys {
-            if self.release_unqueued(key) {
+            if self.unqueued.remove(key) {
                 self.keys.insert(key.clone(), KeyQueue { tickets: VecDeque::new(), user: User::Running });
             }
         }
-    }
-
-    /// Takes a key out of `unqueued`, and returns whether it was there.
-    #[cold]
-    fn release_unqueued(&mut self, key: &Bytes) -> bool {
-        let was_there = self.unqueued.remove(key);
-        if self.unqueued.is_empty() {
-            self.unqueued.shrink_to_fit();
-        }
-        was_there
     }
 
     fn enqueue(&mut self, update: QueuedUpdate, keys: Keys, push: fn(&mut VecDeque<Ticket>, Ticket)) {
@@ -356,7 +347,7 @@ impl QueueState {
         match pass.find_place(&update, keys.iter().map(user)) {
             // No other update fits into its group, so all its keys were free.
             Some(place) if keys.len() > QUEUED_KEYS_MAX.max(pass.keys_max) => {
-                self.unqueued.extend(keys.iter().cloned());
+                self.unqueued.insert_all(&keys);
                 pass.add_group(update, keys, place.load);
             }
             Some(place) => self.join(update, keys, &place, pass),
@@ -565,7 +556,7 @@ pub(super) mod tests {
         assert_eq!(next(&queue, &[]), [[1]]);
         release(&queue, "7 3000 a");
         let state = queue.0.lock();
-        assert_eq!((state.keys.len(), state.unqueued.capacity()), (0, 0));
+        assert!(state.keys.is_empty() && state.unqueued.is_empty());
     }
 
     #[test]

@@ -6,6 +6,7 @@ use bitflags::bitflags;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
+use super::word_list::{WordList, Words};
 use crate::codec::{Protocol, reply};
 use crate::database::Database;
 use crate::ledger::Doubt;
@@ -167,7 +168,7 @@ pub struct Transaction {
     /// The commands and scripts, in order.
     pub steps: Vec<Step>,
     /// The words of all commands, one after the other.
-    pub words: Vec<Bytes>,
+    pub words: WordList,
 }
 
 /// A part of a transaction.
@@ -182,7 +183,7 @@ pub enum Step {
 /// A part of a transaction, with its words.
 pub enum StepRef<'a> {
     /// A command's name and arguments.
-    Command(&'a [Bytes]),
+    Command(Words<'a>),
     /// A script.
     Script(&'a ScriptCall),
 }
@@ -207,12 +208,9 @@ impl ScriptCall {
 impl Transaction {
     /// Its commands and scripts, in order.
     pub fn steps(&self) -> impl Iterator<Item = StepRef<'_>> {
-        let mut begin = 0;
+        let mut words = self.words.words();
         self.steps.iter().map(move |step| match step {
-            Step::Command(words) => {
-                begin += words;
-                StepRef::Command(&self.words[begin - words..begin])
-            }
+            Step::Command(count) => StepRef::Command(words.split_to(*count)),
             Step::Script(call) => StepRef::Script(call),
         })
     }
@@ -294,11 +292,8 @@ impl Update {
         match &self.action {
             Action::Script(call) => bytes_of(&call.words),
             Action::Transaction(transaction) => {
-                let words = transaction.steps().map(|step| match step {
-                    StepRef::Command(words) => words,
-                    StepRef::Script(call) => &call.words,
-                });
-                words.map(bytes_of).sum()
+                let of_script = |step: &Step| if let Step::Script(call) = step { bytes_of(&call.words) } else { 0 };
+                transaction.words.byte_len() + transaction.steps.iter().map(of_script).sum::<usize>()
             }
             Action::Series(members) => members.iter().map(Self::argument_bytes).sum(),
             _ => bytes_of(self.words()),
@@ -335,10 +330,14 @@ impl Update {
     /// Calls `act` with the borrowed form of this update.
     #[inline]
     pub fn with_ref<T>(&self, act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
+        with_slices(&self.keys, |keys| self.with_keys(keys, act))
+    }
+
+    /// The same with other keys.
+    #[inline]
+    pub(super) fn with_keys<T>(&self, keys: &[&[u8]], act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
         let (slot, action, protocol) = (self.slot, Some(&self.action), self.protocol);
-        with_slices(&self.keys, |keys| {
-            with_slices(self.words(), |args| act(&UpdateRef { slot, keys, args, action, protocol }))
-        })
+        with_slices(self.words(), |args| act(&UpdateRef { slot, keys, args, action, protocol }))
     }
 }
 

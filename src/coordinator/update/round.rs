@@ -139,7 +139,7 @@ impl Round<'_> {
     async fn prepare_large(&mut self) {
         for (place, proposal) in self.proposals.iter_mut().enumerate() {
             if let Some(proposal) = proposal.as_mut().filter(|proposal| proposal.is_large()) {
-                self.large.push((place, LargeAttempt::prepare(proposal, &self.engine.coordinator).await));
+                self.large.push((place, LargeAttempt::prepare(proposal, self.engine).await));
                 self.ready.push(place);
             }
         }

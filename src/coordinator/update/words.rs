@@ -181,7 +181,7 @@ fn encode_transaction(transaction: &Transaction, words: &mut Vec<Bytes>) {
     }
     for step in transaction.steps() {
         match step {
-            StepRef::Command(command) => words.extend_from_slice(command),
+            StepRef::Command(command) => words.extend(command.handles()),
             StepRef::Script(call) => encode_script(call, words),
         }
     }
@@ -264,7 +264,6 @@ fn parse_transaction(mut words: IntoIter<Bytes>) -> Option<Transaction> {
         let version = if version == ABSENT { None } else { Some(Version::parse(&version)?) };
         transaction.watched.push(WatchedKey { key, version });
     }
-    transaction.words.reserve(words.len());
     for &length in lengths {
         if matches!(&*words.as_slice()[0], SCRIPT | FUNCTION) {
             transaction.steps.push(Step::Script(Box::new(parse_script(words.by_ref().take(length).collect())?)));

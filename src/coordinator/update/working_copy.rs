@@ -1,7 +1,9 @@
 //! The value of a key while updates are computed one after the other, before their last result is written.
 
+use triomphe::Arc;
+
+use super::content::{KeyContent, SharedContent};
 use super::executor::RunScope;
-use super::key_write::KeyContent;
 use super::run::RunResult;
 use super::{Traits, Update, UpdateEngine};
 use crate::handler::{Change, CurrentValue, UpdateContext};
@@ -14,41 +16,28 @@ use crate::version::Version;
 
 /// A key's value after the updates so far.
 pub(super) struct WorkingCopy {
-    held: Held,
+    content: SharedContent,
     /// The version of the value before the first update.
     version: Version,
     is_changed: bool,
-}
-
-enum Held {
-    /// A record of this node, which is not copied unless it changes.
-    Record(StoredRecord),
-    Content(KeyContent),
 }
 
 impl WorkingCopy {
     /// Begins with this node's own live record, if it has one.
     pub(super) fn of_record(record: Option<StoredRecord>) -> Self {
         let version = record.as_ref().map(StoredRecord::version).unwrap_or_default();
-        Self { held: record.map_or(Held::Content((None, None)), Held::Record), version, is_changed: false }
+        Self::of_content(record.map_or(SharedContent::Absent, SharedContent::Record), version)
     }
 
     /// Begins with what the replicas have shown.
-    pub(super) fn of_content(content: KeyContent, version: Version) -> Self {
-        Self { held: Held::Content(content), version, is_changed: false }
+    pub(super) fn of_content(content: SharedContent, version: Version) -> Self {
+        Self { content, version, is_changed: false }
     }
 
     /// The value that the next update sees.
     pub(super) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
-        match &self.held {
-            Held::Record(record) => CurrentValue::of(record),
-            Held::Content((Some(value), expires_at))
-                if value.as_ref().ends_at(*expires_at).is_none_or(|at| now < at) =>
-            {
-                Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version: self.shown_version() })
-            }
-            Held::Content(_) => None,
-        }
+        let (value, expires_at) = self.content.live(now)?;
+        Some(CurrentValue { value, expires_at, version: self.shown_version() })
     }
 
     /// The ballot may not be drawn yet. To a WATCH, any other version than the first is a change.
@@ -70,28 +59,18 @@ impl WorkingCopy {
     }
 
     pub(super) fn apply(&mut self, change: Change, now: UnixMs) {
-        let before = || match &mut self.held {
-            Held::Record(record) => record.to_value(),
-            Held::Content((value, _)) => value.take(),
-        };
-        self.held = Held::Content(change.apply(before, now));
+        self.content = change.apply(|| std::mem::take(&mut self.content).into_owned().0, now).into();
         self.is_changed = true;
     }
 
     /// What the key has to hold, unless no update has changed it.
-    pub(super) fn change(&self) -> Option<&KeyContent> {
-        match &self.held {
-            Held::Content(content) if self.is_changed => Some(content),
-            _ => None,
-        }
+    pub(super) fn change(&self) -> Option<&SharedContent> {
+        self.is_changed.then_some(&self.content)
     }
 
     /// The same, without a copy.
     pub(super) fn into_change(self) -> Option<KeyContent> {
-        match self.held {
-            Held::Content(content) if self.is_changed => Some(content),
-            _ => None,
-        }
+        self.is_changed.then(|| self.content.into_owned())
     }
 
     /// Runs a command of this key alone. Its changes are still to be applied, except to trees that an earlier
@@ -109,7 +88,8 @@ impl WorkingCopy {
         update.with_ref(|borrowed| {
             if self.is_changed
                 && update.traits.contains(Traits::IN_PLACE)
-                && let Held::Content((Some(Value::Tree(trees)), expires_at)) = &mut self.held
+                && let SharedContent::Value(content) = &mut self.content
+                && let Some((Some(Value::Tree(trees)), expires_at)) = Arc::get_mut(content)
                 && ValueRef::Tree(trees).byte_len() < in_place_bytes_max(update.argument_bytes())
                 // Keyspace events are made by comparing with the old value.
                 && let None = engine.coordinator.node.subscriptions.events.active()

@@ -7,27 +7,27 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use foldhash::HashMap;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::executor::{GroupKeys, RunScope};
-use super::key_write::KeyContent;
+use super::content::SharedContent;
+use super::executor::{GroupKey, GroupKeys, RunScope};
 use super::queued_update::QueuedUpdate;
 use super::run::RunResult;
 use super::time_readings::TimeReadings;
 use super::working_copy::WorkingCopy;
-use super::{Action, Traits, Update, UpdateEngine, UpdateRef};
+use super::{Action, Traits, Update, UpdateEngine};
 use crate::coordinator::ledger::publications::Publication;
 use crate::handler::{Change, CurrentValue, Interruption};
 use crate::mutation::{Mutation, is_on};
+use crate::name_index::NameIndex;
 use crate::peer::ChangedSlots;
 use crate::pubsub::OwnedMessage;
 use crate::replica::Charge;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
-use crate::value::Value;
+use crate::value::ValueRef;
 use crate::version::Version;
 
 /// After this time, and after so many bytes of replies, no further update of a group or member of a series is computed.
@@ -42,7 +42,7 @@ pub(super) struct Workspace {
     /// The first `sorted` ones are found by their order, and the others by `further`.
     keys: Vec<WorkspaceKey>,
     sorted: usize,
-    further: HashMap<Bytes, usize>,
+    further: NameIndex,
     pub(super) now: UnixMs,
     has_changes: bool,
     /// One for each update that was computed.
@@ -105,7 +105,7 @@ impl Workspace {
         Self {
             sorted: keys.len(),
             keys,
-            further: HashMap::default(),
+            further: NameIndex::default(),
             now,
             has_changes: false,
             outputs: Vec::new(),
@@ -123,9 +123,7 @@ impl Workspace {
         self.keys.clear();
         self.keys.extend(keys.map(|(name, slot, copy)| WorkspaceKey::new(name, slot, copy, self.now)));
         self.sorted = self.keys.len();
-        if !self.further.is_empty() {
-            self.further.clear();
-        }
+        self.further.clear();
         self.has_changes = false;
         self.outputs.clear();
         self.messages.clear();
@@ -142,7 +140,7 @@ impl Workspace {
     pub(super) fn free_keys(&mut self) {
         self.keys = Vec::new();
         self.sorted = 0;
-        self.further = HashMap::default();
+        self.further = NameIndex::default();
     }
 
     pub(super) fn has_keys(&self) -> bool {
@@ -169,7 +167,7 @@ impl Workspace {
     }
 
     /// The keys that have changed, with what they have to hold.
-    pub(super) fn changes(&self) -> impl Iterator<Item = (&Bytes, &KeyContent)> {
+    pub(super) fn changes(&self) -> impl Iterator<Item = (&Bytes, &SharedContent)> {
         self.keys.iter().filter_map(|key| Some((&key.name, key.copy.change()?)))
     }
 
@@ -200,7 +198,7 @@ impl Workspace {
 
     /// Gives back what only the computation has needed, and counts the rest. A quick group has too little for either.
     fn charge_memory(&mut self, engine: &UpdateEngine) {
-        self.further = HashMap::default();
+        self.further = NameIndex::default();
         self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         self.sorted = self.keys.len();
         let value_bytes = self.keys.iter().map(WorkspaceKey::unshared_bytes).sum();
@@ -251,7 +249,7 @@ impl Workspace {
         output: &mut Output,
         replies: &mut Vec<u8>,
     ) -> Result<(), Interruption> {
-        let mut positions = SmallVec::<[usize; 4]>::new();
+        let mut positions = SmallVec::<[usize; 4]>::with_capacity(update.keys.len());
         for key in &update.keys {
             // A group has all keys that its updates name.
             positions.push(if self.sorted == 1 { 0 } else { self.find_or_add(engine, key) });
@@ -267,8 +265,13 @@ impl Workspace {
                 break;
             }
             let (has_ended, before) = (result.has_ended(), positions.len());
+            self.keys.reserve((before + result.more_keys.len()).saturating_sub(self.keys.len()));
             positions.extend(result.more_keys.iter().map(|key| self.find_or_add(engine, key)));
-            output.further_keys.append(&mut result.more_keys);
+            if output.further_keys.is_empty() {
+                output.further_keys = std::mem::take(&mut result.more_keys);
+            } else {
+                output.further_keys.append(&mut result.more_keys);
+            }
             // This node's copy of a key may have changed since the run has looked at it.
             let versions = positions[before..].iter().map(|&key| Some(self.keys[key].copy.current(now)?.version));
             if has_ended && versions.eq(result.peeked.iter().copied()) {
@@ -322,7 +325,7 @@ impl Workspace {
         let current: SmallVec<[_; 4]> = positions.iter().map(|&key| self.keys[key].copy.current(self.now)).collect();
         let follows_changes = self.has_changes && !is_on(Mutation::ListingMissesItsRound);
         let scope = RunScope { group: Some(self), follows_changes, ..scope };
-        update.with_ref(|update| engine.run_on(&UpdateRef { keys: &names, ..*update }, &current, scope, self.now, out))
+        update.with_keys(&names, |update| engine.run_on(update, &current, scope, self.now, out))
     }
 
     /// The position of a key.
@@ -330,15 +333,15 @@ impl Workspace {
         self.keys[..self.sorted]
             .binary_search_by(|key| key.name[..].cmp(name))
             .ok()
-            .or_else(|| self.further.get(name).copied())
+            .or_else(|| self.further.find(name, |position| &self.keys[position].name))
     }
 
     fn find_or_add(&mut self, engine: &UpdateEngine, name: &Bytes) -> usize {
         self.find(name).unwrap_or_else(|| {
             let slot = Slot::of_key(name);
             let copy = WorkingCopy::of_record(engine.replica.likely_record(slot, name, self.now));
-            self.further.insert(name.clone(), self.keys.len());
             self.keys.push(WorkspaceKey::new(name.clone(), slot, copy, self.now));
+            self.further.insert(self.keys.len() - 1, |position| &self.keys[position].name);
             self.keys.len() - 1
         })
     }
@@ -356,15 +359,29 @@ impl WorkspaceKey {
 
     /// The memory of its new value. Trees are taken to share theirs with a stored value.
     fn unshared_bytes(&self) -> usize {
-        match self.copy.change() {
-            Some((Some(Value::String(bytes) | Value::Flat(bytes)), _)) => bytes.len(),
-            Some((Some(Value::Tree(_)) | None, _)) | None => 0,
+        match self.copy.change().and_then(SharedContent::value) {
+            Some(ValueRef::Tree(_)) | None => 0,
+            Some(value) => value.byte_len(),
         }
     }
 }
 
+impl GroupKey for WorkspaceKey {
+    fn name(&self) -> &Bytes {
+        &self.name
+    }
+
+    fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
+        self.copy.current(now)
+    }
+}
+
 impl GroupKeys for Workspace {
-    fn get(&self, key: &[u8]) -> Option<Option<CurrentValue<'_>>> {
-        Some(self.keys[self.find(key)?].copy.current(self.now))
+    fn count(&self) -> usize {
+        self.keys.len()
+    }
+
+    fn get(&self, key: &[u8]) -> Option<&dyn GroupKey> {
+        Some(&self.keys[self.find(key)?])
     }
 }

@@ -24,8 +24,8 @@ use budget::{AtLimit, Budget, allowance};
 use keeping::Keeping;
 
 /// About what a transaction takes for each key beside the values: at each replica, and in addition at a proposer of several copies.
-const TRANSACTION_KEY_BYTES: usize = 450;
-const PROPOSED_KEY_BYTES: usize = 850;
+const TRANSACTION_KEY_BYTES: usize = 300;
+const PROPOSED_KEY_BYTES: usize = 400;
 /// A transaction that takes no more than this is refused only as its commands are: on a full node.
 const SMALL_TRANSACTION_BYTES: usize = 1 << 20;
 /// Under a limit, the long writes of this node's clients take so much working memory at a time. With those of other nodes, they

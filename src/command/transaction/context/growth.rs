@@ -28,12 +28,13 @@ impl<'a> Growth<'a> {
 
     /// Notes that the key at `position` has changed.
     pub(super) fn note(&mut self, position: usize, copy: &WorkingCopy<'_>, now: UnixMs) {
-        let size = |value: Option<CurrentValue<'_>>| value.map_or(0, |it| key_memory(copy.name.len(), it.value, false));
+        let size =
+            |value: Option<CurrentValue<'_>>| value.map_or(0, |it| key_memory(copy.name().len(), it.value, false));
         let share = size(copy.current(now));
         self.after += share;
         match self.shares.insert(position, share) {
             Some(earlier) => self.after -= earlier,
-            None => self.before += size(copy.before()),
+            None => self.before += size(copy.before(now)),
         }
     }
 

@@ -51,7 +51,7 @@ impl TransactionContext<'_> {
             reply::count(out, listing.count.saturating_add_signed(self.added_keys(database)));
             return Ok(());
         }
-        let created = self.created.iter().map(|&position| self.keys[position].name.len());
+        let created = self.created.iter().map(|&position| self.keys[position].name().len());
         if !self.may_match(&request.pattern, created.collect())? {
             return Ok(());
         }
@@ -221,8 +221,10 @@ impl TransactionContext<'_> {
 
     /// How many more keys a database has than before the update.
     fn added_keys(&self, database: Database) -> isize {
-        let copies = self.keys.all.iter().filter(|copy| Database::of(&copy.name) == database);
-        copies.map(|copy| isize::from(copy.current(self.now).is_some()) - isize::from(copy.before().is_some())).sum()
+        let copies = self.keys.all.iter().filter(|copy| Database::of(copy.name()) == database);
+        copies
+            .map(|copy| isize::from(copy.current(self.now).is_some()) - isize::from(copy.before(self.now).is_some()))
+            .sum()
     }
 
     /// The names in a listing, without those that the update has deleted and with those that it has created.
@@ -240,7 +242,7 @@ impl TransactionContext<'_> {
                 && position.slot().number() < range.until
                 && listing.next.is_none_or(|next| position < next)
         };
-        let created = self.created.iter().map(|&position| (&*self.keys[position].name, has_type(position)));
+        let created = self.created.iter().map(|&position| (self.keys[position].name(), has_type(position)));
         let created = created.filter(|(key, _)| {
             Database::of(key) == database
                 && is_covered(ScanPosition::of_key(key))

@@ -1,13 +1,13 @@
 //! The keys of a transaction or a script while its commands are carried out.
 
-use std::borrow::Cow;
 use std::ops::{Index, IndexMut};
 
 use bytes::Bytes;
-use foldhash::HashMap;
 
 use crate::codec::reply;
+use crate::coordinator::GroupKey;
 use crate::handler::{Change, CurrentValue};
+use crate::name_index::NameIndex;
 use crate::pubsub::{Accesses, KeyUse};
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
@@ -15,39 +15,41 @@ use crate::value::fingerprint::fingerprint;
 
 /// Up to so many keys are searched one by one, which takes less than hashing them.
 const FEW_KEYS: usize = 16;
-/// So many names share an allocation, if there are more than that.
+/// So many names share an allocation.
 const NAMES_PER_ALLOCATION: usize = 64;
 
 /// The working copies by their positions and names. Of a key that occurs twice the first is used.
 pub(super) struct WorkingCopies<'a> {
     pub(super) all: Vec<WorkingCopy<'a>>,
     /// The positions beyond the first few.
-    positions: HashMap<Cow<'a, [u8]>, usize>,
+    positions: NameIndex,
 }
 
 impl<'a> WorkingCopies<'a> {
-    /// Begins with the keys and values that an update was given.
-    pub(super) fn new(names: &[&'a [u8]], values: &[Option<CurrentValue<'a>>]) -> Self {
-        let mut copies = Self { all: Vec::with_capacity(names.len() + 1), positions: HashMap::default() };
-        for (&name, &given) in names.iter().zip(values) {
-            copies.push(WorkingCopy {
-                name: Cow::Borrowed(name),
-                given,
-                peeked: None,
-                change: None,
-                reads: Accesses::empty(),
-            });
+    /// Begins with the keys and values that an update was given, and with room for all that are `expected`.
+    pub(super) fn new(names: &'a [&'a [u8]], values: &'a [Option<CurrentValue<'a>>], expected: usize) -> Self {
+        let mut copies =
+            Self { all: Vec::with_capacity(expected.max(names.len()) + 1), positions: NameIndex::default() };
+        for (name, value) in names.iter().zip(values) {
+            copies.push(Source::Given(name, value.as_ref()));
         }
         copies
     }
 
     /// Adds a key, and returns its position.
-    pub(super) fn push(&mut self, copy: WorkingCopy<'a>) -> usize {
-        if self.all.len() >= FEW_KEYS {
-            self.positions.entry(copy.name.clone()).or_insert(self.all.len());
+    #[inline]
+    pub(super) fn push(&mut self, source: Source<'a>) -> usize {
+        let position = self.all.len();
+        self.all.push(WorkingCopy {
+            last_byte: last_byte(source.name()),
+            source,
+            change: None,
+            reads: Accesses::empty(),
+        });
+        if position >= FEW_KEYS {
+            self.positions.insert(position, |position| self.all[position].name());
         }
-        self.all.push(copy);
-        self.all.len() - 1
+        position
     }
 
     /// The copies without their index, whose memory is freed.
@@ -64,9 +66,13 @@ impl<'a> WorkingCopies<'a> {
     }
 
     pub(super) fn position_of(&self, key: &[u8]) -> Option<usize> {
-        // Keys of one application mostly differ at their ends.
-        let is_key = |copy: &WorkingCopy<'_>| copy.name.last() == key.last() && *copy.name == *key;
-        self.all.iter().take(FEW_KEYS).position(is_key).or_else(|| self.positions.get(key).copied())
+        let last_byte = last_byte(key);
+        let is_key = |copy: &WorkingCopy<'_>| copy.last_byte == last_byte && copy.name() == key;
+        self.all
+            .iter()
+            .take(FEW_KEYS)
+            .position(is_key)
+            .or_else(|| self.positions.find(key, |position| self.all[position].name()))
     }
 }
 
@@ -84,47 +90,86 @@ impl IndexMut<usize> for WorkingCopies<'_> {
     }
 }
 
-/// Takes the names of these copies. A name with an allocation of its own needs a second one as soon as it is cloned.
+fn last_byte(name: &[u8]) -> u8 {
+    name.last().copied().unwrap_or_default()
+}
+
+/// The names of these copies. A name with an allocation of its own would need a second one as soon as it is cloned.
 #[inline]
-pub(super) fn take_names(copies: &mut [WorkingCopy<'_>]) -> Vec<Bytes> {
-    if copies.len() <= NAMES_PER_ALLOCATION {
-        return copies.iter_mut().map(|copy| std::mem::take(&mut copy.name).into_owned().into()).collect();
-    }
+pub(super) fn names_of(copies: &[WorkingCopy<'_>]) -> Vec<Bytes> {
     let mut names = Vec::with_capacity(copies.len());
-    for copies in copies.chunks_mut(NAMES_PER_ALLOCATION) {
-        let taken: Vec<_> = copies.iter_mut().map(|copy| std::mem::take(&mut copy.name)).collect();
-        let mut joined = Bytes::from(taken.concat());
-        names.extend(taken.iter().map(|name| joined.split_to(name.len())));
+    for copies in copies.chunks(NAMES_PER_ALLOCATION) {
+        let copied = copies.iter().filter(|copy| !matches!(copy.source, Source::Group(_))).map(WorkingCopy::name);
+        let mut joined = Vec::with_capacity(copied.clone().map(<[u8]>::len).sum());
+        copied.for_each(|name| joined.extend_from_slice(name));
+        let mut joined = Bytes::from(joined);
+        names.extend(copies.iter().map(|copy| match copy.source {
+            Source::Group(key) => key.name().clone(),
+            _ => joined.split_to(copy.name().len()),
+        }));
     }
     names
 }
 
+/// Where the name of a key is, and the value that it had when the update began.
+pub(super) enum Source<'a> {
+    /// The update was given both.
+    Given(&'a &'a [u8], Option<&'a CurrentValue<'a>>),
+    /// Its group has the key.
+    Group(&'a dyn GroupKey),
+    /// This node's own copy.
+    Own(StoredRecord),
+    /// This node has no value for the key with this name.
+    Absent(Box<[u8]>),
+}
+
+impl Source<'_> {
+    #[inline]
+    fn name(&self) -> &[u8] {
+        match self {
+            Self::Given(name, _) => name,
+            Self::Group(key) => key.name(),
+            Self::Own(record) => record.key(),
+            Self::Absent(name) => name,
+        }
+    }
+}
+
 /// A key's value when the update began, and its change by the commands so far.
 pub(super) struct WorkingCopy<'a> {
-    pub(super) name: Cow<'a, [u8]>,
-    /// The value that the update was given.
-    pub(super) given: Option<CurrentValue<'a>>,
-    /// This node's own copy of a key that it was not given.
-    pub(super) peeked: Option<StoredRecord>,
+    source: Source<'a>,
+    /// That of its name. Keys of one application mostly differ at their ends.
+    last_byte: u8,
     pub(super) change: Option<Change>,
     /// Whether commands that only read have used it, for CLIENT TRACKING.
     pub(super) reads: Accesses,
 }
 
 impl WorkingCopy<'_> {
-    pub(super) fn before(&self) -> Option<CurrentValue<'_>> {
-        self.given.or_else(|| CurrentValue::of(self.peeked.as_ref()?))
+    #[inline]
+    pub(super) fn name(&self) -> &[u8] {
+        self.source.name()
+    }
+
+    #[inline]
+    pub(super) fn before(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
+        match &self.source {
+            Source::Given(_, value) => value.copied(),
+            Source::Group(key) => key.current(now),
+            Source::Own(record) => CurrentValue::of(record),
+            Source::Absent(_) => None,
+        }
     }
 
     pub(super) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.change {
-            None => self.before(),
+            None => self.before(now),
             Some(Change::Put { value, expires_at }) if expires_at.is_none_or(|at| now < at) => {
-                let version = self.before().map(|before| before.version).unwrap_or_default();
+                let version = self.before(now).map(|before| before.version).unwrap_or_default();
                 Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
             }
             &Some(Change::Expire(expires_at)) if expires_at.is_none_or(|at| now < at) => {
-                self.before().map(|before| CurrentValue { expires_at, ..before })
+                self.before(now).map(|before| CurrentValue { expires_at, ..before })
             }
             Some(_) => None,
         }
@@ -142,12 +187,12 @@ impl WorkingCopy<'_> {
 
     /// What the commands so far have done with it, if anything.
     fn key_use(&self, now: UnixMs) -> Option<KeyUse> {
-        let (before, after, mut accesses) = (self.before(), self.current(now), self.reads);
+        let (before, after, mut accesses) = (self.before(now), self.current(now), self.reads);
         accesses.set(Accesses::CHANGED, self.change.is_some());
         let is_written = self.change.is_some() && (before.is_some() || after.is_some());
         let content = || fingerprint(after.map(|after| after.value), after.and_then(|after| after.expires_at));
         (!accesses.is_empty()).then(|| KeyUse {
-            key: self.name.to_vec().into(),
+            key: self.name().to_vec().into(),
             accesses,
             supersedes: before.map(|before| before.version).unwrap_or_default(),
             content: is_written.then(content).flatten(),
@@ -156,7 +201,7 @@ impl WorkingCopy<'_> {
 
     /// The change to carry out. A key that was absent and is absent again does not change.
     pub(super) fn into_change(self, now: UnixMs) -> Option<Change> {
-        let is_absent = self.before().is_none() && self.current(now).is_none();
+        let is_absent = self.before(now).is_none() && self.current(now).is_none();
         self.change.filter(|_| !is_absent)
     }
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::votes::{Decision, Vote, decide};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::ledger::publications::Publication;
-use crate::coordinator::update::key_write::{KeyContent, keep_delta};
+use crate::coordinator::update::content::KeyContent;
+use crate::coordinator::update::key_write::keep_delta;
 use crate::coordinator::update::proposal::KeyVersions;
 use crate::coordinator::update::queue::UpdateGroup;
 use crate::coordinator::update::queued_update::QueuedUpdate;
@@ -144,7 +145,7 @@ impl Group {
         }
         let ballot = coordinator.stamp_above(keys.iter().map(|key| key.base.version).max().unwrap_or_default(), now);
         if keys.len() > 1 && !is_on(Mutation::ProposerNotesNoIntent) {
-            store.begin_transaction(ballot, keys.iter().map(|key| key.name.clone()), false, now);
+            store.begin_transaction(ballot, keys.iter().map(|key| &key.name), false, now);
         }
         self.is_refused = !keys.iter().all(|key| store.reserve(key.slot, &key.name, key.base, ballot, now));
         if self.is_refused || self.is_fenced(replica, computed) {

@@ -7,20 +7,20 @@
 //! counter would keep taking each other's numbers, and with them need other keys again.
 
 use bytes::Bytes;
-use foldhash::HashSet;
 use tokio::time::Instant;
 
 use super::key::insert_keys;
 use super::proof::receipts;
 use super::{Effect, KeyState, Pace, Proposal, ProposalKey, StepContext};
 use crate::coordinator::Action;
-use crate::coordinator::update::prepare::PrepareOptions;
+use crate::coordinator::update::prepare::PrepareFlags;
 use crate::coordinator::update::queued_update::Company;
 use crate::coordinator::update::result::too_much_at_once;
 use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::handler::Interruption;
 use crate::mutation::{Mutation, is_on};
+use crate::name_index::NameIndex;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -93,12 +93,9 @@ impl Proposal {
         }
         for (name, changed) in workspace.changes() {
             let position = self.position_of(name).expect("it has all keys");
-            if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, is_settled_alone, .. } =
-                &mut self.keys[position]
-            {
-                *content = changed.clone();
-                *is_changed = !*is_settled_alone;
-            }
+            let key = &mut self.keys[position];
+            key.set_content(changed.clone());
+            key.is_changed = !key.is_settled_alone;
         }
         for (name, _) in receipts(&self.updates, &workspace) {
             let position = self.position_of(name).expect("a group has the keys that its updates name");
@@ -122,8 +119,8 @@ impl Proposal {
         self.computation.times.begin(self.computation.repeated_time.is_some());
         loop {
             let copy = |key: &ProposalKey| match &key.state {
-                KeyState::Seen { prepared, content } if values == Values::Prepared => {
-                    WorkingCopy::of_content(content.clone(), prepared.base())
+                KeyState::Seen { content, .. } if values == Values::Prepared => {
+                    WorkingCopy::of_content(content.clone(), key.shown)
                 }
                 _ => WorkingCopy::of_record(context.host.likely_record(key.slot, &key.name, now)),
             };
@@ -190,27 +187,34 @@ impl Proposal {
     /// Takes the keys that the updates have used without naming them. False if the group has to end before one of them, which
     /// then waits for its keys.
     fn take_further_keys(&mut self, context: &mut StepContext<'_>, workspace: &Workspace) -> bool {
-        let mut added = Vec::new();
-        let mut taken = HashSet::default();
+        let mut added = Vec::<Bytes>::new();
+        let mut taken = NameIndex::default();
         let mut outputs = workspace.outputs.iter().zip(&self.updates);
         let stopped = outputs.position(|(output, update)| {
-            let mut names = output.further_keys.clone();
-            names.retain(|name| self.position_of(name).is_none() && taken.insert(name.clone()));
+            let before = added.len();
+            added.reserve(output.further_keys.len());
+            for name in output.further_keys.iter().filter(|name| self.position_of(name).is_none()) {
+                added.push(name.clone());
+                if !taken.insert(added.len() - 1, |position| &added[position]) {
+                    added.pop();
+                }
+            }
+            let names = &added[before..];
             if names.is_empty() {
                 return false;
             }
             let all_slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
             let may_take = context.cluster.check_transaction(&all_slots).is_ok()
-                && context.cluster.check_key_count(self.keys.len() + taken.len()).is_ok()
-                && context.host.try_acquire(&names, update.arrived_at);
-            if may_take {
-                added.append(&mut names);
+                && context.cluster.check_key_count(self.keys.len() + added.len()).is_ok()
+                && context.host.try_acquire(names, update.arrived_at);
+            if !may_take {
+                added.truncate(before);
             }
             !may_take
         });
         if !added.is_empty() {
             drop(taken);
-            insert_keys(&mut self.keys, added, PrepareOptions::TENTATIVE);
+            insert_keys(&mut self.keys, added, PrepareFlags::TENTATIVE);
             self.computation.extensions += 1;
         }
         match stopped {
@@ -244,7 +248,7 @@ impl Proposal {
 impl ProposalKey {
     /// The version of the value that the replicas have shown, if it is live.
     fn live_version(&self, now: UnixMs) -> Option<Version> {
-        let KeyState::Seen { prepared, content: (Some(value), expires_at) } = &self.state else { return None };
-        value.as_ref().ends_at(*expires_at).is_none_or(|at| now < at).then(|| prepared.base())
+        let KeyState::Seen { content, .. } = &self.state else { return None };
+        content.live(now).map(|_| self.shown)
     }
 }

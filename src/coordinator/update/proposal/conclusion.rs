@@ -72,7 +72,7 @@ impl Proposal {
     /// The keys and the versions that its updates have read, if they have taken effect and publish.
     pub(in crate::coordinator::update) fn bases_of_messages(&self) -> impl Iterator<Item = (&Bytes, Version)> {
         let keys = if self.proof.has_own_publication && self.is_done() { &self.keys[..] } else { &[] };
-        keys.iter().map(|key| (&key.name, key.base))
+        keys.iter().map(|key| (&key.name, key.base()))
     }
 
     /// Takes what has to be published before the updates are answered.
@@ -122,9 +122,14 @@ impl Proposal {
 
     /// The versions with which the attempt has left those of these keys that have any.
     fn versions_of<'a>(&self, names: impl Iterator<Item = &'a Bytes>) -> KeyVersions {
-        let keys = names.filter_map(|name| Some(&self.keys[self.position_of(name)?]));
-        let keys = keys.filter(|key| key.version > Version::default() && !key.is_commit_record());
-        keys.map(|key| (key.slot, key.name.clone(), key.version)).collect()
+        let mut versions = KeyVersions::with_capacity(names.size_hint().0);
+        for key in names.filter_map(|name| Some(&self.keys[self.position_of(name)?])) {
+            let version = key.version(self.kind.ballot());
+            if version > Version::default() && !key.is_commit_record() {
+                versions.push((key.slot, key.name.clone(), version));
+            }
+        }
+        versions
     }
 
     /// The error with which the updates end at this proposer, if they do.
@@ -139,7 +144,7 @@ impl Proposal {
         }
         for key in &self.keys {
             if let KeyState::Failed(error) = &key.state {
-                return Some((error.clone(), Reason::Unavailable));
+                return Some((QuorumError::clone(error), Reason::Unavailable));
             }
         }
         if self.keys.iter().any(|key| context.host.has_withdrawn_from(&key.name)) {
@@ -189,11 +194,13 @@ impl Proposal {
     /// The version or ballot that was in the way; `None` if the prepares only need force.
     fn conflicting_ballot(&self) -> Option<Version> {
         let conflicts = self.keys.iter().filter_map(|key| match key.state {
-            KeyState::Conflict(version) => Some(version),
-            KeyState::Unstable { contested } => contested,
-            KeyState::Unknown | KeyState::Seen { .. } | KeyState::Done | KeyState::Fenced(_) | KeyState::Failed(_) => {
-                None
-            }
+            KeyState::Conflict(version) | KeyState::Contested(version) => Some(version),
+            KeyState::Unknown
+            | KeyState::Unstable
+            | KeyState::Seen { .. }
+            | KeyState::Done
+            | KeyState::Fenced(_)
+            | KeyState::Failed(_) => None,
         });
         conflicts.max()
     }

@@ -12,13 +12,18 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use triomphe::Arc;
 
-use super::{KeyState, Proposal, ProposalKey};
+use super::{KeyState, Proposal, ProposalKey, StepContext};
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
+use crate::coordinator::update::prepare::PreparedKey;
 use crate::mutation::{Mutation, is_on};
 use crate::store::IntentPart;
 use crate::version::Version;
+
+/// So many results of prepares are shared. They differ only in which replicas have replied.
+const SHARED_MAX: usize = 32;
 
 /// The first round of one attempt of a large transaction: which part is next, and what follows from its replies.
 pub(in crate::coordinator::update) struct Parts {
@@ -29,6 +34,8 @@ pub(in crate::coordinator::update) struct Parts {
     intent: IntentPart,
     /// The keys of the small transactions that the participants have met.
     together: Vec<Bytes>,
+    /// What the prepares of many keys have in common.
+    shared: Vec<Arc<PreparedKey>>,
 }
 
 /// What is done with each part.
@@ -65,6 +72,7 @@ impl Parts {
             unsent: divide(&proposal.keys, 0..total, is_urgent, proposal.computation.bytes / total, cluster),
             intent: IntentPart { ballot, settles, before: 0, total },
             together: Vec::new(),
+            shared: Vec::new(),
         }
     }
 
@@ -84,8 +92,8 @@ impl Parts {
             return Some(Part { positions, intent, is_prepared: self.stage != Stage::Note });
         }
         // Otherwise each attempt might find further keys that need force.
-        if proposal.keys.iter().any(|key| key.options.force) {
-            proposal.keys.iter_mut().for_each(|key| key.options.force = true);
+        if proposal.keys.iter().any(|key| key.flags.force) {
+            proposal.keys.iter_mut().for_each(|key| key.flags.force = true);
         }
         proposal.awaited = 0;
         None
@@ -97,15 +105,29 @@ impl Parts {
         proposal: &mut Proposal,
         part: &Part,
         completions: impl IntoIterator<Item = Completion>,
+        context: &StepContext<'_>,
     ) {
+        let needed = usize::from(context.cluster.topology.quorum.update_quorum());
         for (&position, completion) in part.positions.iter().zip(completions) {
             proposal.complete(Some(position), completion);
             let key = &mut proposal.keys[position];
-            key.is_contended |=
-                !matches!(&key.state, KeyState::Seen { prepared, .. } if prepared.base() < self.intent.ballot);
+            key.is_contended |= !matches!(key.state, KeyState::Seen { .. } if key.shown < self.intent.ballot);
+            if let Some(prepared) =
+                key.compact(context.host.likely_record(key.slot, &key.name, context.now.wall), needed)
+            {
+                self.share(prepared);
+            }
             if let KeyState::Failed(_) | KeyState::Fenced(_) = key.state {
                 self.stage = Stage::Failed;
             }
+        }
+    }
+
+    fn share(&mut self, prepared: &mut Arc<PreparedKey>) {
+        if let Some(equal) = self.shared.iter().find(|known| *known == prepared) {
+            prepared.clone_from(equal);
+        } else if self.shared.len() < SHARED_MAX {
+            self.shared.push(prepared.clone());
         }
     }
 
@@ -156,8 +178,10 @@ fn divide(
     value_bytes: usize,
     cluster: &ClusterView<'_>,
 ) -> VecDeque<Vec<usize>> {
-    let (urgent, others): (Vec<_>, Vec<_>) = positions.partition(|&position| is_urgent(&keys[position]));
-    let mut left = [urgent, others].concat().into_iter();
+    let mut left: Vec<_> = positions.collect();
+    let urgent: Vec<_> = left.extract_if(.., |position| is_urgent(&keys[*position])).collect();
+    left.splice(..0, urgent);
+    let mut left = left.into_iter();
     let mut parts = VecDeque::new();
     while left.len() > 0 {
         let len = cluster.part_len(left.as_slice().iter().map(|&position| keys[position].name.len() + value_bytes));

@@ -47,7 +47,7 @@ use super::workspace::Workspace;
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::ledger::review::Review;
 use crate::coordinator::update::key_write::KeyWrite;
-use crate::coordinator::update::prepare::PrepareOptions;
+use crate::coordinator::update::prepare::{PrepareFlags, PrepareOptions};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{Action, Traits};
 use crate::ledger::Excerpt;
@@ -64,7 +64,7 @@ pub(super) use large::Parts;
 use proof::{Proof, receipts};
 
 use attempts::Attempts;
-use key::{KeyState, ProposalKey, Rewrite};
+use key::{KeyResult, KeyState, ProposalKey, Rewrite};
 use kind::{Kind, Pace, Phase, Purpose, Settlement};
 
 /// Updates that are proposed together, and their progress.
@@ -130,14 +130,16 @@ impl Proposal {
         let needs_value = !members.all(|member| member.traits.contains(Traits::IGNORES_VALUES));
         let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
         // Others wait for a transaction to be settled, so that does not give way to them.
-        let options = PrepareOptions { force: settles, needs_value, ..PrepareOptions::TENTATIVE };
+        let flags = PrepareFlags { force: settles, needs_value, ..PrepareFlags::TENTATIVE };
         let is_repaired = updates.iter().any(|update| update.command.action == Action::Repair);
         let rewrite = if is_repaired { Rewrite::IfLacking } else { Rewrite::Never };
         let first = &updates[0].command;
         let began_alone = updates.len() == 1 && keys.len() <= first.keys.len();
         let key = |name: Bytes| {
             let slot = if first.keys.first() == Some(&name) { first.slot } else { Slot::of_key(&name) };
-            ProposalKey { rewrite, ..ProposalKey::new(slot, name, options) }
+            let mut key = ProposalKey::new(slot, name, flags);
+            key.rewrite = rewrite;
+            key
         };
         let purpose = if settles {
             let keys = KeysToSettle { requested: keys.to_vec(), ..KeysToSettle::default() };
@@ -166,7 +168,9 @@ impl Proposal {
     pub(super) fn into_parts(self) -> (SmallVec<[Bytes; 1]>, SmallVec<[QueuedUpdate; 1]>) {
         match self.purpose {
             Purpose::Settle(settlement) => (settlement.keys.requested.into(), self.updates),
-            Purpose::Update | Purpose::UpdateKeyByKey => (self.names(), self.updates),
+            Purpose::Update | Purpose::UpdateKeyByKey => {
+                (self.keys.into_iter().map(|key| key.name).collect(), self.updates)
+            }
         }
     }
 
@@ -268,20 +272,15 @@ impl Proposal {
         // The keys of a large transaction would only push all others out of the cache.
         let fills_cache = matches!(self.kind, Kind::SameReplicas(_) | Kind::Distributed(_));
         for key in &mut self.keys {
-            key.state = KeyState::Unknown;
-            key.is_changed = false;
-            key.version = Version::default();
-            key.verdict = Box::default();
-            key.has_receipt = false;
-            key.options.oldest_id = None;
-            key.options.awaits_holders |= awaits_holders;
+            key.begin_attempt();
+            key.flags.awaits_holders |= awaits_holders;
             key.plan_cache(context, fills_cache);
         }
         for update in &self.updates {
             let Some(id) = update.id else { continue };
             let position =
                 self.position_of(&update.command.keys[id.key]).expect("a group has the keys that its updates name");
-            let oldest = self.keys[position].options.oldest_id.get_or_insert(id.version.hlc());
+            let oldest = self.keys[position].extras.get_or_insert_default().oldest_id.get_or_insert(id.version.hlc());
             *oldest = id.version.hlc().min(*oldest);
         }
     }
@@ -296,14 +295,14 @@ impl Proposal {
             let position = self.position_of(name).expect("a group has the keys that its updates name");
             let key = &mut self.keys[position];
             key.rewrite = Rewrite::Always;
-            key.options.needs_value = true;
+            key.flags.needs_value = true;
         }
     }
 
     /// The key at this position: its slot, its name, and how it is to be prepared.
     pub(super) fn key_at(&self, position: usize) -> (Slot, &Bytes, PrepareOptions) {
         let key = &self.keys[position];
-        (key.slot, &key.name, key.options)
+        (key.slot, &key.name, key.prepare_options())
     }
 
     /// What the replicas have to note before they promise, if the current attempt is a transaction.
@@ -317,14 +316,7 @@ impl Proposal {
             self.complete_together(&completion.into());
             return true;
         };
-
-        let key = &mut self.keys[key];
-        if let Completion::Prepared(prepared) = &completion {
-            key.base = prepared.base();
-        }
-        key.state = KeyState::from(completion);
-        // The tentative prepare was in vain.
-        key.options.force |= matches!(key.state, KeyState::Unstable { .. });
+        self.keys[key].complete(completion);
         self.awaited -= 1;
         self.awaited == 0
     }
@@ -409,9 +401,7 @@ impl Proposal {
         let is_transaction = self.transaction().is_some() && !is_on(Mutation::ReadKeyMayBeNewer);
         if let Some(key) = self.keys.iter_mut().find(|key| key.is_above_ballot(needed, is_transaction)) {
             self.attempts.note_overtaken();
-            if let KeyState::Seen { prepared, .. } = &key.state {
-                key.state = KeyState::Conflict(prepared.base());
-            }
+            key.state = KeyState::Conflict(key.shown);
             return false;
         }
         if self.settles() && self.may_show_part(&context.cluster, needed) {
@@ -426,8 +416,8 @@ impl Proposal {
             return false;
         }
         if let Some(key) = self.keys.iter_mut().find(|key| key.lacks_value(needed)) {
-            key.options.needs_value = true;
-            key.state = KeyState::Unstable { contested: None };
+            key.flags.needs_value = true;
+            key.state = KeyState::Unstable;
             return false;
         }
         true
@@ -455,11 +445,14 @@ impl Proposal {
             };
             ballot = prepared.ballot;
             if !key.must_be_written(prepared, needed) {
-                key.version = prepared.base();
+                key.result = KeyResult::AsShown;
                 key.state = KeyState::Done;
                 continue;
             }
-            key.version = ballot;
+            key.result = KeyResult::Written;
+            if let Kind::Separate = self.kind {
+                key.extras.get_or_insert_default().ballot = ballot;
+            }
             // The entry of the commit record has the keys with receipts.
             if has_parts && !key.is_commit_record() && !key.has_receipt && (!settles || key.is_settled_alone) {
                 continue;
@@ -491,7 +484,7 @@ impl Proposal {
         }
         let ballot = writes[0].1.ballot;
         let written = writes.iter().map(|&(position, _)| &self.keys[position]);
-        let read = self.keys.iter().filter(|key| key.has_receipt && key.version != ballot);
+        let read = self.keys.iter().filter(|key| key.has_receipt && !key.is_written());
         let computed = if self.phase == Phase::Writing { self.computation.latest.as_ref() } else { None };
         let receipts =
             computed.into_iter().flat_map(|computed| receipts(&self.updates, computed)).map(|(_, receipt)| receipt);
@@ -536,7 +529,7 @@ impl Proposal {
 
     /// The entries with the verdicts on the keys that the settling attempt under `ballot` does not write.
     pub(super) fn entries_of_unwritten(&self, ballot: Version) -> Vec<Bytes> {
-        let unwritten: Vec<_> = self.keys.iter().filter(|key| key.version != ballot).collect();
+        let unwritten: Vec<_> = self.keys.iter().filter(|key| !key.is_written()).collect();
         let parts = unwritten.chunks(self.proof.keys_at_once());
         parts.map(|keys| self.proof.entry(ballot, keys.iter().copied(), std::iter::empty()).into()).collect()
     }

@@ -96,9 +96,10 @@ impl Proof {
         let mut in_parts = Vec::new();
         for key in keys {
             let KeyState::Seen { prepared, .. } = &key.state else { continue };
-            let &ProposalKey { slot, ref name, base, .. } = key;
+            let &ProposalKey { slot, ref name, .. } = key;
+            let base = key.base();
             review.ballot = review.ballot.max(prepared.ballot);
-            let is_rare = prepared.holder_count() < needed && base == prepared.base();
+            let is_rare = prepared.holder_count() < needed && base == key.shown;
             if self.is_in_part_entry(key)
                 && key.must_be_written(prepared, needed)
                 && !is_on(Mutation::PartsLeaveNoEntries)
@@ -129,7 +130,7 @@ impl Proof {
             }
         }
         for part in in_parts.chunks(review.keys_at_once) {
-            let keys = part.iter().map(|key| KeyUse::written(&key.name, key.base)).collect();
+            let keys = part.iter().map(|key| KeyUse::written(&key.name, key.base())).collect();
             review.entries.push(Entry { ballot: review.ballot, keys, ..Entry::default() }.to_vec().into());
         }
         let is_empty = review.keys.is_empty() && review.marks.is_empty() && review.slots.is_empty();
@@ -155,7 +156,7 @@ impl Proof {
     ) {
         let (Some(since), true) = (verdict_since(updates, settles), self.is_recorded) else { return };
         let entries: Vec<Entry<'_>> = found.entries.iter().filter_map(|bytes| Entry::decode(bytes)).collect();
-        let history = History::new(keys.iter().map(|key| (&key.name[..], key.base)), &entries, found.forgotten);
+        let history = History::new(keys.iter().map(|key| (&key.name[..], key.base())), &entries, found.forgotten);
         for doubt in doubts(updates) {
             let decision = match history.fate(&keys[0].name, doubt) {
                 Fate::Done(entry, reply) => self.replay(entry, reply),
@@ -168,7 +169,7 @@ impl Proof {
         self.publications.sort();
         let verdicts: Vec<_> = keys.iter().map(|key| history.verdict(&key.name, since)).collect();
         for (key, verdict) in keys.iter_mut().zip(verdicts) {
-            key.verdict = verdict.into();
+            key.extras.get_or_insert_default().verdict = verdict.into();
         }
     }
 
@@ -207,9 +208,9 @@ impl Proof {
     ) -> Vec<u8> {
         let used = |key: &'a ProposalKey| KeyUse {
             name: &key.name,
-            base: key.base,
-            is_written: key.version == ballot,
-            verdict: Verdict(&key.verdict),
+            base: key.base(),
+            is_written: key.is_written(),
+            verdict: Verdict(key.extra(|extras| &extras.verdict[..])),
         };
         let keys: SmallVec<_> = keys.filter(|key| self.is_recorded && !self.is_in_part_entry(key)).map(used).collect();
         if keys.is_empty() {

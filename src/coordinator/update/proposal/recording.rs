@@ -12,12 +12,14 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use triomphe::Arc;
 
 use super::{Effect, KeyState, Proposal, ProposalKey, Purpose, Rewrite, Settlement, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::TransactionError;
 use crate::coordinator::update::commit_record::{self, RecordedWrite, WRITE_OVERHEAD_BYTES};
-use crate::coordinator::update::key_write::{KeyContent, delta_of};
+use crate::coordinator::update::content::KeyContent;
+use crate::coordinator::update::key_write::delta_of;
 use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
 use crate::coordinator::update::result::refused;
 use crate::mutation::{Mutation, is_on};
@@ -60,7 +62,7 @@ impl Proposal {
             _ => false,
         };
         let Some(first) = self.keys.iter().position(has_rare_base) else { return false };
-        self.keys[first].options.awaits_holders = true;
+        self.keys[first].flags.awaits_holders = true;
         for (_, key) in self.keys.iter_mut().enumerate().filter(|(position, _)| *position != first) {
             key.state = KeyState::Done;
         }
@@ -95,11 +97,11 @@ impl Proposal {
         let now = context.now.wall;
         let deltas: Vec<_> = written
             .clone()
-            .map(|(_, prepared, content)| recorded_delta(prepared, content, now).map(Box::new))
+            .map(|(_, prepared, content)| recorded_delta(prepared, &content.get(), now).map(Box::new))
             .collect();
-        let sizes = written.clone().zip(&deltas).map(|((key, _, (value, _)), delta)| match delta {
+        let sizes = written.clone().zip(&deltas).map(|((key, _, content), delta)| match delta {
             Some(delta) => key.name.len() + delta.bytes.len(),
-            None => key.name.len() + value.as_ref().map_or(0, |value| value.as_ref().byte_len()),
+            None => key.name.len() + content.byte_len(),
         });
         let bytes = sizes.sum::<usize>() + deltas.len() * WRITE_OVERHEAD_BYTES;
         let bytes_max = context.cluster.limits.bytes_max.load(Ordering::Relaxed);
@@ -119,21 +121,27 @@ impl Proposal {
             return false;
         }
         let mut record = Vec::with_capacity(bytes);
-        for ((key, prepared, (value, expires_at)), delta) in written.zip(deltas) {
-            let payload = delta.map(|delta| *delta).or_else(|| value.as_ref().map(Payload::of));
-            let body = match &payload {
-                None => Body::Tombstone,
-                Some(Payload { format: Format::Delta, bytes }) => Body::Delta { base: prepared.base(), delta: bytes },
-                Some(Payload { format: Format::String, bytes }) => Body::String(bytes),
-                Some(Payload { bytes, .. }) => Body::Collection(bytes),
+        for ((key, prepared, content), delta) in written.zip(deltas) {
+            let (value, expires_at) = &*content.get();
+            let encoded;
+            let body = match (&delta, value) {
+                (Some(delta), _) => Body::Delta { base: key.shown, delta: &delta.bytes },
+                (None, None) => Body::Tombstone,
+                (None, Some(Value::String(bytes))) => Body::String(bytes),
+                (None, Some(value)) => {
+                    encoded = Payload::of(value);
+                    if encoded.format == Format::String {
+                        Body::String(&encoded.bytes)
+                    } else {
+                        Body::Collection(&encoded.bytes)
+                    }
+                }
             };
             RecordedWrite { key: &key.name, ballot: prepared.ballot, expires_at: *expires_at, body }
                 .encode(&mut record);
         }
-        if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, .. } = &mut self.keys[place] {
-            *content = (Some(record.into()), None);
-            *is_changed = true;
-        }
+        self.keys[place].set_content((Some(record.into()), None).into());
+        self.keys[place].is_changed = true;
         true
     }
 }
@@ -145,7 +153,9 @@ impl Settlement {
         let records = keys.iter().filter(|key| key.is_commit_record() && !is_on(Mutation::CommitRecordIsIgnored));
         let records: Vec<(Bytes, Bytes)> = records
             .filter_map(|key| match &key.state {
-                KeyState::Seen { content: (Some(value), _), .. } => Some((key.name.clone(), Payload::of(value).bytes)),
+                KeyState::Seen { content, .. } => {
+                    Some((key.name.clone(), Payload::of(content.get().0.as_ref()?).bytes))
+                }
                 _ => None,
             })
             .collect();
@@ -184,16 +194,18 @@ impl ProposalKey {
     /// Gives the key a recorded write, unless it has something newer. False if the replicas have to be asked for the base.
     fn apply_recorded(&mut self, write: &RecordedWrite<'_>) -> bool {
         let KeyState::Seen { prepared, content } = &mut self.state else { return true };
-        let shown = prepared.base();
-        self.base = self.base.max(write.ballot);
+        let shown = self.shown;
+        let extras = self.extras.get_or_insert_default();
+        extras.recorded = extras.recorded.max(write.ballot);
         let base = match write.base() {
             _ if shown >= write.ballot => return true,
             Some(base) if shown > base && !is_on(Mutation::RecordedDeltaOnAnyBase) => {
-                if self.options.wanted != Some(base) {
-                    self.options.wanted = Some(base);
-                    self.options.needs_tree = true;
+                if extras.wanted != Some(base) {
+                    extras.wanted = Some(base);
+                    self.flags.needs_tree = true;
                     return false;
                 }
+                let prepared = Arc::make_mut(prepared);
                 let Some(found) = prepared.wanted.take() else {
                     tracing::error!(
                         "no replica has the value that a transaction has changed, so it takes effect in part"
@@ -207,17 +219,20 @@ impl ProposalKey {
             }
             Some(base) if shown < base => {
                 // Without a value, the key was flushed or evicted.
-                if content.0.is_some() {
+                if content.value().is_some() {
                     tracing::error!(
                         "no replica has the value that a transaction has changed, so it takes effect in part"
                     );
                 }
                 return true;
             }
-            _ => content.0.clone(),
+            _ => content.clone().into_owned().0,
         };
         match write.content(base.as_ref()) {
-            Ok(recorded) => (*content, self.is_changed) = (recorded, true),
+            Ok(recorded) => {
+                self.set_content(recorded.into());
+                self.is_changed = true;
+            }
             Err(error) => {
                 tracing::error!(%error, "a commit record is damaged, so its transaction may take effect in part");
             }

@@ -182,7 +182,7 @@ impl Player {
 
     fn show_keys(&self, positions: impl Iterator<Item = usize>) -> String {
         let keys = positions.map(|position| self.proposal.key_at(position));
-        join(keys.map(|(_, name, options)| show_key(name) + if options.force { "!" } else { "" }))
+        join(keys.map(|(_, name, options)| show_key(name) + if options.flags.force { "!" } else { "" }))
     }
 
     /// Takes one line of input.
@@ -195,7 +195,7 @@ impl Player {
         } else if let Some((mut parts, part)) = self.parts.take() {
             let unconfirmed = input.strip_suffix("; not confirmed");
             let completions = self.parse_prepares(unconfirmed.unwrap_or(input), part.positions.iter().copied());
-            parts.prepared(&mut self.proposal, &part, completions);
+            self.step(|proposal, context| parts.prepared(proposal, &part, completions, context));
             parts.noted(&mut self.proposal, &part, unconfirmed.map_or(Ok(Vec::new()), |_| Err(self.ballot)));
             self.send_part(parts);
         } else if self.writes.is_empty() {
@@ -363,7 +363,7 @@ fn run(update: &Update, workspace: &mut Workspace) -> Output {
             workspace.apply(position, Change::Expire(None), &mut output);
             continue;
         };
-        let mut number: u64 = match workspace.get(key).unwrap().map(|current| current.value) {
+        let mut number: u64 = match workspace.get(key).unwrap().current(workspace.now).map(|current| current.value) {
             Some(ValueRef::String(digits)) => text(digits).parse().unwrap(),
             _ => 0,
         };

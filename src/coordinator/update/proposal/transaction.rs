@@ -11,7 +11,7 @@ use super::{Effect, KeyState, Kind, PeerState, Phase, Proposal, ProposalKey, Pur
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::commit_record;
-use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
+use crate::coordinator::update::prepare::{PrepareFlags, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{QuorumError, Traits};
 use crate::mutation::{Mutation, is_on};
@@ -162,9 +162,9 @@ impl Proposal {
         names.retain(|name| self.position_of(name).is_none());
         names.sort_unstable();
         names.dedup();
-        let PrepareOptions { force, needs_value, .. } = self.keys[0].options;
-        let options = PrepareOptions { force, needs_value, ..PrepareOptions::TENTATIVE };
-        insert_keys(&mut self.keys, names, options);
+        let PrepareFlags { force, needs_value, .. } = self.keys[0].flags;
+        let flags = PrepareFlags { force, needs_value, ..PrepareFlags::TENTATIVE };
+        insert_keys(&mut self.keys, names, flags);
     }
 
     /// Ends the attempt if its writes are accepted together, but too few replicas are known to have promised them all. Each
@@ -185,8 +185,8 @@ impl Proposal {
                 < context.cluster.request_timeout() / COMMON_PROMISES_DIVISOR;
         if must_wait {
             for key in &mut self.keys {
-                key.state = KeyState::Unstable { contested: Some(ballot) };
-                key.options.force = true;
+                key.state = KeyState::Contested(ballot);
+                key.flags.force = true;
             }
         }
         must_wait
@@ -247,7 +247,7 @@ impl Proposal {
         let ballot = self.kind.ballot()?;
         let transaction = Arc::clone(self.transaction()?);
         let plain_keys = self.keys.iter().filter(|key| !key.is_commit_record()).map(|key| key.name.clone());
-        let is_undecided = |key: &ProposalKey| matches!(key.state, KeyState::Failed(QuorumError::Indeterminate { .. }));
+        let is_undecided = |key: &ProposalKey| matches!(&key.state, KeyState::Failed(error) if matches!(**error, QuorumError::Indeterminate { .. }));
         let has_settled = self.settles() && self.is_done();
         match self.keys.iter().any(is_undecided) && !is_on(Mutation::IntentIsForgotten) {
             // The replicas ask again after a while. At once, it would most likely fail in the same way.
@@ -268,12 +268,6 @@ impl Proposal {
         let together = self.keys.iter().filter(|key| !key.is_commit_record() && !key.is_settled_alone);
         let groups = cluster.group_by_replicas(together, |key| key.slot);
         groups.iter().any(|keys| may_be_part_of_transaction(keys, cluster, needed))
-    }
-}
-
-impl ProposalKey {
-    pub(super) fn is_commit_record(&self) -> bool {
-        is_commit_record(&self.name)
     }
 }
 
