@@ -27,6 +27,9 @@ const PAGE_BYTES: usize = 1 << 20;
 /// An entry with a short key and a short reply needs no allocation of its own.
 const INLINE_BYTES: usize = 128;
 
+/// Up to so many rows of one ballot are looked at one by one, which is quicker than a search.
+const SCANNED_ROWS_MAX: usize = 64;
+
 /// The states of an entry. One that was shown cannot be withdrawn, and one that was withdrawn is not shown.
 const UNSEEN: u8 = 0;
 const SHOWN: u8 = 1;
@@ -155,6 +158,15 @@ impl Ledger {
         if entry.ballot.hlc() <= self.forgotten() {
             return;
         }
+        // Each copy of one of its keys brings it again. The row of the last key is the last to be added.
+        if let [first, .., last] = &entry.keys[..]
+            && was_shown
+        {
+            let show = |row: &Row| row.entry.bytes[..] == *bytes && row.entry.enter(SHOWN);
+            if [last, first].iter().all(|key| self.with_attempt(hash(key.name), entry.ballot, show) == Some(true)) {
+                return;
+            }
+        }
         let state = AtomicU8::new(if was_shown { SHOWN } else { UNSEEN });
         let is_too_long = bytes.len() > INLINE_BYTES.max(self.bytes_max.load(Ordering::Relaxed) / ENTRY_DIVISOR);
         let bytes = if is_too_long { entry.without_replies().to_vec().into() } else { SmallVec::from_slice(bytes) };
@@ -206,14 +218,13 @@ impl Ledger {
     pub(in crate::store) fn show(&self, hash: u64, since: Version, shown: &mut ShownEntries) {
         let shard = self.shard(hash).lock();
         let mut end = shard.len();
-        while let Some(row) = end.checked_sub(1).map(|last| &shard[last]).filter(|row| row.entry.ballot >= since) {
+        while let Some(row) = end.checked_sub(1).map(|last| &shard[last]).filter(|row| row.time >= since.hlc()) {
             end -= 1;
-            let ballot = row.entry.ballot;
-            if row.hash == hash {
+            if row.hash == hash && row.entry.ballot >= since {
                 shown.add(&row.entry);
-            } else if end > 0 && shard[end - 1].entry.ballot == ballot {
+            } else if row.hash != hash && end >= SCANNED_ROWS_MAX && shard[end - SCANNED_ROWS_MAX].time == row.time {
                 // A large transaction has thousands of rows here.
-                let last_wanted = (ballot, (row.hash > hash).then_some(hash));
+                let last_wanted = (row.entry.ballot, (row.hash > hash).then_some(hash));
                 end = shard.partition_point(|row| (row.entry.ballot, Some(row.hash)) <= last_wanted);
             }
         }
@@ -308,13 +319,13 @@ mod tests {
     #[test]
     fn each_key_of_an_entry_finds_it_and_no_other_key_does() {
         let ledger = Ledger::new();
-        let names: Vec<u8> = (0..40).collect();
+        let names: Vec<u8> = (0..250).collect();
         for step in 1..=5 {
             let keys = names.chunks(1).step_by(step).map(|name| KeyUse::written(name, at(0))).collect();
             let entry = Entry { ballot: at(step as u64), keys, ..Entry::default() };
             ledger.insert(&entry, &entry.to_vec(), false, |name| name[0].into());
         }
-        for hash in 0..40 {
+        for hash in 0..250 {
             let mut shown = ShownEntries::default();
             ledger.show(hash, at(2), &mut shown);
             assert_eq!(shown.entries.len(), (2..=5).filter(|&step| hash.is_multiple_of(step)).count(), "{hash}");
