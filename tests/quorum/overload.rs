@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv::peer::TransactionRequest;
+
 use super::*;
 use crate::support::cluster::index;
 
@@ -121,4 +123,65 @@ async fn a_read_that_writes_the_keys_of_a_transaction_back_sends_its_entry_once(
     assert!(keys.iter().all(|key| cluster.value_at(2, key).is_some()));
     let sent_bytes = *sent_bytes.lock().unwrap();
     assert!(sent_bytes < 300 * keys.len(), "{sent_bytes}");
+}
+
+/// The keys of the transactions of node 0 that settle others, or that do not.
+fn keys_in_flight(cluster: &TestCluster, settles: bool) -> usize {
+    let intents = cluster.node(0).replica().store.undecided_transactions();
+    intents
+        .iter()
+        .filter(|intent| intent.0.node() == index(0) && intent.1 == settles)
+        .map(|(.., keys)| keys.len())
+        .sum()
+}
+
+/// The throttle takes each for a small request, and would let them all begin.
+#[tokio::test(start_paused = true)]
+async fn scripts_that_find_many_keys_take_turns_and_a_single_command_passes_them() {
+    for setup in [three(), three().with_two_rounds(), Setup::new(5, (3, 2, 1))] {
+        let cluster = setup.start().await;
+        delay_all(&cluster, 5);
+        let tag = cluster.key_on(&[0, 1, 2]);
+        let call = |client| {
+            let cluster = Arc::clone(&cluster);
+            let script = "local sum = 0 for i = 1, 400 do sum = sum + redis.call('INCR', ARGV[1] .. i) end return sum";
+            let command = format!("EVAL \"{script}\" 1 {{{tag}}}{client} c{client}:");
+            tokio::spawn(async move { cluster.call(0, &command).await })
+        };
+        let clients: Vec<_> = (0..50).map(call).collect();
+        cluster.sleep_ms(1).await;
+        assert_eq!(cluster.call(0, "INCR counter").await, ClientReply::value(":1"));
+        assert!(throttled_clients(&cluster).await > 0);
+        while !clients.iter().all(tokio::task::JoinHandle::is_finished) {
+            assert!(keys_in_flight(&cluster, false) < 3000);
+            cluster.sleep_ms(3).await;
+        }
+        for client in clients {
+            assert_eq!(client.await.unwrap(), ClientReply::value(":400"));
+        }
+        assert_eq!(throttled_clients(&cluster).await, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_transactions_of_many_keys_are_settled_a_few_at_a_time() {
+    let cluster = three().start().await;
+    delay_all(&cluster, 5);
+    for transaction in 0..20 {
+        let ballot = cluster.next_version(2);
+        let names: Vec<String> = (0..400).map(|key| format!("{transaction}:{key}")).collect();
+        for node in [0, 1] {
+            let keys = names.iter().map(String::as_bytes).collect();
+            cluster.deliver(
+                2,
+                node,
+                PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys }),
+            );
+        }
+    }
+    let is_settled = |cluster: &TestCluster| {
+        assert!(keys_in_flight(cluster, true) <= 1200);
+        cluster.indices().all(|node| !cluster.node(node).replica().store.has_intents())
+    };
+    cluster.wait_until("no intent is left", is_settled).await;
 }

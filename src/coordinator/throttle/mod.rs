@@ -52,6 +52,9 @@ pub(crate) struct Ticket<'a> {
     charge: Charge,
 }
 
+/// Counts work as waiting until it is dropped.
+pub(crate) struct Wait<'a>(&'a Throttle);
+
 impl Throttle {
     pub(super) fn new(request_timeout: Duration) -> Self {
         let state = State {
@@ -101,11 +104,21 @@ impl Throttle {
         Ticket { throttle: self, charge }
     }
 
-    fn enqueue(&self, cost: Cost) -> oneshot::Receiver<Charge> {
-        let (sender, receiver) = oneshot::channel();
+    /// Counts work that waits for another limit of overload.
+    pub(crate) fn count_wait(&self) -> Wait<'_> {
+        self.begin_wait();
+        Wait(self)
+    }
+
+    fn begin_wait(&self) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         self.waits.fetch_add(1, Ordering::Relaxed);
         self.has_load.notify_one();
+    }
+
+    fn enqueue(&self, cost: Cost) -> oneshot::Receiver<Charge> {
+        let (sender, receiver) = oneshot::channel();
+        self.begin_wait();
         let window = &mut self.state.lock().windows[cost.class()];
         window.wait(cost, sender);
         self.wake(window);
@@ -143,6 +156,12 @@ impl Throttle {
             // The session may have ended.
             let _ = waiter.send(charge);
         }
+    }
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

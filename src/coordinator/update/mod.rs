@@ -38,6 +38,7 @@ mod driver;
 mod executor;
 mod forward;
 mod forwarding;
+mod key_limit;
 mod key_set;
 pub(super) mod key_write;
 mod local;
@@ -84,6 +85,7 @@ use crate::ring::NodeNumber;
 use crate::version::Version;
 use assigner::Assigner;
 use batch_results::{BatchResults, Resolution};
+use key_limit::{KeyLimit, Turn};
 use one_round::MissedKeys;
 use queue::{KeyQueues, UpdateGroup};
 use queued_update::{QueuedUpdate, ReplyTo};
@@ -116,7 +118,10 @@ pub struct UpdateEngine {
     missed_keys: MissedKeys,
     recent_proposers: RecentProposers,
     settling: Settling,
-
+    /// For groups with open updates, for slow updates, and for settling. None of them waits for the others.
+    open_keys: Arc<KeyLimit>,
+    slow_keys: Arc<KeyLimit>,
+    settled_keys: Arc<KeyLimit>,
     /// Replies to peers that wait for the disk, and have no task yet.
     held: Mutex<Vec<(ReplyHold, NodeNumber, Vec<UpdateReply>)>>,
 }
@@ -127,6 +132,9 @@ impl UpdateEngine {
     pub fn new(coordinator: Arc<ConsistentHashingKvStore>, executor: Arc<dyn Executor>) -> Self {
         Self {
             replica: Arc::clone(&coordinator.replica),
+            open_keys: Arc::default(),
+            slow_keys: Arc::default(),
+            settled_keys: Arc::default(),
             coordinator,
             executor,
             for_two_rounds: Mutex::default(),
@@ -205,6 +213,12 @@ impl UpdateEngine {
         self.queues.submit(own);
         one_round::schedule(self);
         others
+    }
+
+    /// Waits until groups with open updates may be computed.
+    async fn wait_for_open_keys(&self, turn: Option<Turn>) -> Turn {
+        let _throttled = self.coordinator.throttle.count_wait();
+        self.open_keys.wait(turn).await
     }
 
     /// As [`Self::update`], for a single one.

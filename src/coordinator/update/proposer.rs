@@ -30,16 +30,21 @@ use crate::version::Version;
 /// The most keys that the updates of a group name.
 const GROUP_KEYS_MAX: usize = 1024;
 
+/// How many single keys are refreshed at a time. A replica that is behind may refuse thousands of copies in a second.
+const REFRESHES_MAX: usize = 64;
+
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
-
+    let refreshes = Arc::new(());
     loop {
         let forwarded = engine.replica.forwarded.drain();
-        let to_refresh = engine.replica.forwarded.drain_refreshes(engine.settling.room());
+        let running = Arc::strong_count(&refreshes) - 1;
+        let [single, several] =
+            engine.replica.forwarded.drain_refreshes(REFRESHES_MAX - running, engine.settling.room());
         engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
-        let (single, several): (Vec<_>, Vec<_>) = to_refresh.into_iter().partition(|keys| keys.len() == 1);
-        engine.queues.submit(single.into_iter().map(refresh).collect());
+        let counted = |keys| QueuedUpdate { refresh: Some(Arc::clone(&refreshes)), ..refresh(keys) };
+        engine.queues.submit(single.into_iter().map(counted).collect());
         let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
         if allows_one_round(&engine.replica) {
             one_round::schedule(&engine);
@@ -56,7 +61,19 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             }
         }
         let started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
-        let (at_once, later) = retries.take().into_iter().partition(|proposal| proposal.pause().is_zero());
+        let mut queued = retries.take();
+        for mut proposal in
+            queued.extract_if(.., |proposal| proposal.needs_admission() && !engine.open_keys.admits(None))
+        {
+            let (engine, retries) = (Arc::clone(&engine), retries.clone());
+            tasks.spawn(task::boxed(async move {
+                let began = Instant::now();
+                let turn = engine.wait_for_open_keys(None).await;
+                proposal.extend_deadline(began.elapsed());
+                Box::pin(engine.run_round(vec![proposal], &retries, Some(turn))).await;
+            }));
+        }
+        let (at_once, later) = queued.into_iter().partition(|proposal| proposal.pause().is_zero());
         for proposals in [started, at_once, later] {
             let mut proposals: Vec<Proposal> = proposals;
             for mut proposal in proposals.extract_if(.., |proposal| proposal.has_values_to_fetch()) {
@@ -71,7 +88,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             }
             if !proposals.is_empty() {
                 let (engine, retries) = (Arc::clone(&engine), retries.clone());
-                tasks.spawn(async move { engine.run_round(proposals, &retries).await });
+                tasks.spawn(async move { engine.run_round(proposals, &retries, None).await });
             }
         }
         for (key, repair) in engine.replica.forwarded.begin_repairs() {
@@ -198,11 +215,13 @@ impl UpdateEngine {
                 return self.settling.end(&keys);
             }
         }
+        let _turn = self.settled_keys.wait(None).await;
         // An attempt that cannot succeed would only interrupt a node that reaches more replicas.
         if self.keys_to_leave_out(&keys).is_none() {
             return self.settling.end(&keys);
         }
-        let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)] };
+        let charge = Some(self.settled_keys.charge(keys.len()));
+        let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)], charge };
         retries.push(self, Proposal::new(group, self.replica.config.request_timeout(), Instant::now()));
     }
 

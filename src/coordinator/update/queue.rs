@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::key_limit::KeyCharge;
 use super::key_set::KeySet;
 use super::queued_update::{Company, QueuedUpdate};
 use super::{Action, Keys};
@@ -34,6 +35,8 @@ pub(super) struct UpdateGroup {
     /// Sorted, without duplicates.
     pub(super) keys: Keys,
     pub(super) updates: SmallVec<[QueuedUpdate; 1]>,
+    /// Set once a limit of keys has let it begin.
+    pub(super) charge: Option<KeyCharge>,
 }
 
 /// The updates that wait for each key.
@@ -408,7 +411,7 @@ impl Pass {
 
     #[inline]
     fn add_group(&mut self, update: QueuedUpdate, keys: Keys, load: Load) {
-        self.groups.push(UpdateGroup { keys, updates: SmallVec::from_buf([update]) });
+        self.groups.push(UpdateGroup { keys, updates: SmallVec::from_buf([update]), charge: None });
         self.forming.push(Forming { merged_into: None, load });
     }
 

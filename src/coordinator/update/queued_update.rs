@@ -27,6 +27,9 @@ pub(super) struct QueuedUpdate {
     pub(super) listings: KeyListings,
     /// Orders the updates that have a key in common.
     pub(super) ticket: i64,
+    /// Counts it among the refreshes that are under way, if it is one.
+    #[expect(dead_code, reason = "it counts until it is dropped")]
+    pub(super) refresh: Option<Arc<()>>,
 }
 
 /// Whether an update may be in a group with others.
@@ -57,6 +60,7 @@ impl QueuedUpdate {
             company: Company::Any,
             listings: KeyListings::default(),
             ticket: 0,
+            refresh: None,
         }
     }
 

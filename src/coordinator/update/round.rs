@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::assigner::Assigner;
 use super::distributed::DistributedWrites;
 use super::driver;
+use super::key_limit::{KeyCharge, Turn};
 use super::message_order::{may_overtake, wait_for_messages};
 use super::parts::LargeAttempt;
 use super::proposal::{KeyVersions, Next, Proposal};
@@ -96,7 +97,7 @@ struct KeyBatch<'a> {
 impl UpdateEngine {
     /// Carries out proposals whose keys no other uses, and answers each when it is done. Those that have to start again
     /// are queued.
-    pub(super) async fn run_round(&self, proposals: Vec<Proposal>, retries: &Retries) {
+    pub(super) async fn run_round(&self, proposals: Vec<Proposal>, retries: &Retries, turn: Option<Turn>) {
         let pause = proposals.iter().map(Proposal::pause).max().unwrap_or_default();
         if !pause.is_zero() {
             sleep(pause).await;
@@ -119,7 +120,9 @@ impl UpdateEngine {
             keys_in_cleanup: VecMap::new(),
         };
         let began = Instant::now();
-        round.begin_attempts();
+        round.begin_attempts(turn.as_ref());
+        drop(turn);
+        let _charge = round.wait_for_slow_keys().await;
         if round.proposals.iter().flatten().any(Proposal::is_large) {
             Box::pin(round.prepare_large()).await;
         }
@@ -135,6 +138,15 @@ impl UpdateEngine {
 }
 
 impl Round<'_> {
+    /// Lets a slow update, which has a round of its own, wait until its keys have room.
+    async fn wait_for_slow_keys(&mut self) -> Option<KeyCharge> {
+        let proposal = self.proposals.first_mut()?.as_mut().filter(|proposal| proposal.slow_keys() > 0)?;
+        let began = Instant::now();
+        let _turn = self.engine.slow_keys.wait(None).await;
+        proposal.extend_deadline(began.elapsed());
+        Some(self.engine.slow_keys.charge(proposal.slow_keys()))
+    }
+
     /// Prepares the keys of large transactions, part by part. Such a one has a thread, and so a round, of its own.
     async fn prepare_large(&mut self) {
         for (place, proposal) in self.proposals.iter_mut().enumerate() {
@@ -162,9 +174,18 @@ impl Round<'_> {
         }
     }
 
-    /// Finds the keys of each proposal, and begins its attempt. One that turns out slow, or has no update left, leaves the round.
-    fn begin_attempts(&mut self) {
-        let leaves = |proposal: &mut Proposal| !driver::step(self.engine, |context| proposal.find_keys(context));
+    /// Finds the keys of each proposal, and begins its attempt. One leaves the round if it has to wait for its turn, turns out slow,
+    /// or has no update left.
+    fn begin_attempts(&mut self, turn: Option<&Turn>) {
+        let limit = &self.engine.open_keys;
+        let leaves = |proposal: &mut Proposal| {
+            if proposal.needs_admission() && turn.is_none() && !limit.admits(None) {
+                return true;
+            }
+            let has_keys = driver::step(self.engine, |context| proposal.find_keys(context));
+            proposal.charge_keys(limit);
+            !has_keys
+        };
         for proposal in self.proposals.iter_mut().filter_map(|slot| slot.take_if(leaves)) {
             let settles = proposal.settles();
             match proposal.is_empty() {

@@ -27,7 +27,7 @@ pub(super) async fn propose(engine: Arc<UpdateEngine>, proposal: Proposal, retri
             tokio::select! {
                 biased;
                 _ = dropped => {}
-                () = engine.run_round(vec![proposal], &retries) => {}
+                () = engine.run_round(vec![proposal], &retries, None) => {}
             }
         });
     })

@@ -25,7 +25,7 @@ const WAITING_MAX: usize = 1 << 16;
 const WAITING_BYTES_MAX: usize = 256 << 20;
 /// Ids that are remembered, so that an update that arrives twice runs once.
 const SEEN_MAX: usize = 1 << 16;
-/// Keys that can wait for a refresh. Others come again when replicas compare.
+/// Keys that can wait for a refresh, and as many transactions. Others come again when replicas compare.
 const REFRESHES_MAX: usize = 1024;
 /// Keys that can wait for a repair. Others come again with their next delta.
 const REPAIRS_MAX: usize = 4096;
@@ -97,9 +97,10 @@ struct AnnouncedStop {
 /// Updates that peers have forwarded here, and those that this node has forwarded.
 pub struct ForwardedUpdates {
     incoming: Mutex<IncomingUpdates>,
-    /// Keys that have to be written again: one of which this node has refused a copy, or all keys of a transaction that
-    /// its proposer has left. Sorted, since the simulation relies on the same order in every run.
+    /// Single keys that have to be written again, as this node has refused a copy. Sorted, since the simulation relies on the same order in every run.
     needs_refresh: Mutex<BTreeSet<Vec<Bytes>>>,
+    /// The same for all keys of a transaction that its proposer has left.
+    needs_settling: Mutex<BTreeSet<Vec<Bytes>>>,
     /// `None` for a repair that is under way.
     needs_repair: Mutex<BTreeMap<Bytes, Option<Repair>>>,
     /// Notified when there is something to drain.
@@ -118,6 +119,7 @@ impl ForwardedUpdates {
         Self {
             incoming: Mutex::default(),
             needs_refresh: Mutex::default(),
+            needs_settling: Mutex::default(),
             needs_repair: Mutex::default(),
             arrived: Notify::new(),
             pending: Mutex::default(),
@@ -183,16 +185,18 @@ impl ForwardedUpdates {
     pub(crate) fn refresh(&self, mut keys: Vec<Bytes>) {
         keys.sort_unstable();
         keys.dedup();
-        let mut needs_refresh = self.needs_refresh.lock();
-        if needs_refresh.len() < REFRESHES_MAX && needs_refresh.insert(keys) {
+        let mut waiting = if keys.len() == 1 { self.needs_refresh.lock() } else { self.needs_settling.lock() };
+        if waiting.len() < REFRESHES_MAX && waiting.insert(keys) {
             self.arrived.notify_one();
         }
     }
 
-    /// Takes the next so many at most.
-    pub(crate) fn drain_refreshes(&self, count: usize) -> Vec<Vec<Bytes>> {
-        let mut needs_refresh = self.needs_refresh.lock();
-        std::iter::from_fn(|| needs_refresh.pop_first()).take(count).collect()
+    /// Takes the next so many single keys and so many transactions at most.
+    pub(crate) fn drain_refreshes(&self, keys: usize, transactions: usize) -> [Vec<Vec<Bytes>>; 2] {
+        [(&self.needs_refresh, keys), (&self.needs_settling, transactions)].map(|(waiting, count)| {
+            let mut waiting = waiting.lock();
+            std::iter::from_fn(|| waiting.pop_first()).take(count).collect()
+        })
     }
 
     /// Has this node's coordinator repair a key, unless that is under way.

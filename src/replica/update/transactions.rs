@@ -279,12 +279,12 @@ impl Replica {
         self.store.large_intents().is_settled_elsewhere(keys, self.number, is_abandoned)
     }
 
-    /// Has all transactions settled that their proposers have left.
+    /// Has transactions settled that their proposers have left.
     pub(crate) fn settle_abandoned(&self, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms;
         self.store.large_intents().drop_incomplete(self.is_abandoned(patience_ms, 0, now));
         self.store.drop_refused_intents();
-        for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
+        for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now), now) {
             self.settle(keys, patience_ms, now);
         }
     }

@@ -87,7 +87,7 @@ fn an_undecided_transaction_keeps_its_keys_from_others_until_it_is_resolved() {
 #[test]
 fn many_keys_of_an_abandoned_transaction_are_not_returned_for_each_request() {
     let store = store();
-    let names: Vec<_> = (0..12_800).map(|number| format!("k{number}")).collect();
+    let names: Vec<_> = (0..400).map(|number| format!("k{number}")).collect();
     let many: Vec<_> = names.iter().map(String::as_bytes).collect();
     begin(&store, v(10), &many, false);
     begin(&store, v(11), &KEYS, false);
@@ -139,7 +139,7 @@ fn what_an_undecided_transaction_has_written_is_not_given_away() {
 #[test]
 fn a_transaction_is_left_to_the_one_that_is_settling_it() {
     let store = store();
-    let to_settle = |up_to| store.abandoned_transactions(|ballot, _, _| ballot <= v(up_to)).len();
+    let to_settle = |up_to| store.abandoned_transactions(|ballot, _, _| ballot <= v(up_to), NOW).len();
     begin(&store, v(10), &KEYS, false);
     assert_eq!(to_settle(10), 1);
     begin(&store, v(20), &KEYS, true);
@@ -213,5 +213,30 @@ fn serve_random_request(store: &LocalKvStore, ballot: Version, now: UnixMs, rand
         12 => _ = revert(store, ballot),
         13 => store.promises.sweep(&store.intents.large_ballots(), now),
         _ => _ = store.prepare(slot(key), key, (ballot, random.bool()), now, |_| ()),
+    }
+}
+
+#[test]
+fn abandoned_transactions_of_many_keys_take_turns_to_be_returned() {
+    let store = store();
+    for ballot in 1..=4 {
+        store.begin_transaction(v(ballot), (0..3000).map(|key| format!("{ballot}:{key}")), false, NOW);
+    }
+    for (after_ms, expected) in [(0, ["1:0", "2:0"]), (1, ["3:0", "4:0"]), (2, ["1:0", "2:0"])] {
+        let found = store.abandoned_transactions(|_, _, _| true, UnixMs(NOW.0 + after_ms));
+        assert_eq!(found.iter().map(|keys| keys[0].clone()).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn only_the_commit_record_of_a_large_transaction_can_be_reverted() {
+    let record = crate::database::Database::INTERNAL.qualify(b"large:1");
+    for (key, expected) in [(&record[..], RevertResult::Confirmed), (KEYS[0], RevertResult::Refused)] {
+        let store = store();
+        begin(&store, v(10), &[&record, KEYS[0]], false);
+        assert!(is_promised(&store, key, v(10)));
+        let record = Record::new(key, Some(NewValue::Copied(b"new")), None);
+        store.accept(&UpdateWrite { slot: slot(key), record, base: Version::default(), entry: &[] }, v(10), NOW);
+        assert_eq!(store.revert_all(&[(slot(key), key)], v(10), NOW), expected);
     }
 }

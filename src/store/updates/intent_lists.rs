@@ -21,7 +21,7 @@ pub(super) struct IntentLists {
 }
 
 /// The keys of an intent are returned to be settled again only after a millisecond for each so many of them.
-const REPORTED_KEYS_PER_MS: usize = 128;
+const REPORTED_KEYS_PER_MS: usize = 4;
 
 /// The keys of one transaction.
 pub(super) struct Intent {

@@ -58,6 +58,9 @@ use crate::store::{LocalKvStore, Lookup};
 use crate::time::UnixMs;
 use crate::version::Version;
 
+/// One search for abandoned transactions ends with the one with which it has so many keys.
+const ABANDONED_KEYS_MAX: usize = 4096;
+
 /// The intents of one node.
 #[derive(Default)]
 pub(in crate::store) struct Intents {
@@ -363,17 +366,33 @@ impl LocalKvStore {
         });
     }
 
-    /// The keys of all transactions that `is_abandoned` names, by ballot, beginning and number of keys.
+    /// The keys of transactions that `is_abandoned` names, by ballot, beginning and number of keys. If they are many, the
+    /// transactions take turns, or asking for them would leave no time to settle them.
     #[must_use]
-    pub fn abandoned_transactions(&self, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> Vec<Vec<Bytes>> {
+    pub fn abandoned_transactions(
+        &self,
+        is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
+        now: UnixMs,
+    ) -> Vec<Vec<Bytes>> {
         if !self.intents.may_exist() {
             return Vec::new();
         }
         let lists = self.intents.lists.lock();
-        let abandoned = lists.by_ballot.iter().filter(|(ballot, intent)| {
-            !lists.is_behind_another(intent) && lists.needs_settling(**ballot, &is_abandoned)
-        });
-        abandoned.map(|(_, intent)| intent.keys_to_settle()).collect()
+        let mut abandoned: Vec<_> =
+            lists.by_ballot.iter().filter(|(ballot, _)| lists.needs_settling(**ballot, &is_abandoned)).collect();
+        abandoned.sort_unstable_by_key(|(ballot, intent)| (intent.reported_at.get(), **ballot));
+        let mut found = Vec::new();
+        let mut key_count = 0;
+        for (_, intent) in abandoned.into_iter().filter(|(_, intent)| !lists.is_behind_another(intent)) {
+            let keys = intent.keys_to_settle();
+            intent.reported_at.set(Some(now));
+            key_count += keys.len();
+            found.push(keys);
+            if key_count >= ABANDONED_KEYS_MAX {
+                break;
+            }
+        }
+        found
     }
 
     /// As [`Self::read`], for a caller that may copy the record to other nodes.

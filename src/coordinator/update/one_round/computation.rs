@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::group::{Computed, Group, Messages, RoundKey};
 use super::votes::Vote;
 use crate::coordinator::update::cluster_view::ClusterView;
+use crate::coordinator::update::key_limit::{has_open, uncovered_keys};
 use crate::coordinator::update::key_write::{delta_of, fits_in_hint};
 use crate::coordinator::update::message_order::may_overtake;
 use crate::coordinator::update::prepare::LONG_BYTES;
@@ -15,7 +16,7 @@ use crate::coordinator::update::queue::UpdateGroup;
 use crate::coordinator::update::queued_update::{Company, QueuedUpdate, REPLY_TIMEOUTS};
 use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::{Stop, Workspace};
-use crate::coordinator::{Action, Traits, UpdateEngine};
+use crate::coordinator::{Action, GroupKeys, Traits, UpdateEngine};
 use crate::handler::Interruption;
 use crate::peer::{Payload, Release};
 use crate::replica::Replica;
@@ -94,7 +95,11 @@ impl<'a> Computation<'a> {
             return None;
         }
         let first_key = computed.keys.len();
-        let is_added = self.run(queued) && self.add_keys(queued, &mut computed.keys);
+        let has_run = self.run(queued);
+        if has_run && has_open(&queued.updates) {
+            queued.charge = Some(self.engine.open_keys.charge(uncovered_keys(self.workspace.count(), &queued.updates)));
+        }
+        let is_added = has_run && self.add_keys(queued, &mut computed.keys);
         let is_command = matches!(&queued.updates[..], [only] if matches!(only.command.action, Action::Command(_)));
         if !is_added || !is_command || computed.outputs.len() % COMMANDS_PER_TIME_CHECK == COMMANDS_PER_TIME_CHECK - 1 {
             self.checked_at = Instant::now();

@@ -19,6 +19,7 @@ use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::silence::Silence;
 use crate::coordinator::update::assigner::{Assigner, allows_one_round};
 use crate::coordinator::update::cluster_view::ClusterView;
+use crate::coordinator::update::key_limit::{Turn, has_open};
 use crate::coordinator::update::proposal::KeyVersions;
 use crate::coordinator::update::queue::UpdateGroup;
 use crate::coordinator::update::queued_update::ReplyTo;
@@ -37,6 +38,10 @@ use crate::version::{Hlc, Version};
 
 /// The second peer is asked to check bases after this fraction of `request_timeout`.
 const CHECK_DELAY_DIVISOR: u32 = 100;
+
+/// The keys of a round count toward their limit until the last peer has replied, so that it is not left behind. After the decision, that
+/// is for this fraction of `request_timeout` at most.
+const LAST_PEER_DIVISOR: u32 = 16;
 
 /// The most groups of a round.
 const GROUPS_MAX: usize = 256;
@@ -73,19 +78,36 @@ fn spawn(engine: Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>) {
             spawn(Arc::clone(&engine), groups.split_off(groups.len() - GROUPS_MAX));
         }
         if !groups.is_empty() {
-            run(&engine, groups).await;
+            run(&engine, groups, None).await;
         }
     });
 }
 
-async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>) {
+/// Starts further rounds with the groups that one has left. Those with open updates wait if their keys have no room, and keep their `turn`.
+#[cold]
+fn spawn_rest(engine: &Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>, turn: Option<Turn>) {
+    let must_wait = turn.is_some() || !engine.open_keys.admits(None);
+    let open: Vec<_> = groups.extract_if(.., |group| must_wait && has_open(&group.updates)).collect();
+    if !open.is_empty() {
+        let engine = Arc::clone(engine);
+        tokio::spawn(task::boxed(async move {
+            let turn = engine.wait_for_open_keys(turn).await;
+            run(&engine, open, Some(turn)).await;
+        }));
+    }
+    if !groups.is_empty() {
+        spawn(Arc::clone(engine), groups);
+    }
+}
+
+async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<Turn>) {
     let permit = engine.coordinator.permit().await;
     if permit.is_err() || !allows_one_round(&engine.replica) {
         return groups.into_iter().for_each(|group| take_two_rounds(engine, group));
     }
     let mut round = Round::new(engine, groups);
     let now = engine.replica.wall.now_at(round.began);
-    round.compute();
+    round.compute(turn);
     let (mut guard, is_all_sent) = round.send(now);
     if !is_all_sent {
         round.advance(now);
@@ -102,6 +124,8 @@ async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>) {
         round.advance(engine.replica.wall.now());
     }
     drop(permit);
+    let mut charges: Vec<_> =
+        round.computed.queued.iter_mut().filter_map(|group| group.charge.take_if(|charge| charge.keys() > 0)).collect();
     loop {
         // The watermark tells the next proposer that the messages have arrived.
         guard.take_if(|_| round.publishing.is_empty());
@@ -109,7 +133,11 @@ async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>) {
         if !round.peers.awaits_any() && round.publishing.is_empty() {
             return;
         }
-        round.receive().await;
+        if charges.is_empty() {
+            round.receive().await;
+        } else if timeout(engine.replica.config.request_timeout() / LAST_PEER_DIVISOR, round.receive()).await.is_err() {
+            charges.clear();
+        }
     }
 }
 
@@ -159,14 +187,16 @@ impl<'a> Round<'a> {
     }
 
     /// Computes as many groups as a round may have, without any lock, and leaves the others to another one.
-    fn compute(&mut self) {
+    fn compute(&mut self, turn: Option<Turn>) {
         let engine = &**self.engine;
         let mut computation = Computation::new(engine, self.began);
         let mut assigner = Assigner::new(&engine.coordinator, self.began);
         let count = self.computed.queued.len();
         for number in 0..count {
-            if computation.is_full(&self.computed) {
-                spawn(Arc::clone(self.engine), self.computed.queued.split_off(number));
+            if computation.is_full(&self.computed)
+                || has_open(&self.computed.queued[number].updates) && !engine.open_keys.admits(turn.as_ref())
+            {
+                spawn_rest(self.engine, self.computed.queued.split_off(number), turn);
                 break;
             }
             if number.is_multiple_of(PREFETCH_KEYS_MAX) && count > number + 1 {

@@ -13,6 +13,7 @@ use super::key::insert_keys;
 use super::proof::receipts;
 use super::{Effect, KeyState, Pace, Proposal, ProposalKey, StepContext};
 use crate::coordinator::Action;
+use crate::coordinator::update::key_limit::has_open;
 use crate::coordinator::update::prepare::PrepareFlags;
 use crate::coordinator::update::queued_update::Company;
 use crate::coordinator::update::result::too_much_at_once;
@@ -45,7 +46,7 @@ impl Proposal {
         let has_copies = || self.keys.iter().all(has_copy);
         let is_wanted = match self.pace {
             Pace::Slow { rereads } => self.computation.latest.is_none() && (rereads > 0 || has_copies()),
-            Pace::Quick => self.attempts.count == 0 && self.has_open_update(),
+            Pace::Quick => self.attempts.count == 0 && has_open(&self.updates),
         };
         if !is_wanted {
             return true;
@@ -56,14 +57,10 @@ impl Proposal {
         !self.updates.is_empty()
     }
 
-    fn has_open_update(&self) -> bool {
-        self.updates.iter().any(|update| update.command.is_open())
-    }
-
     /// Gives the keys, all of which were read, the values that the updates leave. False: the attempt has ended without effect,
     /// because an update is slow or needs more keys.
     pub(super) fn apply_updates(&mut self, context: &mut StepContext<'_>) -> bool {
-        let was_predicted = self.has_open_update() || self.is_slow() && !self.settles();
+        let was_predicted = has_open(&self.updates) || self.is_slow() && !self.settles();
         let confirmed = match self.computation.latest.take() {
             Some(workspace) if was_predicted && self.confirms(&workspace, context.now.wall) => Some(workspace),
             _ => None,
@@ -216,6 +213,8 @@ impl Proposal {
             drop(taken);
             insert_keys(&mut self.keys, added, PrepareFlags::TENTATIVE);
             self.computation.extensions += 1;
+            // Keys that only the prepare has brought out need room as well.
+            self.charge = None;
         }
         match stopped {
             None => return true,

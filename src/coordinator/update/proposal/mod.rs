@@ -40,6 +40,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::cluster_view::PART_KEYS_MAX;
+use super::key_limit::{KeyCharge, KeyLimit, has_open, uncovered_keys};
 use super::queue::UpdateGroup;
 use super::queued_update::{Company, QueuedUpdate, ReplyTo};
 use super::time_readings::TimeReadings;
@@ -87,6 +88,8 @@ pub(super) struct Proposal {
     awaited: usize,
     /// The position at which [`Self::next_writes`] goes on.
     next_written: usize,
+    /// Set once a limit of keys has let it begin. A slow one has none, since its script may run for seconds.
+    charge: Option<KeyCharge>,
 }
 
 /// What is kept from one computation of the updates to the next.
@@ -125,7 +128,7 @@ pub(super) enum Next {
 
 impl Proposal {
     pub(super) fn new(group: UpdateGroup, request_timeout: Duration, now: Instant) -> Self {
-        let UpdateGroup { keys, updates } = group;
+        let UpdateGroup { keys, updates, charge } = group;
         let mut members = updates.iter().flat_map(|update| update.command.members());
         let needs_value = !members.all(|member| member.traits.contains(Traits::IGNORES_VALUES));
         let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
@@ -155,6 +158,7 @@ impl Proposal {
             keys: keys.into_iter().map(key).collect(),
             own_record: None,
             began_alone,
+            charge: charge.filter(|_| updates[0].company != Company::Slow),
             updates,
             computation: Computation::default(),
             attempts: Attempts::new(request_timeout, now),
@@ -232,12 +236,43 @@ impl Proposal {
         if self.pace == Pace::Quick {
             self.pace = Pace::Slow { rereads: 0 };
         }
+        self.charge = None;
         self.restart_deadline(now);
+    }
+
+    /// Whether the limit of open keys has yet to let it begin.
+    pub(super) fn needs_admission(&self) -> bool {
+        self.charge.is_none() && self.counts_open_keys()
+    }
+
+    /// Counts the keys that it has by now toward that limit.
+    pub(super) fn charge_keys(&mut self, limit: &Arc<KeyLimit>) {
+        if self.counts_open_keys() {
+            self.charge = Some(limit.charge(uncovered_keys(self.keys.len(), &self.updates)));
+        }
+    }
+
+    /// How many keys its current attempt counts toward the limit of slow updates. The parts of a large one wait for all replicas instead.
+    pub(super) fn slow_keys(&self) -> usize {
+        if self.is_slow() && !self.is_large() && !self.settles() {
+            uncovered_keys(self.keys.len(), &self.updates)
+        } else {
+            0
+        }
+    }
+
+    fn counts_open_keys(&self) -> bool {
+        !self.is_slow() && has_open(&self.updates)
     }
 
     /// Counts its deadline from `now`.
     pub(super) fn restart_deadline(&mut self, now: Instant) {
         self.attempts.began = now;
+    }
+
+    /// Puts its deadline off.
+    pub(super) fn extend_deadline(&mut self, time: Duration) {
+        self.attempts.began += time;
     }
 
     /// Before an attempt: finds out which keys it needs. False: no attempt follows here, because it is slow or no update is left.

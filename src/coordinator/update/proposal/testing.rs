@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use smallvec::smallvec;
 use tokio::time::Instant;
 
 use super::large::Part;
@@ -110,7 +109,7 @@ impl TestNode {
     }
 
     fn group(&self, commands: &str) -> UpdateGroup {
-        let mut group = UpdateGroup { keys: Keys::new(), updates: smallvec![] };
+        let mut group = UpdateGroup::default();
         for command in commands.split(", ") {
             let (name, keys) = command.split_once(' ').unwrap();
             let keys: Keys = keys.split(' ').map(parse_key).collect();
