@@ -7,7 +7,7 @@
 #   --size SIZE     full (the default; it needs 8 GB of memory), tenth, or short: a hundredth, with fewer types and no goals.
 #                   The gate runs the short form, which takes about a minute.
 #   --nodes COUNT   how many nodes each cluster has (default: 3)
-#   --trials NAMES  some of bursts,large,repair,outage,expiry,memory,transaction,tag (default: all)
+#   --trials NAMES  some of bursts,undeclared,large,repair,outage,expiry,memory,transaction,tag (default: all)
 #   --types NAMES   for bursts: scripts,transactions,sets; for large and memory: list,hash,zset,stream; for memory also
 #                   string,set; for expiry: spread,tagged; for transaction: drain,multi (default: all)
 #   --faults NAMES  what happens to a replica of the large value: pause,restart,replace (default: all)

@@ -15,6 +15,7 @@ DIVISORS = {"full": 1, "tenth": 10, "short": 100}
 # Each trial, and the types for which it runs. One without types runs once.
 TRIALS: dict[str, tuple[Callable[[Plan, str], Iterator[Row]], Collection[str]]] = {
     "bursts": (bursts.bursts, bursts.REQUESTS),
+    "undeclared": (lambda plan, _: bursts.undeclared(plan), ()),
     "large": (large_values.large_value, large_values.TYPES),
     "repair": (lambda plan, _: many_keys.repair(plan), ()),
     "outage": (lambda plan, _: many_keys.outage(plan), ()),

@@ -3,12 +3,13 @@
 import random
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from measure.basics import ask
 
 from trouble.clients import send_all
 from trouble.cluster import Cluster, running
-from trouble.plan import Figure, Plan, Row, until
+from trouble.plan import Failure, Figure, Plan, Row, until
 
 SCRIPT = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 # Each request has the key a:NUMBER, and all but SET have b:NUMBER, too.
@@ -27,6 +28,12 @@ NUMBERS_PER_REQUEST = 4
 # Nodes are idle when they use less than this share of a core on average, for so long.
 IDLE_SHARE = 0.05
 IDLE_SECONDS = 0.5
+
+# A script that declares one key and increments many others, as those do that clean up a job queue.
+UNDECLARED_KEYS = 1000
+UNDECLARED_SCRIPT = f"for number = 1, {UNDECLARED_KEYS} do redis.call('INCR', KEYS[1] .. number) end"
+UNDECLARED_CALLS = 3
+PAUSE_SECONDS = 2
 
 
 class Loads:
@@ -77,3 +84,28 @@ def bursts(plan: Plan, kind: str) -> Iterator[Row]:
                 Figure("lost links", cluster.lost_links(), at_most=0),
             ]
             yield Row(f"a burst of {count:,} {kind.replace('sets', 'SETs')}", figures)
+
+
+def undeclared(plan: Plan) -> Iterator[Row]:
+    """Each connection calls that script on keys of its own: with all nodes well, and then while one without clients pauses."""
+    connections = BURST_CONNECTIONS // min(plan.divisor, 10)
+    loads = [[f'EVAL "{UNDECLARED_SCRIPT}" 1 c{number}:\r\n'] * UNDECLARED_CALLS for number in range(connections)]
+    with running(plan) as cluster, ThreadPoolExecutor(1) as thread:
+        seconds = send_all(cluster.ports(), loads)
+        busy_seconds = until(lambda: is_idle(cluster), "the nodes are not idle") - IDLE_SECONDS
+        lost_links = cluster.lost_links()
+        with cluster.paused(plan.nodes - 1):
+            load = thread.submit(send_all, cluster.ports()[:-1], loads)
+            time.sleep(PAUSE_SECONDS)
+        figures = [
+            Figure("per second", connections * UNDECLARED_CALLS / seconds),
+            Figure("seconds until idle", busy_seconds, at_most=2),
+            Figure("lost links", lost_links, at_most=0),
+            Figure("with a pause: share of that rate", seconds / load.result()),
+            Figure("seconds until idle after it", until(lambda: is_idle(cluster), "the nodes are not idle") - IDLE_SECONDS),
+        ]
+        cluster.until_it_holds(connections * UNDECLARED_KEYS)
+        counts = {cluster.number(0, "INCRBY", f"c{number}:{key}", 0) for number in range(connections) for key in (1, UNDECLARED_KEYS)}
+        if counts != {2 * UNDECLARED_CALLS}:
+            raise Failure(f"counters are at {sorted(counts)} after {2 * UNDECLARED_CALLS} calls")
+        yield Row(f"{connections} clients whose scripts use {UNDECLARED_KEYS:,} undeclared keys", figures)
