@@ -133,6 +133,8 @@ pub enum Mutation {
     CacheIgnoresVersion,
     /// A large transaction counts the promises of a replica that has not noted all its keys.
     PartIsNotConfirmed,
+    /// A part of a large transaction has a message of its own, which its prepares may overtake.
+    PartTravelsAlone,
     /// Whoever settles a large transaction also writes the keys of a small one one by one.
     SmallIsSettledInParts,
     /// A replica gives away one key of a transaction that is not decided.
@@ -363,6 +365,7 @@ impl Mutation {
         Self::RecordedDeltaOnAnyBase,
         Self::CacheIgnoresVersion,
         Self::PartIsNotConfirmed,
+        Self::PartTravelsAlone,
         Self::SmallIsSettledInParts,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,

@@ -6,7 +6,9 @@ use std::time::Duration;
 use ringkv::config::AppendFsync;
 use ringkv::database::Database;
 use ringkv::mutation::Mutation;
-use ringkv::peer::{OmittedValues, Payload, PeerRequest, TransactionRequest, TransactionWrite, UpdateRequest};
+use ringkv::peer::{
+    FaultRates, OmittedValues, Payload, PeerRequest, TransactionRequest, TransactionWrite, UpdateRequest,
+};
 use ringkv::record::Record;
 use ringkv::version::Version;
 
@@ -17,6 +19,7 @@ use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::PartIsNotConfirmed => Some(replicas_that_have_dropped_the_first_parts_do_not_count),
+        Mutation::PartTravelsAlone => Some(no_update_takes_a_key_between_its_promise_and_its_intent),
         Mutation::SmallIsSettledInParts => Some(a_small_transaction_that_is_settled_with_a_large_one_stays_whole),
         _ => None,
     }
@@ -219,6 +222,29 @@ async fn replicas_that_have_dropped_the_first_parts_do_not_count() {
     .await;
     cluster.crash(0);
     assert_eq!(keys.common_value().await, ClientReply::value("new"));
+}
+
+/// Some messages of the second part are held up, while another node proposes an update of one of its keys.
+#[tokio::test(start_paused = true)]
+async fn no_update_takes_a_key_between_its_promise_and_its_intent() {
+    for seed in 0..12 {
+        let keys = Keys::new(Setup::new(3, (3, 2, 2)).seed(seed), "k", 7).await;
+        let cluster = &keys.cluster;
+        let other = async {
+            cluster.sleep_ms(8).await;
+            let reorder_delay_max = Duration::from_millis(150);
+            cluster.network.set_faults(FaultRates { reorder: 0.6, reorder_delay_max, ..FaultRates::default() });
+            cluster.sleep_ms(5).await;
+            cluster.network.set_faults(FaultRates::default());
+            cluster.network.set_delay(index(2), index(0), Duration::from_millis(20));
+            cluster.sleep_ms(5).await;
+            cluster.assign("k01", 2);
+            cluster.call(2, "SET k01 later GET").await
+        };
+        let read: [_; 2] = tokio::join!(keys.write(0), other).into();
+        let serial = [["old old old old old old old", "new"], ["old later old old old old old", "old"]];
+        assert!(serial.map(|order| order.map(ClientReply::value)).contains(&read), "seed {seed}: {read:?}");
+    }
 }
 
 /// Only node 2 has the writes of a small transaction of `a` and `b`, and is away while the others settle it with a large one.

@@ -70,6 +70,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::RecordedDeltaOnAnyBase
         | Mutation::BacklogSkipsGap
         | Mutation::PartIsNotConfirmed
+        | Mutation::PartTravelsAlone
         | Mutation::SmallIsSettledInParts
         | Mutation::CacheIgnoresVersion => &["transactions across replicas"],
         Mutation::KeyIsNotReserved

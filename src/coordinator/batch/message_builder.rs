@@ -48,6 +48,7 @@ pub(super) enum RequestKind {
         round: u8,
     },
     Prepare,
+    Part,
     /// What precedes another request of the same operation. The reply is ignored.
     Preliminary,
 }

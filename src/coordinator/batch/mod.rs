@@ -203,6 +203,10 @@ impl<'a> Batch<'a> {
                     self.send_transaction(operation, &mut plan, builder, now);
                     None
                 }
+                Progress::Part(_) => {
+                    self.send_part(operation, builder, now);
+                    None
+                }
                 Progress::Prepare { .. } => self.send_prepare(operation, &mut plan, builder, now),
                 _ => None,
             };
@@ -384,6 +388,7 @@ impl<'a> Batch<'a> {
             (Progress::Prepare { progress, .. }, RequestKind::Prepare) => {
                 progress.answered(position_in(self.plan.replicas(*slot)), prepare_reply(reply));
             }
+            (Progress::Part(_), RequestKind::Part) => self.count_part(target.operation, reply.ok()),
             (Progress::Read { progress, order }, RequestKind::Read { round }) => {
                 progress.answered(position_in(order), round, read_reply(reply));
             }

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use crate::coordinator::reads::counted_read::CountedRead;
 use crate::coordinator::reads::read::ReadProgress;
 use crate::coordinator::update::key_write::KeyWrite;
+use crate::coordinator::update::part_progress::PartProgress;
 use crate::coordinator::update::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::writes::unfinished::UnfinishedWrite;
@@ -68,6 +69,8 @@ pub(in crate::coordinator) enum Progress {
         /// All keys, if these are several that are written together.
         transaction: Option<Arc<TransactionKeys>>,
     },
+    /// Keys that the participants of a large transaction add to its intent.
+    Part(Box<PartProgress>),
     /// The writes of a transaction, which are one write for all its keys.
     Transaction {
         progress: Box<WriteProgress>,
@@ -99,6 +102,8 @@ pub(in crate::coordinator) enum Completion {
     Conflict(Version),
     /// An update did not start, because the id of one of its requests is not above this fence.
     Fenced(Hlc),
+    /// All participants have noted a part, and have met small transactions with these keys. Or else this ballot is in its way.
+    Noted(Result<Vec<Bytes>, Version>),
 }
 
 impl From<Outcome> for Completion {
@@ -185,6 +190,12 @@ impl OperationState {
             }
         }
         Self { slot, key, progress: Progress::Prepare { progress, transaction } }
+    }
+
+    /// A part of a large transaction. It has to stand before the prepares of its keys.
+    pub(in crate::coordinator) fn part(progress: PartProgress) -> Self {
+        let key = progress.keys[0].clone();
+        Self { slot: Slot::of_key(&key), key, progress: Progress::Part(Box::new(progress)) }
     }
 
     /// The second round of a transaction: the writes that follow from what was read.

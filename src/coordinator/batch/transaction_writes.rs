@@ -18,10 +18,11 @@ use crate::coordinator::update::key_write::{KeyWrite, split};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::writes::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
 use crate::record::Record;
 use crate::ring::NodeNumber;
-use crate::store::UpdateWrite;
+use crate::store::{IntentPart, UpdateWrite};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -55,6 +56,39 @@ pub(super) fn begin_transaction(
 }
 
 impl Batch<'_> {
+    /// Has all participants note a part of a large transaction, in the message in which its keys are prepared. If a promise
+    /// came first, another update could take the key before the intent protects it.
+    pub(super) fn send_part(&mut self, operation: usize, builder: &mut MessageBuilder, now: UnixMs) {
+        let replica = &self.coordinator.replica;
+        let Progress::Part(progress) = &mut self.operations[operation].progress else { return };
+        let IntentPart { ballot, settles, before, total } = progress.part;
+        let names = std::mem::take(&mut progress.keys);
+        let keys = names.iter().map(|name| &name[..]);
+        let request = TransactionRequest::Part { ballot, settles, before, total, keys: keys.clone().collect() };
+        let request = PeerRequest::Transaction(request);
+        let target = ReplyTarget { operation, kind: RequestKind::Part };
+        for node in progress.transaction.participants.clone().into_iter().filter(|&node| node != replica.number) {
+            progress.sent();
+            if is_on(Mutation::PartTravelsAlone) {
+                builder.push_after_values(node, [(request.clone(), &[][..], target)]);
+            } else {
+                builder.push(node, &request, target);
+            }
+        }
+        progress.sent();
+        let own_reply = replica.note_part(progress.part, keys, now);
+        self.count_part(operation, Some(own_reply));
+    }
+
+    /// Takes a participant's reply to a part, or `None` if the participant is lost.
+    pub(super) fn count_part(&mut self, operation: usize, reply: Option<PeerReply>) {
+        if let Progress::Part(progress) = &mut self.operations[operation].progress
+            && let Some(confirmation) = progress.answered(reply)
+        {
+            self.complete(operation, Completion::Noted(confirmation));
+        }
+    }
+
     /// Stores a transaction's writes here, if this node is a replica, and adds them to the messages for the others. If
     /// too few replicas are reachable, nothing is written anywhere.
     pub(super) fn send_transaction(

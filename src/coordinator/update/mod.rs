@@ -44,6 +44,7 @@ pub(super) mod key_write;
 mod local;
 mod message_order;
 mod one_round;
+pub(super) mod part_progress;
 mod parts;
 pub(super) mod prepare;
 mod proposal;

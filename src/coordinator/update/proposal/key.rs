@@ -274,7 +274,9 @@ impl From<Completion> for KeyState {
             Completion::Fenced(fence) => Self::Fenced(fence),
             Completion::Unstable { contested } => contested.map_or(Self::Unstable, Self::Contested),
             Completion::Outcome(Outcome::Failed(error)) => Self::Failed(Arc::new(error)),
-            Completion::Outcome(Outcome::Read(_)) => unreachable!("a write ends as a write"),
+            Completion::Outcome(Outcome::Read(_)) | Completion::Noted(_) => {
+                unreachable!("a key is prepared or written")
+            }
         }
     }
 }
