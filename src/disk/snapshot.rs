@@ -221,7 +221,11 @@ impl Writer {
         log_bytes: u64,
     ) -> io::Result<()> {
         self.set_aside_if_needed(file.number)?;
-        Entry::End { log_bytes }.encode(&mut entries);
+        let mut end = Vec::new();
+        Entry::End { log_bytes }.encode(&mut end);
+        // The intents among the entries may be megabytes, which growing by doubling would copy.
+        entries.reserve_exact(end.len());
+        entries.extend(end);
         file.append(&entries)?;
         self.complete(name, file)
     }

@@ -49,7 +49,7 @@ pub(crate) enum Entry<'a> {
     /// The flush markers have risen.
     Flushed(FlushMarkers),
     /// A transaction has begun.
-    Intent { ballot: Version, settles: bool, keys: Vec<&'a [u8]> },
+    Intent { ballot: Version, settles: bool, keys: Names<'a> },
     /// A transaction is decided.
     Resolved { ballot: Version, has_settled: bool },
     /// A slot's records up to a version were dropped, because they came from an outdated directory.
@@ -60,6 +60,20 @@ pub(crate) enum Entry<'a> {
     Position { node: NodeNumber, position: LogPosition },
     /// The end of a snapshot, which is consistent together with this many bytes of its log.
     End { log_bytes: u64 },
+}
+
+/// So many names of keys, each behind its length.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Names<'a> {
+    pub(in crate::store) count: usize,
+    pub(in crate::store) encoded: &'a [u8],
+}
+
+impl<'a> Names<'a> {
+    pub(in crate::store) fn iter(self) -> impl Iterator<Item = &'a [u8]> {
+        let mut reader = Reader(self.encoded);
+        (0..self.count).map(move |_| reader.bytes().expect("all names were written or checked"))
+    }
 }
 
 /// What a record holds.
@@ -109,13 +123,11 @@ impl<'a> Entry<'a> {
                     put_version(committed.of_all(), out);
                 }
             }
-            Self::Intent { ballot, settles, ref keys } => {
+            Self::Intent { ballot, settles, keys } => {
                 put_head(INTENT, ballot, out);
                 out.push(settles.into());
-                put_number(out, keys.len());
-                for key in keys {
-                    put_bytes(out, key);
-                }
+                put_number(out, keys.count);
+                out.extend_from_slice(keys.encoded);
             }
             Self::Resolved { ballot, has_settled } => {
                 put_head(RESOLVED, ballot, out);
@@ -154,11 +166,9 @@ impl<'a> Entry<'a> {
             DATABASES_FLUSHED => {
                 Self::Flushed(FlushMarkers { started: take_markers(input)?, committed: take_markers(input)? })
             }
-            INTENT => Self::Intent {
-                ballot: take_version(input)?,
-                settles: take(input)? != [0],
-                keys: (0..take_length(input)?).map(|_| take_bytes(input)).collect::<Option<_>>()?,
-            },
+            INTENT => {
+                Self::Intent { ballot: take_version(input)?, settles: take(input)? != [0], keys: take_names(input)? }
+            }
             RESOLVED => Self::Resolved { ballot: take_version(input)?, has_settled: take(input)? != [0] },
             DISCARDED => Self::Discarded { up_to: take_version(input)?, slot: take_slot(input)? },
             COLLECTED => Self::Collected { up_to: take_version(input)?, slot: take_slot(input)? },
@@ -313,6 +323,15 @@ fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     input.split_off(..length)
 }
 
+fn take_names<'a>(input: &mut &'a [u8]) -> Option<Names<'a>> {
+    let count = take_length(input)?;
+    let all = *input;
+    for _ in 0..count {
+        take_bytes(input)?;
+    }
+    Some(Names { count, encoded: &all[..all.len() - input.len()] })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -334,7 +353,7 @@ mod tests {
                     .unwrap(),
                 committed: MarkerSet::default(),
             }),
-            Entry::Intent { ballot: version, settles: true, keys: vec![b"a", b"bc"] },
+            Entry::Intent { ballot: version, settles: true, keys: Names { count: 2, encoded: b"\x01a\x02bc" } },
             Entry::Resolved { ballot: version, has_settled: false },
             Entry::Discarded { slot: Slot::of_key(b"a"), up_to: version },
             Entry::Collected { slot: Slot::of_key(b"b"), up_to: version },

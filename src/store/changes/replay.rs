@@ -52,7 +52,7 @@ impl<'a> Replay<'a> {
             }
             Entry::Intent { ballot, settles, keys } => {
                 self.newest = self.newest.max(ballot);
-                store.restore_transaction(ballot, keys.into_iter(), settles, now);
+                store.restore_transaction(ballot, keys.iter(), settles, now);
             }
             Entry::Resolved { ballot, has_settled } => store.resolve_transaction(ballot, has_settled),
             Entry::Discarded { slot, up_to } => drop(store.discard(slot, up_to, now)),

@@ -7,7 +7,8 @@ use fnv::FnvHashMap;
 use smallvec::SmallVec;
 use triomphe::Arc;
 
-use crate::value::wire::{Reader, put_bytes};
+use crate::store::changes::entry::Names;
+use crate::value::wire::put_bytes;
 use crate::version::Version;
 
 /// The room that is made for a name of unknown length.
@@ -47,19 +48,19 @@ impl IntentKeys {
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
-        read_names(&self.names, self.len())
+        self.encoded().iter()
+    }
+
+    /// The names as the disk has them.
+    pub(super) fn encoded(&self) -> Names<'_> {
+        Names { count: self.len(), encoded: &self.names }
     }
 
     /// Copies of the names, which share one allocation.
     pub(super) fn to_vec(&self) -> Vec<Bytes> {
         let copy = Bytes::copy_from_slice(&self.names);
-        read_names(&copy, self.len()).map(|name| copy.slice_ref(name)).collect()
+        Names { count: self.len(), encoded: &copy }.iter().map(|name| copy.slice_ref(name)).collect()
     }
-}
-
-fn read_names(bytes: &[u8], count: usize) -> impl Iterator<Item = &[u8]> {
-    let mut reader = Reader(bytes);
-    (0..count).map(move |_| reader.bytes().expect("each hash has its name"))
 }
 
 /// Ballots in the order in which their intents have got a key. Keys with the same intents mostly share them.

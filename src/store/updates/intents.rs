@@ -89,7 +89,7 @@ pub fn is_commit_record(key: &[u8]) -> bool {
 
 /// What the disk has of an intent.
 fn entry_of(ballot: Version, intent: &Intent) -> Entry<'_> {
-    Entry::Intent { ballot, settles: intent.settles, keys: intent.keys.names().collect() }
+    Entry::Intent { ballot, settles: intent.settles, keys: intent.keys.encoded() }
 }
 
 impl Intents {
