@@ -19,6 +19,7 @@
 //! If one of them moves, its old path stays and is deprecated. **All other items are internal.** They are public for this package's
 //! binary, tests and benchmarks, and any release may change or remove them.
 
+mod allocator;
 mod binary;
 mod checksum;
 pub mod cli;

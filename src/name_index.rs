@@ -13,6 +13,11 @@ pub(crate) struct NameIndex {
 }
 
 impl NameIndex {
+    #[inline]
+    pub(crate) fn with_capacity(capacity: usize) -> Self {
+        Self { positions: HashTable::with_capacity(capacity), hasher: RandomState::default() }
+    }
+
     pub(crate) fn clear(&mut self) {
         self.positions.clear();
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec::{reply, split_array};
-use crate::coordinator::{Action, LocalResult, Operation, OperationKind, Outcome, Step, Traits, Transaction, Update};
+use crate::coordinator::{Action, LocalResult, Operation, OperationKind, Outcome, Traits, Transaction, Update};
 use crate::peer::UpdateResult;
 use crate::pubsub::{Accesses, KeyUse};
 use crate::value::ValueRef;
@@ -105,18 +105,16 @@ impl OwnWrites {
         let mut transaction = Transaction::default();
         match &update.action {
             Action::Transaction(given) => transaction.clone_from(given),
-            Action::Script(call) => transaction.steps.push(Step::Script(Box::new((**call).clone()))),
+            Action::Script(call) => transaction.push_script((**call).clone()),
             Action::Command(words) if update.has_one_key() || !update.traits.contains(Traits::DIVISIBLE) => {
-                transaction.steps.push(Step::Command(words.len()));
-                transaction.words.extend(words.iter().cloned());
+                transaction.push_command(words.iter().cloned());
             }
             _ => {
                 self.unreported.extend_from_slice(&update.keys);
                 return None;
             }
         }
-        transaction.steps.push(Step::Command(REPORT.len()));
-        transaction.words.extend(REPORT.map(Bytes::from_static));
+        transaction.push_command(REPORT.into_iter().map(Bytes::from_static));
         update.action = Action::Transaction(Arc::new(transaction));
         update.traits -= Traits::IN_PLACE | Traits::IGNORES_VALUES;
         Some(Report { wanted, is_array })

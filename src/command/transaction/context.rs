@@ -60,8 +60,9 @@ pub(in crate::command) struct MissingKeys;
 /// The keys of an update while its commands are carried out.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(in crate::command) struct TransactionContext<'a> {
-    /// In the order of [`UpdateContext::keys`], then further ones.
+    /// First so many that the update was `given`, in their order, then further ones.
     keys: WorkingCopies<'a>,
+    given: usize,
     missing: BTreeSet<Bytes>,
     now: UnixMs,
     scope: Option<RunScope<'a>>,
@@ -101,8 +102,13 @@ impl<'a> TransactionContext<'a> {
         // A slow update has a group of its own, with all keys that an earlier run has found.
         let expected_keys =
             scope.filter(|scope| scope.may_block).and_then(|scope| scope.group).map_or(0, GroupKeys::count);
+        let mut keys = WorkingCopies::new(update.keys, update.current, expected_keys);
+        for key in (0..).map_while(|place| scope?.given_key(place)) {
+            keys.push(Source::Group(key));
+        }
         Self {
-            keys: WorkingCopies::new(update.keys, update.current, expected_keys),
+            given: keys.all.len(),
+            keys,
             missing: BTreeSet::new(),
             now: update.now,
             scope,
@@ -223,9 +229,9 @@ impl<'a> TransactionContext<'a> {
         if self.is_out_of_memory || self.growth.as_deref().is_some_and(is_too_large) {
             return Err(CommandError::text(OUT_OF_MEMORY));
         }
-        let Self { keys, missing, now, messages, interruption, .. } = self;
+        let Self { keys, given, missing, now, messages, interruption, .. } = self;
         let keys = keys.into_all();
-        let further = &keys[update.keys.len()..];
+        let further = &keys[given..];
         update.peeked = further.iter().map(|key| Some(key.before(now)?.version)).collect();
         update.more_keys = names_of(further);
         if !missing.is_empty() {
@@ -387,12 +393,13 @@ impl<'a> TransactionContext<'a> {
 
     fn apply(&mut self, key: usize, change: Change) {
         let copy = &mut self.keys[key];
-        if copy.change.is_none() && copy.before(self.now).is_none() {
+        let is_first = copy.change.is_none();
+        if is_first && copy.before(self.now).is_none() {
             self.created.push(key);
         }
         copy.apply(change);
         if let Some(growth) = &mut self.growth {
-            growth.note(key, copy, self.now);
+            growth.note(copy, is_first, self.now);
         }
     }
 

@@ -170,10 +170,10 @@ impl QueuedCommands {
         // Mostly the words can stay where they are.
         if self.commands.iter().all(|command| command.placement == Placement::InUpdate) {
             let places = (0..self.commands.len()).collect();
-            let steps = self.commands.into_iter().map(|command| Step::Command(command.words)).collect();
+            let steps = self.commands.iter().map(|command| Step::command(command.words)).collect();
             return vec![Part {
                 places,
-                update: Transaction { watched: Vec::new(), steps, words: self.words },
+                update: Transaction { steps, words: self.words, ..Transaction::default() },
                 others: Vec::new(),
             }];
         }
@@ -185,13 +185,12 @@ impl QueuedCommands {
             match command.placement {
                 Placement::InUpdate => {
                     part.places.push(place);
-                    part.update.steps.push(Step::Command(command.words));
-                    part.update.words.extend(words);
+                    part.update.push_command(words);
                 }
                 Placement::Script => {
                     words.for_each(drop);
                     part.places.push(place);
-                    part.update.steps.extend(scripts.next().map(|call| Step::Script(Box::new(call))));
+                    part.update.push_script(scripts.next().expect("each script was prepared"));
                 }
                 Placement::AfterUpdate => part.others.push((place, words.collect())),
                 Placement::BetweenUpdates => {
@@ -267,7 +266,7 @@ mod tests {
         assert_eq!(after, before);
         let is_moved = |position: usize| after[position].as_ptr() != before[position].as_ptr();
         assert!(!is_moved(0) && is_moved(3) && is_moved(4), "each word is copied once");
-        assert_eq!(queue.into_parts()[0].update.steps, [3, 3].map(Step::Command));
+        assert_eq!(queue.into_parts()[0].update.steps, [3, 3].map(Step::command));
     }
 
     #[test]

@@ -125,8 +125,11 @@ mod tests {
             let mut words = WordList::default();
             words.extend(line.split(' ').map(Into::into));
             let watched = vec![WatchedKey { key: "w".into(), version: None }];
-            let steps = [3, words.words().count() - 4, 1].map(Step::Command).into();
-            assert_eq!(describe(&Transaction { watched, steps, words }).0.concat(), keys.as_bytes());
+            let steps = [3, words.words().count() - 4, 1].map(Step::command).into();
+            assert_eq!(
+                describe(&Transaction { watched, steps, words, scripts: Vec::new() }).0.concat(),
+                keys.as_bytes()
+            );
         }
     }
 }

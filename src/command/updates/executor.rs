@@ -14,7 +14,6 @@ use crate::command::{scripting, transaction};
 use crate::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
 use crate::database::Database;
 use crate::handler::{Change, UpdateContext};
-use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::value::Value;
 use crate::value::limits::COLLECTION_BYTES_MAX;
@@ -67,7 +66,7 @@ impl Executor for Commands {
                 (None, None) => Err(CommandError::unknown_command(update.args[0], [])),
             }),
         };
-        if let Err(error) = result.and_then(|()| check_changes(update, scope.map(|scope| scope.replica))) {
+        if let Err(error) = result.and_then(|()| check_changes(update, scope.as_ref())) {
             update.out.truncate(reply_at);
             update.changes.clear();
             update.messages.clear();
@@ -114,9 +113,9 @@ pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
 }
 
 /// Fails if an update leaves a collection that is too large to be sent to another replica, or anything that some node of
-/// the cluster of this `replica` cannot store.
+/// the cluster cannot store.
 #[inline]
-fn check_changes(update: &UpdateContext<'_>, replica: Option<&Replica>) -> Result<(), CommandError> {
+fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Result<(), CommandError> {
     for (position, change) in &update.changes {
         if let Change::Put { value: value @ Value::Tree(_), .. } = change
             && value.as_ref().as_string().is_none()
@@ -126,8 +125,10 @@ fn check_changes(update: &UpdateContext<'_>, replica: Option<&Replica>) -> Resul
                 "ERR a collection can hold 500 MB at most: spread its elements over several keys",
             ));
         }
-        if let Some(replica) = replica {
-            replica.use_database(Database::of(update.key(*position))).map_err(CommandError::text)?;
+        if let Some(scope) = scope {
+            let key =
+                scope.given_key(*position).map_or_else(|| update.key(position - scope.given.len()), |key| key.name());
+            scope.replica.use_database(Database::of(key)).map_err(CommandError::text)?;
         }
     }
     Ok(())

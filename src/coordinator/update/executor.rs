@@ -53,6 +53,9 @@ pub trait GroupKeys {
     /// A key, if the group has it.
     fn get(&self, key: &[u8]) -> Option<&dyn GroupKey>;
 
+    /// The key at a position.
+    fn at(&self, position: usize) -> &dyn GroupKey;
+
     /// How many keys it has.
     fn count(&self) -> usize;
 }
@@ -79,6 +82,9 @@ pub struct RunScope<'a> {
     pub locks: Option<&'a dyn LockingReader>,
     /// Set in a group. Its keys count in place of the store's.
     pub group: Option<&'a dyn GroupKeys>,
+    /// The positions of keys in that group. A slow script or transaction is given these in place of [`UpdateContext::keys`] and
+    /// [`UpdateContext::current`], which take 72 bytes for each key.
+    pub given: &'a [usize],
     /// Whether updates before it have made changes that the store does not show yet.
     pub follows_changes: bool,
     /// Whether the thread serves no clients, so that the run may take long.
@@ -87,6 +93,16 @@ pub struct RunScope<'a> {
     pub listings: &'a KeyListings,
     /// Set where a run may have to get the same times as the one before.
     pub times: Option<&'a TimeReadings>,
+}
+
+impl<'a> RunScope<'a> {
+    /// The key that stands at this place in [`Self::given`].
+    #[must_use]
+    #[inline]
+    pub fn given_key(&self, place: usize) -> Option<&'a dyn GroupKey> {
+        let position = *self.given.get(place)?;
+        Some(self.group?.at(position))
+    }
 }
 
 /// The results of an update's KEYS, SCAN and DBSIZE, by database and words. All its runs get the same ones; otherwise

@@ -1,5 +1,6 @@
 //! An update as it is asked for: its keys, and what it does with them.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bitflags::bitflags;
@@ -169,15 +170,28 @@ pub struct Transaction {
     pub steps: Vec<Step>,
     /// The words of all commands, one after the other.
     pub words: WordList,
+    /// The calls of all scripts, in order.
+    pub scripts: Vec<ScriptCall>,
 }
 
 /// A part of a transaction.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// A command with so many of [`Transaction::words`].
-    Command(usize),
-    /// A script.
-    Script(Box<ScriptCall>),
+    Command(NonZeroU32),
+    /// The next of [`Transaction::scripts`].
+    Script,
+}
+
+impl Step {
+    /// A command with so many words.
+    ///
+    /// # Panics
+    /// If it has none, or more than a request can have.
+    #[must_use]
+    pub fn command(words: usize) -> Self {
+        Self::Command(u32::try_from(words).ok().and_then(NonZeroU32::new).expect("the decoders bound the words"))
+    }
 }
 
 /// A part of a transaction, with its words.
@@ -209,10 +223,23 @@ impl Transaction {
     /// Its commands and scripts, in order.
     pub fn steps(&self) -> impl Iterator<Item = StepRef<'_>> {
         let mut words = self.words.words();
-        self.steps.iter().map(move |step| match step {
-            Step::Command(count) => StepRef::Command(words.split_to(*count)),
-            Step::Script(call) => StepRef::Script(call),
+        let mut scripts = self.scripts.iter();
+        self.steps.iter().map_while(move |step| match step {
+            Step::Command(count) => Some(StepRef::Command(words.split_to(count.get() as usize))),
+            Step::Script => scripts.next().map(StepRef::Script),
         })
+    }
+
+    /// Appends a command.
+    pub fn push_command(&mut self, words: impl ExactSizeIterator<Item = Bytes>) {
+        self.steps.push(Step::command(words.len()));
+        self.words.extend(words);
+    }
+
+    /// Appends a script.
+    pub fn push_script(&mut self, call: ScriptCall) {
+        self.steps.push(Step::Script);
+        self.scripts.push(call);
     }
 }
 
@@ -292,8 +319,8 @@ impl Update {
         match &self.action {
             Action::Script(call) => bytes_of(&call.words),
             Action::Transaction(transaction) => {
-                let of_script = |step: &Step| if let Step::Script(call) = step { bytes_of(&call.words) } else { 0 };
-                transaction.words.byte_len() + transaction.steps.iter().map(of_script).sum::<usize>()
+                transaction.words.byte_len()
+                    + transaction.scripts.iter().map(|call| bytes_of(&call.words)).sum::<usize>()
             }
             Action::Series(members) => members.iter().map(Self::argument_bytes).sum(),
             _ => bytes_of(self.words()),
@@ -306,10 +333,15 @@ impl Update {
         self.traits.contains(Traits::OPEN)
     }
 
+    /// Whether it is a script or a transaction.
+    pub(super) fn is_program(&self) -> bool {
+        matches!(self.action, Action::Script(_) | Action::Transaction(_))
+    }
+
     /// Whether it is a script, or a transaction with one.
     pub(super) fn has_script(&self) -> bool {
         match &self.action {
-            Action::Transaction(transaction) => transaction.steps.iter().any(|step| matches!(step, Step::Script(_))),
+            Action::Transaction(transaction) => !transaction.scripts.is_empty(),
             action => matches!(action, Action::Script(_)),
         }
     }

@@ -30,6 +30,7 @@ impl UpdateEngine {
             cluster: &*self.coordinator,
             locks: None,
             group: None,
+            given: &[],
             follows_changes: false,
             may_block,
             listings,

@@ -103,7 +103,7 @@ impl<'a> Words<'a> {
 
     /// Handles on them, without a copy.
     #[inline]
-    pub fn handles(self) -> impl Iterator<Item = Bytes> {
+    pub fn handles(self) -> impl ExactSizeIterator<Item = Bytes> {
         self.map(Word::handle)
     }
 }
@@ -128,6 +128,8 @@ impl<'a> Iterator for Words<'a> {
         (self.lengths.len(), Some(self.lengths.len()))
     }
 }
+
+impl ExactSizeIterator for Words<'_> {}
 
 impl Word<'_> {
     /// A handle on it, without a copy.

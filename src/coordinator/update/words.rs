@@ -25,8 +25,7 @@ use bytes::Bytes;
 
 use super::executor::Executor;
 use super::request::{
-    Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
-    WatchedKey,
+    Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, StepRef, Traits, Transaction, Update, WatchedKey,
 };
 use crate::codec::Protocol;
 use crate::database::Database;
@@ -170,9 +169,9 @@ fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {
 }
 
 fn encode_transaction(transaction: &Transaction, words: &mut Vec<Bytes>) {
-    let lengths = transaction.steps.iter().map(|step| match step {
-        Step::Command(words) => *words,
-        Step::Script(call) => SCRIPT_HEADER_WORDS + call.words.len(),
+    let lengths = transaction.steps().map(|step| match step {
+        StepRef::Command(words) => words.len(),
+        StepRef::Script(call) => SCRIPT_HEADER_WORDS + call.words.len(),
     });
     words.extend([TRANSACTION.into(), numbers(std::iter::once(transaction.watched.len()).chain(lengths))]);
     for WatchedKey { key, version } in &transaction.watched {
@@ -266,10 +265,9 @@ fn parse_transaction(mut words: IntoIter<Bytes>) -> Option<Transaction> {
     }
     for &length in lengths {
         if matches!(&*words.as_slice()[0], SCRIPT | FUNCTION) {
-            transaction.steps.push(Step::Script(Box::new(parse_script(words.by_ref().take(length).collect())?)));
+            transaction.push_script(parse_script(words.by_ref().take(length).collect())?);
         } else {
-            transaction.steps.push(Step::Command(length));
-            transaction.words.extend(words.by_ref().take(length));
+            transaction.push_command(words.by_ref().take(length));
         }
     }
     Some(transaction)

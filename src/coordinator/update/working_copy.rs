@@ -16,7 +16,7 @@ use crate::version::Version;
 
 /// A key's value after the updates so far.
 pub(super) struct WorkingCopy {
-    content: SharedContent,
+    pub(super) content: SharedContent,
     /// The version of the value before the first update.
     version: Version,
     is_changed: bool,

@@ -10,15 +10,16 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::content::SharedContent;
+use super::content::{SharedContent, pool_values};
 use super::executor::{GroupKey, GroupKeys, RunScope};
 use super::queued_update::QueuedUpdate;
 use super::run::RunResult;
 use super::time_readings::TimeReadings;
 use super::working_copy::WorkingCopy;
 use super::{Action, Traits, Update, UpdateEngine};
+use crate::allocator::release_freed_memory;
 use crate::coordinator::ledger::publications::Publication;
-use crate::handler::{Change, CurrentValue, Interruption};
+use crate::handler::{Change, Changes, CurrentValue, Interruption};
 use crate::mutation::{Mutation, is_on};
 use crate::name_index::NameIndex;
 use crate::peer::ChangedSlots;
@@ -36,6 +37,10 @@ const GROUP_TIME_MAX: Duration = Duration::from_millis(25);
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// The same after so many bytes of the replies and messages that the ledgers have to store.
 pub(super) const STORED_BYTES_MAX: usize = 1 << 20;
+/// So many new values of a slow update share a pool.
+const POOLED_VALUES: usize = 1024;
+/// From so many keys on, a step frees megabytes. Only a slow update has that many.
+const RELEASING_KEYS_MIN: usize = 1 << 15;
 
 /// The keys of a group, and what its updates have done so far.
 pub(super) struct Workspace {
@@ -138,9 +143,10 @@ impl Workspace {
 
     /// Frees the keys, whose changes are about to be written. The outputs stay.
     pub(super) fn free_keys(&mut self) {
-        self.keys = Vec::new();
+        let count = std::mem::take(&mut self.keys).len();
         self.sorted = 0;
         self.further = NameIndex::default();
+        release_memory(count);
     }
 
     pub(super) fn has_keys(&self) -> bool {
@@ -154,9 +160,8 @@ impl Workspace {
 
     /// The messages as the ledgers keep them, if the group has a transaction or a script. Keyspace events of single commands are not worth the wait.
     pub(super) fn publication(&self, ballot: Version, updates: &[QueuedUpdate]) -> Option<Publication> {
-        let is_program = |member: &Update| matches!(member.action, Action::Script(_) | Action::Transaction(_));
         let has_program =
-            |update: &QueuedUpdate| update.id.is_some() && update.command.members().iter().any(is_program);
+            |update: &QueuedUpdate| update.id.is_some() && update.command.members().iter().any(Update::is_program);
         (!self.messages.is_empty() && updates.iter().any(has_program))
             .then(|| Publication::of(ballot, &self.messages))?
     }
@@ -183,6 +188,9 @@ impl Workspace {
         times: Option<&TimeReadings>,
         began: Instant,
     ) -> Result<(), Stop> {
+        if may_block {
+            release_memory(self.keys.len());
+        }
         let mut replies = std::mem::take(&mut self.replies);
         let result = updates.iter().try_for_each(|update| {
             let scope = RunScope { times, ..engine.scope(may_block, &update.listings) };
@@ -203,6 +211,7 @@ impl Workspace {
         self.sorted = self.keys.len();
         let value_bytes = self.keys.iter().map(WorkspaceKey::unshared_bytes).sum();
         self.charge = Some(engine.coordinator.node.memory.charge_proposal(self.keys.len(), value_bytes));
+        release_memory(self.keys.len());
     }
 
     /// Computes the next update of a group whose computation `began` then.
@@ -282,8 +291,12 @@ impl Workspace {
         if update.traits.contains(Traits::IN_PLACE) && self.keys[positions[0]].copy.is_changed() {
             output.changed_slots.push(update.slot);
         }
-        for (key, change) in result.changes.drain(..) {
-            self.apply(positions[key], change, output);
+        if scope.may_block {
+            self.apply_and_pool(std::mem::take(&mut result.changes), &positions, output);
+        } else {
+            for (key, change) in result.changes.drain(..) {
+                self.apply(positions[key], change, output);
+            }
         }
         for message in result.messages.iter().map(OwnedMessage::as_message) {
             self.stored_bytes += message.channel.len() + message.payload.len();
@@ -305,6 +318,21 @@ impl Workspace {
         self.has_changes = true;
     }
 
+    /// Applies the changes of a slow update, which may be a million, to the keys at these positions.
+    #[cold]
+    fn apply_and_pool(&mut self, changes: Changes, positions: &[usize], output: &mut Output) {
+        let mut changes = changes.into_iter();
+        let mut changed = Vec::new();
+        while changes.len() > 0 {
+            changed.clear();
+            for (key, change) in changes.by_ref().take(POOLED_VALUES) {
+                self.apply(positions[key], change, output);
+                changed.push(positions[key]);
+            }
+            pool_values(&mut self.keys, &changed, |key| Some(&mut key.copy.content));
+        }
+    }
+
     /// One run of an update on the keys at these positions.
     fn run(
         &mut self,
@@ -321,10 +349,14 @@ impl Workspace {
         {
             return self.keys[only].copy.run(engine, update, scope, self.now, out);
         }
-        let names: SmallVec<[&[u8]; 4]> = positions.iter().map(|&key| &*self.keys[key].name).collect();
-        let current: SmallVec<[_; 4]> = positions.iter().map(|&key| self.keys[key].copy.current(self.now)).collect();
         let follows_changes = self.has_changes && !is_on(Mutation::ListingMissesItsRound);
         let scope = RunScope { group: Some(self), follows_changes, ..scope };
+        if scope.may_block && update.is_program() {
+            let scope = RunScope { given: positions, ..scope };
+            return update.with_keys(&[], |update| engine.run_on(update, &[], scope, self.now, out));
+        }
+        let names: SmallVec<[&[u8]; 4]> = positions.iter().map(|&key| &*self.keys[key].name).collect();
+        let current: SmallVec<[_; 4]> = positions.iter().map(|&key| self.keys[key].copy.current(self.now)).collect();
         update.with_keys(&names, |update| engine.run_on(update, &current, scope, self.now, out))
     }
 
@@ -344,6 +376,13 @@ impl Workspace {
             self.further.insert(self.keys.len() - 1, |position| &self.keys[position].name);
             self.keys.len() - 1
         })
+    }
+}
+
+/// Keeps what the last step over so many keys has freed from adding to the memory of the next.
+fn release_memory(keys: usize) {
+    if keys >= RELEASING_KEYS_MIN {
+        release_freed_memory();
     }
 }
 
@@ -379,6 +418,10 @@ impl GroupKey for WorkspaceKey {
 impl GroupKeys for Workspace {
     fn count(&self) -> usize {
         self.keys.len()
+    }
+
+    fn at(&self, position: usize) -> &dyn GroupKey {
+        &self.keys[position]
     }
 
     fn get(&self, key: &[u8]) -> Option<&dyn GroupKey> {

@@ -3,8 +3,6 @@
 //! Nothing is stored before the run has ended, so one that does not fit has no effect. One that adds nothing is never refused:
 //! the clients of a full node have to be able to delete.
 
-use foldhash::HashMap;
-
 use super::working_copies::WorkingCopy;
 use crate::handler::CurrentValue;
 use crate::node::Memory;
@@ -17,25 +15,25 @@ pub(super) struct Growth<'a> {
     /// Before the run, and now.
     before: usize,
     after: usize,
-    /// The share of `after` by the position of a key. A value that is changed in place cannot tell its earlier size.
-    shares: HashMap<usize, usize>,
 }
 
 impl<'a> Growth<'a> {
     pub(super) fn new(memory: &'a Memory) -> Self {
-        Self { memory, before: 0, after: 0, shares: HashMap::default() }
+        Self { memory, before: 0, after: 0 }
     }
 
-    /// Notes that the key at `position` has changed.
-    pub(super) fn note(&mut self, position: usize, copy: &WorkingCopy<'_>, now: UnixMs) {
-        let size =
-            |value: Option<CurrentValue<'_>>| value.map_or(0, |it| key_memory(copy.name().len(), it.value, false));
-        let share = size(copy.current(now));
-        self.after += share;
-        match self.shares.insert(position, share) {
-            Some(earlier) => self.after -= earlier,
-            None => self.before += size(copy.before(now)),
+    /// Notes that a key has changed, and whether that was its first change.
+    pub(super) fn note(&mut self, copy: &mut WorkingCopy<'_>, is_first: bool, now: UnixMs) {
+        let size = |value: Option<CurrentValue<'_>>| {
+            let bytes = value.map_or(0, |it| key_memory(copy.name().len(), it.value, false));
+            u32::try_from(bytes).unwrap_or(u32::MAX)
+        };
+        if is_first {
+            self.before += size(copy.before(now)) as usize;
         }
+        let counted = size(copy.current(now));
+        self.after += counted as usize;
+        self.after -= std::mem::replace(&mut copy.counted_bytes, counted) as usize;
     }
 
     /// Whether there is room for the changes so far, and for a transaction of so many keys.

@@ -28,8 +28,9 @@ pub(super) struct WorkingCopies<'a> {
 impl<'a> WorkingCopies<'a> {
     /// Begins with the keys and values that an update was given, and with room for all that are `expected`.
     pub(super) fn new(names: &'a [&'a [u8]], values: &'a [Option<CurrentValue<'a>>], expected: usize) -> Self {
-        let mut copies =
-            Self { all: Vec::with_capacity(expected.max(names.len()) + 1), positions: NameIndex::default() };
+        let count = expected.max(names.len());
+        let positions = NameIndex::with_capacity(count.saturating_sub(FEW_KEYS));
+        let mut copies = Self { all: Vec::with_capacity(count + 1), positions };
         for (name, value) in names.iter().zip(values) {
             copies.push(Source::Given(name, value.as_ref()));
         }
@@ -45,6 +46,7 @@ impl<'a> WorkingCopies<'a> {
             source,
             change: None,
             reads: Accesses::empty(),
+            counted_bytes: 0,
         });
         if position >= FEW_KEYS {
             self.positions.insert(position, |position| self.all[position].name());
@@ -143,6 +145,8 @@ pub(super) struct WorkingCopy<'a> {
     pub(super) change: Option<Change>,
     /// Whether commands that only read have used it, for CLIENT TRACKING.
     pub(super) reads: Accesses,
+    /// What `growth.rs` has counted for its change. A value that is changed in place cannot tell its earlier size.
+    pub(super) counted_bytes: u32,
 }
 
 impl WorkingCopy<'_> {

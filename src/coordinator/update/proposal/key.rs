@@ -194,6 +194,12 @@ impl ProposalKey {
         Some(prepared)
     }
 
+    /// What was shown of it, if it is kept nowhere else.
+    pub(super) fn compact_content(&mut self) -> Option<&mut SharedContent> {
+        let KeyState::Seen { content, .. } = &mut self.state else { return None };
+        self.is_compact.then_some(content)
+    }
+
     /// Gives a key that was read another content. A long value that was shown is kept, as the base of a delta.
     pub(super) fn set_content(&mut self, new: SharedContent) {
         let KeyState::Seen { prepared, content } = &mut self.state else { return };

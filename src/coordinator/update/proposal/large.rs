@@ -17,6 +17,7 @@ use triomphe::Arc;
 use super::{KeyState, Proposal, ProposalKey, StepContext};
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
+use crate::coordinator::update::content::pool_values;
 use crate::coordinator::update::prepare::PreparedKey;
 use crate::mutation::{Mutation, is_on};
 use crate::store::IntentPart;
@@ -121,6 +122,7 @@ impl Parts {
                 self.stage = Stage::Failed;
             }
         }
+        pool_values(&mut proposal.keys, &part.positions, ProposalKey::compact_content);
     }
 
     fn share(&mut self, prepared: &mut Arc<PreparedKey>) {

@@ -172,6 +172,10 @@ impl Proposal {
     pub(super) fn into_parts(self) -> (SmallVec<[Bytes; 1]>, SmallVec<[QueuedUpdate; 1]>) {
         match self.purpose {
             Purpose::Settle(settlement) => (settlement.keys.requested.into(), self.updates),
+            // A `Vec` is collected in the memory of the keys.
+            _ if self.keys.spilled() => {
+                (self.keys.into_vec().into_iter().map(|key| key.name).collect::<Vec<_>>().into(), self.updates)
+            }
             Purpose::Update | Purpose::UpdateKeyByKey => {
                 (self.keys.into_iter().map(|key| key.name).collect(), self.updates)
             }
@@ -363,12 +367,6 @@ impl Proposal {
         let may_write = match self.phase {
             Phase::Preparing => {
                 let is_computed = self.compute_values(context, needed) && self.may_write(context, needed);
-                if is_computed
-                    && self.writes_in_parts()
-                    && let Some(computed) = &mut self.computation.latest
-                {
-                    computed.free_keys();
-                }
                 if is_computed && let Some(review) = self.begin_review(context) {
                     return Next::Review(review);
                 }
@@ -423,6 +421,11 @@ impl Proposal {
         self.phase = Phase::Writing;
         if !self.apply_updates(context) {
             return false;
+        }
+        if self.is_large()
+            && let Some(computed) = &mut self.computation.latest
+        {
+            computed.free_keys();
         }
         match &mut self.purpose {
             Purpose::Settle(settlement) => settlement.apply_commit_records(&mut self.keys) || self.end_attempt(),
