@@ -135,6 +135,10 @@ pub enum Mutation {
     PartIsNotConfirmed,
     /// A part of a large transaction has a message of its own, which its prepares may overtake.
     PartTravelsAlone,
+    /// A node forgets the keys of a large transaction that it has learned from a failed attempt to settle it.
+    LearnedKeysAreForgotten,
+    /// An attempt to settle that fails is not repeated with the keys that have joined it meanwhile.
+    JoinedKeysAreForgotten,
     /// Whoever settles a large transaction also writes the keys of a small one one by one.
     SmallIsSettledInParts,
     /// A replica gives away one key of a transaction that is not decided.
@@ -366,6 +370,8 @@ impl Mutation {
         Self::CacheIgnoresVersion,
         Self::PartIsNotConfirmed,
         Self::PartTravelsAlone,
+        Self::LearnedKeysAreForgotten,
+        Self::JoinedKeysAreForgotten,
         Self::SmallIsSettledInParts,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,

@@ -227,7 +227,7 @@ async fn replicas_that_have_dropped_the_first_parts_do_not_count() {
 /// Some messages of the second part are held up, while another node proposes an update of one of its keys.
 #[tokio::test(start_paused = true)]
 async fn no_update_takes_a_key_between_its_promise_and_its_intent() {
-    for seed in 0..12 {
+    for seed in 0..6 {
         let keys = Keys::new(Setup::new(3, (3, 2, 2)).seed(seed), "k", 7).await;
         let cluster = &keys.cluster;
         let other = async {

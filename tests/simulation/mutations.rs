@@ -71,6 +71,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::BacklogSkipsGap
         | Mutation::PartIsNotConfirmed
         | Mutation::PartTravelsAlone
+        | Mutation::LearnedKeysAreForgotten
+        | Mutation::JoinedKeysAreForgotten
         | Mutation::SmallIsSettledInParts
         | Mutation::CacheIgnoresVersion => &["transactions across replicas"],
         Mutation::KeyIsNotReserved

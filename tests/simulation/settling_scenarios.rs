@@ -11,6 +11,7 @@ use ringkv::record::Record;
 use ringkv::ring::Slot;
 use ringkv::version::Version;
 
+use crate::env_number;
 use crate::ledger_scenarios::steps::unlink;
 use crate::support::cluster::{Setup, TestCluster, encoded, index};
 
@@ -19,6 +20,10 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::UnlinkedProposerIsGone => {
             Some(a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_yet)
+        }
+        Mutation::LearnedKeysAreForgotten => Some(intents_are_settled_however_they_overlap_and_wherever_they_are),
+        Mutation::JoinedKeysAreForgotten => {
+            Some(an_attempt_whose_writes_are_refused_is_repeated_with_the_keys_in_its_way)
         }
         Mutation::ListedIntentIsDropped => Some(a_restart_keeps_an_intent_that_another_node_has),
         Mutation::SyncingNodeEndsIntent => Some(a_restart_keeps_an_intent_that_the_others_may_have_lost),
@@ -146,6 +151,60 @@ async fn a_large_transaction_is_settled_with_the_further_keys_of_an_earlier_atte
     cluster.deliver(2, 1, begin_large(cluster.next_version(2), true, &keys));
     cluster.crash(2);
     until_settled(&cluster).await;
+}
+
+/// Each key of node 0's intent gets two promises, but no other node can accept the writes of both.
+#[tokio::test(start_paused = true)]
+async fn an_attempt_whose_writes_are_refused_is_repeated_with_the_keys_in_its_way() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let record = Database::INTERNAL.qualify(b"1");
+    for (node, keys) in [&[b"a", b"b", &record[..]][..], &[b"a", b"c"], &[b"b", b"d"]].into_iter().enumerate() {
+        cluster.delay(node, &[0, 1, 2], 5);
+        cluster.deliver(node, node, begin(cluster.next_version(node), keys));
+    }
+    until_settled(&cluster).await;
+}
+
+/// Leaves the intent of a small or a large transaction of a few keys at one or two nodes.
+fn leave_intent(cluster: &TestCluster, random: &mut fastrand::Rng) {
+    let is_large = random.bool();
+    let name = format!("{}{}", if is_large { "large:" } else { "" }, random.u64(..));
+    let record = Database::INTERNAL.qualify(name.as_bytes());
+    let key_count = random.usize(2..4);
+    let mut keys = random.choose_multiple(b"abcde".chunks(1), key_count);
+    let replicas_of = |key: &[u8]| BTreeSet::from_iter(cluster.replicas_of(str::from_utf8(key).unwrap()));
+    let has_other_replicas = |key: &&[u8]| replicas_of(key) != replicas_of(keys[0]);
+    if is_large || keys.iter().any(has_other_replicas) || random.bool() {
+        keys.push(&record);
+    }
+    let proposer = random.choice(cluster.running()).unwrap();
+    let ballot = cluster.next_version(proposer);
+    let holder_count = random.usize(1..3);
+    for node in random.choose_multiple(cluster.running(), holder_count) {
+        let request = if is_large { begin_large(ballot, false, &keys) } else { begin(ballot, &keys) };
+        cluster.deliver(proposer, node, request);
+    }
+}
+
+/// `RINGKV_SIM_SEEDS` sets how often this is tried with each cluster.
+#[tokio::test(start_paused = true)]
+async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
+    for (nodes, is_one_dead) in [(5, true), (5, false), (3, true), (3, false)] {
+        let cluster = Setup { part_keys: &[2], ..Setup::new(nodes, (3, 2, 2)) }.start().await;
+        if is_one_dead {
+            cluster.crash(2);
+        }
+        for seed in 0..env_number("RINGKV_SIM_SEEDS").unwrap_or(30) {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let delay_ms_max = [0, 5, 30][random.usize(..3)];
+            cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), random.u64(..=delay_ms_max)));
+            for _ in 0..random.usize(2..6) {
+                leave_intent(&cluster, &mut random);
+            }
+            let goal = format!("no intent is left: {nodes} nodes, one dead: {is_one_dead}, seed {seed}");
+            cluster.wait_until(&goal, |cluster| ballots(cluster).is_empty()).await;
+        }
+    }
 }
 
 /// It cannot name all small transactions of these keys yet.

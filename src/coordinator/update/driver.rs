@@ -175,6 +175,10 @@ impl Host for UpdateEngine {
         KeysToSettle { requested, left_out, large_key_count }
     }
 
+    fn has_more_to_settle(&self, requested: &[Bytes]) -> bool {
+        self.settling.has_grown(requested)
+    }
+
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>> {
         // Attempts in parts take so long that two nodes would interrupt each other for ever.
         if self.replica.is_settled_elsewhere(requested) {

@@ -127,6 +127,12 @@ impl Settling {
         next.current.clone()
     }
 
+    /// Whether keys have joined the transaction that has `current` since its attempt began.
+    pub(super) fn has_grown(&self, current: &[Bytes]) -> bool {
+        let running = self.0.lock();
+        running.find(current).is_some_and(|owner| running.next[&owner].all.len() > current.len())
+    }
+
     /// Forgets a transaction that has ended. Replicas ask again for what it has left unsettled.
     pub(super) fn end(&self, current: &[Bytes]) {
         let mut running = self.0.lock();
@@ -153,7 +159,9 @@ mod tests {
         let keys = |names: &'static str| names.split(' ').map(Bytes::from).collect::<Vec<_>>();
         let settling = Settling::default();
         assert!(settling.begin(&keys("b c")) && settling.begin(&keys("x y")) && !settling.begin(&keys("a b")));
+        assert!(settling.has_grown(&keys("b c")) && !settling.has_grown(&keys("x y")));
         assert_eq!(settling.next_attempt(keys("b c")), keys("a b c"));
+        assert!(!settling.has_grown(&keys("a b c")));
         settling.end(&keys("a b c"));
         assert!(settling.begin(&keys("a b")) && !settling.begin(&keys("x y")));
         assert!(!settling.begin(&keys("b x")));

@@ -84,8 +84,14 @@ impl Replica {
         self.key_proposers.ballot_of(key).filter(|&ballot| self.check_incarnation(ballot).is_ok()).map(Version::node)
     }
 
-    /// Forgets the intent of a transaction of which all or no writes are certain to stay.
+    /// Forgets the intent of a transaction of which all or no writes are certain to stay, unless settling needs its keys.
     pub(crate) fn resolve_transaction(&self, ballot: Version, has_settled: bool) {
+        if !has_settled
+            && self.store.large_intents().is_needed_to_settle(ballot)
+            && !is_on(Mutation::LearnedKeysAreForgotten)
+        {
+            return;
+        }
         if self.syncing.count() > 0 {
             self.resolved_ballots.note(ballot);
         }

@@ -6,6 +6,8 @@
 //! * A large transaction may take long, so its proposer *renews* it. It is abandoned when that has stopped.
 //! * Each attempt has a commit record whose key says that it is large. That key stands for all the others when nodes ask each other
 //!   to settle it: an intent that has it also has all keys of that attempt.
+//! * A node that has learned these keys from an attempt to settle keeps them if the attempt fails. The next one may have to settle
+//!   further transactions with it, and needs a node that knows the keys of them all.
 
 use std::sync::atomic::Ordering;
 
@@ -212,6 +214,17 @@ impl LargeIntents<'_> {
             let is_settling = intent.settles && intent.large.is_some() && !intent.is_left(*ballot, &is_abandoned);
             is_settling && ballot.node() != here && keys.iter().all(|key| has(ballot, key))
         })
+    }
+
+    /// Whether this is an attempt to settle, and no other intent here has the keys of one of its large transactions.
+    pub(crate) fn is_needed_to_settle(self, ballot: Version) -> bool {
+        if !self.any() {
+            return false;
+        }
+        let lists = self.0.intents.lists.lock();
+        let Some(Intent { settles: true, large: Some(large), .. }) = lists.by_ballot.get(&ballot) else { return false };
+        let is_known = |record| lists.standing(record).any(|(other, intent)| other != ballot && intent.is_complete());
+        large.names.iter().any(|name| is_large_record(name) && !is_known(self.0.hashed(name).hash))
     }
 
     /// The keys that the commit record of a large transaction stands for; `None` if its intent is not here.

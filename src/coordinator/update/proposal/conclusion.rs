@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, StepContext};
+use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::QuorumError;
 use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::assigner::ASSIGNED_KEYS_MAX;
@@ -10,8 +10,8 @@ use crate::coordinator::update::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::request::Action;
 use crate::coordinator::update::result::{CONTENDED, failed, fenced};
 use crate::coordinator::update::workspace::{Output, Workspace};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
-
 use crate::version::Version;
 
 /// A large transaction gets so many attempts, however long they take.
@@ -40,7 +40,9 @@ impl Proposal {
             }
             self.end_attempt();
         }
-        if let Some((error, reason)) = self.failure(context) {
+        if let Some((error, reason)) = self.failure(context)
+            && !self.has_more_to_settle(context)
+        {
             return self.fail(context, &error, reason);
         }
         if self.conflicting_ballot().is_some() && self.may_move() {
@@ -50,6 +52,14 @@ impl Proposal {
         self.computation.latest.take_if(|computed| !computed.has_keys());
         self.attempts.plan_retry(self.conflicting_ballot(), context);
         Next::Retry
+    }
+
+    /// Whether replicas have asked for further keys to be settled with its own. Their intents may be why the attempt has failed,
+    /// and a new proposal would begin without them again.
+    fn has_more_to_settle(&self, context: &StepContext<'_>) -> bool {
+        matches!(&self.purpose, Purpose::Settle(settlement) if context.host.has_more_to_settle(&settlement.keys.requested))
+            && !self.updates.is_empty()
+            && !is_on(Mutation::JoinedKeysAreForgotten)
     }
 
     /// Returns the updates whose ids are fenced to their clients' nodes, and puts the others back. False if no key has met a fence.

@@ -94,6 +94,9 @@ pub(in crate::coordinator::update) trait Host {
     /// What the next attempt has to settle, if the last one was asked to settle these keys.
     fn next_to_settle(&self, requested: Vec<Bytes>) -> KeysToSettle;
 
+    /// Whether the next attempt would have more keys than these, which the last one was asked to settle.
+    fn has_more_to_settle(&self, requested: &[Bytes]) -> bool;
+
     /// These keys, and all that the commit records of large transactions among them stand for. `None` if another node is
     /// settling such a transaction, or has done so.
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>>;

@@ -328,6 +328,10 @@ impl Host for TestNode {
         KeysToSettle { requested, ..KeysToSettle::default() }
     }
 
+    fn has_more_to_settle(&self, _: &[Bytes]) -> bool {
+        false
+    }
+
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>> {
         Some(requested.to_vec())
     }
