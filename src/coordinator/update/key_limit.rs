@@ -84,3 +84,41 @@ impl Drop for KeyCharge {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn work_begins_in_its_order_while_there_is_room() {
+        let limit = Arc::new(KeyLimit::default());
+        let began = Instant::now();
+        let work = async |keys| {
+            let turn = limit.wait(None).await;
+            let _charge = limit.charge(keys);
+            drop(turn);
+            let waited = began.elapsed().as_secs();
+            sleep(Duration::from_secs(1)).await;
+            waited
+        };
+        let waited = tokio::join!(biased; work(1), work(KEYS_MAX), work(10 * KEYS_MAX), work(1), work(1));
+        assert_eq!(waited, (0, 0, 1, 2, 2));
+        assert!(limit.admits(None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_that_leaves_holds_nobody_up() {
+        let limit = Arc::new(KeyLimit::default());
+        let charge = limit.charge(KEYS_MAX);
+        let mut waiter = Box::pin(limit.wait(None));
+        assert!(tokio::time::timeout(Duration::from_secs(1), &mut waiter).await.is_err());
+        drop(charge);
+        assert!(!limit.admits(None), "nobody overtakes it");
+        drop(waiter);
+        assert!(limit.admits(None));
+    }
+}
