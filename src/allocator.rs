@@ -6,6 +6,7 @@
 #![allow(unsafe_code, reason = "jemalloc has only a C function for this")]
 
 use std::ffi::CStr;
+use std::io;
 use std::ptr::null_mut;
 
 /// The number stands for all arenas.
@@ -13,8 +14,16 @@ const PURGE: &CStr = c"arena.4096.purge";
 
 /// Takes some milliseconds for each 100 MB, so it is for threads that serve no clients. It does nothing for a program that
 /// uses another allocator than jemalloc.
-pub(crate) fn release_freed_memory() {
+pub(crate) fn release_freed_memory() -> io::Result<()> {
     // SAFETY: the name ends in a zero, and this command reads and writes no value, which the null pointers say.
     let error = unsafe { tikv_jemalloc_sys::mallctl(PURGE.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
-    debug_assert_eq!(error, 0, "jemalloc knows this command");
+    if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(error)) }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn jemalloc_knows_the_command() {
+        assert!(super::release_freed_memory().is_ok());
+    }
 }

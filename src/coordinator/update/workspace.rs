@@ -381,8 +381,10 @@ impl Workspace {
 
 /// Keeps what the last step over so many keys has freed from adding to the memory of the next.
 fn release_memory(keys: usize) {
-    if keys >= RELEASING_KEYS_MIN {
-        release_freed_memory();
+    if keys >= RELEASING_KEYS_MIN
+        && let Err(error) = release_freed_memory()
+    {
+        tracing::warn!(%error, "freed memory was not returned to the system, so a large transaction takes more");
     }
 }
 
