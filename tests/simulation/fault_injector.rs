@@ -190,8 +190,17 @@ impl FaultInjector {
 
     pub(crate) fn cut_one_way(&mut self) {
         let (a, b) = (self.any_node(), self.any_node());
-        self.log(format!("cut {a} -> {b}"));
-        self.cluster().network.cut_one_way(index(a), index(b));
+        self.cut_direction(a, b);
+    }
+
+    fn cut_direction(&self, from: usize, to: usize) {
+        if self.simulation.blocks_links {
+            self.log(format!("block the link {from} -> {to}"));
+            self.cluster().network.block_link(index(from), index(to));
+        } else {
+            self.log(format!("cut {from} -> {to}"));
+            self.cluster().network.cut_one_way(index(from), index(to));
+        }
     }
 
     pub(crate) fn isolate(&mut self) {
@@ -208,16 +217,13 @@ impl FaultInjector {
     pub(crate) fn cut_randomly(&mut self) {
         let percent = self.rng.pick(&[15, 30, 50]);
         self.heal();
-        let mut cuts = Vec::new();
         for from in self.cluster().indices() {
             for to in self.cluster().indices() {
                 if from != to && self.rng.happens(percent) {
-                    self.cluster().network.cut_one_way(index(from), index(to));
-                    cuts.push(format!("{from} -> {to}"));
+                    self.cut_direction(from, to);
                 }
             }
         }
-        self.log(format!("cut {}", cuts.join(", ")));
     }
 
     pub(crate) fn heal(&mut self) {

@@ -63,6 +63,8 @@ pub(crate) struct Simulation {
     pub(crate) has_events: bool,
     /// Whether keys are deleted by plain writes of values that have expired. DEL is an update with most quorums.
     pub(crate) has_plain_deletes: bool,
+    /// Whether one-way cuts and single failures block the connections that one side makes, as a firewall does.
+    pub(crate) blocks_links: bool,
     /// Wakes the clients when a fault has happened or is about to.
     pub(crate) client_wakeup: Notify,
     /// The nodes that have failed in the themes of single failures.
@@ -122,6 +124,7 @@ impl Simulation {
             model: workload.map(|workload| Model::new(workload, &mut rng)),
             has_events: if tests_events { seed % 2 == 1 } else { seed % 29 < 2 },
             has_plain_deletes: seed % 31 < 20,
+            blocks_links: seed % 37 < 12,
             scenario,
             cluster,
             history,

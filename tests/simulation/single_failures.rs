@@ -39,6 +39,7 @@ impl FaultInjector {
         }
         self.wake_clients_often().await;
         match self.rng.index(9) {
+            _ if self.simulation.blocks_links && self.rng.happens(60) => self.block_links_of(node),
             0..=2 => {
                 self.log(format!("crash {node}"));
                 cluster.crash(node);
@@ -71,6 +72,21 @@ impl FaultInjector {
         cluster.until_in_sync().await;
         self.log(format!("{node} is back"));
         self.simulation.outages.lock().unwrap().last_mut().unwrap().ended = Some(Instant::now());
+    }
+
+    /// Blocks the links to the node, those from it, or both: of all its peers, or of one.
+    fn block_links_of(&mut self, node: usize) {
+        let peers: Vec<usize> = self.cluster().indices().filter(|&peer| peer != node).collect();
+        let peers = if self.rng.happens(50) { vec![self.rng.pick(&peers)] } else { peers };
+        let (inbound, outbound) = self.rng.pick(&[(true, false), (false, true), (true, true)]);
+        for peer in peers {
+            if inbound {
+                self.cut_direction(peer, node);
+            }
+            if outbound {
+                self.cut_direction(node, peer);
+            }
+        }
     }
 
     /// For a while the node runs only for moments, like one whose processor is taken by others.

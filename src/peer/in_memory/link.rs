@@ -150,12 +150,20 @@ impl MemoryLink {
         tokio::time::sleep(delay.duration).await;
         loop {
             let changed = self.network.changed();
-            match self.network.deliver(from, to) {
+            match self.delivery(from, to) {
                 Delivery::Delivered(process_id) => return Ok(process_id),
                 Delivery::Refused => return Err(refused()),
                 Delivery::Lost => return pending().await,
                 Delivery::Held => changed.await,
             }
+        }
+    }
+
+    /// What happens to a message of this link at its arrival time.
+    fn delivery(&self, from: NodeNumber, to: NodeNumber) -> Delivery {
+        match self.network.is_blocked(self.local, self.status_cell.peer()) {
+            true => Delivery::Lost,
+            false => self.network.deliver(from, to),
         }
     }
 
@@ -275,7 +283,7 @@ impl MemoryLink {
 
     fn deliver(&self, transit: &mut MessagesInTransit, message: SimMessage) {
         let (from, to) = self.endpoints(&message.payload);
-        match (self.network.deliver(from, to), message.payload) {
+        match (self.delivery(from, to), message.payload) {
             (Delivery::Held, payload) => transit.held.push_back(SimMessage { payload, ..message }),
             (Delivery::Lost | Delivery::Refused, _) => {}
             (Delivery::Delivered(process_id), Payload::Requests { .. }) if process_id != message.process_id => {

@@ -52,6 +52,8 @@ struct NetworkState {
     nodes: VecMap<NodeNumber, Endpoint>,
     /// Directions in which nothing is delivered.
     cuts: BTreeSet<(NodeNumber, NodeNumber)>,
+    /// Links on which nothing is delivered, by the node that dials and its peer.
+    blocked_links: BTreeSet<(NodeNumber, NodeNumber)>,
     /// Delays that are not zero.
     delays: VecMap<(NodeNumber, NodeNumber), Duration>,
     faults: FaultRates,
@@ -87,6 +89,7 @@ impl InMemoryNetwork {
         let state = NetworkState {
             nodes: VecMap::new(),
             cuts: BTreeSet::new(),
+            blocked_links: BTreeSet::new(),
             delays: VecMap::new(),
             faults: FaultRates::default(),
             watcher: None,
@@ -145,14 +148,30 @@ impl InMemoryNetwork {
         self.change(|state| state.cuts.insert((from, to)));
     }
 
-    /// Undoes every cut between `a` and `b`.
-    pub fn heal(&self, a: NodeNumber, b: NodeNumber) {
-        self.change(|state| state.cuts.retain(|&cut| cut != (a, b) && cut != (b, a)));
+    /// Loses everything on the connections that `from` makes to `to`, as a firewall does. Those that `to` makes still work.
+    pub fn block_link(&self, from: NodeNumber, to: NodeNumber) {
+        self.change(|state| state.blocked_links.insert((from, to)));
     }
 
-    /// Undoes every cut.
+    pub(super) fn is_blocked(&self, from: NodeNumber, to: NodeNumber) -> bool {
+        self.0.state.lock().blocked_links.contains(&(from, to))
+    }
+
+    /// Undoes every cut and block between `a` and `b`.
+    pub fn heal(&self, a: NodeNumber, b: NodeNumber) {
+        self.heal_where(|pair| pair == (a, b) || pair == (b, a));
+    }
+
+    /// Undoes every cut and block.
     pub fn heal_all(&self) {
-        self.change(|state| state.cuts.clear());
+        self.heal_where(|_| true);
+    }
+
+    fn heal_where(&self, is_healed: impl Fn((NodeNumber, NodeNumber)) -> bool) {
+        self.change(|state| {
+            state.cuts.retain(|&pair| !is_healed(pair));
+            state.blocked_links.retain(|&pair| !is_healed(pair));
+        });
     }
 
     /// Messages from `from` to `to` take `delay` from now on.
