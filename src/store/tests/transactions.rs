@@ -98,7 +98,17 @@ fn many_keys_of_an_abandoned_transaction_are_not_returned_for_each_request() {
     assert_eq!([count(many[1], 0), count(many[2], 99)], [None, None]);
     assert!(store.needs_settling(many[1], |_, _, _| true));
     assert_eq!(count(many[3], 100), Some(many.len()));
-    assert_eq!([count(KEYS[0], 0), count(KEYS[1], 0)], [Some(2), Some(2)]);
+    assert_eq!(count(KEYS[0], 0), Some(2));
+}
+
+/// Settling writes the keys, which has caching clients read them again.
+#[test]
+fn the_keys_of_an_intent_that_stays_are_returned_less_and_less_often() {
+    let store = store();
+    begin(&store, v(10), &KEYS, false);
+    let is_returned = |ms: &u64| store.keys_to_settle(KEYS[0], v(20), |_, _, _| true, UnixMs(NOW.0 + ms)).is_some();
+    let times: Vec<u64> = (0..100).flat_map(|ms| [ms; 2]).filter(is_returned).collect();
+    assert_eq!(times, [0, 1, 3, 7, 15, 31, 63, 95]);
 }
 
 #[test]

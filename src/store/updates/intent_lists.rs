@@ -22,6 +22,8 @@ pub(super) struct IntentLists {
 
 /// The keys of an intent are returned to be settled again only after a millisecond for each so many of them.
 const REPORTED_KEYS_PER_MS: usize = 4;
+/// However few they are, that pause begins at a millisecond and doubles each time, up to this.
+const REPORT_PAUSE_MS_MAX: u8 = 32;
 
 /// The keys of one transaction.
 pub(super) struct Intent {
@@ -43,6 +45,8 @@ pub(super) struct Intent {
     pub(super) reported: RefCell<FnvHashSet<Vec<Version>>>,
     /// When its own keys were last returned to be settled.
     pub(super) reported_at: Cell<Option<UnixMs>>,
+    /// The shortest time from then until they are returned again.
+    pub(super) report_pause_ms: Cell<u8>,
 }
 
 impl Intent {
@@ -60,13 +64,21 @@ impl Intent {
             covered: RefCell::default(),
             reported: RefCell::default(),
             reported_at: Cell::default(),
+            report_pause_ms: Cell::default(),
         }
     }
 
     /// Whether its keys may be returned to be settled. That takes time for each key, and each request that meets one of them asks.
     pub(super) fn may_be_reported(&self, now: UnixMs) -> bool {
         let keys = self.large.as_ref().map_or(self.keys.len(), |large| large.names.len());
-        self.reported_at.get().is_none_or(|at| now.0.abs_diff(at.0) >= (keys / REPORTED_KEYS_PER_MS) as u64)
+        let pause_ms = (keys / REPORTED_KEYS_PER_MS).max(self.report_pause_ms.get().into());
+        self.reported_at.get().is_none_or(|at| now.0.abs_diff(at.0) >= pause_ms as u64)
+    }
+
+    /// Notes that its keys are returned to be settled.
+    pub(super) fn note_report(&self, now: UnixMs) {
+        self.reported_at.set(Some(now));
+        self.report_pause_ms.update(|pause_ms| (2 * pause_ms).clamp(1, REPORT_PAUSE_MS_MAX));
     }
 
     /// Whether this replica has all writes of the transaction if it has one.

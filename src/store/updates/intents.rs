@@ -288,7 +288,7 @@ impl LocalKvStore {
     }
 
     /// The keys that have to be settled before an update under `ballot` may have this one: those of all transactions in
-    /// its way that `is_abandoned` names, by ballot, beginning and number of keys. `None` if they are many and were just returned.
+    /// its way that `is_abandoned` names, by ballot, beginning and number of keys. `None` if they were just returned.
     #[must_use]
     pub fn keys_to_settle(
         &self,
@@ -316,7 +316,7 @@ impl LocalKvStore {
             return None;
         }
         for (_, intent) in &abandoned {
-            intent.reported_at.set(Some(now));
+            intent.note_report(now);
         }
         // A transaction that settles others has met one that has more keys: both are settled together.
         let added = abandoned.iter().flat_map(|(_, intent)| intent.keys_to_add(own, |key| self.hashed(key).hash));
@@ -385,7 +385,7 @@ impl LocalKvStore {
         let mut key_count = 0;
         for (_, intent) in abandoned.into_iter().filter(|(_, intent)| !lists.is_behind_another(intent)) {
             let keys = intent.keys_to_settle();
-            intent.reported_at.set(Some(now));
+            intent.note_report(now);
             key_count += keys.len();
             found.push(keys);
             if key_count >= ABANDONED_KEYS_MAX {
