@@ -139,6 +139,10 @@ pub enum Mutation {
     LearnedKeysAreForgotten,
     /// An attempt to settle that fails is not repeated with the keys that have joined it meanwhile.
     JoinedKeysAreForgotten,
+    /// A node agrees to settle a transaction for one that it cannot tell of the end.
+    SettlesForUnlinkedNode,
+    /// A node that is asked to settle a transaction asks another one in its turn.
+    SettlingIsPassedOn,
     /// Whoever settles a large transaction also writes the keys of a small one one by one.
     SmallIsSettledInParts,
     /// A replica gives away one key of a transaction that is not decided.
@@ -372,6 +376,8 @@ impl Mutation {
         Self::PartTravelsAlone,
         Self::LearnedKeysAreForgotten,
         Self::JoinedKeysAreForgotten,
+        Self::SettlesForUnlinkedNode,
+        Self::SettlingIsPassedOn,
         Self::SmallIsSettledInParts,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,

@@ -73,6 +73,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::PartTravelsAlone
         | Mutation::LearnedKeysAreForgotten
         | Mutation::JoinedKeysAreForgotten
+        | Mutation::SettlesForUnlinkedNode
+        | Mutation::SettlingIsPassedOn
         | Mutation::SmallIsSettledInParts
         | Mutation::CacheIgnoresVersion => &["transactions across replicas"],
         Mutation::KeyIsNotReserved

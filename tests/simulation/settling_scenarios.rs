@@ -25,6 +25,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::JoinedKeysAreForgotten => {
             Some(an_attempt_whose_writes_are_refused_is_repeated_with_the_keys_in_its_way)
         }
+        Mutation::SettlesForUnlinkedNode | Mutation::SettlingIsPassedOn => {
+            Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
+        }
         Mutation::ListedIntentIsDropped => Some(a_restart_keeps_an_intent_that_another_node_has),
         Mutation::SyncingNodeEndsIntent => Some(a_restart_keeps_an_intent_that_the_others_may_have_lost),
         _ => None,
@@ -90,6 +93,19 @@ async fn a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_y
     cluster.sleep_ms(5).await;
     assert_eq!(ballots(&cluster), [running].into());
     until_settled(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_intent_ends_at_a_node_that_the_others_cannot_dial() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    // First node 1 has to settle it, and then node 2 itself.
+    for other in [0, 1] {
+        cluster.network.block_link(index(other), index(2));
+        cluster.wait_until("the link is down", |cluster| !cluster.is_linked(other, 2)).await;
+        cluster.deliver(0, 2, begin(cluster.next_version(0), &[b"a", b"b"]));
+        assert!(cluster.is_linked(2, other) && !ballots(&cluster).is_empty());
+        until_settled(&cluster).await;
+    }
 }
 
 /// Its intent would keep every change of members from ending.
@@ -198,11 +214,21 @@ async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
             let mut random = fastrand::Rng::with_seed(seed);
             let delay_ms_max = [0, 5, 30][random.usize(..3)];
             cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), random.u64(..=delay_ms_max)));
+            if !is_one_dead && seed % 2 == 1 {
+                // Each of the two still reaches a quorum of every key.
+                let pair = random.choose_multiple(cluster.indices().map(index), 2);
+                match random.usize(..3) {
+                    0 => cluster.network.block_link(pair[0], pair[1]),
+                    1 => cluster.network.block_link(pair[1], pair[0]),
+                    _ => cluster.network.cut(pair[0], pair[1]),
+                }
+            }
             for _ in 0..random.usize(2..6) {
                 leave_intent(&cluster, &mut random);
             }
             let goal = format!("no intent is left: {nodes} nodes, one dead: {is_one_dead}, seed {seed}");
             cluster.wait_until(&goal, |cluster| ballots(cluster).is_empty()).await;
+            cluster.network.heal_all();
         }
     }
 }

@@ -14,9 +14,13 @@ use crate::command::errors::CommandError;
 use crate::command::key::objects;
 use crate::command::{acl, blocking, capture, client, notifications, scripting};
 use crate::coordinator::serve_ledger;
+use crate::mutation::{Mutation, is_on};
 use crate::node::Unanswered;
 use crate::node::addresses::Trust;
-use crate::peer::{DialbackQuestion, LocalNode, PeerRequest, ServerRequest, SignedAnnouncement, UpdateRequest};
+use crate::peer::{
+    DialbackQuestion, LocalNode, PeerReply, PeerRequest, ServerRequest, SignedAnnouncement, TransactionRequest,
+    UpdateRequest,
+};
 use crate::record::Record;
 use crate::ring::NodeNumber;
 
@@ -55,6 +59,13 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
             // The sender is running, and repeats the update.
             server.coordinator.peers.dial_now(peer);
             server.replica.forwarded.refuse(peer, id).encode(out);
+        }
+        PeerRequest::Transaction(TransactionRequest::Settle { .. })
+            if !server.replica.is_linked(peer) && !is_on(Mutation::SettlesForUnlinkedNode) =>
+        {
+            // The sender would not be told of the end, and would keep its intent.
+            server.coordinator.peers.dial_now(peer);
+            PeerReply::no_link_to_sender().encode(out);
         }
         PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_)
             if slow_deltas::has_any(&server.replica, &request) =>

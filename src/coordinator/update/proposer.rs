@@ -22,7 +22,7 @@ use super::{Action, LocalResult, Traits, Update, UpdateEngine, driver, one_round
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::peer::{Reason, UpdateResult};
-use crate::replica::ForwardedUpdate;
+use crate::replica::{ForwardedUpdate, Settler};
 use crate::ring::NodeNumber;
 use crate::task;
 use crate::version::Version;
@@ -40,10 +40,10 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
     loop {
         let forwarded = engine.replica.forwarded.drain();
         let running = Arc::strong_count(&refreshes) - 1;
-        let [single, several] =
-            engine.replica.forwarded.drain_refreshes(REFRESHES_MAX - running, engine.settling.room());
+        let single = engine.replica.forwarded.drain_refreshes(REFRESHES_MAX - running);
+        let unsettled = engine.replica.forwarded.drain_unsettled(engine.settling.room());
         engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
-        let counted = |keys| QueuedUpdate { refresh: Some(Arc::clone(&refreshes)), ..refresh(keys) };
+        let counted = |key| QueuedUpdate { refresh: Some(Arc::clone(&refreshes)), ..refresh(vec![key]) };
         engine.queues.submit(single.into_iter().map(counted).collect());
         let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
         if allows_one_round(&engine.replica) {
@@ -51,13 +51,13 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         } else {
             groups.append(&mut engine.queues.next(engine.group_keys_max()));
         }
-        for keys in several {
+        for (keys, settler) in unsettled {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
             // Keys that cannot be settled here must not join those that can, and keep them from it.
             if engine.keys_to_leave_out(&keys).is_none() {
                 tasks.spawn(task::boxed(async move { _ = engine.hand_over_settling(&keys).await }));
             } else if engine.settling.begin(&keys) {
-                tasks.spawn(task::boxed(async move { engine.settle(keys, &retries).await }));
+                tasks.spawn(task::boxed(async move { engine.settle(keys, settler, &retries).await }));
             }
         }
         let started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
@@ -207,8 +207,8 @@ impl UpdateEngine {
 
     /// Has the transactions of these keys settled, here if no other node does it. This does not wait for updates of the
     /// keys, since they wait for this.
-    async fn settle(&self, mut keys: Vec<Bytes>, retries: &Retries) {
-        while self.hand_over_settling(&keys).await {
+    async fn settle(&self, mut keys: Vec<Bytes>, settler: Settler, retries: &Retries) {
+        while settler == Settler::Lowest && self.hand_over_settling(&keys).await {
             let count = keys.len();
             keys = self.settling.next_attempt(keys);
             if keys.len() == count {

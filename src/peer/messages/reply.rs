@@ -125,6 +125,11 @@ const LINE_END: &[u8] = b"\r\n";
 const DIGESTS: &[u8] = b"DIGESTS";
 
 impl PeerReply {
+    /// The refusal of work whose result would have to be sent on a link that is down.
+    pub(crate) fn no_link_to_sender() -> Self {
+        Self::Refused("ERR this node has no link to the sender".to_owned())
+    }
+
     /// Whether a promise or an intent has made the replica refuse the request, or one of its writes.
     #[inline]
     pub(crate) fn has_conflict(&self) -> bool {

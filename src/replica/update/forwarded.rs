@@ -87,6 +87,15 @@ pub(crate) struct Repair {
     pub(crate) proposer: NodeNumber,
 }
 
+/// Which node is to settle a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Settler {
+    /// The replica with the lowest number that agrees to.
+    Lowest,
+    /// This one. A peer has asked it, and has found that none with a lower number can do it for that peer.
+    ThisNode,
+}
+
 /// A proposer's announcement that it stops.
 struct AnnouncedStop {
     incarnation: Incarnation,
@@ -98,9 +107,9 @@ struct AnnouncedStop {
 pub struct ForwardedUpdates {
     incoming: Mutex<IncomingUpdates>,
     /// Single keys that have to be written again, as this node has refused a copy. Sorted, since the simulation relies on the same order in every run.
-    needs_refresh: Mutex<BTreeSet<Vec<Bytes>>>,
+    needs_refresh: Mutex<BTreeSet<Bytes>>,
     /// The same for all keys of a transaction that its proposer has left.
-    needs_settling: Mutex<BTreeSet<Vec<Bytes>>>,
+    needs_settling: Mutex<BTreeMap<Vec<Bytes>, Settler>>,
     /// `None` for a repair that is under way.
     needs_repair: Mutex<BTreeMap<Bytes, Option<Repair>>>,
     /// Notified when there is something to drain.
@@ -169,7 +178,7 @@ impl ForwardedUpdates {
     /// Refuses an update for good, because there is no link on which its result could be returned, unless it has arrived before.
     pub(crate) fn refuse(&self, from: NodeNumber, id: u64) -> PeerReply {
         match self.incoming.lock().seen.insert((from, id)) {
-            true => PeerReply::Refused("ERR this node has no link to the sender".to_owned()),
+            true => PeerReply::no_link_to_sender(),
             false => PeerReply::Ok,
         }
     }
@@ -182,21 +191,37 @@ impl ForwardedUpdates {
     }
 
     /// Has this node's coordinator write these keys again unchanged, all at once.
-    pub(crate) fn refresh(&self, mut keys: Vec<Bytes>) {
+    pub(crate) fn refresh(&self, keys: Vec<Bytes>) {
+        self.refresh_by(keys, Settler::Lowest);
+    }
+
+    /// The same, with the node that is to do it if they are several.
+    pub(super) fn refresh_by(&self, mut keys: Vec<Bytes>, settler: Settler) {
         keys.sort_unstable();
         keys.dedup();
-        let mut waiting = if keys.len() == 1 { self.needs_refresh.lock() } else { self.needs_settling.lock() };
-        if waiting.len() < REFRESHES_MAX && waiting.insert(keys) {
+        let is_new = if let [key] = &keys[..] {
+            let mut waiting = self.needs_refresh.lock();
+            waiting.len() < REFRESHES_MAX && waiting.insert(key.clone())
+        } else {
+            let mut waiting = self.needs_settling.lock();
+            let settler = waiting.get(&keys).map_or(settler, |&known| settler.max(known));
+            waiting.len() < REFRESHES_MAX && waiting.insert(keys, settler).is_none()
+        };
+        if is_new {
             self.arrived.notify_one();
         }
     }
 
-    /// Takes the next so many single keys and so many transactions at most.
-    pub(crate) fn drain_refreshes(&self, keys: usize, transactions: usize) -> [Vec<Vec<Bytes>>; 2] {
-        [(&self.needs_refresh, keys), (&self.needs_settling, transactions)].map(|(waiting, count)| {
-            let mut waiting = waiting.lock();
-            std::iter::from_fn(|| waiting.pop_first()).take(count).collect()
-        })
+    /// Takes the next so many single keys at most.
+    pub(crate) fn drain_refreshes(&self, count: usize) -> Vec<Bytes> {
+        let mut waiting = self.needs_refresh.lock();
+        std::iter::from_fn(|| waiting.pop_first()).take(count).collect()
+    }
+
+    /// Takes the keys of the next so many transactions at most.
+    pub(crate) fn drain_unsettled(&self, count: usize) -> Vec<(Vec<Bytes>, Settler)> {
+        let mut waiting = self.needs_settling.lock();
+        std::iter::from_fn(|| waiting.pop_first()).take(count).collect()
     }
 
     /// Has this node's coordinator repair a key, unless that is under way.

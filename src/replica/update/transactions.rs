@@ -5,6 +5,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::forwarded::Settler;
 use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
@@ -59,7 +60,8 @@ impl Replica {
                 if lacks_value || !self.is_disk_well() || !self.reaches_quorums(keys.iter().copied()) {
                     return PeerReply::Refused("ERR this node cannot settle transactions at present".to_owned());
                 }
-                self.forwarded.refresh(keys.into_iter().map(Bytes::copy_from_slice).collect());
+                let settler = if is_on(Mutation::SettlingIsPassedOn) { Settler::Lowest } else { Settler::ThisNode };
+                self.forwarded.refresh_by(keys.into_iter().map(Bytes::copy_from_slice).collect(), settler);
                 PeerReply::Ok
             }
             TransactionRequest::Release { ballot, keys } => {
