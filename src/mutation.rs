@@ -143,6 +143,10 @@ pub enum Mutation {
     SettlesForUnlinkedNode,
     /// A node that is asked to settle a transaction asks another one in its turn.
     SettlingIsPassedOn,
+    /// Keys are settled again for a request that was sent while they were being settled.
+    LateRequestIsSettled,
+    /// A node begins to settle keys while another one is settling them.
+    SettlingIsInterrupted,
     /// Whoever settles a large transaction also writes the keys of a small one one by one.
     SmallIsSettledInParts,
     /// A replica gives away one key of a transaction that is not decided.
@@ -378,6 +382,8 @@ impl Mutation {
         Self::JoinedKeysAreForgotten,
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
+        Self::LateRequestIsSettled,
+        Self::SettlingIsInterrupted,
         Self::SmallIsSettledInParts,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,

@@ -75,6 +75,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::JoinedKeysAreForgotten
         | Mutation::SettlesForUnlinkedNode
         | Mutation::SettlingIsPassedOn
+        | Mutation::LateRequestIsSettled
+        | Mutation::SettlingIsInterrupted
         | Mutation::SmallIsSettledInParts
         | Mutation::CacheIgnoresVersion => &["transactions across replicas"],
         Mutation::KeyIsNotReserved

@@ -10,6 +10,7 @@ use ringkv::peer::{OmittedValues, PeerReply, PeerRequest, TransactionRequest, Up
 use ringkv::record::Record;
 use ringkv::ring::Slot;
 use ringkv::version::Version;
+use tokio::task::JoinSet;
 
 use crate::env_number;
 use crate::ledger_scenarios::steps::unlink;
@@ -28,6 +29,8 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::SettlesForUnlinkedNode | Mutation::SettlingIsPassedOn => {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
         }
+        Mutation::LateRequestIsSettled => Some(a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read),
+        Mutation::SettlingIsInterrupted => Some(two_nodes_that_settle_over_slow_links_do_not_interrupt_each_other),
         Mutation::ListedIntentIsDropped => Some(a_restart_keeps_an_intent_that_another_node_has),
         Mutation::SyncingNodeEndsIntent => Some(a_restart_keeps_an_intent_that_the_others_may_have_lost),
         _ => None,
@@ -36,6 +39,11 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
 
 fn begin<'a>(ballot: Version, keys: &[&'a [u8]]) -> PeerRequest<'a> {
     PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys: keys.into() })
+}
+
+fn prepare(ballot: Version, key: &[u8]) -> PeerRequest<'_> {
+    let omitted = OmittedValues::Trees;
+    PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force: true, omitted, oldest_id: None })
 }
 
 /// All keys of a large transaction in one part.
@@ -86,10 +94,7 @@ async fn a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_y
     cluster.deliver(0, 2, begin(running, &[b"a", b"b"]));
     assert!(cluster.set(0, "other", "v").await.is_done());
     cluster.sleep_ms(1).await;
-    let ballot = cluster.next_version(1);
-    let prepare =
-        UpdateRequest::Prepare { key: b"a", ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
-    cluster.deliver(1, 2, PeerRequest::Update(prepare));
+    cluster.deliver(1, 2, prepare(cluster.next_version(1), b"a"));
     cluster.sleep_ms(5).await;
     assert_eq!(ballots(&cluster), [running].into());
     until_settled(&cluster).await;
@@ -106,6 +111,56 @@ async fn an_intent_ends_at_a_node_that_the_others_cannot_dial() {
         assert!(cluster.is_linked(2, other) && !ballots(&cluster).is_empty());
         until_settled(&cluster).await;
     }
+}
+
+/// The attempt takes longer than `request_timeout`, so node 2 takes it for abandoned.
+#[tokio::test(start_paused = true)]
+async fn a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let abandoned = cluster.next_version(0);
+    for node in cluster.indices() {
+        cluster.delay(node, &[0, 1, 2], 30);
+        cluster.deliver(0, node, begin(abandoned, &[b"a", b"b", &Database::INTERNAL.qualify(b"1")]));
+    }
+    let mut seen = BTreeSet::new();
+    for _ in 0..600 {
+        cluster.deliver(1, 2, PeerRequest::Read { key: b"a" });
+        cluster.sleep_ms(5).await;
+        seen.extend(ballots(&cluster));
+    }
+    assert_eq!((seen.len(), ballots(&cluster).len()), (2, 0), "{seen:?}");
+}
+
+/// Settling takes more round trips than fit into the time of an ordinary promise.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_is_settled_although_a_round_trip_takes_most_of_the_timeout() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let abandoned = cluster.next_version(0);
+    for node in cluster.indices() {
+        cluster.delay(node, &[0, 1, 2], cluster.config.request_timeout_ms / 3);
+        cluster.deliver(0, node, begin(abandoned, &[b"a", b"b", &Database::INTERNAL.qualify(b"1")]));
+    }
+    until_settled(&cluster).await;
+}
+
+/// Node 0 settles for itself, and node 1 for node 2.
+#[tokio::test(start_paused = true)]
+async fn two_nodes_that_settle_over_slow_links_do_not_interrupt_each_other() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 45));
+    unlink(&cluster, 0, 2).await;
+    // The nodes measure their round trips.
+    cluster.sleep_ms(10_000).await;
+    let abandoned = cluster.next_version(1);
+    for node in cluster.indices() {
+        cluster.deliver(1, node, begin(abandoned, &[b"a", b"b", &Database::INTERNAL.qualify(b"1")]));
+    }
+    for _ in 0..600 {
+        cluster.deliver(1, 0, PeerRequest::Read { key: b"a" });
+        cluster.deliver(1, 2, PeerRequest::Read { key: b"a" });
+        cluster.sleep_ms(5).await;
+    }
+    assert_eq!(ballots(&cluster), [].into());
 }
 
 /// Its intent would keep every change of members from ending.
@@ -131,8 +186,7 @@ async fn a_replica_that_has_missed_the_deletion_of_a_commit_record_gets_it() {
     for node in [0, 1] {
         cluster.deliver(0, node, PeerRequest::Write { record: Record::new(key, None, None), version: deleted });
     }
-    let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees, oldest_id: None };
-    cluster.deliver(0, 2, PeerRequest::Update(prepare));
+    cluster.deliver(0, 2, prepare(ballot, key));
     let has_record = || cluster.node(2).replica().store.live_keys(Slot::of_key(key)) > 0;
     assert!(has_record());
     cluster.wait_until("it is deleted", |_| !has_record()).await;
@@ -202,6 +256,31 @@ fn leave_intent(cluster: &TestCluster, random: &mut fastrand::Rng) {
     }
 }
 
+/// Starts a few clients, each of which sends one command for these keys again and again.
+fn start_clients(cluster: &Arc<TestCluster>, random: &mut fastrand::Rng) -> JoinSet<()> {
+    let mut clients = JoinSet::new();
+    for _ in 0..random.usize(2..9) {
+        let (key, other) = (random.char('a'..='e'), random.char('a'..='e'));
+        let commands =
+            [format!("INCR {key}"), format!("GET {key}"), format!("SET {key} 1"), format!("MSETNX {key} 1 {other} 1")];
+        let (command, node) = (random.choice(commands).unwrap(), random.choice(cluster.running()).unwrap());
+        let cluster = Arc::clone(cluster);
+        clients.spawn(async move {
+            loop {
+                cluster.call(node, &command).await;
+                cluster.sleep_ms(10).await;
+            }
+        });
+    }
+    clients
+}
+
+/// Whether each intent is that of a client's transaction and is not among these.
+fn are_settled(cluster: &TestCluster, abandoned: &BTreeSet<Version>) -> bool {
+    let intents = |node| cluster.node(node).replica().store.undecided_transactions();
+    cluster.running().into_iter().flat_map(intents).all(|(ballot, settles, _)| !settles && !abandoned.contains(&ballot))
+}
+
 /// `RINGKV_SIM_SEEDS` sets how often this is tried with each cluster.
 #[tokio::test(start_paused = true)]
 async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
@@ -212,7 +291,7 @@ async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
         }
         for seed in 0..env_number("RINGKV_SIM_SEEDS").unwrap_or(30) {
             let mut random = fastrand::Rng::with_seed(seed);
-            let delay_ms_max = [0, 5, 30][random.usize(..3)];
+            let delay_ms_max = [0, 5, 30, 60][random.usize(..4)];
             cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), random.u64(..=delay_ms_max)));
             if !is_one_dead && seed % 2 == 1 {
                 // Each of the two still reaches a quorum of every key.
@@ -226,8 +305,12 @@ async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
             for _ in 0..random.usize(2..6) {
                 leave_intent(&cluster, &mut random);
             }
+            let abandoned = ballots(&cluster);
+            let clients = if seed % 3 == 2 { start_clients(&cluster, &mut random) } else { JoinSet::new() };
             let goal = format!("no intent is left: {nodes} nodes, one dead: {is_one_dead}, seed {seed}");
-            cluster.wait_until(&goal, |cluster| ballots(cluster).is_empty()).await;
+            cluster.wait_until(&goal, |cluster| are_settled(cluster, &abandoned)).await;
+            drop(clients);
+            until_settled(&cluster).await;
             cluster.network.heal_all();
         }
     }

@@ -12,6 +12,7 @@ use super::time_readings::TimeReadings;
 use super::workspace::{Stop, Workspace};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::operation_state::OperationState;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadValue;
 use crate::record::Record;
 use crate::replica::{Repair, Replica};
@@ -53,6 +54,9 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
         Effect::AwaitKeys(update) => engine.enqueue_incomplete(*update),
         Effect::Refuse(update, result) => engine.end(*update, result),
         Effect::Resolve { transaction, ballot, has_settled } => {
+            if has_settled {
+                engine.settling.note_success(&transaction.keys, Instant::now());
+            }
             coordinator.resolve_transaction(&transaction.participants, ballot, has_settled);
         }
         Effect::Release { transaction, ballot, keys } => {
@@ -168,7 +172,7 @@ impl Host for UpdateEngine {
     }
 
     fn next_to_settle(&self, requested: Vec<Bytes>) -> KeysToSettle {
-        let requested = self.settling.next_attempt(requested);
+        let requested = self.settling.next_attempt(requested, Instant::now());
         let left_out = self.keys_to_leave_out(&requested).unwrap_or_default();
         let records = requested.iter().filter(|key| is_large_record(key));
         let large_key_count = records.map(|record| self.replica.store.large_intents().key_count_of(record)).sum();
@@ -180,8 +184,10 @@ impl Host for UpdateEngine {
     }
 
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>> {
-        // Attempts in parts take so long that two nodes would interrupt each other for ever.
-        if self.replica.is_settled_elsewhere(requested) {
+        // Two nodes whose attempts take long would interrupt each other for ever.
+        let links = self.replica.topology.numbers().filter_map(|node| self.coordinator.peers.status(node));
+        let round_trip = links.map(|link| link.round_trip).max().unwrap_or_default();
+        if self.replica.is_settled_elsewhere(requested, round_trip) && !is_on(Mutation::SettlingIsInterrupted) {
             return None;
         }
         let mut keys = Vec::new();

@@ -52,6 +52,9 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             groups.append(&mut engine.queues.next(engine.group_keys_max()));
         }
         for (keys, settler) in unsettled {
+            if settler == Settler::ThisNode && engine.settling.is_late_request(&keys, Instant::now()) {
+                continue;
+            }
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
             // Keys that cannot be settled here must not join those that can, and keep them from it.
             if engine.keys_to_leave_out(&keys).is_none() {
@@ -210,7 +213,7 @@ impl UpdateEngine {
     async fn settle(&self, mut keys: Vec<Bytes>, settler: Settler, retries: &Retries) {
         while settler == Settler::Lowest && self.hand_over_settling(&keys).await {
             let count = keys.len();
-            keys = self.settling.next_attempt(keys);
+            keys = self.settling.next_attempt(keys, Instant::now());
             if keys.len() == count {
                 return self.settling.end(&keys);
             }

@@ -2,19 +2,23 @@
 //!
 //! Two settling transactions with a key in common would keep each other from it. So each node asks the replica with the
 //! lowest number to settle (`proposer.rs`), and there keys that have to be settled together with one of these join the next
-//! attempt of the transaction that has it.
+//! attempt of the transaction that has it. `docs/internals/updates.md` says why settling ends.
 
-use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use foldhash::quality::FixedState;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+use tokio::time::Instant;
 
 use super::cluster_view::ClusterView;
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::silence::Silence;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
@@ -83,12 +87,16 @@ struct Running {
     next: HashMap<Bytes, NextKeys>,
     /// For each of these keys, the first keys of the transactions that have it.
     owners: HashMap<Bytes, SmallVec<[Bytes; 1]>>,
+    /// The last [`RUNNING_MAX`] that have succeeded: a hash of their keys, and until when a request for these is late.
+    succeeded: VecDeque<(u64, Instant)>,
 }
 
 struct NextKeys {
     /// Those of the current attempt, sorted.
     current: Vec<Bytes>,
     all: BTreeSet<Bytes>,
+    /// When the current attempt began; `None` before the first.
+    began: Option<Instant>,
 }
 
 impl Running {
@@ -106,11 +114,14 @@ impl Settling {
 
     /// Has these sorted keys settled. Returns whether they need a transaction of their own.
     pub(super) fn begin(&self, keys: &[Bytes]) -> bool {
-        let Running { next, owners } = &mut *self.0.lock();
+        let Running { next, owners, .. } = &mut *self.0.lock();
         let known = keys.iter().find_map(|key| owners.get(key)?.first().cloned());
         let owner = known.as_ref().unwrap_or(&keys[0]);
-        let next =
-            next.entry(owner.clone()).or_insert_with(|| NextKeys { current: keys.to_vec(), all: BTreeSet::new() });
+        let next = next.entry(owner.clone()).or_insert_with(|| NextKeys {
+            current: keys.to_vec(),
+            all: BTreeSet::new(),
+            began: None,
+        });
         for key in keys {
             if next.all.insert(key.clone()) {
                 owners.entry(key.clone()).or_default().push(owner.clone());
@@ -120,10 +131,11 @@ impl Settling {
     }
 
     /// The keys of the next attempt of the transaction that has `current`, sorted.
-    pub(super) fn next_attempt(&self, current: Vec<Bytes>) -> Vec<Bytes> {
+    pub(super) fn next_attempt(&self, current: Vec<Bytes>, now: Instant) -> Vec<Bytes> {
         let mut running = self.0.lock();
         let Some(next) = running.find(&current).and_then(|owner| running.next.get_mut(&owner)) else { return current };
         next.current = next.all.iter().cloned().collect();
+        next.began = Some(now);
         next.current.clone()
     }
 
@@ -131,6 +143,22 @@ impl Settling {
     pub(super) fn has_grown(&self, current: &[Bytes]) -> bool {
         let running = self.0.lock();
         running.find(current).is_some_and(|owner| running.next[&owner].all.len() > current.len())
+    }
+
+    /// Notes that the attempt that has `current` has succeeded.
+    pub(super) fn note_success(&self, current: &[Bytes], now: Instant) {
+        let mut running = self.0.lock();
+        let Some(began) = running.find(current).and_then(|owner| running.next[&owner].began) else { return };
+        running.succeeded.truncate(RUNNING_MAX - 1);
+        running.succeeded.push_front((FixedState::default().hash_one(current), now + (now - began)));
+    }
+
+    /// Whether a peer's request for these sorted keys has probably crossed the news that they are settled. That is assumed
+    /// for as long as the attempt took. Replicas take a slow attempt for abandoned, so otherwise each would cause the next.
+    pub(super) fn is_late_request(&self, keys: &[Bytes], now: Instant) -> bool {
+        let hash = FixedState::default().hash_one(keys);
+        self.0.lock().succeeded.iter().any(|&(settled, until)| settled == hash && now < until)
+            && !is_on(Mutation::LateRequestIsSettled)
     }
 
     /// Forgets a transaction that has ended. Replicas ask again for what it has left unsettled.
@@ -152,15 +180,38 @@ impl Settling {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+
+    fn keys(names: &'static str) -> Vec<Bytes> {
+        names.split(' ').map(Bytes::from).collect()
+    }
+
+    #[test]
+    fn a_request_for_the_keys_of_a_success_is_late_for_as_long_as_that_took() {
+        let (settling, start) = (Settling::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        for names in ["a b", "x y"] {
+            assert!(settling.begin(&keys(names)));
+            settling.next_attempt(keys(names), start);
+        }
+        settling.note_success(&keys("a b"), at(100));
+        settling.end(&keys("a b"));
+        settling.end(&keys("x y"));
+        let is_late = |(names, ms)| settling.is_late_request(&keys(names), at(ms));
+        assert_eq!(
+            [("a b", 199), ("a b", 200), ("a b c", 100), ("x y", 100)].map(is_late),
+            [true, false, false, false]
+        );
+    }
 
     #[test]
     fn keys_join_the_transaction_that_has_one_of_them() {
-        let keys = |names: &'static str| names.split(' ').map(Bytes::from).collect::<Vec<_>>();
         let settling = Settling::default();
         assert!(settling.begin(&keys("b c")) && settling.begin(&keys("x y")) && !settling.begin(&keys("a b")));
         assert!(settling.has_grown(&keys("b c")) && !settling.has_grown(&keys("x y")));
-        assert_eq!(settling.next_attempt(keys("b c")), keys("a b c"));
+        assert_eq!(settling.next_attempt(keys("b c"), Instant::now()), keys("a b c"));
         assert!(!settling.has_grown(&keys("a b c")));
         settling.end(&keys("a b c"));
         assert!(settling.begin(&keys("a b")) && !settling.begin(&keys("x y")));

@@ -1,6 +1,8 @@
 //! A replica's part in transactions: it notes their keys, and accepts or reverts their writes all at once. See
 //! `store/updates/intents.rs` for the rules.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
@@ -24,6 +26,8 @@ const SETTLE_DIVISOR: u64 = 4;
 const KEYS_PER_MS: u64 = 16;
 /// While its proposer can be reached, also for each so many bytes of large values, as long as promises last.
 const BYTES_PER_MS: u64 = 16 << 10;
+/// A node does not interrupt another one that settles for so many round trips more. An attempt takes up to six.
+const SETTLING_ROUND_TRIPS: u32 = 8;
 
 impl Replica {
     /// Serves one request of a peer's transaction. Arguments that lie in `values` are stored without a copy.
@@ -281,10 +285,12 @@ impl Replica {
         }
     }
 
-    /// Whether another node is at work on settling a large transaction with all these keys.
-    pub(crate) fn is_settled_elsewhere(&self, keys: &[Bytes]) -> bool {
-        let is_abandoned = self.is_abandoned(self.config.request_timeout_ms / SETTLE_DIVISOR, 0, self.wall.now());
-        self.store.large_intents().is_settled_elsewhere(keys, self.number, is_abandoned)
+    /// Whether another node is at work on settling all these keys, where messages take up to this `round_trip`.
+    pub(crate) fn is_settled_elsewhere(&self, keys: &[Bytes], round_trip: Duration) -> bool {
+        let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
+        let travel_ms = (round_trip * SETTLING_ROUND_TRIPS).as_millis().try_into().unwrap_or(0);
+        let is_abandoned = self.is_abandoned(patience_ms, travel_ms, self.wall.now());
+        self.store.running_settlement(keys, is_abandoned).is_some_and(|ballot| ballot.node() != self.number)
     }
 
     /// Has transactions settled that their proposers have left.

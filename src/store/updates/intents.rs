@@ -122,6 +122,11 @@ impl Intents {
         lists.blocking(hash, ballot).map(|(other, _)| other).max().or(refused_for)
     }
 
+    /// Whether a transaction that settles others has begun under this ballot.
+    pub(super) fn settles(&self, ballot: Version) -> bool {
+        self.may_exist() && self.lists.lock().by_ballot.get(&ballot).is_some_and(|intent| intent.settles)
+    }
+
     /// Whether the record of `version` must not be used so.
     #[cold]
     fn withhold(
@@ -329,6 +334,23 @@ impl LocalKvStore {
         let hash = self.hashed(key).hash;
         let lists = self.intents.lists.lock();
         lists.standing(hash).any(|(ballot, _)| lists.needs_settling(ballot, &is_abandoned))
+    }
+
+    /// The ballot of the newest attempt to settle all these keys that `is_abandoned` does not name.
+    pub(crate) fn running_settlement(
+        &self,
+        keys: &[Bytes],
+        is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
+    ) -> Option<Version> {
+        let lists = self.intents.lists.lock();
+        let ballots_of = |key: &Bytes| lists.by_key.ballots(self.hashed(key).hash);
+        let is_running = |ballot: &Version| {
+            let intent = &lists.by_ballot[ballot];
+            intent.settles
+                && !intent.is_left(*ballot, &is_abandoned)
+                && keys.iter().all(|key| ballots_of(key).contains(ballot))
+        };
+        ballots_of(keys.first()?).iter().copied().filter(is_running).max()
     }
 
     /// All transactions that may not be decided: the ballot, whether it settles others, and the keys.

@@ -17,7 +17,7 @@ use super::intent_keys::IntentKeys;
 use super::intent_lists::Intent;
 use super::intents::{Intents, is_commit_record};
 use crate::database;
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::Slot;
 use crate::store::{LocalKvStore, ascending_slots};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -198,22 +198,6 @@ impl LargeIntents<'_> {
                 lists.by_ballot.get(&ballot).is_some_and(is_dropped).then(|| lists.remove(ballot))
             });
         }
-    }
-
-    /// Whether another node than this one is settling a large transaction with all these keys, and `is_abandoned` does not name it.
-    #[must_use]
-    pub fn is_settled_elsewhere(
-        self,
-        keys: &[Bytes],
-        here: NodeNumber,
-        is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
-    ) -> bool {
-        let lists = self.0.intents.lists.lock();
-        let has = |ballot, key: &Bytes| lists.by_key.ballots(self.0.hashed(key).hash).contains(ballot);
-        lists.by_ballot.iter().any(|(ballot, intent)| {
-            let is_settling = intent.settles && intent.large.is_some() && !intent.is_left(*ballot, &is_abandoned);
-            is_settling && ballot.node() != here && keys.iter().all(|key| has(ballot, key))
-        })
     }
 
     /// Whether this is an attempt to settle, and no other intent here has the keys of one of its large transactions.

@@ -75,6 +75,8 @@ const EVICTION_BATCH: usize = SHARD_PROMISES_MAX / 8;
 const RECENT_DIVISOR: u64 = 200;
 /// After this fraction of its timeout, a promise is taken for that of an update that writes nothing.
 const UNUSED_DIVISOR: u64 = 25;
+/// A promise to a transaction that settles others lasts so many times longer. Its write comes four round trips later.
+const SETTLING_FACTOR: u64 = 3;
 
 impl Promise {
     fn is_active(&self, now: UnixMs) -> bool {
@@ -403,7 +405,9 @@ impl LocalKvStore {
             return PrepareResult::Conflict(transaction);
         }
         let newest = table.version_of(key);
-        let (timeout_ms, is_held) = (self.commit_rules.commit_timeout_ms(), self.intents.is_large(ballot));
+        let is_held = self.intents.is_large(ballot);
+        let lasts_longer = force && !is_held && self.intents.settles(ballot);
+        let timeout_ms = self.commit_rules.commit_timeout_ms() * if lasts_longer { SETTLING_FACTOR } else { 1 };
         let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms, is_held, is_fulfilled: false };
         self.promises.insert(key.hash, promise, now);
         // The record is about to change, so it is withheld. The promise lets this replica accept what the others decide.

@@ -98,7 +98,7 @@ pub(in crate::coordinator::update) trait Host {
     fn has_more_to_settle(&self, requested: &[Bytes]) -> bool;
 
     /// These keys, and all that the commit records of large transactions among them stand for. `None` if another node is
-    /// settling such a transaction, or has done so.
+    /// settling all these keys, or has settled such a transaction.
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>>;
 }
 
