@@ -145,6 +145,8 @@ pub enum Mutation {
     SettlingIsPassedOn,
     /// Keys are settled again for a request that was sent while they were being settled.
     LateRequestIsSettled,
+    /// The intent of an attempt to settle that has failed ends before the next attempt begins.
+    KeysAreFreeBetweenAttempts,
     /// A node begins to settle keys while another one is settling them.
     SettlingIsInterrupted,
     /// Whoever settles a large transaction also writes the keys of a small one one by one.
@@ -383,6 +385,7 @@ impl Mutation {
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,
+        Self::KeysAreFreeBetweenAttempts,
         Self::SettlingIsInterrupted,
         Self::SmallIsSettledInParts,
         Self::UndecidedIsCopied,

@@ -30,6 +30,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
         }
         Mutation::LateRequestIsSettled => Some(a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read),
+        Mutation::KeysAreFreeBetweenAttempts => Some(updates_that_wait_for_an_intent_do_not_keep_it_from_being_settled),
         Mutation::SettlingIsInterrupted => Some(two_nodes_that_settle_over_slow_links_do_not_interrupt_each_other),
         Mutation::ListedIntentIsDropped => Some(a_restart_keeps_an_intent_that_another_node_has),
         Mutation::SyncingNodeEndsIntent => Some(a_restart_keeps_an_intent_that_the_others_may_have_lost),
@@ -159,6 +160,20 @@ async fn two_nodes_that_settle_over_slow_links_do_not_interrupt_each_other() {
         cluster.deliver(1, 0, PeerRequest::Read { key: b"a" });
         cluster.deliver(1, 2, PeerRequest::Read { key: b"a" });
         cluster.sleep_ms(5).await;
+    }
+    assert_eq!(ballots(&cluster), [].into());
+}
+
+/// Node 1 lacks the intent, and promises a later ballot more often than a prepare of node 0 can reach it.
+#[tokio::test(start_paused = true)]
+async fn updates_that_wait_for_an_intent_do_not_keep_it_from_being_settled() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    cluster.delay(0, &[1], 20);
+    cluster.deliver(2, 0, begin(cluster.next_version(2), &[b"a", b"b"]));
+    cluster.crash(2);
+    for _ in 0..1000 {
+        cluster.deliver(0, 1, prepare(cluster.next_version(1), b"a"));
+        cluster.sleep_ms(1).await;
     }
     assert_eq!(ballots(&cluster), [].into());
 }

@@ -27,9 +27,21 @@ impl Proposal {
     /// What follows from the attempt that has ended.
     pub(super) fn finish_attempt(&mut self, context: &mut StepContext<'_>) -> Next {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle);
-        if phase != Phase::CleaningUp {
-            context.effects.extend(self.end_of_intent());
+        context.effects.extend(self.purpose.take_pending_end());
+        let end = if phase == Phase::CleaningUp { None } else { self.end_of_intent() };
+        match &mut self.purpose {
+            Purpose::Settle(settlement) if !is_on(Mutation::KeysAreFreeBetweenAttempts) => settlement.pending_end = end,
+            _ => context.effects.extend(end),
         }
+        let next = self.reply_or_retry(phase, context);
+        if !matches!(next, Next::Retry) {
+            context.effects.extend(self.purpose.take_pending_end());
+        }
+        next
+    }
+
+    /// Whether the proposal ends with the attempt that has ended in this phase, and how.
+    fn reply_or_retry(&mut self, phase: Phase, context: &mut StepContext<'_>) -> Next {
         if self.refuse_fenced(context) {
             return Next::Reply(Vec::new());
         }

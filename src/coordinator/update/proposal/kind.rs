@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::context::KeysToSettle;
+use super::context::{Effect, KeysToSettle};
 use crate::coordinator::update::cluster_view::SMALL_KEYS_MAX;
 use crate::coordinator::update::transaction::TransactionKeys;
 use crate::version::Version;
@@ -25,6 +25,9 @@ pub(super) struct Settlement {
     pub(super) keys: KeysToSettle,
     /// The commit records that stay for the keys that are left out, each with the writes of these keys.
     pub(super) remainders: Vec<(Bytes, Bytes)>,
+    /// The end of the last attempt's intent, which is put off until the next attempt has ended. Otherwise updates would get
+    /// later promises in between, at the replicas that have no other intent, and could make every attempt fail.
+    pub(super) pending_end: Option<Effect>,
 }
 
 /// How an attempt writes its keys. Each attempt chooses anew, since keys may have been added and members may have changed.
@@ -66,6 +69,14 @@ pub(super) enum Pace {
 }
 
 impl Purpose {
+    /// Takes the end of an intent that has been put off.
+    pub(super) fn take_pending_end(&mut self) -> Option<Effect> {
+        match self {
+            Self::Settle(settlement) => settlement.pending_end.take(),
+            Self::Update | Self::UpdateKeyByKey => None,
+        }
+    }
+
     /// The keys that are not settled because they have no quorum, in order.
     pub(super) fn left_out(&self) -> &[Bytes] {
         match self {

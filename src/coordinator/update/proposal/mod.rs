@@ -146,7 +146,7 @@ impl Proposal {
         };
         let purpose = if settles {
             let keys = KeysToSettle { requested: keys.to_vec(), ..KeysToSettle::default() };
-            Purpose::Settle(Box::new(Settlement { keys, remainders: Vec::new() }))
+            Purpose::Settle(Box::new(Settlement { keys, remainders: Vec::new(), pending_end: None }))
         } else {
             Purpose::Update
         };

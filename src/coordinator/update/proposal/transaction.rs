@@ -140,8 +140,8 @@ impl Proposal {
     }
 
     /// Takes in the keys that have to be settled with these, and leaves out those that have no quorum, if it may. False: it is
-    /// slow, or has ended because another node is settling a large transaction among them, or has done so.
-    pub(super) fn choose_keys_to_settle(&mut self, context: &StepContext<'_>) -> bool {
+    /// slow, or has ended because another node is settling them all, or has settled a large transaction among them.
+    pub(super) fn choose_keys_to_settle(&mut self, context: &mut StepContext<'_>) -> bool {
         let Purpose::Settle(settlement) = &mut self.purpose else { return true };
         settlement.keys = context.host.next_to_settle(std::mem::take(&mut settlement.keys.requested));
         if !self.pace.allows_keys(settlement.keys.large_key_count) {
@@ -149,6 +149,7 @@ impl Proposal {
             return false;
         }
         let Some(names) = context.host.expand_large_records(&settlement.keys.requested) else {
+            context.effects.extend(settlement.pending_end.take());
             self.updates.clear();
             return false;
         };
