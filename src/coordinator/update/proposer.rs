@@ -41,7 +41,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         let forwarded = engine.replica.forwarded.drain();
         let running = Arc::strong_count(&refreshes) - 1;
         let single = engine.replica.forwarded.drain_refreshes(REFRESHES_MAX - running);
-        let unsettled = engine.replica.forwarded.drain_unsettled(engine.settling.room());
+        let unsettled = engine.settling.admit(engine.replica.forwarded.drain_unsettled(), Instant::now);
         engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
         let counted = |key| QueuedUpdate { refresh: Some(Arc::clone(&refreshes)), ..refresh(vec![key]) };
         engine.queues.submit(single.into_iter().map(counted).collect());
@@ -52,9 +52,6 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             groups.append(&mut engine.queues.next(engine.group_keys_max()));
         }
         for (keys, settler) in unsettled {
-            if settler == Settler::ThisNode && engine.settling.is_late_request(&keys, Instant::now()) {
-                continue;
-            }
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
             // Keys that cannot be settled here must not join those that can, and keep them from it.
             if engine.keys_to_leave_out(&keys).is_none() {

@@ -20,6 +20,7 @@ use crate::coordinator::UpdateEngine;
 use crate::coordinator::silence::Silence;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
+use crate::replica::Settler;
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
 
@@ -108,8 +109,19 @@ impl Running {
 
 impl Settling {
     /// How many more may begin.
-    pub(super) fn room(&self) -> usize {
+    fn room(&self) -> usize {
         RUNNING_MAX.saturating_sub(self.0.lock().next.len())
+    }
+
+    /// Takes as many of these requests as may begin, and drops the late ones before them. Mostly there is none, and then the
+    /// clock is not read.
+    pub(super) fn admit(
+        &self,
+        requests: impl Iterator<Item = (Vec<Bytes>, Settler)>,
+        now: impl Fn() -> Instant,
+    ) -> Vec<(Vec<Bytes>, Settler)> {
+        let due = requests.filter(|(keys, settler)| *settler == Settler::Lowest || !self.is_late_request(keys, now()));
+        due.take(self.room()).collect()
     }
 
     /// Has these sorted keys settled. Returns whether they need a transaction of their own.
@@ -155,7 +167,7 @@ impl Settling {
 
     /// Whether a peer's request for these sorted keys has probably crossed the news that they are settled. That is assumed
     /// for as long as the attempt took. Replicas take a slow attempt for abandoned, so otherwise each would cause the next.
-    pub(super) fn is_late_request(&self, keys: &[Bytes], now: Instant) -> bool {
+    fn is_late_request(&self, keys: &[Bytes], now: Instant) -> bool {
         let hash = FixedState::default().hash_one(keys);
         self.0.lock().succeeded.iter().any(|&(settled, until)| settled == hash && now < until)
             && !is_on(Mutation::LateRequestIsSettled)
@@ -204,6 +216,19 @@ mod tests {
             [("a b", 199), ("a b", 200), ("a b c", 100), ("x y", 100)].map(is_late),
             [true, false, false, false]
         );
+    }
+
+    #[test]
+    fn late_requests_take_no_room_from_those_behind_them() {
+        let (settling, start) = (Settling::default(), Instant::now());
+        let now = start + Duration::from_millis(100);
+        assert!(settling.begin(&keys("a b")));
+        settling.note_success(&settling.next_attempt(keys("a b"), start), now);
+        settling.end(&keys("a b"));
+        let requests = |names, count| vec![(keys(names), Settler::ThisNode); count];
+        let mut waiting = requests("a b", RUNNING_MAX).into_iter().chain(requests("x y", RUNNING_MAX + 1));
+        assert_eq!(settling.admit(&mut waiting, || now), requests("x y", RUNNING_MAX));
+        assert_eq!(waiting.count(), 1);
     }
 
     #[test]

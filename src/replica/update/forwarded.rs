@@ -218,10 +218,9 @@ impl ForwardedUpdates {
         std::iter::from_fn(|| waiting.pop_first()).take(count).collect()
     }
 
-    /// Takes the keys of the next so many transactions at most.
-    pub(crate) fn drain_unsettled(&self, count: usize) -> Vec<(Vec<Bytes>, Settler)> {
-        let mut waiting = self.needs_settling.lock();
-        std::iter::from_fn(|| waiting.pop_first()).take(count).collect()
+    /// Takes the keys of one transaction after the other. Those that the caller does not ask for go on waiting.
+    pub(crate) fn drain_unsettled(&self) -> impl Iterator<Item = (Vec<Bytes>, Settler)> {
+        std::iter::from_fn(|| self.needs_settling.lock().pop_first()).take(REFRESHES_MAX)
     }
 
     /// Has this node's coordinator repair a key, unless that is under way.
