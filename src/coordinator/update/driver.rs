@@ -12,7 +12,6 @@ use super::time_readings::TimeReadings;
 use super::workspace::{Stop, Workspace};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::operation_state::OperationState;
-use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadValue;
 use crate::record::Record;
 use crate::replica::{Repair, Replica};
@@ -183,13 +182,13 @@ impl Host for UpdateEngine {
         self.settling.has_grown(requested)
     }
 
-    fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>> {
-        // Two nodes whose attempts take long would interrupt each other for ever.
+    fn is_settled_elsewhere(&self, requested: &[Bytes]) -> bool {
         let links = self.replica.topology.numbers().filter_map(|node| self.coordinator.peers.status(node));
         let round_trip = links.map(|link| link.round_trip).max().unwrap_or_default();
-        if self.replica.is_settled_elsewhere(requested, round_trip) && !is_on(Mutation::SettlingIsInterrupted) {
-            return None;
-        }
+        self.replica.is_settled_elsewhere(requested, round_trip)
+    }
+
+    fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>> {
         let mut keys = Vec::new();
         for key in requested {
             match is_large_record(key) {

@@ -97,8 +97,11 @@ pub(in crate::coordinator::update) trait Host {
     /// Whether the next attempt would have more keys than these, which the last one was asked to settle.
     fn has_more_to_settle(&self, requested: &[Bytes]) -> bool;
 
-    /// These keys, and all that the commit records of large transactions among them stand for. `None` if another node is
-    /// settling all these keys, or has settled such a transaction.
+    /// Whether another node is settling all these keys.
+    fn is_settled_elsewhere(&self, requested: &[Bytes]) -> bool;
+
+    /// These keys, and all that the commit records of large transactions among them stand for. `None` if such a transaction
+    /// has been settled.
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>>;
 }
 

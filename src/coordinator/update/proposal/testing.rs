@@ -332,6 +332,10 @@ impl Host for TestNode {
         false
     }
 
+    fn is_settled_elsewhere(&self, _: &[Bytes]) -> bool {
+        false
+    }
+
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>> {
         Some(requested.to_vec())
     }

@@ -148,7 +148,11 @@ impl Proposal {
             self.become_slow(context.now.instant);
             return false;
         }
-        let Some(names) = context.host.expand_large_records(&settlement.keys.requested) else {
+        let requested = &settlement.keys.requested;
+        // Two nodes whose attempts take long would interrupt each other for ever.
+        let gives_way = context.host.is_settled_elsewhere(requested) && !is_on(Mutation::SettlingIsInterrupted);
+        let names = if gives_way { None } else { context.host.expand_large_records(requested) };
+        let Some(names) = names else {
             context.effects.extend(settlement.pending_end.take());
             self.updates.clear();
             return false;
