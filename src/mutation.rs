@@ -145,6 +145,8 @@ pub enum Mutation {
     SettlingIsPassedOn,
     /// Keys are settled again for a request that was sent while they were being settled.
     LateRequestIsSettled,
+    /// A node settles an intent that has ended since the node took it for abandoned.
+    EndedIntentIsSettled,
     /// The intent of an attempt to settle that has failed ends before the next attempt begins.
     KeysAreFreeBetweenAttempts,
     /// A node begins to settle keys while another one is settling them.
@@ -385,6 +387,7 @@ impl Mutation {
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,
+        Self::EndedIntentIsSettled,
         Self::KeysAreFreeBetweenAttempts,
         Self::SettlingIsInterrupted,
         Self::SmallIsSettledInParts,

@@ -46,7 +46,7 @@ pub(crate) use requests::writes::listed;
 
 pub(crate) use update::assignments::Upkeep;
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
-pub(crate) use update::forwarded::{PendingForward, Repair, Settler};
+pub(crate) use update::forwarded::{PendingForward, Repair, SettleCause};
 pub use update::limits::UpdateLimits;
 pub use working_memory::{Charge, WorkingMemory};
 

@@ -76,6 +76,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::SettlesForUnlinkedNode
         | Mutation::SettlingIsPassedOn
         | Mutation::LateRequestIsSettled
+        | Mutation::EndedIntentIsSettled
         | Mutation::KeysAreFreeBetweenAttempts
         | Mutation::SettlingIsInterrupted
         | Mutation::SmallIsSettledInParts

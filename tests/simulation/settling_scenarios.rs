@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::env_number;
 use crate::ledger_scenarios::steps::unlink;
-use crate::support::cluster::{Setup, TestCluster, encoded, index};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, encoded, index};
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -30,6 +30,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
         }
         Mutation::LateRequestIsSettled => Some(a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read),
+        Mutation::EndedIntentIsSettled => Some(a_node_does_not_settle_its_own_attempt_after_that_has_succeeded),
         Mutation::KeysAreFreeBetweenAttempts => Some(updates_that_wait_for_an_intent_do_not_keep_it_from_being_settled),
         Mutation::SettlingIsInterrupted => Some(two_nodes_that_settle_over_slow_links_do_not_interrupt_each_other),
         Mutation::ListedIntentIsDropped => Some(a_restart_keeps_an_intent_that_another_node_has),
@@ -130,6 +131,47 @@ async fn a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read() {
         seen.extend(ballots(&cluster));
     }
     assert_eq!((seen.len(), ballots(&cluster).len()), (2, 0), "{seen:?}");
+}
+
+/// With some of these delays, the attempt ends just after node 0 has found it in its periodic search for abandoned intents.
+#[tokio::test(start_paused = true)]
+async fn a_node_does_not_settle_its_own_attempt_after_that_has_succeeded() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    for delay_ms in (25..=60).step_by(5) {
+        cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], delay_ms));
+        cluster.deliver(1, 0, begin(cluster.next_version(1), &[b"a", b"b", &Database::INTERNAL.qualify(b"1")]));
+        until_settled(&cluster).await;
+    }
+}
+
+/// The other key has no quorum, so the transaction keeps it and its commit record. Each node may then settle by itself.
+#[tokio::test(start_paused = true)]
+async fn a_slow_attempt_that_releases_a_key_does_not_cause_the_next() {
+    for delay_ms in [20, 30, 50] {
+        let cluster = Setup::new(5, (3, 2, 2)).start().await;
+        cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], delay_ms));
+        // The nodes measure their round trips.
+        cluster.sleep_ms(10_000).await;
+        let [released, left] = [[0, 1, 2], [2, 3, 4]].map(|nodes| cluster.key_kept_by(&nodes));
+        let has_quorum = |key: &Vec<u8>| cluster.replicas_of_slot(Slot::of_key(key)).iter().all(|&node| node < 3);
+        let mut records = (0..1000).map(|number| Database::INTERNAL.qualify(number.to_string().as_bytes()).to_vec());
+        let (record, abandoned) = (records.find(has_quorum).unwrap(), cluster.next_version(3));
+        for node in [0, 1, 2] {
+            cluster.deliver(3, node, begin(abandoned, &[released.as_bytes(), left.as_bytes(), &record]));
+        }
+        cluster.crash(3);
+        cluster.crash(4);
+        let mut seen = BTreeSet::new();
+        for _ in 0..600 {
+            for (from, to) in [(0, 1), (1, 2), (2, 0)] {
+                cluster.deliver(from, to, PeerRequest::Read { key: released.as_bytes() });
+            }
+            cluster.sleep_ms(5).await;
+            seen.extend(ballots(&cluster));
+        }
+        assert_eq!(seen.len(), 2, "at {delay_ms} ms: {seen:?}");
+        assert_eq!(cluster.call(1, &format!("INCR {released}")).await, ClientReply::value(":1"));
+    }
 }
 
 /// Settling takes more round trips than fit into the time of an ordinary promise.

@@ -12,6 +12,7 @@ use super::time_readings::TimeReadings;
 use super::workspace::{Stop, Workspace};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::operation_state::OperationState;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadValue;
 use crate::record::Record;
 use crate::replica::{Repair, Replica};
@@ -185,7 +186,7 @@ impl Host for UpdateEngine {
     fn is_settled_elsewhere(&self, requested: &[Bytes]) -> bool {
         let links = self.replica.topology.numbers().filter_map(|node| self.coordinator.peers.status(node));
         let round_trip = links.map(|link| link.round_trip).max().unwrap_or_default();
-        self.replica.is_settled_elsewhere(requested, round_trip)
+        self.replica.is_settled_elsewhere(requested, round_trip) && !is_on(Mutation::SettlingIsInterrupted)
     }
 
     fn expand_large_records(&self, requested: &[Bytes]) -> Option<Vec<Bytes>> {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::assigner::allows_one_round;
 use super::cluster_view::ClusterView;
-use super::proposal::Proposal;
+use super::proposal::{Host, Proposal};
 use super::queue::UpdateGroup;
 use super::queued_update::{QueuedUpdate, REPLY_TIMEOUTS, ReplyTo};
 use super::replies::{PeerReplies, UpdateReply};
@@ -21,8 +21,9 @@ use super::words::{take_id, take_rewrite_mark};
 use super::{Action, LocalResult, Traits, Update, UpdateEngine, driver, one_round, repair, replies, slow};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
-use crate::replica::{ForwardedUpdate, Settler};
+use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::task;
 use crate::version::Version;
@@ -51,13 +52,13 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         } else {
             groups.append(&mut engine.queues.next(engine.group_keys_max()));
         }
-        for (keys, settler) in unsettled {
+        for (keys, cause) in unsettled {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
             // Keys that cannot be settled here must not join those that can, and keep them from it.
             if engine.keys_to_leave_out(&keys).is_none() {
                 tasks.spawn(task::boxed(async move { _ = engine.hand_over_settling(&keys).await }));
             } else if engine.settling.begin(&keys) {
-                tasks.spawn(task::boxed(async move { engine.settle(keys, settler, &retries).await }));
+                tasks.spawn(task::boxed(async move { engine.settle(keys, cause, &retries).await }));
             }
         }
         let started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
@@ -207,8 +208,9 @@ impl UpdateEngine {
 
     /// Has the transactions of these keys settled, here if no other node does it. This does not wait for updates of the
     /// keys, since they wait for this.
-    async fn settle(&self, mut keys: Vec<Bytes>, settler: Settler, retries: &Retries) {
-        while settler == Settler::Lowest && self.hand_over_settling(&keys).await {
+    async fn settle(&self, mut keys: Vec<Bytes>, cause: SettleCause, retries: &Retries) {
+        let abandoned = (cause == SettleCause::AbandonedIntent).then(|| keys.clone());
+        while cause != SettleCause::PeerRequest && self.hand_over_settling(&keys).await {
             let count = keys.len();
             keys = self.settling.next_attempt(keys, Instant::now());
             if keys.len() == count {
@@ -216,13 +218,21 @@ impl UpdateEngine {
             }
         }
         let _turn = self.settled_keys.wait(None).await;
+        let is_needless = abandoned.is_some_and(|keys| !self.is_still_abandoned(&keys));
         // An attempt that cannot succeed would only interrupt a node that reaches more replicas.
-        if self.keys_to_leave_out(&keys).is_none() {
+        if is_needless || self.keys_to_leave_out(&keys).is_none() {
             return self.settling.end(&keys);
         }
         let charge = Some(self.settled_keys.charge(keys.len()));
         let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)], charge };
         retries.push(self, Proposal::new(group, self.replica.config.request_timeout(), Instant::now()));
+    }
+
+    /// Whether all these keys still have intents here that nobody is settling. A slow attempt is taken for abandoned until
+    /// it ends, so otherwise each would cause the next.
+    fn is_still_abandoned(&self, keys: &[Bytes]) -> bool {
+        !self.is_settled_elsewhere(keys) && self.replica.store.has_intents_of_all(keys)
+            || is_on(Mutation::EndedIntentIsSettled)
     }
 
     /// Carries out updates of keys whose only replica is this node. Unless the thread `may_block`, a slow one and those

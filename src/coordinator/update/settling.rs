@@ -20,7 +20,7 @@ use crate::coordinator::UpdateEngine;
 use crate::coordinator::silence::Silence;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
-use crate::replica::Settler;
+use crate::replica::SettleCause;
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
 
@@ -117,10 +117,11 @@ impl Settling {
     /// clock is not read.
     pub(super) fn admit(
         &self,
-        requests: impl Iterator<Item = (Vec<Bytes>, Settler)>,
+        requests: impl Iterator<Item = (Vec<Bytes>, SettleCause)>,
         now: impl Fn() -> Instant,
-    ) -> Vec<(Vec<Bytes>, Settler)> {
-        let due = requests.filter(|(keys, settler)| *settler == Settler::Lowest || !self.is_late_request(keys, now()));
+    ) -> Vec<(Vec<Bytes>, SettleCause)> {
+        let due =
+            requests.filter(|(keys, cause)| *cause != SettleCause::PeerRequest || !self.is_late_request(keys, now()));
         due.take(self.room()).collect()
     }
 
@@ -225,7 +226,7 @@ mod tests {
         assert!(settling.begin(&keys("a b")));
         settling.note_success(&settling.next_attempt(keys("a b"), start), now);
         settling.end(&keys("a b"));
-        let requests = |names, count| vec![(keys(names), Settler::ThisNode); count];
+        let requests = |names, count| vec![(keys(names), SettleCause::PeerRequest); count];
         let mut waiting = requests("a b", RUNNING_MAX).into_iter().chain(requests("x y", RUNNING_MAX + 1));
         assert_eq!(settling.admit(&mut waiting, || now), requests("x y", RUNNING_MAX));
         assert_eq!(waiting.count(), 1);

@@ -87,13 +87,15 @@ pub(crate) struct Repair {
     pub(crate) proposer: NodeNumber,
 }
 
-/// Which node is to settle a transaction.
+/// Why keys are to be settled. Of two causes for the same keys, the later one in this list counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Settler {
-    /// The replica with the lowest number that agrees to.
-    Lowest,
-    /// This one. A peer has asked it, and has found that none with a lower number can do it for that peer.
-    ThisNode,
+pub(crate) enum SettleCause {
+    /// This node has intents of them all, and takes these for abandoned.
+    AbandonedIntent,
+    /// An update of this node has left them undecided.
+    OwnUpdate,
+    /// A peer has asked this node, and has found that none with a lower number can do it for that peer.
+    PeerRequest,
 }
 
 /// A proposer's announcement that it stops.
@@ -109,7 +111,7 @@ pub struct ForwardedUpdates {
     /// Single keys that have to be written again, as this node has refused a copy. Sorted, since the simulation relies on the same order in every run.
     needs_refresh: Mutex<BTreeSet<Bytes>>,
     /// The same for all keys of a transaction that its proposer has left.
-    needs_settling: Mutex<BTreeMap<Vec<Bytes>, Settler>>,
+    needs_settling: Mutex<BTreeMap<Vec<Bytes>, SettleCause>>,
     /// `None` for a repair that is under way.
     needs_repair: Mutex<BTreeMap<Bytes, Option<Repair>>>,
     /// Notified when there is something to drain.
@@ -192,11 +194,11 @@ impl ForwardedUpdates {
 
     /// Has this node's coordinator write these keys again unchanged, all at once.
     pub(crate) fn refresh(&self, keys: Vec<Bytes>) {
-        self.refresh_by(keys, Settler::Lowest);
+        self.refresh_for(keys, SettleCause::OwnUpdate);
     }
 
-    /// The same, with the node that is to do it if they are several.
-    pub(super) fn refresh_by(&self, mut keys: Vec<Bytes>, settler: Settler) {
+    /// The same, with the cause, which matters if they are several.
+    pub(super) fn refresh_for(&self, mut keys: Vec<Bytes>, cause: SettleCause) {
         keys.sort_unstable();
         keys.dedup();
         let is_new = if let [key] = &keys[..] {
@@ -204,8 +206,8 @@ impl ForwardedUpdates {
             waiting.len() < REFRESHES_MAX && waiting.insert(key.clone())
         } else {
             let mut waiting = self.needs_settling.lock();
-            let settler = waiting.get(&keys).map_or(settler, |&known| settler.max(known));
-            waiting.len() < REFRESHES_MAX && waiting.insert(keys, settler).is_none()
+            let cause = waiting.get(&keys).map_or(cause, |&known| cause.max(known));
+            waiting.len() < REFRESHES_MAX && waiting.insert(keys, cause).is_none()
         };
         if is_new {
             self.arrived.notify_one();
@@ -219,7 +221,7 @@ impl ForwardedUpdates {
     }
 
     /// Takes the keys of one transaction after the other. Those that the caller does not ask for go on waiting.
-    pub(crate) fn drain_unsettled(&self) -> impl Iterator<Item = (Vec<Bytes>, Settler)> {
+    pub(crate) fn drain_unsettled(&self) -> impl Iterator<Item = (Vec<Bytes>, SettleCause)> {
         std::iter::from_fn(|| self.needs_settling.lock().pop_first()).take(REFRESHES_MAX)
     }
 

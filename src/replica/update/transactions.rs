@@ -7,7 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::forwarded::Settler;
+use super::forwarded::SettleCause;
 use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
@@ -64,8 +64,9 @@ impl Replica {
                 if lacks_value || !self.is_disk_well() || !self.reaches_quorums(keys.iter().copied()) {
                     return PeerReply::Refused("ERR this node cannot settle transactions at present".to_owned());
                 }
-                let settler = if is_on(Mutation::SettlingIsPassedOn) { Settler::Lowest } else { Settler::ThisNode };
-                self.forwarded.refresh_by(keys.into_iter().map(Bytes::copy_from_slice).collect(), settler);
+                let cause =
+                    if is_on(Mutation::SettlingIsPassedOn) { SettleCause::OwnUpdate } else { SettleCause::PeerRequest };
+                self.forwarded.refresh_for(keys.into_iter().map(Bytes::copy_from_slice).collect(), cause);
                 PeerReply::Ok
             }
             TransactionRequest::Release { ballot, keys } => {
@@ -313,7 +314,7 @@ impl Replica {
         let sending_ms = (bytes as u64 / BYTES_PER_MS).min(2 * self.config.request_timeout_ms - patience_ms);
         let is_abandoned = self.is_abandoned(patience_ms, sending_ms, now);
         if large.first().is_none_or(|(key, _)| self.store.needs_settling(key, is_abandoned)) {
-            self.forwarded.refresh(keys);
+            self.forwarded.refresh_for(keys, SettleCause::AbandonedIntent);
         }
     }
 

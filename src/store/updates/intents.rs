@@ -237,6 +237,12 @@ impl LocalKvStore {
         ballots.any(|ballot| now.0.abs_diff(lists.by_ballot[ballot].begun_at.0) >= age_ms)
     }
 
+    /// Whether each of these keys has an intent.
+    pub(crate) fn has_intents_of_all(&self, keys: &[Bytes]) -> bool {
+        let lists = self.intents.lists.lock();
+        keys.iter().all(|key| !lists.by_key.ballots(self.hashed(key).hash).is_empty())
+    }
+
     /// Whether a transaction has begun under this ballot.
     #[must_use]
     pub fn is_transaction(&self, ballot: Version) -> bool {

@@ -150,7 +150,7 @@ impl Proposal {
         }
         let requested = &settlement.keys.requested;
         // Two nodes whose attempts take long would interrupt each other for ever.
-        let gives_way = context.host.is_settled_elsewhere(requested) && !is_on(Mutation::SettlingIsInterrupted);
+        let gives_way = context.host.is_settled_elsewhere(requested);
         let names = if gives_way { None } else { context.host.expand_large_records(requested) };
         let Some(names) = names else {
             context.effects.extend(settlement.pending_end.take());
