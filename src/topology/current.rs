@@ -123,7 +123,7 @@ impl CurrentTopology {
         let deadline = Instant::now() + limit;
         loop {
             let changed = self.changed.notified();
-            if self.permits.0.load(Ordering::SeqCst) >= HELD {
+            if !self.gives_permits() {
                 timeout_at(deadline, changed).await.ok()?;
             } else if let Some(permit) = self.try_permit() {
                 return Some(permit);
@@ -162,6 +162,11 @@ impl CurrentTopology {
     pub(crate) fn release_permits(&self) {
         self.permits.0.fetch_and(!HELD, Ordering::SeqCst);
         self.changed.notify_waiters();
+    }
+
+    /// Whether operations may begin.
+    pub(crate) fn gives_permits(&self) -> bool {
+        self.permits.0.load(Ordering::SeqCst) < HELD
     }
 
     /// Whether any operation is in flight.

@@ -174,6 +174,19 @@ async fn a_slow_attempt_that_releases_a_key_does_not_cause_the_next() {
     }
 }
 
+/// The proposer is alive, so it has a whole timeout before settling begins.
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_until_a_slow_attempt_has_settled_its_key() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let abandoned = cluster.next_version(0);
+    for node in cluster.indices() {
+        cluster.delay(node, &[0, 1, 2], 60);
+        cluster.deliver(0, node, begin(abandoned, &[b"a", b"b", &Database::INTERNAL.qualify(b"1")]));
+    }
+    cluster.sleep_ms(cluster.config.request_timeout_ms).await;
+    assert_eq!(cluster.get(1, "a").await, ClientReply::nil());
+}
+
 /// Settling takes more round trips than fit into the time of an ordinary promise.
 #[tokio::test(start_paused = true)]
 async fn a_transaction_is_settled_although_a_round_trip_takes_most_of_the_timeout() {

@@ -30,8 +30,10 @@ use crate::version::Version;
 const DECISION_PAUSE: Duration = Duration::from_millis(1);
 /// Later pauses are this fraction of the time that it has waited.
 const PAUSE_DIVISOR: u32 = 16;
-/// For how many `request_timeout`s a read is repeated.
-const REREAD_TIMEOUTS: u32 = 2;
+/// For how many `request_timeout`s a read is repeated. Settling may take as long.
+const REREAD_TIMEOUTS: u32 = 6;
+/// The same while the node gives no permits. Then all other requests wait until the read has returned its own.
+const PAUSED_REREAD_TIMEOUTS: u32 = 2;
 
 /// Has all replicas note the keys of a transaction, in the message in which they are prepared. Returns the ballot.
 pub(super) fn begin_transaction(
@@ -163,10 +165,12 @@ impl Batch<'_> {
         let mut attempts = 0;
         loop {
             let undecided: Vec<usize> = (0..self.operations.len()).filter(|&at| self.may_reread(at)).collect();
-            if undecided.is_empty()
-                || self.earlier_attempts > 0
-                || coordinator.replica.forwarded.time_used(began, request_timeout) >= request_timeout * REREAD_TIMEOUTS
-            {
+            if undecided.is_empty() || self.earlier_attempts > 0 {
+                return;
+            }
+            let timeouts =
+                if coordinator.replica.topology.gives_permits() { REREAD_TIMEOUTS } else { PAUSED_REREAD_TIMEOUTS };
+            if coordinator.replica.forwarded.time_used(began, request_timeout) >= request_timeout * timeouts {
                 return;
             }
             if began.elapsed() >= request_timeout
