@@ -209,6 +209,8 @@ pub enum Mutation {
     ForgottenHasNoEffect,
     /// Entries are dropped although the request of another node may need them.
     FloorsAreIgnored,
+    /// Entries are not kept for a node that only other nodes can reach.
+    FloorIsNotPassedOn,
     /// A tombstone is dropped while the ledger has entries of its time.
     TombstoneGoesBeforeLedger,
     /// The messages of a request that is decided are not published.
@@ -419,6 +421,7 @@ impl Mutation {
         Self::MarkIgnoresFence,
         Self::ForgottenHasNoEffect,
         Self::FloorsAreIgnored,
+        Self::FloorIsNotPassedOn,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,
         Self::MessagesAreDeliveredTwice,

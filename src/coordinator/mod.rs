@@ -37,6 +37,7 @@ use crate::version::Version;
 
 use cluster::idle_nodes::IdleNodes;
 use ledger::delivered::Delivered;
+use ledger::peer_floors::PeerFloors;
 use reads::check_groups::Checks;
 use reads::read_sampler::ReadSampler;
 use reads::unconfirmed_slots::UnconfirmedSlots;
@@ -93,6 +94,7 @@ pub struct ConsistentHashingKvStore {
     indeterminate_keys: IndeterminateKeys,
     /// The updates of this node's clients that have no final result yet.
     open_updates: Mutex<InFlightWrites>,
+    peer_floors: PeerFloors,
     pub(crate) contended_slots: ContendedSlots,
     pub(crate) unconfirmed_slots: UnconfirmedSlots,
     delivered: Delivered,
@@ -117,6 +119,7 @@ impl ConsistentHashingKvStore {
             idle_nodes: IdleNodes::new(config.nodes.len()),
             indeterminate_keys: IndeterminateKeys::default(),
             open_updates: Mutex::default(),
+            peer_floors: PeerFloors::default(),
             contended_slots: ContendedSlots::default(),
             unconfirmed_slots: UnconfirmedSlots::new(),
             delivered: Delivered::default(),

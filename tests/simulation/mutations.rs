@@ -136,6 +136,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::MarkIgnoresFence
         | Mutation::ForgottenHasNoEffect
         | Mutation::FloorsAreIgnored
+        | Mutation::FloorIsNotPassedOn
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer
         | Mutation::MessagesAreDeliveredTwice

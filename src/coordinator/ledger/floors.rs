@@ -1,24 +1,27 @@
 //! Drops the entries of the ledger that no request needs any more: those below the floors of all nodes.
 //!
-//! A node asks for the floors only while its ledger has entries, so a cluster without updates sends nothing.
+//! A node asks for the floors only while its ledger has entries or a peer wants them passed on, so a cluster without
+//! updates sends nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 
+use super::peer_floors::PeerFloors;
 use super::questions::{Answer, Questions};
 use super::serve::floor;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::writes::in_flight_writes::BatchId;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{LedgerRequest, PeerReply};
+use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::version::Hlc;
 
 /// How often the floors are asked for in each `request_timeout`.
 const ROUNDS_PER_TIMEOUT: u32 = 10;
-/// Entries are kept for a node that does not answer for so many `request_timeout`s.
+/// Entries are kept for a node that answers neither this one nor its peers for so many `request_timeout`s.
 const ABSENCE_TIMEOUTS: u32 = 4;
 
 /// Keeps this node's floor below the ids that are drawn from now on, until it is dropped.
@@ -62,27 +65,66 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
         if std::mem::replace(&mut last_room, room) != room {
             replica.store.ledger.set_bytes_max(room);
         }
+        let is_wanted = coordinator.peer_floors.take_wanted();
         if replica.store.ledger.bytes() == 0 {
             known.retain(|&node, _| !replica.is_linked(node));
+            if is_wanted {
+                ask_directly(&coordinator, own).await;
+            }
             continue;
         }
-        let peers: Vec<_> = replica.topology.numbers().filter(|&node| node != replica.number).collect();
-        known.retain(|node, _| peers.contains(node));
+        known.retain(|&node, _| peers(replica).any(|peer| peer == node));
         let began = Instant::now();
-        for &node in &peers {
+        for node in peers(replica) {
             known.entry(node).or_default().asked_at.get_or_insert(began);
         }
-        let mut questions = Questions::ask(&coordinator, peers, |_| LedgerRequest::Floor(replica.clock.last()));
-        while let Some((node, answer)) = questions.next().await {
-            let floor = match answer {
-                Answer::Reply(PeerReply::Integer(floor)) if !is_on(Mutation::FloorsAreIgnored) => Hlc(floor),
-                Answer::Reply(PeerReply::Integer(_)) | Answer::NoLedger => own,
-                Answer::Reply(_) => continue,
-            };
+        let (direct, passed_on) = tokio::join!(biased; ask_directly(&coordinator, own), ask_for_unlinked(&coordinator));
+        for (node, floor) in passed_on.into_iter().chain(direct) {
             known.insert(node, KnownFloor { floor, asked_at: None });
         }
         let counts =
             |peer: &&KnownFloor| peer.asked_at.is_none_or(|at| began - at < request_timeout * ABSENCE_TIMEOUTS);
         replica.store.ledger.drop_below(known.values().filter(counts).map(|peer| peer.floor).fold(own, Ord::min));
     }
+}
+
+fn peers(replica: &Replica) -> impl Iterator<Item = NodeNumber> {
+    replica.topology.numbers().filter(|&node| node != replica.number)
+}
+
+/// The floors of the peers that answer, which are also kept to be passed on. A peer without a ledger gets this node's `own`.
+async fn ask_directly(coordinator: &ConsistentHashingKvStore, own: Hlc) -> Vec<(NodeNumber, Hlc)> {
+    let replica = &coordinator.replica;
+    let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floor(replica.clock.last()));
+    let mut floors = Vec::new();
+    while let Some((node, answer)) = questions.next().await {
+        let floor = match answer {
+            Answer::Reply(PeerReply::Integer(floor)) if !is_on(Mutation::FloorsAreIgnored) => Hlc(floor),
+            Answer::Reply(PeerReply::Integer(_)) | Answer::NoLedger => own,
+            Answer::Reply(_) => continue,
+        };
+        floors.push((node, floor));
+    }
+    coordinator.peer_floors.replace(floors.clone());
+    floors
+}
+
+/// What other peers know of the floors of those to which this node has no link. The highest of each comes last.
+async fn ask_for_unlinked(coordinator: &ConsistentHashingKvStore) -> Vec<(NodeNumber, Hlc)> {
+    let replica = &coordinator.replica;
+    let unlinked: Vec<_> = peers(replica).filter(|&node| !replica.is_linked(node)).collect();
+    let mut floors = Vec::new();
+    if unlinked.is_empty() || is_on(Mutation::FloorIsNotPassedOn) {
+        return floors;
+    }
+    let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floors);
+    while let Some((_, answer)) = questions.next().await {
+        if let Answer::Reply(PeerReply::Text(reply)) = answer
+            && let Some(known) = PeerFloors::decode(&reply)
+        {
+            floors.extend(known.into_iter().filter(|(node, _)| unlinked.contains(node)));
+        }
+    }
+    floors.sort_unstable();
+    floors
 }

@@ -3,6 +3,7 @@
 pub(super) mod delivered;
 pub(super) mod floors;
 pub(super) mod marks;
+pub(super) mod peer_floors;
 pub(super) mod publications;
 pub(super) mod questions;
 pub(super) mod review;

@@ -41,6 +41,7 @@ pub(crate) fn serve(
             Ok(()) => PeerReply::Integer(floor(coordinator).0),
             Err(drift) => PeerReply::Drift(drift.to_string()),
         },
+        LedgerRequest::Floors => PeerReply::Text(coordinator.peer_floors.pass_on()),
         LedgerRequest::Lost => PeerReply::Integer(replica.sent_results.last_lost(from)),
         LedgerRequest::Publish { ballot, messages } => deliver(coordinator, from, ballot, messages),
     }

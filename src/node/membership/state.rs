@@ -257,7 +257,9 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
             | PeerRequest::Server(_)
             | PeerRequest::Heartbeat
             | PeerRequest::Publish(_)
-            | PeerRequest::Ledger(LedgerRequest::Publish { .. } | LedgerRequest::Floor(_) | LedgerRequest::Lost)
+            | PeerRequest::Ledger(
+                LedgerRequest::Publish { .. } | LedgerRequest::Floor(_) | LedgerRequest::Floors | LedgerRequest::Lost
+            )
             | PeerRequest::Subscriptions(_)
             | PeerRequest::Update(UpdateRequest::ForwardResult { .. } | UpdateRequest::Stop(_))
     )

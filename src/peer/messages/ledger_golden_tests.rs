@@ -33,6 +33,7 @@ fn ledger_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("store", LedgerRequest::Store(b"excerpt")),
         ("mark", LedgerRequest::Mark(vec![(b"k", version(5)), (b"r", version(4))])),
         ("floor", LedgerRequest::Floor(Hlc(8))),
+        ("floors", LedgerRequest::Floors),
         ("lost", LedgerRequest::Lost),
         ("publish", LedgerRequest::Publish { ballot: version(9), messages: MESSAGES }),
     ];

@@ -11,6 +11,7 @@ const LIST: &[u8] = b"LIST";
 const STORE: &[u8] = b"STORE";
 const MARK: &[u8] = b"MARK";
 const FLOOR: &[u8] = b"FLOOR";
+const FLOORS: &[u8] = b"FLOORS";
 const LOST: &[u8] = b"LOST";
 const PUBLISH: &[u8] = b"PUBLISH";
 
@@ -33,6 +34,8 @@ pub enum LedgerRequest<'a> {
     Mark(Vec<(&'a [u8], Version)>),
     /// Brings the sender's clock, and asks for the time below which the receiver has no open request: `RLEDGER FLOOR clock`.
     Floor(Hlc),
+    /// Asks what the receiver's peers have last answered to that: `RLEDGER FLOORS`. The reply is `(node:u16 floor:u64)*`.
+    Floors,
     /// Asks a proposer for the highest number of a forwarded update whose result may not have reached the sender: `RLEDGER LOST`.
     Lost,
     /// Delivers the messages of an attempt, unless they were delivered before: `RLEDGER PUBLISH ballot messages`.
@@ -68,6 +71,7 @@ impl<'a> LedgerRequest<'a> {
                 encode_words(&[NAME, MARK], &[&items], out);
             }
             Self::Floor(clock) => encode_words(&[NAME, FLOOR], &[clock.0.to_string().as_bytes()], out),
+            Self::Floors => encode_words(&[NAME, FLOORS], &[], out),
             Self::Lost => encode_words(&[NAME, LOST], &[], out),
             Self::Publish { ballot, messages } => encode_words(&[NAME, PUBLISH], &[&ballot.to_text(), messages], out),
         }
@@ -86,6 +90,7 @@ impl<'a> LedgerRequest<'a> {
                 .map(Self::Mark)
                 .ok_or_else(wrong),
             [FLOOR, clock] => Ok(Self::Floor(Hlc(number_of("reading of a clock", clock)?))),
+            [FLOORS] => Ok(Self::Floors),
             [LOST] => Ok(Self::Lost),
             [PUBLISH, ballot, messages] => Ok(Self::Publish { ballot: parse_version(ballot)?, messages }),
             _ => Err(wrong()),

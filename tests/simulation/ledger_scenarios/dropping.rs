@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::steps::{TIMEOUT_MS, attempt, crash, drop_entries, increment_across, majorities, mute, resume, start};
+use super::steps::{
+    TIMEOUT_MS, attempt, crash, drop_entries, increment_across, majorities, mute, resume, start, unlink,
+};
 use crate::support::cluster::{ClientReply, Setup};
 
 /// The replicas ask for the floors several times before the origin gives up on the proposer.
@@ -11,6 +13,35 @@ pub(super) async fn an_entry_stays_while_its_client_waits() {
     let (cluster, [proposer, _, _, origin]) = start(majorities(4, 3)).await;
     mute(&cluster, proposer, &[origin]);
     assert_eq!(cluster.call(origin, "INCR k").await, ClientReply::value(":1"));
+}
+
+/// The third replica passes the origin's floor on, although its own ledger is empty.
+#[tokio::test(start_paused = true)]
+pub(super) async fn an_entry_stays_for_a_node_that_only_others_reach() {
+    let (cluster, [proposer, holder, _, origin]) = start(majorities(4, 3).with_two_rounds()).await;
+    let broken_link = async {
+        unlink(&cluster, holder, origin).await;
+        cluster.sleep_ms(6 * TIMEOUT_MS).await;
+        cluster.network.heal_all();
+        cluster.until_linked().await;
+    };
+    assert_eq!(increment_across(&cluster, [origin, proposer, holder], broken_link).await, ":1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_are_dropped_while_a_link_or_a_node_is_down() {
+    let (cluster, [proposer, holder, _, origin]) = start(majorities(4, 3)).await;
+    let has_entries = || cluster.node(holder).replica().store.ledger.bytes() > 0;
+    unlink(&cluster, holder, origin).await;
+    assert_eq!(cluster.call(origin, "INCR k").await, ClientReply::value(":1"));
+    assert!(has_entries());
+    cluster.sleep_ms(TIMEOUT_MS).await;
+    assert!(!has_entries());
+
+    crash(&cluster, origin).await;
+    assert_eq!(cluster.call(proposer, "INCR k").await, ClientReply::value(":2"));
+    cluster.sleep_ms(5 * TIMEOUT_MS).await;
+    assert!(!has_entries());
 }
 
 #[tokio::test(start_paused = true)]
