@@ -22,7 +22,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::UnlinkedProposerIsGone => {
             Some(a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_yet)
         }
-        Mutation::LearnedKeysAreForgotten => Some(intents_are_settled_however_they_overlap_and_wherever_they_are),
+        Mutation::LearnedKeysAreForgotten => {
+            Some(large_transactions_are_settled_together_although_no_node_has_them_all)
+        }
         Mutation::JoinedKeysAreForgotten => {
             Some(an_attempt_whose_writes_are_refused_is_repeated_with_the_keys_in_its_way)
         }
@@ -290,6 +292,22 @@ async fn a_large_transaction_is_settled_with_the_further_keys_of_an_earlier_atte
     }
     cluster.deliver(2, 1, begin_large(cluster.next_version(2), true, &keys));
     cluster.crash(2);
+    until_settled(&cluster).await;
+}
+
+/// Each is in the way of another. A node learns the keys of the others only from attempts that fail.
+#[tokio::test(start_paused = true)]
+async fn large_transactions_are_settled_together_although_no_node_has_them_all() {
+    let cluster = Setup { part_keys: &[2], ..Setup::new(5, (3, 2, 2)) }.start().await;
+    cluster.crash(2);
+    for (node, delay_ms) in [(0, 5), (1, 5), (4, 30)] {
+        cluster.delay(node, &cluster.running(), delay_ms);
+    }
+    let intents = [(3, b"a", b"c"), (0, b"a", b"d"), (4, b"a", b"b"), (3, b"c", b"d")];
+    for (number, (node, one, other)) in intents.into_iter().enumerate() {
+        let record = Database::INTERNAL.qualify(format!("large:{number}").as_bytes()).to_vec();
+        cluster.deliver(node, node, begin_large(cluster.next_version(node), false, &[one, other, &record]));
+    }
     until_settled(&cluster).await;
 }
 
