@@ -363,6 +363,14 @@ fn start_clients(cluster: &Arc<TestCluster>, random: &mut fastrand::Rng) -> Join
     clients
 }
 
+/// Lets the clients go on for some timeouts, and returns the errors that they have got.
+async fn stop_clients(cluster: &TestCluster, clients: JoinSet<()>) -> Vec<String> {
+    if !clients.is_empty() {
+        cluster.sleep_ms(5 * cluster.config.request_timeout_ms).await;
+    }
+    cluster.quorum_errors.lock().unwrap().drain(..).map(|error| error.text).collect()
+}
+
 /// Whether each intent is that of a client's transaction and is not among these.
 fn are_settled(cluster: &TestCluster, abandoned: &BTreeSet<Version>) -> bool {
     let intents = |node| cluster.node(node).replica().store.undecided_transactions();
@@ -372,8 +380,9 @@ fn are_settled(cluster: &TestCluster, abandoned: &BTreeSet<Version>) -> bool {
 /// `RINGKV_SIM_SEEDS` sets how often this is tried with each cluster.
 #[tokio::test(start_paused = true)]
 async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
-    for (nodes, is_one_dead) in [(5, true), (5, false), (3, true), (3, false)] {
-        let cluster = Setup { part_keys: &[2], ..Setup::new(nodes, (3, 2, 2)) }.start().await;
+    let synced = Some(AppendFsync::Always);
+    for (nodes, is_one_dead, disks) in [(5, true, None), (5, false, synced), (3, true, synced), (3, false, None)] {
+        let cluster = Setup { part_keys: &[2], disks, ..Setup::new(nodes, (3, 2, 2)) }.start().await;
         if is_one_dead {
             cluster.crash(2);
         }
@@ -395,11 +404,14 @@ async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
             }
             let abandoned = ballots(&cluster);
             let clients = if seed % 3 == 2 { start_clients(&cluster, &mut random) } else { JoinSet::new() };
-            let goal = format!("no intent is left: {nodes} nodes, one dead: {is_one_dead}, seed {seed}");
-            cluster.wait_until(&goal, |cluster| are_settled(cluster, &abandoned)).await;
-            drop(clients);
+            let case = format!("{nodes} nodes, one dead: {is_one_dead}, seed {seed}");
+            cluster.wait_until(&format!("no intent is left: {case}"), |cluster| are_settled(cluster, &abandoned)).await;
+            let errors = stop_clients(&cluster, clients).await;
+            // Over the slower links, settling may take longer than a request waits.
+            assert!(errors.is_empty() || delay_ms_max > 5, "{case}: {errors:?}");
             until_settled(&cluster).await;
             cluster.network.heal_all();
+            cluster.until_linked().await;
         }
     }
 }
