@@ -5,6 +5,9 @@
 //! any time after its start, or never; one that was reverted never does.
 
 use std::collections::HashSet;
+use std::hash::BuildHasher;
+
+use foldhash::quality::FixedState;
 
 use super::{Violation, appended_values, list, observed};
 use crate::support::history::{Action, ClientRequest, RequestResult};
@@ -133,7 +136,7 @@ struct Search<'a> {
     steps: &'a SearchSteps,
     /// Whether writes that no client saw may have taken effect.
     allows_unseen: bool,
-    dead_ends: HashSet<(Vec<bool>, Option<String>, bool)>,
+    dead_ends: HashSet<(Vec<bool>, u64, bool)>,
 }
 
 impl Search<'_> {
@@ -151,7 +154,9 @@ impl Search<'_> {
         if let Some(read) = fitting.filter(|_| !position.is_unseen) {
             return self.try_step(position, read);
         }
-        if !self.dead_ends.insert((position.applied.clone(), position.value.clone(), position.is_unseen)) {
+        // Values may be long. If two had the same hash, an order could be missed, but no wrong one accepted.
+        let value = FixedState::default().hash_one(&position.value);
+        if !self.dead_ends.insert((position.applied.clone(), value, position.is_unseen)) {
             return false;
         }
         assert!(self.dead_ends.len() < DEAD_ENDS_MAX, "too many ways to try them all: the seed needs fewer clients");
