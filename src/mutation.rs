@@ -211,6 +211,8 @@ pub enum Mutation {
     FloorsAreIgnored,
     /// Entries are not kept for a node that only other nodes can reach.
     FloorIsNotPassedOn,
+    /// A node that has to raise its incarnation goes on with ids of forwarded updates that an earlier process has used.
+    ForwardIdsAreReused,
     /// A tombstone is dropped while the ledger has entries of its time.
     TombstoneGoesBeforeLedger,
     /// The messages of a request that is decided are not published.
@@ -422,6 +424,7 @@ impl Mutation {
         Self::ForgottenHasNoEffect,
         Self::FloorsAreIgnored,
         Self::FloorIsNotPassedOn,
+        Self::ForwardIdsAreReused,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,
         Self::MessagesAreDeliveredTwice,

@@ -200,7 +200,7 @@ impl Replica {
         let loaded = &writer.disk().loaded;
         // The wall clock may have been set back since.
         self.incarnation.fetch_max(loaded.incarnation.next().get(), Ordering::AcqRel);
-        self.forwarded = ForwardedUpdates::new(self.incarnation());
+        self.forwarded.raise_ids(self.incarnation());
         self.restore_promises(loaded.newest.hlc(), now);
         // The disk has records, but not their entries.
         self.store.ledger.forget_up_to(loaded.newest.hlc());

@@ -137,6 +137,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ForgottenHasNoEffect
         | Mutation::FloorsAreIgnored
         | Mutation::FloorIsNotPassedOn
+        | Mutation::ForwardIdsAreReused
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer
         | Mutation::MessagesAreDeliveredTwice

@@ -98,6 +98,7 @@ impl Replica {
             // That was an earlier process, perhaps started at the same reading of a clock that was set back. The next
             // `Hello` has an incarnation above all that this peer ever saw of this node.
             let raised = hello_reply.known_incarnation.next();
+            self.forwarded.raise_ids(raised);
             self.incarnation.fetch_max(raised.get(), Ordering::AcqRel);
             return Err(HandshakeError::StaleIncarnation {
                 node: self.topology.name(self.number).into(),

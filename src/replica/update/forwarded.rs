@@ -15,6 +15,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::codec::Protocol;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
@@ -137,6 +138,13 @@ impl ForwardedUpdates {
             next_id,
             stops: Mutex::default(),
             renewals: Mutex::default(),
+        }
+    }
+
+    /// Goes on with the ids of this incarnation. A proposer would take those of an earlier process for duplicates.
+    pub(in crate::replica) fn raise_ids(&self, incarnation: Incarnation) {
+        if !is_on(Mutation::ForwardIdsAreReused) {
+            self.next_id.fetch_max(incarnation.get() << IDS_PER_MS_BITS, Ordering::Relaxed);
         }
     }
 

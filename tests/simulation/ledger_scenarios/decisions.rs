@@ -1,9 +1,27 @@
 //! A decision finds out whether an update has taken effect, and shuts it out if it has not.
 
 use ringkv::peer::{OmittedValues, PeerRequest, UpdateRequest};
+use tokio::time::Instant;
 
-use super::steps::{attempt, crash, drop_entries, majorities, mute, reply, resume, send, start, without};
+use super::steps::{TIMEOUT_MS, attempt, crash, drop_entries, majorities, mute, reply, resume, send, start, without};
 use crate::support::cluster::{ClientReply, index};
+
+/// The clock is set back, so that both processes of the origin start at the same reading.
+#[tokio::test(start_paused = true)]
+pub(super) async fn an_update_is_no_duplicate_of_one_of_an_earlier_process() {
+    let (cluster, [_, _, _, origin]) = start(majorities(4, 3)).await;
+    crash(&cluster, origin).await;
+    let first_start = Instant::now();
+    for count in [":1", ":2"] {
+        cluster.set_skew_ms(origin, -i64::try_from(first_start.elapsed().as_millis()).unwrap());
+        cluster.start(origin);
+        cluster.until_in_sync().await;
+        let sent_at = Instant::now();
+        assert_eq!(cluster.call(origin, "INCR k").await, ClientReply::value(count));
+        assert!(sent_at.elapsed().as_millis() < TIMEOUT_MS.into(), "it had to be decided and sent again");
+        crash(&cluster, origin).await;
+    }
+}
 
 /// Its write in one round has reached both other replicas, one of them, or none.
 #[tokio::test(start_paused = true)]

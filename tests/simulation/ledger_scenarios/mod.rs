@@ -36,6 +36,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::MarkIgnoresFence => plain_writes::a_slow_read_does_not_return_a_write_that_is_being_repeated,
         Mutation::ForgottenHasNoEffect => dropping::an_update_whose_entry_was_dropped_is_not_repeated,
         Mutation::FloorIsNotPassedOn => dropping::an_entry_stays_for_a_node_that_only_others_reach,
+        Mutation::ForwardIdsAreReused => decisions::an_update_is_no_duplicate_of_one_of_an_earlier_process,
         Mutation::FloorsAreIgnored => dropping::an_entry_stays_while_its_client_waits,
         Mutation::TombstoneGoesBeforeLedger => dropping::an_update_whose_key_was_deleted_and_made_again_is_not_repeated,
         Mutation::SettlingHasNoVerdict => transactions::a_transaction_that_was_settled_as_lost_is_repeated,
