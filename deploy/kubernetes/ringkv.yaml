@@ -79,7 +79,7 @@ spec:
           labelSelector: { matchLabels: { app.kubernetes.io/name: ringkv } }
       containers:
         - name: ringkv
-          image: ringkv:0.3.0
+          image: ringkv:0.4.0
           args: [--dir, /data/ringkv]
           env:
             - { name: RINGKV_CONFIG, value: /etc/ringkv/cluster.toml }
