@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Counts the instructions that a node executes per operation, with callgrind, and compares them with the budgets in bench/budget.txt.
-# Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about a minute. Other
-# work on the machine changes only the figures of transactions and scripts.
+# Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about a minute.
 # The top of bench/drivers/budget.py describes what exactly is counted.
 #
 # Usage: scripts/budget.sh [--update] [--profile MEASURE] [--rows COUNT] [--keep DIR]
@@ -30,6 +29,7 @@ main() {
     parse_arguments "$@"
     clean_up_at_exit
     require_valgrind
+    require_tool cc gcc
     require_tool python3 python3
     find_or_build_binary
     TEMP=$(mktemp -d)

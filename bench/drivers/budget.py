@@ -26,9 +26,9 @@ neither the instructions that the kernel executes for the process nor the cost o
 Before the counting begins, the node is started and filled, and a few rounds warm it up. Periodic work (comparing replicas, cleaning
 up) is not counted, as a slower machine does more of it per operation. The slow log is off, as every request is slow under valgrind.
 
-A transaction or script that takes more than 5 ms is run again on another thread. Under valgrind that happens whenever the node loses
-its processor, and it only adds instructions. So the figure of an update is the least of its counts, and on an overloaded machine it can
-still be too high.
+A node limits the time of a script, a group, a round and a client's turn to some milliseconds, and divides or repeats work that takes
+longer. Under valgrind that would happen at random. So for updates, the counted node's clock stands still while it works
+(paused_clock.c). The node is also stopped while the clients send, so that it always finds the same requests together.
 """
 
 import argparse
@@ -47,6 +47,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -59,7 +60,7 @@ BATCH_OPERATIONS = CLIENTS * PIPELINE
 # Rounds before and during the counting. In each round every client sends one pipeline.
 WARM_ROUNDS = 10
 ROUNDS = 25
-# How many times the rounds are counted. For GET and SET the result is the median, as the other nodes' replies may be batched differently once.
+# How many times the rounds are counted. The result is the median, as the other nodes' replies may be batched differently once.
 WINDOWS = 3
 # Updates take up to 50 times the instructions of a GET, so they have fewer keys and fewer rounds.
 UPDATE_ROUNDS = 2
@@ -210,7 +211,7 @@ class Clients:
             for connection in self.sockets:
                 expect(connection, reply * PIPELINE)
 
-    def update(self, update: Update, tags: list[bytes], passes: Iterator[int]) -> None:
+    def update(self, node: "Node", update: Update, tags: list[bytes], passes: Iterator[int]) -> None:
         """Runs `UPDATE_ROUNDS` rounds, with one turn of each tag. `passes` counts these calls from 0."""
         per_tag = update.requests_per_tag
         earlier = next(passes) * per_tag
@@ -218,8 +219,9 @@ class Clients:
         requests = (update.request(tag) for tag in tags for _ in range(per_tag))
         for _ in range(UPDATE_ROUNDS):
             batches = [b"".join(itertools.islice(requests, PIPELINE)) for _ in self.sockets]
-            for connection, batch in zip(self.sockets, batches):
-                connection.sendall(batch)
+            with node.stopped():
+                for connection, batch in zip(self.sockets, batches):
+                    connection.sendall(batch)
             for connection in self.sockets:
                 expect(connection, replies)
 
@@ -245,12 +247,14 @@ def expect(connection: socket.socket, replies: bytes) -> None:
 class Node:
     """The process of a node, which runs under valgrind if it has a profile."""
 
-    def __init__(self, arguments: list[str], port: int, log: Path, profile: Path | None) -> None:
+    def __init__(self, arguments: list[str], port: int, log: Path, profile: Path | None, preload: Path | None) -> None:
         self.port, self.log, self.profile = port, log, profile
         self.dumps = 0
         # Where the processor copies fast with `rep movsb`, the C library does so, and callgrind counts each step of it as one
         # instruction. This threshold turns that off, so that the figures depend less on the processor.
         environment = {"PATH": os.environ["PATH"], "GLIBC_TUNABLES": "glibc.cpu.x86_rep_movsb_threshold=1073741824"}
+        if profile and preload:
+            environment["LD_PRELOAD"] = str(preload)
         command = self.valgrind() + arguments
         with log.open("wb") as output:
             self.process = subprocess.Popen(
@@ -277,10 +281,20 @@ class Node:
             time.sleep(0.05)
         sys.exit(f"budget.py: a node does not answer:\n{self.log.read_text()}")
 
+    @contextmanager
+    def stopped(self) -> Iterator[None]:
+        """Keeps the process from running."""
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
+
     def ask(self, request: bytes) -> bytes:
         """Sends a request. Returns the first bytes of the reply, or none if there is no reply."""
         try:
-            with socket.create_connection((HOST, self.port), timeout=5) as connection:
+            with socket.create_connection((HOST, self.port), timeout=SECONDS_MAX) as connection:
                 connection.sendall(request)
                 return connection.recv(65536)
         except OSError:
@@ -358,11 +372,20 @@ anti_entropy_interval_ms = {ANTI_ENTROPY_MS}
     return head + "".join(nodes)
 
 
-class Cluster:
-    """A cluster whose first node runs under valgrind."""
+def build_paused_clock(directory: Path) -> Path:
+    """Compiles paused_clock.c, and returns the library."""
+    library = directory / "paused_clock.so"
+    source = Path(__file__).with_name("paused_clock.c")
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-ftls-model=initial-exec", "-o", library, source], check=True)
+    return library
 
-    def __init__(self, binary: Path, count: int, directory: Path) -> None:
+
+class Cluster:
+    """A cluster whose first node runs under valgrind, and with the library `preload` if there is one."""
+
+    def __init__(self, binary: Path, count: int, directory: Path, preload: Path | None) -> None:
         self.nodes: list[Node] = []
+        self.preload = preload
         self.binary, self.count, self.directory = binary, count, directory
 
     def __enter__(self) -> "Cluster":
@@ -381,7 +404,7 @@ class Cluster:
             for number, port in enumerate(ports, start=1):
                 arguments = [str(self.binary), "--config", str(file), "--node", f"node-{number}", "--log", "warn"]
                 profile = self.directory / f"callgrind.{self.count}" if number == 1 else None
-                self.nodes.append(Node(arguments, port, self.directory / f"{self.count}-{number}.log", profile))
+                self.nodes.append(Node(arguments, port, self.directory / f"{self.count}-{number}.log", profile, self.preload))
             if all(node.wait_until_ready() for node in self.nodes):
                 return self.wait_until_linked()
             while self.nodes:
@@ -432,14 +455,16 @@ class Cluster:
         counted = self.nodes[0]
         if SCRIPT_SHA not in counted.ask(encode(b"SCRIPT", b"LOAD", SCRIPT)):
             sys.exit("budget.py: the script cannot be loaded")
+        if "paused_clock.so" not in Path(f"/proc/{counted.process.pid}/maps").read_text():
+            sys.exit(f"budget.py: {self.preload} was not loaded: set TMPDIR to a directory that allows programs")
         tags, passes = tags_in(counted.first_slots()), itertools.count()
         # The first pass creates the keys, and the second one warms up the code that changes them.
         for _ in range(2):
-            clients.update(update, tags, passes)
+            clients.update(counted, update, tags, passes)
         counted.send_to_valgrind("zero")
         windows = []
         for _ in range(WINDOWS):
-            clients.update(update, tags, passes)
+            clients.update(counted, update, tags, passes)
             windows.append(counted.dump())
         return windows
 
@@ -504,10 +529,10 @@ class Profile:
 
 
 def per_operation(measure: str, profiles: dict[str, list[Profile]]) -> float:
-    """Instructions per operation of one measure: the median of its profiles, or for an update the least."""
+    """Instructions per operation of one measure: the median of its profiles."""
     name, function = SOURCES[measure]
     figures = [(one.of(function) if function else one.total()) / one.operations for one in profiles[name]]
-    return min(figures) if name.partition("-")[2] in UPDATES else statistics.median(figures)
+    return statistics.median(figures)
 
 
 def warn_of_missing_functions(binary: Path) -> None:
@@ -569,11 +594,13 @@ def percent(more: float, less: float) -> str:
 def collect_profiles(arguments: argparse.Namespace, names: set[str]) -> dict[str, list[Profile]]:
     """Starts the clusters that these profiles need, and takes the profiles."""
     profiles = {}
-    for count, kind in ((1, "local"), (1, "limited"), (3, "coordinator")):
-        wanted = [command for command in (*REQUESTS, *UPDATES) if f"{kind}-{command}" in names]
+    shapes = ((1, "local"), (1, "limited"), (3, "coordinator"))
+    loads = ((tuple(REQUESTS), None), (UPDATE_NAMES, build_paused_clock(arguments.directory)))
+    for (count, kind), (commands, preload) in itertools.product(shapes, loads):
+        wanted = [command for command in commands if f"{kind}-{command}" in names]
         if not wanted:
             continue
-        with Cluster(arguments.binary, count, arguments.directory) as cluster:
+        with Cluster(arguments.binary, count, arguments.directory, preload) as cluster:
             cluster.start()
             for command, paths in zip(wanted, cluster.profiles(wanted, is_limited=kind == "limited")):
                 name = f"{kind}-{command}"
