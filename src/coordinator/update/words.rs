@@ -304,6 +304,7 @@ mod tests {
     use super::super::request::Keys;
     use super::*;
     use crate::handler::UpdateContext;
+    use crate::version::Incarnation;
 
     /// Says that every update has the key `k`.
     struct OneKey;
@@ -314,6 +315,10 @@ mod tests {
         }
 
         fn run(&self, _: Option<&Action>, _: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {}
+    }
+
+    fn id() -> Version {
+        Version::new(Hlc(9), NodeNumber(2), Incarnation::new(7))
     }
 
     fn words(line: &'static str) -> Vec<Bytes> {
@@ -339,6 +344,32 @@ mod tests {
             let update = Update::parse(words(line), Protocol::Resp3, &OneKey).unwrap();
             assert_eq!(update.to_words(), words(line));
         }
+    }
+
+    /// Nodes of 0.3.0 send and expect the words of this test and the next. Exactly once rests on them during an upgrade.
+    #[test]
+    fn a_decision_keeps_its_bytes() {
+        for (line, is_plain_write) in [
+            ("RDECIDE|k|0000000000000009-0002-000000000007|UPDATE", false),
+            ("RDECIDE|k|0000000000000009-0002-000000000007|WRITE", true),
+        ] {
+            let decision = Update::decision("k".into(), Doubt { id: id(), is_plain_write });
+            assert_eq!(decision.to_words(), words(line));
+            assert_eq!(Update::parse(words(line), Protocol::Resp2, &OneKey), Ok(decision));
+        }
+    }
+
+    #[test]
+    fn the_id_and_the_mark_of_a_rewrite_keep_their_bytes() {
+        let mut sent = words("RENAME|a|b");
+        mark_id(&mut sent, id(), &"b".into());
+        assert_eq!(sent, words("RID|0000000000000009-0002-000000000007|b|RENAME|a|b"));
+        mark_rewrite(&mut sent, Hlc(4660));
+        assert_eq!(sent, words("RREWRITE|4660|RID|0000000000000009-0002-000000000007|b|RENAME|a|b"));
+
+        assert_eq!(take_rewrite_mark(&mut sent), Some(Hlc(4660)));
+        assert_eq!(take_id(&mut sent), Some((id(), "b".into())));
+        assert_eq!(sent, words("RENAME|a|b"));
     }
 
     #[test]
