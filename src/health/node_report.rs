@@ -89,8 +89,6 @@ pub(crate) enum ReportedClock {
     Off(i64),
     /// Its clock is so far from the others', and no majority agrees on which is right.
     Disputed(i64),
-    /// Its writes are stamped so many milliseconds ahead of the time, which is too far for nodes of an older release.
-    Ahead(i64),
 }
 
 impl ReportedClock {
@@ -99,7 +97,6 @@ impl ReportedClock {
         match fields.get("clock_state").map(|word| word.trim()) {
             Some("off") => Self::Off(ms("clock_off_by_ms")),
             Some("disputed") => Self::Disputed(ms("clock_off_by_ms")),
-            Some("ahead") => Self::Ahead(ms("hybrid_clock_ahead_ms")),
             _ => Self::Right,
         }
     }
@@ -168,7 +165,9 @@ impl NodeReport {
                 .split_whitespace()
                 .map(sanitize)
                 .collect(),
-            is_unsupported: fields.get("ringkv_version").is_some_and(|version| version.starts_with("0.1.")),
+            is_unsupported: fields
+                .get("ringkv_version")
+                .is_some_and(|version| version.starts_with("0.1.") || version.starts_with("0.2.")),
             peers: peers(&fields),
         })
     }
@@ -348,7 +347,6 @@ pub(crate) mod tests {
             ("clock_state:ok\r\nclock_off_by_ms:3\r\n", ReportedClock::Right),
             ("clock_state:off\r\nclock_off_by_ms:-3600000\r\n", ReportedClock::Off(-3_600_000)),
             ("clock_state:disputed\r\nclock_off_by_ms:70000\r\n", ReportedClock::Disputed(70_000)),
-            ("clock_state:ahead\r\nhybrid_clock_ahead_ms:90000\r\n", ReportedClock::Ahead(90_000)),
         ] {
             assert_eq!(NodeReport::parse(&format!("node_id:a\r\n{more}")).unwrap().clock, clock);
         }

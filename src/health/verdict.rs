@@ -22,7 +22,7 @@ pub(crate) const SEPARATE: &str = "has taken writes as a cluster of its own and 
 
 /// What is wrong with a node that is refused for its release, and what to do.
 pub(crate) const UNSUPPORTED_RELEASE: &str =
-    "runs a release before 0.2.0 (upgrade all nodes to 0.2.0 first, and then to this release)";
+    "runs a release before 0.3.0 (upgrade all nodes to 0.3.0 first, and then to this release)";
 
 /// The cluster at a glance.
 #[derive(Clone, PartialEq, Debug)]
@@ -190,7 +190,7 @@ fn clock_warning(report: &NodeReport) -> Option<String> {
     let id = &report.id;
     let apart = |ms: i64| format!("{} s", ms.unsigned_abs().div_ceil(1000));
     match report.clock {
-        ReportedClock::Right | ReportedClock::Ahead(_) => None,
+        ReportedClock::Right => None,
         ReportedClock::Off(ms) => {
             let side = if ms < 0 { "behind" } else { "ahead of" };
             let remedy = "it goes by theirs until it is set right (chrony, ntpd, timedatectl)";
@@ -284,7 +284,7 @@ fn verdict(first: &NodeReport, reports: &[&NodeReport], rows: &[Row], availabili
     let [lacking_writes, lacking_reads] = availability.best;
     let worse = availability.impaired_nodes();
     let mut troubles = troubles(reports, rows);
-    troubles.extend(refusals(reports, &worse));
+    troubles.extend(refusal(&worse));
     let repairs = repairs(reports, rows);
     let (write_quorum, read_quorum) = (first.write_quorum, first.read_quorum);
     if lacking_writes > 0 || lacking_reads > 0 {
@@ -309,7 +309,7 @@ fn verdict(first: &NodeReport, reports: &[&NodeReport], rows: &[Row], availabili
         troubles.extend(repairs);
         let counting = rows.iter().filter(|row| matches!(row.state, NodeState::Alive | NodeState::Suspect)).count();
         let nodes = rows.len();
-        let is_refused = reports.iter().any(|report| report.is_full || matches!(report.clock, ReportedClock::Ahead(_)));
+        let is_refused = reports.iter().any(|report| report.is_full);
         let what = if is_refused { "reads" } else { "writes and reads" };
         let silent = rows.iter().filter(|row| row.error.is_some() && row.state != NodeState::Down);
         let silent: Vec<&str> = silent.map(|row| row.id.as_str()).collect();
@@ -374,23 +374,10 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
     troubles
 }
 
-/// Which nodes refuse their own clients, and why.
-fn refusals(reports: &[&NodeReport], worse: &[&str]) -> Vec<String> {
-    let mut refusals = Vec::new();
-    if !worse.is_empty() {
-        let [reach, answer] = if worse.len() == 1 { ["reaches", "answers"] } else { ["reach", "answer"] };
-        refusals.push(format!("{} {reach} too few others and {answer} NOQUORUM", worse.join(", ")));
-    }
-    for report in reports {
-        if let ReportedClock::Ahead(ms) = report.clock {
-            refusals.push(format!(
-                "writes of {} are stamped {} s ahead of the time and refused by nodes of an older release; upgrade those",
-                report.id,
-                ms.unsigned_abs().div_ceil(1000)
-            ));
-        }
-    }
-    refusals
+/// What to report of the nodes that reach too few others, if there are any.
+fn refusal(worse: &[&str]) -> Option<String> {
+    let [reach, answer] = if worse.len() == 1 { ["reaches", "answers"] } else { ["reach", "answer"] };
+    (!worse.is_empty()).then(|| format!("{} {reach} too few others and {answer} NOQUORUM", worse.join(", ")))
 }
 
 /// What to report of a node that did not reply here, although others may reach it.

@@ -200,7 +200,7 @@ fn a_survivor_without_quorum_shows_it() {
 }
 
 #[test]
-fn a_wrong_clock_is_warned_of_and_one_that_has_writes_refused_is_trouble() {
+fn a_wrong_clock_is_warned_of() {
     let with = |more: &str| {
         let mut replies = all(UP, UP, UP);
         replies[1].1.push_str(more);
@@ -210,12 +210,6 @@ fn a_wrong_clock_is_warned_of_and_one_that_has_writes_refused_is_trouble() {
     assert_eq!(off.verdict.exit_code(), 0);
     assert!(off.warnings[0].starts_with("the clock of node-2 is 3600 s ahead of most nodes'"), "{:?}", off.warnings);
     assert!(off.warnings[0].contains("set it right") || off.warnings[0].contains("set right"), "{:?}", off.warnings);
-    let ahead = with("clock_state:ahead\r\nhybrid_clock_ahead_ms:90000\r\n");
-    let Verdict::Degraded(text) = ahead.verdict else { panic!("writes are refused") };
-    assert!(
-        text.contains("writes of node-2 are stamped 90 s ahead") && text.contains("upgrade those, reads go on"),
-        "{text}"
-    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::Node;
 use crate::clock::latest_possible;
 use crate::peer::{
-    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, Horizons, LinkState, LocalNode, PeerResponse, Release, Watermark,
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, Horizons, LinkState, LocalNode, PeerResponse, Watermark,
     check_compatible,
 };
 use crate::replica::MissedWrites;
@@ -85,7 +85,7 @@ impl LocalNode for Node {
         replica.note_hello_reply(peer, hello_reply, now)?;
         history.apply_flushes_of(&membership.state(), peer, &hello_reply.flush_markers, now);
         replica.set_peer_sync_state(peer, hello_reply.sync_state);
-        if !compare_horizons(self, peer, hello_reply.capabilities.release, &hello_reply.horizons)? {
+        if !compare_horizons(self, peer, &hello_reply.horizons)? {
             return Err(HandshakeError::Horizons(hello_reply.node.clone()));
         }
         Ok(())
@@ -151,26 +151,17 @@ fn answer_horizons(
     let state = if their_state.epoch > own_state.epoch { their_state } else { &own_state };
     // Then the epoch keeps their data apart. Neither may discard anything, since it may have the last copy.
     if state.has_removed(peer) || state.has_removed(local.replica.number) {
-        compare_horizons(local, peer, theirs.capabilities.release, &applied())?;
+        compare_horizons(local, peer, &applied())?;
         return Ok(theirs.horizons.clone());
     }
-    compare_horizons(local, peer, theirs.capabilities.release, &theirs.horizons)?;
+    compare_horizons(local, peer, &theirs.horizons)?;
     Ok(applied())
 }
 
-/// Notes the horizons of a peer, and returns whether data may pass. If not, a peer of 0.2.0 has to be refused.
-fn compare_horizons(
-    local: &Node,
-    peer: NodeNumber,
-    release: Release,
-    theirs: &Horizons,
-) -> Result<bool, HandshakeError> {
+/// Notes the horizons of a peer, and returns whether data may pass.
+fn compare_horizons(local: &Node, peer: NodeNumber, theirs: &Horizons) -> Result<bool, HandshakeError> {
     let replica = &local.replica;
     let observed = replica.clock.observe(theirs.highest(), replica.wall.now());
     observed.map_err(|drift| HandshakeError::Malformed(format!("horizons: {drift}")))?;
-    let theirs = (release.min(replica.capabilities().release) >= Release::Fourth).then_some(theirs);
-    match local.membership.change_exclusions(|exclusions| exclusions.meet(peer, theirs, Instant::now())) {
-        false if theirs.is_none() => Err(HandshakeError::Horizons(local.name_of(peer))),
-        agrees => Ok(agrees),
-    }
+    Ok(local.membership.change_exclusions(|exclusions| exclusions.meet(peer, theirs, Instant::now())))
 }

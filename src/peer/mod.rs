@@ -80,13 +80,13 @@ pub use messages::records::{ListedRecord, ReadRecord};
 pub use messages::removal_request::{Holding, RemovalRequest, RemovedKey, Witness};
 pub use messages::reply::{PeerReply, ReplyError};
 pub use messages::request::PeerRequest;
-pub use messages::scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, ScannedKey};
+pub use messages::scan::{PeerScanReply, PeerScanRequest, ScannedKey};
 pub use messages::server::{
     BarrierRequest, ClientsRequest, FollowRequest, PaceReport, QueueEntry, ScriptRequest, ServerRequest, SlowCause,
     TrackingRequest, WaitQueueRequest,
 };
 pub(crate) use messages::slot_overview::{SlotContent, SlotOverview};
-pub use messages::transaction_request::{Intent, Question, TransactionRequest, TransactionWrite};
+pub use messages::transaction_request::{Intent, TransactionRequest, TransactionWrite};
 pub use messages::update_request::{OmittedValues, UpdateRequest};
 pub use messages::update_result::{ChangedSlots, Reason, UpdateResult};
 pub use messages::wire::ParseError;

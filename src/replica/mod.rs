@@ -130,8 +130,6 @@ pub struct Replica {
     shared: Versioned<SharedSlots>,
     /// Whether a client of this node has ever named another database than 0.
     has_selected_database: AtomicBool,
-    /// The same for the extended databases.
-    has_selected_extended_database: AtomicBool,
 }
 
 impl Replica {
@@ -185,7 +183,6 @@ impl Replica {
             fast_paths: FastPaths::ALL,
             shared: Versioned::new(SharedSlots::new(&topology.ring, index)),
             has_selected_database: AtomicBool::new(false),
-            has_selected_extended_database: AtomicBool::new(false),
             topology,
             wall,
             clocks,
@@ -219,7 +216,6 @@ impl Replica {
     pub(crate) fn set_topology(&self, topology: Topology, clock: Hlc, has_copied: bool, command_time: Duration) {
         if topology.epoch != self.topology.epoch {
             self.restore_promises(clock, self.wall.now());
-            self.forget_beside_earlier_release();
             // This node has no entries of the time before the switch.
             if !has_copied || !self.topology.quorum.keeps_ledgers() {
                 self.store.ledger.forget_up_to(clock);

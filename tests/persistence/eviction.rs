@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringkv::config::{AppendFsync, MaxmemoryPolicy};
 
-use crate::support::cluster::{ClientReply, Setup, TestCluster, read, write};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, index, read, write};
 use crate::support::equality;
 
 /// Room for some 230 of the values here.
@@ -165,17 +165,14 @@ async fn tombstones_count_toward_the_limit_only_while_they_cannot_be_dropped() {
         }
         cluster.start(2);
         cluster.until_in_sync().await;
-        // A node of the release before cannot be excluded.
-        cluster.set_old_release(2, true);
-        cluster.start(2);
-        cluster.until_in_sync().await;
-        cluster.crash(2);
+        // A node that another one still reaches cannot be excluded.
+        cluster.network.cut(index(0), index(2));
         for round in 36..44 {
             churn(&cluster, round).await;
         }
         let evicts = policy != MaxmemoryPolicy::NoEviction;
         assert_eq!((tombstone_bytes() <= LIMIT * 3 / 2, node.local().memory.is_full()), (evicts, !evicts), "{policy}");
-        cluster.start(2);
+        cluster.network.heal_all();
         cluster
             .wait_until("the tombstones have gone", |_| tombstone_bytes() == 0 && !node.local().memory.is_full())
             .await;

@@ -45,23 +45,19 @@ async fn a_node_that_comes_back_as_another_release_is_known_as_that_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_gets_the_settings_of_the_cluster_when_it_is_upgraded() {
+async fn what_needs_this_release_is_refused_until_the_last_node_is_upgraded() {
     let cluster = three().old_release(&[2]).start().await;
-    let has_it = async |node| {
-        let replies = cluster.connect(node).pipeline(&["CONFIG GET timeout"]).await;
-        replies[0].as_ref().unwrap().contains("900")
-    };
-    let replies = cluster.connect(0).pipeline(&["CLUSTER SET timeout 900"]).await;
-    assert_eq!(replies[0].as_deref(), Some("+OK"));
-    assert!(has_it(1).await && !has_it(2).await);
+    let require = |release| cluster.node(0).replica().require(release, "NEW");
+    assert_eq!(require(Release::PREVIOUS), Ok(()));
+    let refusal = require(Release::CURRENT).unwrap_err();
+    assert_eq!(refusal, "ERR NEW can be used when all nodes run this release; upgrade node-3");
 
     cluster.crash(2);
     cluster.until_unlinked(2).await;
     cluster.set_old_release(2, false);
     cluster.start(2);
     cluster.until_in_sync().await;
-    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    assert!(has_it(2).await);
+    assert_eq!(require(Release::CURRENT), Ok(()));
 }
 
 /// A cluster of three in which each node in turn is the only one of the previous release.

@@ -191,21 +191,18 @@ async fn the_sync_timeout_does_not_run_while_records_are_fetched() {
     assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
 }
 
-/// A node of the release before gives no overview of its slots.
 #[tokio::test(start_paused = true)]
-async fn a_catch_up_lists_empty_slots_only_at_the_release_before() {
-    for old_nodes in [&[][..], &[0, 1]] {
-        let cluster = three().without_anti_entropy().old_release(old_nodes).start().await;
-        assert!(cluster.set(0, "kept", "v").await.is_done());
-        assert!(cluster.delete(0, "deleted").await.is_done());
-        cluster.delay(2, &[0, 1], 10);
-        let began = Instant::now();
-        cluster.start(2);
-        cluster.wait_until("it has caught up", |cluster| !cluster.is_syncing(2)).await;
+async fn a_catch_up_does_not_list_empty_slots() {
+    let cluster = three().without_anti_entropy().start().await;
+    assert!(cluster.set(0, "kept", "v").await.is_done());
+    assert!(cluster.delete(0, "deleted").await.is_done());
+    cluster.delay(2, &[0, 1], 10);
+    let began = Instant::now();
+    cluster.start(2);
+    cluster.wait_until("it has caught up", |cluster| !cluster.is_syncing(2)).await;
 
-        assert_eq!(began.elapsed() < Duration::from_millis(350), old_nodes.is_empty(), "{:?}", began.elapsed());
-        assert!(["kept", "deleted"].iter().all(|key| cluster.version_at(2, key).is_some()));
-    }
+    assert!(began.elapsed() < Duration::from_millis(350), "{:?}", began.elapsed());
+    assert!(["kept", "deleted"].iter().all(|key| cluster.version_at(2, key).is_some()));
 }
 
 /// Its links come up one after another, so the other nodes would disagree on the proposer for a while.

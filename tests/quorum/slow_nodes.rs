@@ -115,16 +115,6 @@ async fn a_node_stays_slow_for_a_while_after_its_delay_has_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_returns_with_the_release_before_does_not_stay_slow() {
-    let cluster = with_slow_node_0(three()).await;
-    cluster.crash(0);
-    cluster.set_old_release(0, true);
-    cluster.start(0);
-    cluster.sleep_ms(11_000).await;
-    assert!(all_say(&cluster, 0, None));
-}
-
-#[tokio::test(start_paused = true)]
 async fn nodes_that_are_equally_far_apart_are_not_slow() {
     let cluster = three().without_anti_entropy().start().await;
     cluster.sleep_ms(8_000).await;

@@ -158,9 +158,9 @@ async fn an_excluded_node_is_not_served_without_a_new_handshake() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_node_is_excluded_below_the_limit_or_if_it_can_take_writes_alone_or_runs_the_previous_release() {
+async fn no_node_is_excluded_below_the_limit_or_if_it_can_take_writes_alone() {
     let write_alone = setup(3).with(|config| config.write_quorum = 1);
-    for setup in [Setup { tombstone_bytes_max: 1_000, ..setup(3) }, write_alone, setup(3).old_release(&[2])] {
+    for setup in [Setup { tombstone_bytes_max: 1_000, ..setup(3) }, write_alone] {
         let trial = Trial::new(setup).await;
         trial.cluster.sleep_ms(10).await;
         trial.cluster.isolate(2);

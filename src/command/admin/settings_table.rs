@@ -16,7 +16,7 @@ use crate::checksum::{self, Damaged};
 use crate::config::Assignment;
 use crate::fsync::SmallFiles;
 use crate::node::shared_table::SharedTable;
-use crate::peer::{PeerMessage, Release, ServerRequest};
+use crate::peer::{PeerMessage, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::task::{self, BoxedFuture};
 
@@ -134,10 +134,6 @@ impl SettingsTable {
 impl SharedTable for Arc<SettingsTable> {
     fn name(&self) -> &'static str {
         "settings of the cluster"
-    }
-
-    fn first_release(&self) -> Option<Release> {
-        Some(Release::Fourth)
     }
 
     fn generations(&self) -> watch::Receiver<u64> {

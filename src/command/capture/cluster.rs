@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::member::{CAPTURES_MAX, LEASE};
 use super::messages::{Answer, Request, Step};
 use crate::command::server::Server;
-use crate::peer::{PeerMessage, PeerReply, Release, ServerRequest};
+use crate::peer::{PeerMessage, PeerReply, ServerRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Topology;
 use crate::version::Version;
@@ -50,9 +50,7 @@ impl<'a> Cluster<'a> {
 
     /// This node, and then those that it can ask.
     pub(super) fn nodes(self) -> Vec<NodeNumber> {
-        let replica = &self.server.replica;
-        let peers = self.server.coordinator.linked_nodes().filter(|&node| replica.peer_has(node, Release::Fourth));
-        std::iter::once(replica.number).chain(peers).collect()
+        std::iter::once(self.server.replica.number).chain(self.server.coordinator.linked_nodes()).collect()
     }
 
     /// Sends the same step to several nodes.

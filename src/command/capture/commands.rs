@@ -18,7 +18,6 @@ use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::server::Server;
-use crate::peer::Release;
 use crate::store::Position;
 use crate::version::Version;
 
@@ -39,7 +38,6 @@ enum Action {
 pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     // It shows all keys, so a user who is kept from SYNC must not get it by a category.
     acl::check(context, table::resolve([&b"SYNC"[..]].into_iter())?)?;
-    context.server.replica.require(Release::Fourth, "CAPTURE").map_err(CommandError::text)?;
     let (id, action) = parse(context).ok_or(CommandError::Syntax)?;
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {

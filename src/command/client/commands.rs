@@ -15,7 +15,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
 use crate::config::ClientView;
-use crate::peer::{ClientsRequest, Release};
+use crate::peer::ClientsRequest;
 
 use super::filter::{Filter, Purpose};
 use super::registry::{Client, ClientInfo};
@@ -167,9 +167,6 @@ fn select(
     purpose: Purpose,
 ) -> Result<Vec<Arc<Client>>, CommandError> {
     let filter = Filter::parse(args, purpose, context.server)?;
-    if filter.is_new && view == ClientView::Single {
-        context.server.replica.require(Release::Fourth, "these filters").map_err(CommandError::text)?;
-    }
     // The requesting client is not idle.
     context.client.record_command(context.state.last_command, context.now);
     let is_skipped = |client: &Client| filter.skips_me && client.id == context.client.id;

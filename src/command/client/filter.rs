@@ -10,8 +10,6 @@ use crate::time::UnixMs;
 
 /// The flags that CLIENT LIST shows, and those of roles that no client has here.
 const FLAGS: &[u8] = b"NOSPbUeTMiIE";
-/// The filters that CLIENT KILL of the third release has.
-const EARLIER_KILL_FILTERS: [&[u8]; 7] = [b"id", b"type", b"addr", b"laddr", b"user", b"maxage", b"skipme"];
 
 /// The command that a filter is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,8 +24,6 @@ pub(super) struct Filter<'a> {
     conditions: BTreeMap<Vec<u8>, Condition<'a>>,
     /// Whether to leave out the requesting client.
     pub(super) skips_me: bool,
-    /// Whether a node of the third release would refuse it.
-    pub(super) is_new: bool,
 }
 
 enum Condition<'a> {
@@ -50,7 +46,7 @@ enum Condition<'a> {
 
 impl<'a> Filter<'a> {
     pub(super) fn parse(args: &[&'a [u8]], purpose: Purpose, server: &Server) -> Result<Self, CommandError> {
-        let mut filter = Self { conditions: BTreeMap::new(), skips_me: false, is_new: false };
+        let mut filter = Self { conditions: BTreeMap::new(), skips_me: false };
         if let ([address], Purpose::Kill) = (args, purpose) {
             filter.conditions.insert(b"addr".to_vec(), Condition::Address(address));
             return Ok(filter);
@@ -73,11 +69,6 @@ impl<'a> Filter<'a> {
                 }
                 _ => drop(filter.conditions.insert(name.clone(), Condition::parse(&name, value, server)?)),
             }
-            filter.is_new |= name == b"type" && value.eq_ignore_ascii_case(b"primary");
-            filter.is_new |= match purpose {
-                Purpose::List => args.len() > 1 + values || !matches!(name.as_slice(), b"id" | b"type"),
-                Purpose::Kill => values > 1 || !EARLIER_KILL_FILTERS.contains(&name.as_slice()),
-            };
             rest = &rest[1 + values..];
         }
         if rest.is_empty() { Ok(filter) } else { Err(CommandError::Syntax) }
@@ -253,20 +244,5 @@ mod tests {
         assert_eq!(bench.ask("CLIENT KILL ID 1 2 IDLE 11"), ":0\r\n");
         assert_eq!(bench.ask("CLIENT KILL ID 1 2 NOT-NAME b"), ":1\r\n");
         assert!(other.kill_token.is_killed());
-    }
-
-    #[test]
-    fn filters_that_the_third_release_lacks_are_known() {
-        let bench = TestBench::single_node();
-        for (line, expected) in [
-            ("TYPE normal", [false; 2]),
-            ("ID 1 2", [false, true]),
-            ("ID 1 TYPE normal", [true, false]),
-            ("DB 0", [true; 2]),
-        ] {
-            let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-            let is_new = |purpose| Filter::parse(&args, purpose, &bench.server).unwrap().is_new;
-            assert_eq!([Purpose::List, Purpose::Kill].map(is_new), expected, "{line}");
-        }
     }
 }

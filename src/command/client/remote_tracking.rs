@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::command::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::database::Database;
-use crate::peer::{PeerMessage, PeerReply, Release, ServerRequest, TrackingRequest};
+use crate::peer::{PeerMessage, PeerReply, ServerRequest, TrackingRequest};
 use crate::pubsub::Changed;
 use crate::ring::{NodeNumber, Slot};
 
@@ -116,10 +116,7 @@ async fn report_changes(server: &Server) {
                     if keys.is_empty() {
                         continue;
                     }
-                    match replica.peer_has(node, Release::Fourth) {
-                        true => TrackingRequest::States(keys),
-                        false => TrackingRequest::Keys(keys.into_iter().map(|(key, _)| key).collect()),
-                    }
+                    TrackingRequest::States(keys)
                 }
             };
             let exchange = server.coordinator.peers.exchange(node, ServerRequest::Tracking(report).into());
@@ -141,12 +138,6 @@ pub(in crate::command) fn serve_peer(
         TrackingRequest::Watch => {
             let until = Instant::now() + server.replica.config.request_timeout() * LEASE_TIMEOUTS;
             context.integer(observers.renew_watcher(peer, until).cast_signed())
-        }
-        TrackingRequest::Keys(keys) => {
-            for key in keys {
-                observers.tracking.invalidate(key, || None);
-            }
-            context.ok()
         }
         TrackingRequest::States(changes) => {
             for (key, state) in changes {

@@ -13,7 +13,6 @@ use crate::command::context::{Context, Flow};
 use crate::command::pubsub::output::write_messages;
 use crate::command::server::Server;
 use crate::database::name_of;
-use crate::peer::Release;
 use crate::pubsub::{Accesses, Tracking};
 use crate::ring::Slot;
 use crate::version::Version;
@@ -77,7 +76,7 @@ pub(crate) fn serve(
             || !keys.read.is_empty()
             || keys.written.iter().any(|key| tracking.is_tracked(client.id, key))
     };
-    let has_report = may_write && server.replica.all_have(Release::Fourth) && is_concerned();
+    let has_report = may_write && is_concerned();
     let read = if has_report { &[] } else { &keys.read[..] };
     if has_to_wait(context.batch, spec, read) {
         return Flow::Barrier;

@@ -8,7 +8,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::config::ClientView;
-use crate::peer::{ClientsRequest, Exchange, PeerMessage, PeerReply, Release, ServerRequest};
+use crate::peer::{ClientsRequest, Exchange, PeerMessage, PeerReply, ServerRequest};
 use crate::ring::NodeNumber;
 
 use super::registry::node_of;
@@ -30,9 +30,8 @@ pub(crate) fn view(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// The other node at which the connection can reach the client with this id, if there is one.
 pub(super) fn remote_node(context: &Context<'_>, id: u64) -> Option<NodeNumber> {
-    let Server { replica, coordinator, .. } = context.server;
     let owner = node_of(id).filter(|_| context.state.view == ClientView::Single)?;
-    coordinator.linked_nodes().find(|&node| node == owner && replica.peer_has(node, Release::Fourth))
+    context.server.coordinator.linked_nodes().find(|&node| node == owner)
 }
 
 /// A subcommand of CLIENT that was sent to other nodes.

@@ -30,12 +30,12 @@ impl SessionState {
     }
 }
 
-/// Checks that this node and the cluster have `database`, which is about to be used.
+/// Checks that this node has `database`, which is about to be used.
 pub(crate) fn admit(server: &Server, database: Database) -> Result<Database, CommandError> {
     if database.number() >= server.replica.limits.databases() {
         return Err(CommandError::DatabaseOutOfRange);
     }
-    server.replica.use_database(database).map_err(CommandError::text)?;
+    server.replica.use_database(database);
     Ok(database)
 }
 
@@ -89,8 +89,6 @@ pub(crate) fn has_flush_mode(request: &Request<'_>, first: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::command::testing::TestBench;
-    use crate::peer::{Capabilities, Hello, LocalNode, Release};
-    use crate::ring::NodeNumber;
 
     #[tokio::test]
     async fn no_command_reaches_beyond_the_setting() {
@@ -107,28 +105,5 @@ mod tests {
             assert_eq!(bench.server.replica.store.counts().keys, 1);
             assert_eq!(bench.ask(&format!("SELECT {}", count - 1)), "+OK\r\n");
         }
-    }
-
-    #[test]
-    fn an_extended_database_is_refused_beside_the_release_before() {
-        let mut bench = TestBench::three_nodes();
-        bench.ask("CONFIG SET databases 32");
-        let hello = Hello { capabilities: Capabilities::of(Release::Third), ..bench.server.node.hello() };
-        bench.server.replica.note_hello(NodeNumber(2), &hello);
-        let refusal = "-ERR databases above 15 can be used when all nodes run this release; upgrade node-3\r\n";
-        assert_eq!(bench.ask("SELECT 16"), refusal);
-        assert_eq!(bench.ask("MOVE k 16"), refusal);
-        assert_eq!(bench.ask("COPY k k DB 16"), "-ERR DB index is out of range\r\n");
-        assert_eq!(bench.ask("SELECT 15"), "+OK\r\n");
-        assert!(bench.server.replica.check_release(NodeNumber(2), Release::Third).is_ok());
-    }
-
-    #[test]
-    fn the_release_before_is_refused_once_an_extended_database_is_selected() {
-        let mut bench = TestBench::three_nodes();
-        bench.ask("CONFIG SET databases 32");
-        assert_eq!(bench.ask("SELECT 16"), "+OK\r\n");
-        let refusal = bench.server.replica.check_release(NodeNumber(2), Release::Third).unwrap_err();
-        assert!(refusal.to_string().contains("without databases above 15"), "{refusal}");
     }
 }

@@ -14,7 +14,7 @@ use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::QuorumError;
-use crate::peer::{Exchange, PeerReply, Release, ServerRequest};
+use crate::peer::{Exchange, PeerReply, ServerRequest};
 use crate::ring::Slot;
 use crate::store::combined_frequency;
 use crate::topology::Quorum;
@@ -33,8 +33,7 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
     }
     let own = replica.store.frequency(slot, &key, context.now);
     let replicas = replica.topology.replicas(slot);
-    let peers =
-        coordinator.linked_nodes().filter(|&peer| replicas.contains(peer) && replica.peer_has(peer, Release::Fourth));
+    let peers = coordinator.linked_nodes().filter(|&peer| replicas.contains(peer));
     let asked: Vec<_> =
         peers.map(|peer| coordinator.peers.exchange(peer, ServerRequest::Frequency(&key).into())).collect();
     if let Some(counter) = own

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{BarrierRequest, PeerMessage, PeerRequest, Release, ServerRequest};
+use crate::peer::{BarrierRequest, PeerMessage, PeerRequest, ServerRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::task;
 use crate::vec_map::VecMap;
@@ -38,7 +38,7 @@ pub struct Barriers {
 impl Barriers {
     /// Returns when all that nodes have sent each other so far has arrived, as far as they answer in time.
     pub(crate) async fn wait(&self, coordinator: &ConsistentHashingKvStore) {
-        let nodes = peers::alive(coordinator, Release::Fourth).chain([coordinator.replica.number]);
+        let nodes = peers::alive(coordinator).chain([coordinator.replica.number]);
         self.wait_for(coordinator, nodes.collect()).await;
     }
 
@@ -56,7 +56,7 @@ impl Barriers {
         tokio::select! {
             biased;
             () = coordinator.wait_for_updates(slots.iter().copied()) => {}
-            () = self.wait_for(coordinator, proposers), if coordinator.replica.all_have(Release::Fourth) => {}
+            () = self.wait_for(coordinator, proposers) => {}
         }
     }
 
@@ -121,7 +121,7 @@ async fn confirm(coordinator: Arc<ConsistentHashingKvStore>, asker: NodeNumber, 
 /// Makes a round trip to each peer, and then waits for the hints of the writes that they have refused or missed.
 async fn wait_for_own_writes(coordinator: &ConsistentHashingKvStore) {
     let replica = &coordinator.replica;
-    let alive = || peers::alive(coordinator, Release::Fourth);
+    let alive = || peers::alive(coordinator);
     let mut message = PeerMessage::new();
     message.push(&PeerRequest::Heartbeat);
     let exchanges: Vec<_> = alive().map(|node| coordinator.peers.exchange(node, message.clone())).collect();

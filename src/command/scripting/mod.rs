@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update};
 use crate::database::Database;
-use crate::peer::{Exchange, PeerReply, Release, ScriptRequest, ServerRequest};
+use crate::peer::{Exchange, PeerReply, ScriptRequest, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::script::{self, Library, ScriptDigest};
 use crate::task::off_thread;
@@ -220,8 +220,7 @@ fn prepare(
         (false, false) => ScriptMode::ReadWrite,
     };
     let permissions = state.login.limits().map(|limits| limits.encode().into());
-    let origin = ScriptOrigin { node: server.replica.number, is_monitored: server.metrics.monitors.any() };
-    let origin = server.replica.all_have(Release::Fourth).then_some(origin);
+    let origin = Some(ScriptOrigin { node: server.replica.number, is_monitored: server.metrics.monitors.any() });
     Ok(ScriptCall { code, mode, permissions, seed: fastrand::u32(..), database, key_count, words, origin })
 }
 
@@ -295,7 +294,7 @@ pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &
 /// Copies scripts from the first nodes that have them.
 pub(super) async fn fetch(server: &Server, digests: BTreeSet<ScriptDigest>) {
     for digest in digests {
-        let nodes: Vec<_> = peers::alive(&server.coordinator, Release::PREVIOUS).collect();
+        let nodes: Vec<_> = peers::alive(&server.coordinator).collect();
         for node in nodes {
             let exchange = send(server, node, ScriptRequest::Get(digest.to_string().as_bytes()));
             if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {

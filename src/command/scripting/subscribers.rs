@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{FollowRequest, PeerReply, Release, ServerRequest};
+use crate::peer::{FollowRequest, PeerReply, ServerRequest};
 use crate::pubsub::{Follower, Message, Outdated, PeerCounts};
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
@@ -36,7 +36,7 @@ pub(crate) struct RemoteReceivers {
 /// Counts them at the nodes to which the message would be sent.
 pub(crate) fn count(coordinator: &ConsistentHashingKvStore, message: Message<'_>) -> RemoteReceivers {
     let (all, mut receivers) = (coordinator.node.subscriptions.peer_counts.borrow(), RemoteReceivers::default());
-    for node in coordinator.linked_nodes().filter(|&node| coordinator.replica.peer_has(node, Release::Fourth)) {
+    for node in coordinator.linked_nodes() {
         match counts_of(coordinator, &all, node).filter(|counts| counts.is_complete) {
             Some(counts) => receivers.known += counts.receivers(message),
             None => receivers.unknown_nodes += 1,
@@ -57,7 +57,7 @@ fn counts_of<'a>(
 /// Follows the nodes that have not reported yet, and waits for their reports, but not for long.
 pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
     let mut all = coordinator.node.subscriptions.peer_counts.subscribe();
-    let nodes: Vec<_> = peers::alive(coordinator, Release::Fourth).collect();
+    let nodes: Vec<_> = peers::alive(coordinator).collect();
     for &node in nodes.iter().filter(|&&node| counts_of(coordinator, &all.borrow(), node).is_none()) {
         // If it is lost, the next script asks again.
         drop(coordinator.peers.exchange(node, ServerRequest::Follow(FollowRequest::Start).into()));
@@ -73,8 +73,7 @@ pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
 /// Waits until the followers that answer in time know of all subscriptions so far; `None` if there are none.
 pub(crate) fn reported(coordinator: &ConsistentHashingKvStore) -> Option<impl Future<Output = ()> + use<>> {
     let followers = &coordinator.node.subscriptions.followers;
-    let awaited =
-        peers::alive(coordinator, Release::Fourth).filter(|&node| !coordinator.replica.slow_nodes.contains(node));
+    let awaited = peers::alive(coordinator).filter(|&node| !coordinator.replica.slow_nodes.contains(node));
     let reports: Vec<_> = awaited.filter_map(|node| followers.reported_to(node)).collect();
     let deadline = Instant::now() + patience(coordinator);
     (!reports.is_empty()).then_some(async move {
@@ -90,13 +89,12 @@ fn patience(coordinator: &ConsistentHashingKvStore) -> Duration {
     coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR
 }
 
-/// Reports to a follower, until it has left the cluster or has an earlier release again.
+/// Reports to a follower, until it has left the cluster.
 async fn keep_reporting(coordinator: Weak<ConsistentHashingKvStore>, node: NodeNumber, follower: Arc<Follower>) {
     loop {
         let (outdated, _under_way) = follower.next_report().await;
         let Some(coordinator) = coordinator.upgrade() else { return };
-        let replica = &coordinator.replica;
-        if replica.topology.member(node).is_none() || !replica.peer_has(node, Release::Fourth) {
+        if coordinator.replica.topology.member(node).is_none() {
             return coordinator.node.subscriptions.followers.remove(node);
         }
         if report(&coordinator, node, outdated).await.is_none() {

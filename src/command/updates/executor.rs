@@ -128,7 +128,7 @@ fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Re
         if let Some(scope) = scope {
             let key =
                 scope.given_key(*position).map_or_else(|| update.key(position - scope.given.len()), |key| key.name());
-            scope.replica.use_database(Database::of(key)).map_err(CommandError::text)?;
+            scope.replica.use_database(Database::of(key));
         }
     }
     Ok(())

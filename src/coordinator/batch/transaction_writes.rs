@@ -129,12 +129,7 @@ impl Batch<'_> {
             progress.sent(position, incarnation);
             let is_large = writes.writes.iter().any(|write| write.is_large_for(node));
             let mut values = Vec::new();
-            let accept = writes.accept_request(
-                node,
-                coordinator.replica.for_ledger_of(node, &writes.writes[0].entry[..]),
-                is_large,
-                &mut values,
-            );
+            let accept = writes.accept_request(node, &writes.writes[0].entry, is_large, &mut values);
             let bases = writes.writes.iter().filter_map(|write| write.base_request(node, is_large));
             let target = ReplyTarget { operation, kind: RequestKind::Write { attempt } };
             builder.push_accept(node, bases, (accept, &values), is_large, target);

@@ -63,13 +63,7 @@ impl Batch<'_> {
                 None if needs_value && !is_cached => OmittedValues::Trees,
                 None => OmittedValues::Long,
             };
-            let request = UpdateRequest::Prepare {
-                key,
-                ballot,
-                force,
-                omitted,
-                oldest_id: replica.for_ledger_of(node, oldest_id),
-            };
+            let request = UpdateRequest::Prepare { key, ballot, force, omitted, oldest_id };
             let target = ReplyTarget { operation, kind: RequestKind::Prepare };
             builder.push(node, &PeerRequest::Update(request), target);
         }
@@ -153,7 +147,7 @@ impl Batch<'_> {
                 builder.push_accept(
                     node,
                     write.base_request(node, is_large),
-                    write.accept_request(node, replica.for_ledger_of(node, &write.entry[..]), is_large),
+                    write.accept_request(node, &write.entry, is_large),
                     is_large,
                     target,
                 );

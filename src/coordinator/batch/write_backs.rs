@@ -98,7 +98,7 @@ impl<'a> WriteBacks<'a> {
             match excerpt {
                 None => self.records.iter().for_each(|copy| copy.answer(operations, node, WriteBackReply::Newer)),
                 Some(excerpt) if node == own.number => self.store(own, operations, excerpt, now),
-                Some(_) => self.send(node, operations, own.for_ledger_of(node, entries.as_deref()), builder),
+                Some(_) => self.send(node, operations, entries.as_deref(), builder),
             }
         }
     }

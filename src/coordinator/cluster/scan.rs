@@ -9,10 +9,8 @@ use super::scan_pages::{
     ScanPart, ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered,
 };
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
-use crate::flush::MarkerSet;
-use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ScanStop};
+use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest};
 use crate::ring::{NodeNumber, ScanPosition, Slot};
-use crate::version::Incarnation;
 
 /// How often a page is requested, because nodes may not reply.
 const ATTEMPTS_MAX: usize = 3;
@@ -21,16 +19,6 @@ const ATTEMPTS_MAX: usize = 3;
 const PAGES_MAX: usize = 16;
 /// Keys that [`ConsistentHashingKvStore::walk`] requests at once.
 const WALK_KEYS: usize = 4096;
-
-/// A node that takes part in a scan, and what it has returned so far.
-struct ScanSource {
-    node: NodeNumber,
-    /// The incarnation that replied first. Where to resume means nothing to another one.
-    incarnation: Option<Incarnation>,
-    part: ScanPart,
-    /// The next request to the node, if any.
-    request: Option<PeerScanRequest>,
-}
 
 impl ConsistentHashingKvStore {
     /// About `count` keys of a range, in order: those that existed all the time, and perhaps some that came or went. It
@@ -94,7 +82,7 @@ impl ConsistentHashingKvStore {
             let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
             let request_to = |nodes: &[NodeNumber]| {
                 let ScanRange { from, until } = range;
-                PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), resume: None }
+                PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec() }
             };
             match self.collect(&nodes, &request_to(&nodes)).await {
                 Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
@@ -139,62 +127,37 @@ impl ConsistentHashingKvStore {
         nodes: &[NodeNumber],
         request: &PeerScanRequest,
     ) -> Result<Vec<ScanPart>, (NodeNumber, String)> {
-        let mut sources: Vec<ScanSource> = nodes.iter().map(|&node| ScanSource::new(node, request)).collect();
-        while sources.iter().any(|source| source.request.is_some()) {
-            let exchanges: Vec<Option<Exchange>> = sources.iter().map(|source| self.request_page(source)).collect();
-            for (source, exchange) in sources.iter_mut().zip(exchanges) {
-                let Some(request) = source.request.take() else { continue };
-                let (incarnation, reply) = match exchange {
-                    None => (self.replica.incarnation(), Some(self.replica.scan(&request, self.replica.wall.now()))),
-                    Some(exchange) => {
-                        let response = exchange.await;
-                        (response.incarnation, response.replies.into_iter().next())
-                    }
-                };
-                source.handle_reply(request, incarnation, reply).map_err(|why| (source.node, why))?;
-            }
-            // If this node asks only itself, no other task would get a turn.
-            tokio::task::yield_now().await;
+        let exchanges: Vec<Option<Exchange>> = nodes.iter().map(|&node| self.request_page(node, request)).collect();
+        let mut parts = Vec::with_capacity(nodes.len());
+        for (&node, exchange) in nodes.iter().zip(exchanges) {
+            let reply = match exchange {
+                None => Some(self.replica.scan(request, self.replica.wall.now())),
+                Some(exchange) => exchange.await.replies.into_iter().next(),
+            };
+            parts.push(part_in(reply).map_err(|why| (node, why))?);
         }
-        Ok(sources.into_iter().map(|source| source.part).collect())
+        // If this node asks only itself, no other task would get a turn.
+        tokio::task::yield_now().await;
+        Ok(parts)
     }
 
-    /// Sends a node its next request; `None` if there is none or the node is this one.
-    fn request_page(&self, source: &ScanSource) -> Option<Exchange> {
-        let request = source.request.clone().filter(|_| source.node != self.replica.number)?;
-        let mut message = PeerMessage::default();
-        message.push(&PeerRequest::Scan(request));
-        Some(self.peers.exchange(source.node, message))
+    /// Sends a node the request; `None` if the node is this one.
+    fn request_page(&self, node: NodeNumber, request: &PeerScanRequest) -> Option<Exchange> {
+        (node != self.replica.number).then(|| {
+            let mut message = PeerMessage::default();
+            message.push(&PeerRequest::Scan(request.clone()));
+            self.peers.exchange(node, message)
+        })
     }
 }
 
-impl ScanSource {
-    fn new(node: NodeNumber, request: &PeerScanRequest) -> Self {
-        let part = ScanPart { flush_markers: MarkerSet::default(), stop: None, keys: Vec::new() };
-        Self { node, incarnation: None, part, request: Some(request.clone()) }
-    }
-
-    /// Adds the reply to `request`, and prepares the next request if the page is not complete.
-    fn handle_reply(
-        &mut self,
-        request: PeerScanRequest,
-        incarnation: Incarnation,
-        reply: Option<PeerReply>,
-    ) -> Result<(), String> {
-        let PeerScanReply { flush_markers, stop, keys } = match reply {
-            Some(PeerReply::Scan(reply)) => reply,
-            Some(other) => return Err(crate::coordinator::batch::convert::refusal_reason(&other)),
-            None => return Err("does not answer".to_owned()),
-        };
-        if *self.incarnation.get_or_insert(incarnation) != incarnation {
-            return Err("has just restarted".to_owned());
+/// The page in a node's reply, or the reason why there is none.
+fn part_in(reply: Option<PeerReply>) -> Result<ScanPart, String> {
+    match reply {
+        Some(PeerReply::Scan(PeerScanReply { flush_markers, stop, keys })) => {
+            Ok(ScanPart { flush_markers, stop, keys })
         }
-        self.part.flush_markers.extend(flush_markers.iter());
-        self.part.keys.extend(keys);
-        self.part.stop = stop.map(|stop| stop.position);
-        if let Some(ScanStop { position, resume: Some(cursor) }) = stop {
-            self.request = Some(PeerScanRequest { from: position, resume: Some(cursor), ..request });
-        }
-        Ok(())
+        Some(other) => Err(crate::coordinator::batch::convert::refusal_reason(&other)),
+        None => Err("does not answer".to_owned()),
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
 use super::peer_floors::PeerFloors;
-use super::questions::{Answer, Questions};
+use super::questions::Questions;
 use super::serve::floor;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::writes::in_flight_writes::BatchId;
@@ -92,18 +92,15 @@ fn peers(replica: &Replica) -> impl Iterator<Item = NodeNumber> {
     replica.topology.numbers().filter(|&node| node != replica.number)
 }
 
-/// The floors of the peers that answer, which are also kept to be passed on. A peer without a ledger gets this node's `own`.
+/// The floors of the peers that answer, which are also kept to be passed on.
 async fn ask_directly(coordinator: &ConsistentHashingKvStore, own: Hlc) -> Vec<(NodeNumber, Hlc)> {
     let replica = &coordinator.replica;
     let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floor(replica.clock.last()));
     let mut floors = Vec::new();
     while let Some((node, answer)) = questions.next().await {
-        let floor = match answer {
-            Answer::Reply(PeerReply::Integer(floor)) if !is_on(Mutation::FloorsAreIgnored) => Hlc(floor),
-            Answer::Reply(PeerReply::Integer(_)) | Answer::NoLedger => own,
-            Answer::Reply(_) => continue,
-        };
-        floors.push((node, floor));
+        if let PeerReply::Integer(floor) = answer {
+            floors.push((node, if is_on(Mutation::FloorsAreIgnored) { own } else { Hlc(floor) }));
+        }
     }
     coordinator.peer_floors.replace(floors.clone());
     floors
@@ -119,7 +116,7 @@ async fn ask_for_unlinked(coordinator: &ConsistentHashingKvStore) -> Vec<(NodeNu
     }
     let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floors);
     while let Some((_, answer)) = questions.next().await {
-        if let Answer::Reply(PeerReply::Text(reply)) = answer
+        if let PeerReply::Text(reply) = answer
             && let Some(known) = PeerFloors::decode(&reply)
         {
             floors.extend(known.into_iter().filter(|(node, _)| unlinked.contains(node)));

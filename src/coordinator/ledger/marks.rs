@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::questions::{Answer, Questions};
+use super::questions::Questions;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{LedgerRequest, PeerReply};
 use crate::ring::{NodeNumber, Slot};
@@ -30,12 +30,9 @@ pub(in crate::coordinator) async fn mark(coordinator: &ConsistentHashingKvStore,
     while counts.iter().any(|&count| count < needed)
         && let Some((node, answer)) = questions.next().await
     {
+        let PeerReply::Text(marked) = answer else { continue };
         for (place, position) in kept_by(node).enumerate() {
-            counts[position] += match &answer {
-                Answer::Reply(PeerReply::Text(marked)) => u16::from(marked.get(place) == Some(&1)),
-                Answer::Reply(_) => 0,
-                Answer::NoLedger => 1,
-            };
+            counts[position] += u16::from(marked.get(place) == Some(&1));
         }
     }
     counts.into_iter().map(|count| count >= needed).collect()

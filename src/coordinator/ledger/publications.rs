@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use tokio::time::Instant;
 
-use super::questions::{Answer, Questions};
+use super::questions::Questions;
 use crate::binary::{put_bytes, take_all, take_bytes, take_flag};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::ConsistentHashingKvStore;
@@ -63,7 +63,7 @@ impl Publication {
         let mut questions = Questions::ask(coordinator, awaited, request);
         async move {
             while let Some((node, answer)) = questions.next().await {
-                if let Answer::Reply(PeerReply::Missing) = answer {
+                if let PeerReply::Missing = answer {
                     coordinator.idle_nodes.insert(node, sent_at);
                 }
             }

@@ -11,24 +11,17 @@ use super::serve::serve;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::silence::Silence;
 use crate::ledger::{Excerpt, LedgerQuery, Standing};
-use crate::peer::{Exchange, LedgerRequest, PeerMessage, PeerReply, PeerRequest, Release};
+use crate::peer::{Exchange, LedgerRequest, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::version::{Hlc, Version};
 
 /// A message that spreads entries ends with the one with which it has so many bytes.
 const MESSAGE_BYTES: usize = 128 << 10;
 
-/// What has come of a request.
-pub(super) enum Answer {
-    Reply(PeerReply),
-    /// The node runs a release without a ledger. No request is decided while it is a member, so it agrees to everything.
-    NoLedger,
-}
-
 /// Requests whose answers were not taken yet.
 pub(super) struct Questions<'a> {
     coordinator: &'a ConsistentHashingKvStore,
-    answered: Vec<(NodeNumber, Answer)>,
+    answered: Vec<(NodeNumber, PeerReply)>,
     in_flight: Vec<(NodeNumber, Exchange)>,
 }
 
@@ -42,20 +35,18 @@ impl<'a> Questions<'a> {
         let mut questions = Self { coordinator, answered: Vec::new(), in_flight: Vec::new() };
         for node in nodes.into_iter().filter(|&node| coordinator.incarnation_of(node).is_some()) {
             if node == coordinator.replica.number {
-                questions.answered.push((node, Answer::Reply(serve(coordinator, node, &request_for(node)))));
-            } else if coordinator.replica.peer_has(node, Release::Fourth) {
+                questions.answered.push((node, serve(coordinator, node, &request_for(node))));
+            } else {
                 let mut message = PeerMessage::new();
                 message.push(&PeerRequest::Ledger(request_for(node)));
                 questions.in_flight.push((node, coordinator.peers.exchange(node, message)));
-            } else {
-                questions.answered.push((node, Answer::NoLedger));
             }
         }
         questions
     }
 
     /// The next answer; `None` once the nodes that are left have failed or are silent.
-    pub(super) async fn next(&mut self) -> Option<(NodeNumber, Answer)> {
+    pub(super) async fn next(&mut self) -> Option<(NodeNumber, PeerReply)> {
         let silence = Silence(self.coordinator);
         while self.answered.is_empty() && !self.in_flight.is_empty() {
             match timeout(silence.check_interval(), self.receive()).await {
@@ -72,7 +63,7 @@ impl<'a> Questions<'a> {
             let before = self.in_flight.len();
             self.in_flight.retain_mut(|(node, exchange)| {
                 let Poll::Ready(mut response) = Pin::new(exchange).poll(context) else { return true };
-                self.answered.extend(response.replies.pop().map(|reply| (*node, Answer::Reply(reply))));
+                self.answered.extend(response.replies.pop().map(|reply| (*node, reply)));
                 false
             });
             if self.in_flight.len() < before { Poll::Ready(()) } else { Poll::Pending }
@@ -80,21 +71,10 @@ impl<'a> Questions<'a> {
     }
 }
 
-impl Answer {
-    /// The excerpt for so many queries. A node without a ledger has forgotten everything up to `version`.
-    pub(super) fn into_excerpt(self, queries: usize, version: Version) -> Option<Excerpt> {
-        match self {
-            Self::Reply(PeerReply::Text(bytes)) => {
-                Excerpt::decode(&bytes).filter(|excerpt| excerpt.standings.len() == queries)
-            }
-            Self::Reply(_) => None,
-            Self::NoLedger => Some(Excerpt {
-                forgotten: version.hlc(),
-                standings: vec![Standing::Counted; queries],
-                ..Excerpt::default()
-            }),
-        }
-    }
+/// The excerpt in a reply to so many queries.
+pub(super) fn excerpt_in(reply: &PeerReply, queries: usize) -> Option<Excerpt> {
+    let PeerReply::Text(bytes) = reply else { return None };
+    Excerpt::decode(bytes).filter(|excerpt| excerpt.standings.len() == queries)
 }
 
 /// Sends entries to the replicas of these slots, with the time up to which they have to forget. The first message leaves at once.
@@ -133,7 +113,7 @@ fn store<'a>(
         let mut holders = Vec::new();
         while !slots.iter().all(|&slot| are_quorum(coordinator, &holders, slot)) {
             match questions.next().await {
-                Some((node, Answer::Reply(PeerReply::Ok) | Answer::NoLedger)) => holders.push(node),
+                Some((node, PeerReply::Ok)) => holders.push(node),
                 Some(_) => {}
                 None => return false,
             }
@@ -159,7 +139,7 @@ pub(in crate::coordinator) async fn excerpt_for_copies(
     let queries: Vec<_> = queries.collect();
     let request = |_| LedgerRequest::Show { queries: queries.clone(), ballot: None };
     let (_, answer) = Questions::ask(coordinator, [holder], request).next().await?;
-    let excerpt = answer.into_excerpt(records.len(), newest)?;
+    let excerpt = excerpt_in(&answer, records.len())?;
     let counts = !excerpt.standings.contains(&Standing::Uncounted);
     counts.then(|| Excerpt { forgotten: excerpt.forgotten.min(newest.hlc()), ..excerpt })
 }

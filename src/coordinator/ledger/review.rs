@@ -16,7 +16,7 @@ use foldhash::HashMap;
 use smallvec::SmallVec;
 
 use super::marks::{OpenWrite, mark};
-use super::questions::{Questions, are_quorum, spread};
+use super::questions::{Questions, are_quorum, excerpt_in, spread};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::ledger::{Doubt, Entry, Excerpt, LedgerQuery, Standing};
 use crate::mutation::{Mutation, is_on};
@@ -138,7 +138,7 @@ impl Review {
         let mut tallies = vec![Tally::default(); keys.len()];
         while !keys.iter().zip(&tallies).all(is_enough) {
             let (node, answer) = questions.next().await?;
-            let Some(excerpt) = answer.into_excerpt(kept_by(node).count(), self.ballot) else { continue };
+            let Some(excerpt) = excerpt_in(&answer, kept_by(node).count()) else { continue };
             for ((position, key), standing) in kept_by(node).zip(excerpt.standings) {
                 if standing != Standing::Uncounted {
                     let tally = &mut tallies[position];

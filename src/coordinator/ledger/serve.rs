@@ -19,13 +19,9 @@ pub(crate) fn serve(
     let store = &replica.store;
     match *request {
         LedgerRequest::Show { ref queries, ballot } => {
-            replica.forget_beside_earlier_release();
             PeerReply::Text(store.ledger_view().show(ballot, queries, |slot| replica.may_serve_reads(slot)).encode())
         }
-        LedgerRequest::List(from) => {
-            replica.forget_beside_earlier_release();
-            PeerReply::Text(store.ledger.page(from).encode())
-        }
+        LedgerRequest::List(from) => PeerReply::Text(store.ledger.page(from).encode()),
         LedgerRequest::Store(excerpt) => match Excerpt::decode(&Bytes::copy_from_slice(excerpt)) {
             Some(excerpt) => {
                 store.ledger_view().merge(&excerpt);

@@ -10,7 +10,7 @@ use super::request::Update;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::silence::Silence;
-use crate::peer::{PeerMessage, PeerRequest, Release, TransactionRequest};
+use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
 use crate::replica::{Replica, Upkeep};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::is_commit_record;
@@ -41,9 +41,7 @@ impl<'a> Assigner<'a> {
     /// `None` if each key has a fixed proposer. With keyspace events, every write would need an assignment.
     pub(super) fn new(coordinator: &'a ConsistentHashingKvStore, now: Instant) -> Option<Self> {
         let replica = &*coordinator.replica;
-        let is_used = allows_one_round(replica)
-            && replica.all_have(Release::Fourth)
-            && coordinator.node.subscriptions.events.active().is_none();
+        let is_used = allows_one_round(replica) && coordinator.node.subscriptions.events.active().is_none();
         is_used.then(|| Self { coordinator, replica, now, changes: PeerMessage::new() })
     }
 

@@ -16,8 +16,8 @@ use super::{UpdateEngine, recovery, words};
 use crate::codec::{LARGE_BULK_BYTES, Protocol};
 use crate::coordinator::silence::Silence;
 use crate::peer::{
-    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, Release,
-    UpdateRequest, UpdateResult,
+    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateRequest,
+    UpdateResult,
 };
 use crate::replica::PendingForward;
 use crate::ring::NodeNumber;
@@ -287,7 +287,7 @@ impl<'a> Proposer<'a> {
             if let [PeerReply::Integer(last_lost)] = response.replies[..] {
                 self.last_lost = last_lost;
             }
-        } else if self.engine.replica.peer_has(self.node, Release::Fourth) {
+        } else {
             let mut message = PeerMessage::new();
             message.push(&PeerRequest::Ledger(LedgerRequest::Lost));
             self.question = Some(self.engine.coordinator.peers.exchange(self.node, message));

@@ -123,7 +123,7 @@ pub struct ScriptCall {
     pub key_count: usize,
     /// Its keys, then its arguments.
     pub words: Vec<Bytes>,
-    /// Where it comes from; `None` if some node's release does not know of that.
+    /// Where it comes from; a node of 0.3.0 leaves that out while it takes some member for older.
     pub origin: Option<ScriptOrigin>,
 }
 

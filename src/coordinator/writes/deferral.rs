@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::write::{ReplacedRecord, WriteReply};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::convert::refusal_reason;
-use crate::peer::{PeerMessage, PeerReply, PeerRequest, Question, TransactionRequest};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::ring::NodeNumber;
 use crate::version::{Incarnation, Version};
 
@@ -51,7 +51,7 @@ impl ConsistentHashingKvStore {
         while Instant::now() < deadline {
             wait_before_asking(asked, request_timeout).await;
             asked += 1;
-            match self.ask(node, Question::Deferred, &key, version).await {
+            match self.ask_for_ack(node, &key, version).await {
                 Some((_, incarnation)) if incarnation != holder.1 => {
                     return WriteReply::Lost(format!("{} restarted meanwhile", self.name(node)));
                 }
@@ -64,27 +64,16 @@ impl ConsistentHashingKvStore {
         WriteReply::Uncounted(self.blocked_by_dead_nodes().unwrap_or_else(|| UNDECIDED.to_owned()))
     }
 
-    /// Sends a question about a write to a node, which may be this one. The future has its reply, if any, and its incarnation.
-    pub(in crate::coordinator) fn ask(
-        &self,
-        node: NodeNumber,
-        question: Question,
-        key: &[u8],
-        version: Version,
-    ) -> impl Future<Output = Option<(PeerReply, Incarnation)>> + use<> {
-        let (replica, mut own, mut exchange) = (&self.replica, None, None);
+    /// Asks a node, which may be this one, for the deferred ack of a write. Returns its reply, if any, and its incarnation.
+    async fn ask_for_ack(&self, node: NodeNumber, key: &[u8], version: Version) -> Option<(PeerReply, Incarnation)> {
+        let replica = &self.replica;
         if node == replica.number {
-            own = Some((replica.answer(question, key, version, replica.wall.now()), replica.incarnation()));
-        } else {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Transaction(TransactionRequest::Ask { question, version, key }));
-            exchange = Some(self.peers.exchange(node, message));
+            return Some((replica.deferred_ack(key, version, replica.wall.now()), replica.incarnation()));
         }
-        async move {
-            let Some(exchange) = exchange else { return own };
-            let mut response = exchange.await;
-            Some((response.replies.pop()?, response.incarnation))
-        }
+        let mut message = PeerMessage::new();
+        message.push(&PeerRequest::Transaction(TransactionRequest::Ask { version, key }));
+        let mut response = self.peers.exchange(node, message).await;
+        Some((response.replies.pop()?, response.incarnation))
     }
 
     /// Why a transaction stays undecided, if so many nodes are down that some keys may have no quorum.

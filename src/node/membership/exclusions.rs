@@ -56,15 +56,11 @@ impl Exclusions {
         self.applied.merge(horizons);
     }
 
-    /// Notes a handshake, and returns whether data may pass. A node of 0.2.0 has no horizons, and cannot act on any.
-    pub(in crate::node) fn meet(&mut self, peer: NodeNumber, theirs: Option<&Horizons>, now: Instant) -> bool {
-        match theirs {
-            Some(theirs) => self.told.merge(theirs),
-            None if self.is_excluded(peer) => return false,
-            None => {}
-        }
+    /// Notes a handshake, and returns whether data may pass.
+    pub(in crate::node) fn meet(&mut self, peer: NodeNumber, theirs: &Horizons, now: Instant) -> bool {
+        self.told.merge(theirs);
         self.met_at.insert(peer, now);
-        let agrees = self.due().is_empty() && theirs.is_none_or(|theirs| *theirs == self.applied);
+        let agrees = self.due().is_empty() && *theirs == self.applied;
         if agrees {
             self.barred.remove(&peer);
         } else {
@@ -150,12 +146,11 @@ mod tests {
         let [mut present, mut absent] = [(); 2].map(|()| Exclusions::default());
         cover(&mut present, 5, now);
         assert!(present.exclude(&[PEER], Hlc(9)));
-        assert!(!present.meet(PEER, None, now), "nor may it return as 0.2.0");
-        assert!(!present.meet(PEER, Some(absent.applied()), now) && present.is_barred(PEER));
-        assert!(!absent.meet(NodeNumber(0), Some(present.applied()), now));
-        assert!(!absent.meet(NodeNumber(1), Some(&Horizons::default()), now), "it knows better by now");
+        assert!(!present.meet(PEER, absent.applied(), now) && present.is_barred(PEER));
+        assert!(!absent.meet(NodeNumber(0), present.applied(), now));
+        assert!(!absent.meet(NodeNumber(1), &Horizons::default(), now), "it knows better by now");
         absent.note_applied(&absent.due());
-        assert!(present.meet(PEER, Some(absent.applied()), now) && !present.bars_any());
+        assert!(present.meet(PEER, absent.applied(), now) && !present.bars_any());
     }
 
     #[test]
@@ -163,7 +158,7 @@ mod tests {
         let now = Instant::now();
         let mut exclusions = Exclusions::default();
         cover(&mut exclusions, 5, now);
-        assert!(exclusions.meet(PEER, Some(&Horizons::default()), now));
+        assert!(exclusions.meet(PEER, &Horizons::default(), now));
         cover(&mut exclusions, 6, now);
         assert!(!exclusions.exclude(&[PEER], Hlc(9)));
         cover(&mut exclusions, 10, now + PATIENCE);

@@ -27,7 +27,7 @@ pub(super) struct Pull {
     /// The batch ends with the page in which it exceeds so many bytes, so that a slow reader sees its progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bytes: Option<usize>,
-    /// A distant reader wants a batch of so many times the usual size. A node of 0.2.0 ignores that.
+    /// A distant reader wants a batch of so many times the usual size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) pages: Option<u32>,
     /// The digests of what the reader has of the next slots.

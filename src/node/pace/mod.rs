@@ -24,7 +24,7 @@ use crate::vec_map::VecMap;
 pub(crate) use detector::Slowness;
 use detector::{Baseline, Detector, Sample};
 
-/// A report holds for so much longer than `request_timeout`. Its sender may have left, or run an earlier release again.
+/// A report holds for so much longer than `request_timeout`. Its sender may have left.
 const REPORT_VALIDITY: Duration = Duration::from_secs(10);
 /// A delay of this fraction of `request_timeout` is *severe*: clients are better off at another node.
 const SEVERE_DIVISOR: u32 = 2;

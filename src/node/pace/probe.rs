@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::detector::{Activity, Baseline, Sample, nth_shortest};
 use crate::node::Node;
-use crate::peer::{FollowRequest, NodeCommunicator, PaceReport, PeerReply, Release, ServerRequest};
+use crate::peer::{FollowRequest, NodeCommunicator, PaceReport, PeerReply, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
 
@@ -63,8 +63,7 @@ async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Ans
     let cause = replica.slow_nodes.cause(replica.number);
     let sent_at = Instant::now();
     let mut exchanges = JoinSet::new();
-    let linked = peers.linked(replica.topology.numbers(), replica.number);
-    for peer in linked.filter(|&peer| replica.peer_has(peer, Release::Fourth)) {
+    for peer in peers.linked(replica.topology.numbers(), replica.number) {
         let round_trip = previous.get(&peer).map_or(Duration::ZERO, |answer| answer.round_trip);
         let exchange = peers.exchange(peer, ServerRequest::Pace(PaceReport { cause, round_trip }).into());
         exchanges.spawn(async move { (peer, exchange.await) });
@@ -111,7 +110,7 @@ fn follow_slow_peers(local: &Node, peers: &dyn NodeCommunicator) {
     let replica = &local.replica;
     for peer in peers.linked(replica.slow_nodes.all().into_iter(), replica.number) {
         let followed = local.subscriptions.peer_counts.borrow().get(&peer).map(|counts| counts.incarnation);
-        if followed != Some(peers.incarnation(peer)) && replica.peer_has(peer, Release::Fourth) {
+        if followed != Some(peers.incarnation(peer)) {
             // If it is lost, it is sent again after the next sample.
             drop(peers.exchange(peer, ServerRequest::Follow(FollowRequest::Start).into()));
         }

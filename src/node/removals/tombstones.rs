@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
-use crate::peer::{Holding, PeerReply, Release, RemovedKey};
+use crate::peer::{Holding, PeerReply, RemovedKey};
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
@@ -18,9 +18,7 @@ pub(super) fn holding(replica: &Replica, RemovedKey { key, version }: RemovedKey
     let slot = Slot::of_key(key);
     match replica.store.pin_tombstone(slot, key, version) {
         Ok(()) => Holding::Held,
-        Err(Some(_)) if replica.store.has_dropped(slot, key, version) && replica.all_have(Release::Fourth) => {
-            Holding::Dropped
-        }
+        Err(Some(_)) if replica.store.has_dropped(slot, key, version) => Holding::Dropped,
         Err(Some(newest)) if newest < version => Holding::Lacking,
         Err(_) => Holding::Other,
     }

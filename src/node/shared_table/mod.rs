@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply, Release};
+use crate::peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::task::{self, BoxedFuture};
@@ -31,11 +31,6 @@ const SAVE_RETRY: Duration = Duration::from_secs(10);
 pub(crate) trait SharedTable: Sync {
     /// What the log calls it.
     fn name(&self) -> &'static str;
-
-    /// The release that has brought it, if the previous one lacks it. A node of that one gets it once it is upgraded.
-    fn first_release(&self) -> Option<Release> {
-        None
-    }
 
     /// Its *generation*: a number that grows with each change that this process makes or learns, and is 0 before the first.
     fn generations(&self) -> watch::Receiver<u64>;
@@ -87,8 +82,7 @@ pub(crate) struct Sharing<'a> {
 impl Sharing<'_> {
     /// The peers that can be sent changes now.
     pub(crate) fn linked(&self) -> impl Iterator<Item = NodeNumber> {
-        let linked = self.peers.linked(self.replica.topology.numbers(), self.replica.number);
-        linked.filter(|&node| self.table.first_release().is_none_or(|release| self.replica.peer_has(node, release)))
+        self.peers.linked(self.replica.topology.numbers(), self.replica.number)
     }
 
     /// Saves the table, and waits for the linked peers to store its changes after the generation `since`.

@@ -63,22 +63,12 @@ pub enum HandshakeError {
     /// The other node has taken writes that know nothing of this cluster's data.
     #[error("node '{0}' {SEPARATE}")]
     SeparateThere(NodeId),
-    /// The two nodes have not acted on the same horizons. This passes, unless the other one runs 0.2.0.
-    #[error(
-        "tombstones were dropped while a node was absent, and this node or '{0}' has yet to act on that, which takes release 0.3"
-    )]
+    /// The two nodes have not acted on the same horizons. This passes.
+    #[error("tombstones were dropped while a node was absent, and this node or '{0}' has yet to act on that")]
     Horizons(NodeId),
     /// The other node runs a release that this one does not talk to.
     #[error("node '{0}' {UNSUPPORTED_RELEASE}")]
     UnsupportedRelease(NodeId),
-    /// The other node runs a release that cannot store what this one holds.
-    #[error("node '{node}' runs a release without {feature}, which this cluster holds: upgrade it")]
-    LacksFeature {
-        /// The other node.
-        node: NodeId,
-        /// The name of what it lacks.
-        feature: &'static str,
-    },
     /// The secrets differ, or one side has none.
     #[error("the cluster secret differs")]
     Secret,

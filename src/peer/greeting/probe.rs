@@ -1,8 +1,10 @@
-//! Finds members of an unsupported release before a node opens a directory that such a release has left.
+//! Finds members of a release before 0.2.0 before a node opens a directory that such a release has left.
 //!
 //! A start begins a new log and rewrites small files before the first handshake. If the upgrade has skipped a step, the
-//! directory should stay as it is. So the members are sent an empty announcement first: supported releases refuse it
+//! directory should stay as it is. So the members are sent an empty announcement first: later releases refuse it
 //! for its content, and the others do not know the request. It needs no secret, and changes nothing at the member.
+//!
+//! A member of 0.2.0 is left to the handshake. That release can still use a directory with which this one has started.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use crate::topology::{AddressFile, Topology, TopologyFile};
 /// `ringkv join` leaves this file when it checks a new directory.
 const LOCK_FILE: &str = "ringkv.lock";
 
-/// Asks the other members for their release, unless `directory` is empty or a supported release has used it. That takes
+/// Asks the other members for their release, unless `directory` is empty or 0.2.0 or a later release has used it. That takes
 /// `request_timeout` at most. A member that does not reply is left to the handshake.
 ///
 /// # Errors

@@ -21,11 +21,22 @@ pub(crate) const PUBSUB: &str = include_str!("../../../tests/golden/pubsub.txt")
 pub(crate) const DISK: &str = include_str!("../../../tests/golden/disk.txt");
 pub(crate) const SERVER: &str = include_str!("../../../tests/golden/server.txt");
 
-/// The lines of a golden file by name, with the bytes in the form of `escape_ascii`.
+/// The messages that only nodes before 0.3.0 send or are sent. Their lines stay, so that their bytes get no other meaning.
+const RETIRED: [(&str, &str); 6] = [
+    (PROTOCOL_5, "request:scan-rest"),
+    (PROTOCOL_5, "reply:scan-rest"),
+    (CONTENTION, "request:decide"),
+    (CONTENTION, "request:adopted"),
+    (CONTENTION, "request:abandon"),
+    (SERVER, "track:keys"),
+];
+
+/// The lines of a golden file that are in use, by name, with the bytes in the form of `escape_ascii`.
 pub(crate) fn lines(golden: &str) -> BTreeMap<&str, &str> {
     let lines = golden.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|line| line.split_once(' ').expect("a name and bytes"))
+        .filter(|&(name, _)| !RETIRED.contains(&(golden, name)))
         .map(|(name, bytes)| (name, bytes.trim()))
         .collect()
 }

@@ -29,9 +29,9 @@ use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
 use crate::peer::{
     BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Hello, HelloReply, Intent,
-    ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, PeerTableCursor,
-    Question, ReadRecord, ReadResult, ReadResults, Reason, Release, RemovalRequest, RemovedKey, ScanStop, ScannedKey,
-    SyncState, TransactionRequest, TransactionWrite, UpdateRequest, UpdateResult, Watermark,
+    ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ReadRecord,
+    ReadResult, ReadResults, Reason, Release, RemovalRequest, RemovedKey, ScannedKey, SyncState, TransactionRequest,
+    TransactionWrite, UpdateRequest, UpdateResult, Watermark,
 };
 
 /// Checks that each message is encoded as its golden line, and that `read` decodes each line as its message.
@@ -75,14 +75,7 @@ fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let at = Some(UnixMs(1_700_000_000_000));
     let slot = |number| Slot::new(number).expect("a slot");
     let nodes = vec![NodeNumber(0), NodeNumber(2)];
-    let scan = PeerScanRequest {
-        from: ScanPosition::of_key(key),
-        end_slot: 16384,
-        count: 10,
-        nodes: nodes.clone(),
-        resume: None,
-    };
-    let rest = Some(PeerTableCursor { position: 3, end: ScanPosition::HASHES });
+    let scan = PeerScanRequest { from: ScanPosition::of_key(key), end_slot: 16384, count: 10, nodes: nodes.clone() };
     let writes = |hlcs: &[u64]| {
         let write = |&hlc: &u64| BatchedWrite { key, value, version: self::version(hlc) };
         PeerRequest::WriteMany(hlcs.iter().map(write).collect())
@@ -110,8 +103,7 @@ fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("digest-groups", PeerRequest::Digest(DigestScope::Groups)),
         ("digest-group", PeerRequest::Digest(DigestScope::Group(127))),
         ("count", PeerRequest::Count { alive: nodes.clone() }),
-        ("scan", PeerRequest::Scan(scan.clone())),
-        ("scan-rest", PeerRequest::Scan(PeerScanRequest { resume: rest, ..scan })),
+        ("scan", PeerRequest::Scan(scan)),
         ("pick", PeerRequest::RandomKey { random: [1, u64::MAX], nodes }),
         ("sums", PeerRequest::SlotDigests { slots: vec![slot(1), slot(16383)], kind: DigestKind::Versions }),
         ("clock", PeerRequest::Clock),
@@ -208,7 +200,6 @@ fn replies() -> Vec<(&'static str, PeerReply)> {
         stop,
         keys: vec![scanned(false), scanned(true)],
     };
-    let rest = Some(PeerTableCursor { position: 3, end: ScanPosition::HASHES });
     let refusals = vec![PeerReply::Ok, PeerReply::Stale(version), PeerReply::Syncing, PeerReply::Aborted];
     let results = vec![
         ReadResult::Record(record(value, None)),
@@ -240,8 +231,7 @@ fn replies() -> Vec<(&'static str, PeerReply)> {
         ("keys-further", PeerReply::Keys { records: Vec::new(), next: Some(7) }),
         ("digests", PeerReply::Digests { flush_markers: flush_markers(), digests }),
         ("scan", PeerReply::Scan(scan(None))),
-        ("scan-stop", PeerReply::Scan(scan(Some(ScanStop { position, resume: None })))),
-        ("scan-rest", PeerReply::Scan(scan(Some(ScanStop { position, resume: rest })))),
+        ("scan-stop", PeerReply::Scan(scan(Some(position)))),
         ("integer", PeerReply::Integer(1 << 63)),
         ("refused", PeerReply::Refused("ERR no record expires that late".into())),
     ]
@@ -560,16 +550,12 @@ fn conditional_write() -> PeerRequest<'static> {
 }
 
 fn contention_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
-    let ask = |question| PeerRequest::Transaction(TransactionRequest::Ask { question, version: version(9), key: b"k" });
     let done = |result, versions| PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions });
     let not_done = |reason| done(UpdateResult::NotDone { reason, message: b"ERR" }, Vec::new());
     let changed_slots = [Slot::of_key(b"k")].as_slice().into();
     let part = TransactionRequest::Part { ballot: version(9), settles: true, before: 2, total: 5, keys: vec![b"k"] };
     vec![
-        ("deferred", ask(Question::Deferred)),
-        ("decide", ask(Question::Decide)),
-        ("adopted", ask(Question::Adopted)),
-        ("abandon", ask(Question::Abandon)),
+        ("deferred", PeerRequest::Transaction(TransactionRequest::Ask { version: version(9), key: b"k" })),
         ("release", PeerRequest::Transaction(TransactionRequest::Release { ballot: version(9), keys: vec![b"k"] })),
         ("announce", PeerRequest::Transaction(TransactionRequest::Announce { ballot: version(9), keys: vec![b"k"] })),
         ("part", PeerRequest::Transaction(part)),

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::request::PeerRequest;
-use super::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_position, parse_slot, wrong_argument};
+use super::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_slot, wrong_argument};
 use crate::codec::reply;
 use crate::flush::MarkerSet;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
@@ -19,7 +19,7 @@ const NO_STOP: &[u8] = b"-";
 /// Follows the version of a tombstone.
 const GONE: &[u8] = b" gone";
 
-/// A request for keys: `RSCAN cursor end-slot count node[,node..] [position end]`.
+/// A request for keys: `RSCAN cursor end-slot count node[,node..]`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerScanRequest {
     /// The position from which keys are wanted.
@@ -31,27 +31,6 @@ pub struct PeerScanRequest {
     /// The nodes that the sender can reach and that count, itself included. The receiver returns the keys of those
     /// slots for which it is among the first N-W+1 replicas in this list.
     pub nodes: Vec<NodeNumber>,
-    /// What the reply before left over of the page that begins at `from`.
-    pub resume: Option<PeerTableCursor>,
-}
-
-/// What a reply left over of a page of a large slot. It means nothing to another process. Only nodes of 0.2.0 leave
-/// something over.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PeerTableCursor {
-    /// Where the receiver continues.
-    pub position: u32,
-    /// The hash before which the page ends.
-    pub end: u64,
-}
-
-/// Where a reply stops.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ScanStop {
-    /// All keys before this position have been returned.
-    pub position: ScanPosition,
-    /// Set if some keys after it have been returned, too: where the rest begins.
-    pub resume: Option<PeerTableCursor>,
 }
 
 /// The reply: an array of `SCAN`, the flush markers, where the reply stops or `-`, then the key and the version
@@ -60,8 +39,8 @@ pub struct ScanStop {
 pub struct PeerScanReply {
     /// The flush markers that the receiver has applied. What they cover is gone, even where a node has missed a flush.
     pub flush_markers: MarkerSet,
-    /// Where the reply stops; `None` if no slot is left.
-    pub stop: Option<ScanStop>,
+    /// The position before which all keys have been returned; `None` if no slot is left.
+    pub stop: Option<ScanPosition>,
     /// The keys in the order of their positions.
     pub keys: Vec<ScannedKey>,
 }
@@ -79,33 +58,23 @@ pub struct ScannedKey {
 
 impl PeerScanRequest {
     pub(in crate::peer) fn encode(&self, out: &mut Vec<u8>) {
-        reply::array(out, if self.resume.is_some() { 7 } else { 5 });
+        reply::array(out, 5);
         reply::bulk(out, b"RSCAN");
         bulk_number(self.from.cursor(), out);
         bulk_number(self.end_slot.into(), out);
         bulk_number(self.count as u64, out);
         reply::bulk(out, format_nodes(&self.nodes).as_bytes());
-        if let Some(PeerTableCursor { position, end }) = self.resume {
-            bulk_number(position.into(), out);
-            bulk_number(end, out);
-        }
     }
 
     /// Reads the arguments after the name; `None` if there are too few or too many.
     pub(in crate::peer) fn parse(args: &[&[u8]]) -> Option<Result<Self, ParseError>> {
-        let (&[from, end_slot, count, nodes], rest) = args.split_first_chunk()?;
-        let resume = match rest {
-            [] => None,
-            [position, end] => Some(parse_table_cursor(position, end)),
-            _ => return None,
-        };
+        let &[from, end_slot, count, nodes] = args else { return None };
         let request = || {
             Ok(Self {
                 from: parse_scan_position(from)?,
                 end_slot: parse_end_slot(end_slot)?,
                 count: parse_count(count)?,
                 nodes: parse_nodes(nodes)?,
-                resume: resume.transpose()?,
             })
         };
         Some(request())
@@ -119,7 +88,7 @@ impl PeerScanReply {
         reply::bulk(out, &self.flush_markers.to_text());
         match self.stop {
             None => reply::bulk(out, NO_STOP),
-            Some(stop) => reply::bulk(out, stop.to_text().as_bytes()),
+            Some(stop) => bulk_number(stop.cursor(), out),
         }
         for ScannedKey { key, version, is_gone } in &self.keys {
             reply::bulk(out, key);
@@ -134,7 +103,7 @@ impl PeerScanReply {
     /// Reads the elements after the first one.
     pub(in crate::peer) fn parse(parts: &[Bytes]) -> Option<Self> {
         let [flush_markers, stop, keys @ ..] = parts else { return None };
-        let stop = if stop == NO_STOP { None } else { Some(ScanStop::parse(stop)?) };
+        let stop = if stop == NO_STOP { None } else { Some(parse_scan_position(stop).ok()?) };
         let (pairs, []) = keys.as_chunks::<2>() else { return None };
         let key = |[key, details]: &[Bytes; 2]| {
             let (version, word) = details.split_at_checked(VERSION_TEXT_BYTES)?;
@@ -144,25 +113,6 @@ impl PeerScanReply {
         };
         let keys = pairs.iter().map(key).collect::<Option<_>>()?;
         Some(Self { flush_markers: MarkerSet::parse(flush_markers)?, stop, keys })
-    }
-}
-
-impl ScanStop {
-    fn to_text(self) -> String {
-        match self.resume {
-            None => self.position.cursor().to_string(),
-            Some(PeerTableCursor { position, end }) => format!("{} {position} {end}", self.position.cursor()),
-        }
-    }
-
-    fn parse(text: &[u8]) -> Option<Self> {
-        let words: Vec<&[u8]> = text.split(|&byte| byte == b' ').collect();
-        let (place, resume) = match *words.as_slice() {
-            [place] => (place, None),
-            [place, position, end] => (place, Some(parse_table_cursor(position, end).ok()?)),
-            _ => return None,
-        };
-        Some(Self { position: parse_scan_position(place).ok()?, resume })
     }
 }
 
@@ -212,11 +162,6 @@ pub(super) fn parse_nodes(text: &[u8]) -> Result<Vec<NodeNumber>, ParseError> {
         .ok_or_else(|| wrong_argument("list of nodes", text))
 }
 
-fn parse_table_cursor(position: &[u8], end: &[u8]) -> Result<PeerTableCursor, ParseError> {
-    let hash = parse_number(end).filter(|&end| end <= ScanPosition::HASHES);
-    Ok(PeerTableCursor { position: parse_position(position)?, end: hash.ok_or_else(|| wrong_argument("hash", end))? })
-}
-
 fn parse_scan_position(text: &[u8]) -> Result<ScanPosition, ParseError> {
     parse_number(text).and_then(ScanPosition::from_cursor).ok_or_else(|| wrong_argument("place of a key", text))
 }
@@ -239,12 +184,6 @@ mod tests {
     use crate::peer::PeerReply;
     use crate::peer::testing::{decode_replies, decode_requests, versions};
 
-    fn table_cursors() -> impl Strategy<Value = Option<PeerTableCursor>> {
-        prop::option::of(
-            (any::<u32>(), 0..=ScanPosition::HASHES).prop_map(|(position, end)| PeerTableCursor { position, end }),
-        )
-    }
-
     fn positions() -> impl Strategy<Value = ScanPosition> {
         any::<Vec<u8>>().prop_map(|key| ScanPosition::of_key(&key))
     }
@@ -255,20 +194,18 @@ mod tests {
             end_slot in 0..=SLOT_COUNT,
             count in any::<usize>(),
             nodes in prop::collection::vec(any::<u16>().prop_map(NodeNumber), 0..5),
-            resume in table_cursors(),
         ) -> PeerScanRequest {
-            PeerScanRequest { from, end_slot, count, nodes, resume }
+            PeerScanRequest { from, end_slot, count, nodes }
         }
     }
 
     prop_compose! {
         fn replies()(
             flush_marker in versions(),
-            stop in prop::option::of((positions(), table_cursors())),
+            stop in prop::option::of(positions()),
             keys in prop::collection::vec((any::<Vec<u8>>(), versions(), any::<bool>()), 0..9),
         ) -> PeerScanReply {
             let key = |(key, version, is_gone)| ScannedKey { key: Bytes::from(key), version, is_gone };
-            let stop = stop.map(|(position, resume)| ScanStop { position, resume });
             PeerScanReply { flush_markers: flush_marker.into(), stop, keys: keys.into_iter().map(key).collect() }
         }
     }
@@ -313,11 +250,9 @@ mod tests {
             ("RSCAN 0 16385 10 0", "'16385' is not a number of a slot"),
             ("RSCAN 0 1 ten 0", "'ten' is not a number of keys"),
             ("RSCAN 0 1 10 x", "'x' is not a list of nodes"),
-            ("RSCAN 0 1 10 0 x 5", "'x' is not a position"),
             ("RPICK 1 x 0", "'x' is not a random number"),
             ("RSUMS 16384", "'16384' is not a slot"),
             ("RSUMS 1,,2", "'' is not a slot"),
-            ("RSCAN 0 1 10 0 5 562949953421313", "'562949953421313' is not a hash"),
         ] {
             assert_eq!(refusal(line), Err(text.to_owned()), "{line}");
         }

@@ -102,43 +102,14 @@ pub enum TransactionRequest<'a> {
         /// The keys.
         keys: Vec<&'a [u8]>,
     },
-    /// A coordinator asks about a write of its own that has met a transaction or another update:
-    /// `RTXN ASK version question key`.
+    /// A coordinator asks a replica that has stored its write whether the ack is still deferred: `RTXN ASK version DEFERRED key`.
+    /// `WITHHELD` says so, and `OK` is the ack.
     Ask {
-        /// What it wants to know.
-        question: Question,
         /// The version of the write.
         version: Version,
         /// Its key.
         key: &'a [u8],
     },
-}
-
-/// What a coordinator asks about a write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Question {
-    /// To a replica that has stored it: is its ack still deferred? `WITHHELD` says so, and `OK` is the ack.
-    Deferred,
-    /// Only a node of 0.2.0 asks this and the next two, about a write that it can neither finish nor revert. `KEPT` tells it that
-    /// the outcome is unknown. This one asks a replica to keep or refuse the write for good.
-    Decide,
-    /// Asks whether an update has built on the write.
-    Adopted,
-    /// The same, and no further update is to build on it.
-    Abandon,
-}
-
-impl Question {
-    const ALL: [Self; 4] = [Self::Deferred, Self::Decide, Self::Adopted, Self::Abandon];
-
-    fn word(self) -> &'static [u8] {
-        match self {
-            Self::Deferred => b"DEFERRED",
-            Self::Decide => b"DECIDE",
-            Self::Adopted => b"ADOPTED",
-            Self::Abandon => b"ABANDON",
-        }
-    }
 }
 
 /// The keys of a transaction that may not be decided.
@@ -175,6 +146,7 @@ const RELEASE: &[u8] = b"RELEASE";
 const ANNOUNCE: &[u8] = b"ANNOUNCE";
 const ASSIGN: &[u8] = b"ASSIGN";
 const ASK: &[u8] = b"ASK";
+const DEFERRED: &[u8] = b"DEFERRED";
 /// The first element of the reply to `RTXN LIST`.
 pub(super) const INTENTS: &[u8] = b"INTENTS";
 const SETTLES: &[u8] = b"SETTLE";
@@ -241,9 +213,9 @@ impl<'a> TransactionRequest<'a> {
                     reply::bulk(out, value.bytes);
                 }
             }
-            Self::Ask { question, version, key } => {
+            Self::Ask { version, key } => {
                 begin(ASK, *version, 2, out);
-                reply::bulk(out, question.word());
+                reply::bulk(out, DEFERRED);
                 reply::bulk(out, key);
             }
             Self::Revert { ballot, keys }
@@ -335,14 +307,7 @@ impl<'a> TransactionRequest<'a> {
             (RELEASE, [_, ..]) => Ok(Self::Release { ballot, keys: rest.into() }),
             (ANNOUNCE, [_, ..]) => Ok(Self::Announce { ballot, keys: rest.into() }),
             (ASSIGN, [_, ..]) => Ok(Self::Assign { id: ballot, keys: rest.into() }),
-            (ASK, &[word, key]) => {
-                let question = Question::ALL.into_iter().find(|question| question.word() == word);
-                Ok(Self::Ask {
-                    question: question.ok_or_else(|| wrong_argument("question", word))?,
-                    version: ballot,
-                    key,
-                })
-            }
+            (ASK, &[DEFERRED, key]) => Ok(Self::Ask { version: ballot, key }),
             (RESOLVE, []) => Ok(Self::Resolve { ballot, has_settled: false }),
             (RESOLVE, [SETTLED]) => Ok(Self::Resolve { ballot, has_settled: true }),
             _ => Err(wrong()),

@@ -21,7 +21,7 @@ use crate::version::Incarnation;
 /// For how long a member is known to run an unsupported release. While it runs, it is dialled about once a second.
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
-/// Ways that save time where all nodes know them. Tests switch them off to reach the general ways that remain.
+/// Ways that save time or errors, but are not always possible. Tests switch them off to reach the general ways that remain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FastPaths {
     /// Whether updates are tried in one round.
@@ -30,6 +30,8 @@ pub struct FastPaths {
     pub early_tombstone_drop: bool,
     /// Whether plain writes go as updates for a while after one of their slot was left in doubt.
     pub contended_writes_as_updates: bool,
+    /// Whether requests in doubt are decided by the ledgers. If not, a write that misses its quorum is reverted or stays in doubt.
+    pub ledger_decisions: bool,
     /// How long a script or a transaction may run on a thread that serves clients.
     pub quick_run_max: Duration,
 }
@@ -40,6 +42,7 @@ impl FastPaths {
         one_round_updates: true,
         early_tombstone_drop: true,
         contended_writes_as_updates: true,
+        ledger_decisions: true,
         quick_run_max: Duration::from_millis(5),
     };
 }
@@ -103,24 +106,12 @@ impl Replica {
 
     /// Whether requests in doubt are decided by the ledgers.
     pub(crate) fn decides_doubts(&self) -> bool {
-        self.topology.quorum.keeps_ledgers() && self.all_have(Release::Fourth)
+        self.topology.quorum.keeps_ledgers() && self.fast_paths.ledger_decisions
     }
 
-    /// Whether a replica that is behind on a value of this size fetches it by itself. A node of 0.2.0 has no backlog for that.
+    /// Whether a replica that is behind on a value of this size fetches it by itself.
     pub(crate) fn is_large_value(&self, bytes: usize) -> bool {
-        bytes >= self.limits.large_value_bytes.load(Ordering::Relaxed) && self.all_have(Release::Fourth)
-    }
-
-    /// A member of 0.2.0 leaves no entries and no marks. While there is one, the ledger is incomplete up to now.
-    pub(crate) fn forget_beside_earlier_release(&self) {
-        if !self.all_have(Release::Fourth) {
-            self.store.ledger.forget_up_to(self.clock.last());
-        }
-    }
-
-    /// An id or an entry of the ledger as `peer` gets it: a node of 0.2.0 gets none.
-    pub(crate) fn for_ledger_of<T: Default>(&self, peer: NodeNumber, part: T) -> T {
-        if self.peer_has(peer, Release::Fourth) { part } else { T::default() }
+        bytes >= self.limits.large_value_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether updates are tried in one round.
@@ -156,20 +147,13 @@ impl Replica {
         if has_caught_up || self.topology.numbers().any(serves) { None } else { Some(member) }
     }
 
-    /// Refuses a node of an unsupported release, and one that could not store what this one holds: it would serve its
-    /// slots without those keys.
+    /// Refuses a node of an unsupported release.
     pub(crate) fn check_release(&self, peer: NodeNumber, theirs: Release) -> Result<(), HandshakeError> {
         if theirs < Release::PREVIOUS {
             self.note_unsupported(peer);
             return Err(HandshakeError::UnsupportedRelease(self.topology.name(peer).into()));
         }
-        if theirs >= self.capabilities.release {
-            return Ok(());
-        }
-        match self.databases_unknown_to(theirs) {
-            Some(feature) => Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature }),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Records what `peer` has just reported. Logs when it changes between this release and the one before.
@@ -180,7 +164,6 @@ impl Replica {
         incarnation: Incarnation,
         theirs: Capabilities,
     ) {
-        self.forget_beside_earlier_release();
         let ours = self.capabilities;
         let (before, now) = self.peers[peer.as_usize()].capabilities.record(source, incarnation, theirs, ours);
         *self.peers[peer.as_usize()].unsupported_at.lock() = None;

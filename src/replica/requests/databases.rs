@@ -3,14 +3,10 @@
 use std::sync::atomic::{Ordering, fence};
 
 use crate::database::Database;
-use crate::peer::Release;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::version::Version;
-
-/// The [extended](Database::is_extended) databases, as errors name them.
-const EXTENDED: &str = "databases above 15";
 
 impl Replica {
     /// As [`Self::count_keys`], for one database.
@@ -21,34 +17,14 @@ impl Replica {
     /// How many databases the commands within an update may name. The basic ones are always among them, so a lower setting at
     /// the proposer does not fail the scripts of another node's clients.
     pub(crate) fn usable_databases(&self) -> u16 {
-        let configured = self.limits.databases();
-        if configured > Database::BASIC_COUNT && self.all_have(Release::Fourth) {
-            configured
-        } else {
-            Database::BASIC_COUNT
-        }
-    }
-
-    /// The name of the databases that `release` lacks, if this node holds anything of them or its clients may be writing there.
-    pub(in crate::replica) fn databases_unknown_to(&self, release: Release) -> Option<&'static str> {
-        let are_used =
-            || self.has_selected_extended_database.load(Ordering::SeqCst) || self.store.has_extended_databases();
-        (release < Release::Fourth && are_used()).then_some(EXTENDED)
+        self.limits.databases().max(Database::BASIC_COUNT)
     }
 
     /// Notes that keys of `database` are about to be written through this node.
-    ///
-    /// # Errors
-    /// The error for the client if a node of the cluster lacks that database.
-    pub(crate) fn use_database(&self, database: Database) -> Result<(), String> {
+    pub(crate) fn use_database(&self, database: Database) {
         if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
-            if database.is_extended() {
-                self.require(Release::Fourth, EXTENDED)?;
-                self.has_selected_extended_database.store(true, Ordering::SeqCst);
-            }
             self.has_selected_database.store(true, Ordering::SeqCst);
         }
-        Ok(())
     }
 
     /// Whether this node holds or may be writing keys of other databases than 0. If not, all that it stamps from now on

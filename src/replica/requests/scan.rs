@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::peer::{PeerReply, PeerScanReply, PeerScanRequest, ScanStop, ScannedKey};
+use crate::peer::{PeerReply, PeerScanReply, PeerScanRequest, ScannedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
 use crate::store::{self, RECORDS_PER_CALL};
@@ -32,7 +32,7 @@ impl Replica {
             let wanted = request.count.saturating_sub(reply.keys.len());
             let is_enough = wanted == 0 || bytes >= REPLY_BYTES || left == 0;
             if is_enough && slot > first {
-                reply.stop = Some(ScanStop { position: ScanPosition::new(slot, 0), resume: None });
+                reply.stop = Some(ScanPosition::new(slot, 0));
                 break;
             }
             let page = self.store.scan(slot, from, wanted, now);
@@ -42,7 +42,7 @@ impl Replica {
                 |found: store::ScanEntry| ScannedKey { key: found.key, version: found.version, is_gone: found.is_gone };
             reply.keys.extend(page.keys.into_iter().map(to_scanned_key));
             if page.end < ScanPosition::HASHES {
-                reply.stop = Some(ScanStop { position: ScanPosition::new(slot, page.end), resume: None });
+                reply.stop = Some(ScanPosition::new(slot, page.end));
                 break;
             }
         }

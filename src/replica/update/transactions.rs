@@ -11,7 +11,7 @@ use super::forwarded::SettleCause;
 use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ArrivedValue, Intent, PeerReply, Question, TransactionRequest, TransactionWrite};
+use crate::peer::{ArrivedValue, Intent, PeerReply, TransactionRequest, TransactionWrite};
 use crate::replica::Replica;
 use crate::replica::requests::payloads::{ReceivedValue, Rounds, UnknownValue};
 use crate::ring::{NodeNumber, Slot};
@@ -81,7 +81,7 @@ impl Replica {
                 self.assignments.note(id, &keys, self.topology.is_fully_replicated(), Instant::now());
                 PeerReply::Ok
             }
-            TransactionRequest::Ask { question, version, key } => self.answer(question, key, version, now),
+            TransactionRequest::Ask { version, key } => self.deferred_ack(key, version, now),
         }
     }
 
@@ -138,17 +138,15 @@ impl Replica {
         self.forwarded.note_renewal(ballot.node());
     }
 
-    /// Answers a coordinator's question about one of its writes.
-    pub(crate) fn answer(&self, question: Question, key: &[u8], version: Version, now: UnixMs) -> PeerReply {
-        let slot = Slot::of_key(key);
-        match question {
-            Question::Deferred if !self.may_ack(slot) => PeerReply::Syncing,
-            Question::Deferred if self.defers_ack(key, version) => {
-                self.settle_for_plain_request(key, now);
-                PeerReply::Unstable(version)
-            }
-            Question::Deferred => PeerReply::Ok,
-            Question::Decide | Question::Adopted | Question::Abandon => PeerReply::NotReverted,
+    /// Tells a coordinator whether the ack of its write is still deferred.
+    pub(crate) fn deferred_ack(&self, key: &[u8], version: Version, now: UnixMs) -> PeerReply {
+        if !self.may_ack(Slot::of_key(key)) {
+            PeerReply::Syncing
+        } else if self.defers_ack(key, version) {
+            self.settle_for_plain_request(key, now);
+            PeerReply::Unstable(version)
+        } else {
+            PeerReply::Ok
         }
     }
 

@@ -144,7 +144,7 @@ impl TestCluster {
             cluster: self.config.clone(),
             number: index(node),
             clock: WallClock::Simulated(self.clocks[node].clone()),
-            release: if self.is_old_release(node) { Release::Third } else { Release::CURRENT },
+            release: if self.is_old_release(node) { Release::PREVIOUS } else { Release::CURRENT },
             fast_paths: self.fast_paths,
             executor: self.executor,
             joined: self.place_after_joining(node),

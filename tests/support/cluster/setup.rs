@@ -97,7 +97,7 @@ impl Setup {
         self
     }
 
-    /// Tombstones go only by digests, as they do beside an earlier release.
+    /// Tombstones go only by digests.
     pub(crate) fn without_early_drop(mut self) -> Self {
         self.fast_paths.early_tombstone_drop = false;
         self
@@ -123,8 +123,8 @@ impl Setup {
     pub(crate) fn build(mut self) -> Arc<TestCluster> {
         run_threads_in_lockstep();
         fastrand::seed(self.seed);
-        // Beside a node without a ledger, refused writes end as reverted and are not finished as updates.
-        self.old_release.extend(self.refusing);
+        // Refused writes are to end as reverted, and not to be finished as updates.
+        self.fast_paths.ledger_decisions &= self.refusing.is_none();
         self.skews_ms.extend([0; SPARE_MACHINES]);
         let nodes = self.skews_ms.iter().map(|_| None).collect();
         let origin = Instant::now();

@@ -18,7 +18,7 @@ use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::coordinator::{Action, GroupKeys, Traits, UpdateEngine};
 use crate::handler::Interruption;
-use crate::peer::{Payload, Release};
+use crate::peer::Payload;
 use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::value::Value;
@@ -50,7 +50,7 @@ pub(super) struct Computation<'a> {
     overdue_before: Option<Instant>,
     /// Whether the round has used up its time.
     is_late: bool,
-    /// A node of 0.2.0 takes only single keys in one round.
+    /// The most keys of a group.
     keys_max: usize,
     bytes: usize,
 }
@@ -68,11 +68,7 @@ impl<'a> Computation<'a> {
             checked_at: began,
             is_late: false,
             overdue_before: began.checked_sub(cluster.request_timeout() * REPLY_TIMEOUTS),
-            keys_max: if replica.all_have(Release::Fourth) {
-                cluster.small_transaction_keys_max().min(KEYS_MAX)
-            } else {
-                1
-            },
+            keys_max: cluster.small_transaction_keys_max().min(KEYS_MAX),
             bytes: 0,
         }
     }

@@ -208,10 +208,10 @@ impl Group {
         self.ledger_entry.end = computed.ledger_entries.len();
     }
 
-    /// Appends what another replica is sent, which `has_ledger` unless it is of an earlier release.
+    /// Appends what another replica is sent, with or without the entry for its ledger.
     #[inline]
-    pub(super) fn encode(&self, computed: &Computed, has_ledger: bool, out: &mut Vec<u8>) {
-        let mut entry = if has_ledger { &computed.ledger_entries[self.ledger_entry.clone()] } else { &[] };
+    pub(super) fn encode(&self, computed: &Computed, with_entry: bool, out: &mut Vec<u8>) {
+        let mut entry = if with_entry { &computed.ledger_entries[self.ledger_entry.clone()] } else { &[] };
         for (number, key) in (1..).zip(self.keys(computed)) {
             let write = ConditionalWrite {
                 record: Record::new(&key.name, key.payload(), key.content.as_ref().and_then(|(_, at)| *at)),

@@ -15,7 +15,7 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::silence::Silence;
 use crate::coordinator::update::key_write::add_hint;
-use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, Release, TransactionRequest};
+use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
 use crate::record::Record;
 use crate::replica::MissedWrites;
 use crate::ring::{NodeNumber, Slot};
@@ -43,7 +43,6 @@ struct Peer {
     /// The process that has got the writes, and alone can confirm their reverts.
     incarnation: Option<Incarnation>,
     is_in_sync: bool,
-    has_ledger: bool,
     votes: Vec<VotePlace>,
     /// The encoded groups, until they are sent.
     entries: Vec<u8>,
@@ -120,8 +119,6 @@ impl<'a> Peers<'a> {
                     node,
                     incarnation: planned.incarnation,
                     is_in_sync: planned.is_eligible,
-                    has_ledger: replica.peer_has(node, Release::Fourth),
-
                     votes: Vec::with_capacity(computed.outputs.len()),
                     entries: Vec::with_capacity(computed.keys.len() * KEY_BYTES),
                     unasked: Vec::new(),
@@ -136,11 +133,7 @@ impl<'a> Peers<'a> {
             }
             peer.votes.push((place, vote));
             if peer.incarnation.is_some() {
-                if peer.has_ledger {
-                    peer.entries.extend_from_slice(&self.encoded);
-                } else {
-                    group.encode(computed, false, &mut peer.entries);
-                }
+                peer.entries.extend_from_slice(&self.encoded);
                 group.votes[vote] = Vote::Awaited;
             }
         }

@@ -8,7 +8,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::node::membership::{AbsenceStage, Exclusions};
 use crate::node::repair::fetch::{FetchResult, Fetcher, Purpose};
-use crate::peer::{Digest, DigestState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release};
+use crate::peer::{Digest, DigestState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -19,7 +19,7 @@ pub(in crate::node) fn may_exclude(replica: &Replica, absent: &[NodeNumber]) -> 
     let topology = &*replica.topology;
     let needed = usize::from(topology.quorum.update_quorum());
     let has_quorum = |replicas: &[NodeNumber]| replicas.iter().filter(|node| !absent.contains(node)).count() >= needed;
-    replica.all_have(Release::Fourth) && topology.ring.ranges().all(|(_, _, replicas)| has_quorum(replicas.as_slice()))
+    topology.ring.ranges().all(|(_, _, replicas)| has_quorum(replicas.as_slice()))
 }
 
 /// Serves [`RemovalRequest::Absent`](crate::peer::RemovalRequest).

@@ -23,7 +23,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
     DiskRequest, Intent, LedgerRequest, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
-    PeerResponse, Release, SlotContent, SlotOverview, TransactionRequest,
+    PeerResponse, SlotOverview, TransactionRequest,
 };
 use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
@@ -120,9 +120,6 @@ impl Fetcher {
     /// Which slots `node` has records of, and which of its processes says so; `None` if it does not reply. Its promises and
     /// intents are taken over as by [`Self::fetch_slots`], since a slot without records may have both. So is its ledger.
     pub(super) async fn fetch_overview(&self, node: NodeNumber) -> Option<(SlotOverview, Incarnation)> {
-        if !self.replica.peer_has(node, Release::Fourth) {
-            return Some((SlotOverview::new(|_| SlotContent::Records), self.peers.incarnation(node)));
-        }
         let mut batch = PeerMessage::new();
         batch.push(&PeerRequest::Disk(DiskRequest::Slots));
         batch.push(&PeerRequest::MaxPromise);
@@ -194,7 +191,7 @@ impl Fetcher {
 
     /// Copies the whole ledger of `node`. Returns whether it has replied.
     pub(in crate::node) async fn fetch_ledger(&self, node: NodeNumber) -> bool {
-        if !self.replica.peer_has(node, Release::Fourth) || is_on(Mutation::LedgerIsNotFetched) {
+        if is_on(Mutation::LedgerIsNotFetched) {
             return true;
         }
         let mut from = 0;

@@ -13,23 +13,19 @@ use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::node::repair::large_values::DeltaQuery;
 use crate::peer::{
-    LedgerRequest, PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue, RecordAccess, Release, ValueChanges,
+    LedgerRequest, PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue, RecordAccess, ValueChanges,
 };
 use crate::record::Record;
 use crate::replica::LargeRecord;
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::Slot;
 use crate::store::{CopyResult, NewValue};
 use crate::time::UnixMs;
 use crate::value::Value;
 use crate::version::VERSION_TEXT_BYTES;
 
 impl Fetcher {
-    /// The request for some records of `node`, and the questions for deltas by which it reads the large ones.
-    pub(super) fn request_records(
-        &self,
-        node: NodeNumber,
-        wanted: &[WantedRecord],
-    ) -> (PeerMessage, Vec<Option<DeltaQuery>>) {
+    /// The request for some records of a peer, and the questions for deltas by which it reads the large ones.
+    pub(super) fn request_records(&self, wanted: &[WantedRecord]) -> (PeerMessage, Vec<Option<DeltaQuery>>) {
         let mut message = PeerMessage::new();
         let delta_queries: Vec<_> = wanted.iter().map(|record| self.local.large_values.query(&record.listed)).collect();
         for (record, query) in wanted.iter().zip(&delta_queries) {
@@ -42,7 +38,7 @@ impl Fetcher {
             });
         }
         // No record is stored without the entries of its key.
-        if self.replica.peer_has(node, Release::Fourth) && !is_on(Mutation::FetchHasNoEntry) {
+        if !is_on(Mutation::FetchHasNoEntry) {
             let queries =
                 wanted.iter().map(|record| LedgerQuery { key: &record.listed.key, ..LedgerQuery::default() }).collect();
             message.push(&PeerRequest::Ledger(LedgerRequest::Show { queries, ballot: None }));

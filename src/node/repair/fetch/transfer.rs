@@ -92,7 +92,7 @@ impl Fetcher {
         } else {
             let wanted = plan.take_records(self.records.count);
             let bytes = wanted.iter().map(|record| record.listed.value_bytes).fold(0, usize::saturating_add);
-            let (message, queries) = self.request_records(plan.node, &wanted);
+            let (message, queries) = self.request_records(&wanted);
             (message, bytes, Subject::Records(wanted, queries, repairs.begin_fetch()))
         };
         let exchange = self.peers.exchange(plan.node, message);

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::peer::{ListedRecord, NodeCommunicator, Release};
+use crate::peer::{ListedRecord, NodeCommunicator};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::value::Value;
@@ -57,9 +57,6 @@ impl LargeValues {
 
     /// Stages the value that `source` has of a key, unless it is small or outdated. Returns its version; `None` if that has failed.
     pub(crate) async fn stage(&self, peers: &dyn NodeCommunicator, source: NodeNumber, key: &Bytes) -> Option<Version> {
-        if !self.replica.all_have(Release::Fourth) {
-            return None;
-        }
         let turn = Arc::clone(self.turns.lock().entry(key.clone()).or_default());
         let transfer = Transfer { replica: &self.replica, peers, key, downloads: &self.downloads };
         let result = Box::pin(transfer.run(source, &mut *turn.lock().await)).await;

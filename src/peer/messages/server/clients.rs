@@ -13,7 +13,7 @@ pub enum ClientsRequest<'a> {
     List(Vec<&'a [u8]>),
     /// CLIENT KILL with these arguments: `RCLIENTS KILL argument [argument ..]`. The reply counts the closed clients.
     Kill(Vec<&'a [u8]>),
-    /// `RCLIENTS UNBLOCK id [ERROR]`, from the fourth release on. The reply is 1 if the client was blocked, else 0.
+    /// `RCLIENTS UNBLOCK id [ERROR]`. The reply is 1 if the client was blocked, else 0.
     Unblock {
         /// The client's id.
         client: u64,
@@ -39,9 +39,8 @@ impl<'a> ClientsRequest<'a> {
 
     pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, ParseError> {
         match args {
-            // The third release sends the subcommand as its client has spelt it.
-            [verb, filter @ ..] if verb.eq_ignore_ascii_case(b"LIST") => Ok(Self::List(filter.to_vec())),
-            [verb, filter @ ..] if verb.eq_ignore_ascii_case(b"KILL") => Ok(Self::Kill(filter.to_vec())),
+            [b"LIST", filter @ ..] => Ok(Self::List(filter.to_vec())),
+            [b"KILL", filter @ ..] => Ok(Self::Kill(filter.to_vec())),
             [b"UNBLOCK", id] => Ok(Self::Unblock { client: parse_id(id)?, with_error: false }),
             [b"UNBLOCK", id, b"ERROR"] => Ok(Self::Unblock { client: parse_id(id)?, with_error: true }),
             _ => Err(ParseError::WrongArguments("RCLIENTS")),
@@ -54,13 +53,11 @@ impl<'a> ClientsRequest<'a> {
 pub enum TrackingRequest<'a> {
     /// Begins or renews the sender's lease as a watcher (`pubsub/watchers.rs`): `RTRACK WATCH`. The reply is its number.
     Watch,
-    /// Tells a watcher that these keys have changed: `RTRACK KEYS key [key ..]`.
-    Keys(Vec<&'a [u8]>),
-    /// The same from the fourth release on: `RTRACK STATES key state [key state ..]`. A state is empty if there was no write.
+    /// Tells a watcher that these keys have changed: `RTRACK STATES key state [key state ..]`. A state is empty if there was no write.
     States(Vec<(&'a [u8], Option<KeyState>)>),
     /// Tells a watcher that any key may have changed: `RTRACK ALL`.
     All,
-    /// Looks for the target of a REDIRECT, from the fourth release on: `RTRACK FIND id`. The reply is the receiver's `run_id`
+    /// Looks for the target of a REDIRECT: `RTRACK FIND id`. The reply is the receiver's `run_id`
     /// if it has this client, else 0.
     Find {
         /// The client's id.
@@ -82,7 +79,6 @@ impl<'a> TrackingRequest<'a> {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Watch => encode_words(&[b"RTRACK", b"WATCH"], &[], out),
-            Self::Keys(keys) => encode_words(&[b"RTRACK", b"KEYS"], keys, out),
             Self::States(changes) => {
                 begin_request(&[b"RTRACK", b"STATES"], 2 * changes.len(), out);
                 for (key, state) in changes {
@@ -107,7 +103,6 @@ impl<'a> TrackingRequest<'a> {
     pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, ParseError> {
         match args {
             [b"WATCH"] => Ok(Self::Watch),
-            [b"KEYS", keys @ ..] => Ok(Self::Keys(keys.to_vec())),
             [b"STATES", words @ ..] => words.chunks(2).map(parse_change).collect::<Result<_, _>>().map(Self::States),
             [b"ALL"] => Ok(Self::All),
             [b"FIND", id] => Ok(Self::Find { client: parse_id(id)? }),

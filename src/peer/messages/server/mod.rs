@@ -26,9 +26,9 @@ pub enum ServerRequest<'a> {
     Clients(ClientsRequest<'a>),
     /// About tracked keys: `RTRACK`.
     Tracking(TrackingRequest<'a>),
-    /// A step of a backup or an export, as in `command/capture/messages.rs`, from the fourth release on: `RCAPTURE request`.
+    /// A step of a backup or an export, as in `command/capture/messages.rs`: `RCAPTURE request`.
     Capture(&'a [u8]),
-    /// How often clients use the receiver's copy, from the fourth release on: `RFREQ key`. The reply is its counter, or null.
+    /// How often clients use the receiver's copy: `RFREQ key`. The reply is its counter, or null.
     Frequency(&'a [u8]),
     /// About the scripts that the receiver keeps or runs: `RSCRIPT`.
     Script(ScriptRequest<'a>),

@@ -49,7 +49,6 @@ fn requests_about_clients_keep_their_golden_bytes() {
     let state = KeyState { version: Version::of_writer(Hlc(1), 2), content: NonZeroU64::new(3) };
     let requests = vec![
         ("watch", TrackingRequest::Watch),
-        ("keys", TrackingRequest::Keys(vec![KEY, b"l"])),
         ("all", TrackingRequest::All),
         ("states", TrackingRequest::States(vec![(KEY, Some(state)), (b"l", None)])),
         ("find", TrackingRequest::Find { client: 5 }),
@@ -118,12 +117,6 @@ fn reports_of_slowness_keep_their_golden_bytes() {
     let report = |cause| PaceReport { cause, round_trip: Duration::from_millis(17) };
     let slow = SlowCause::ALL.into_iter().map(|cause| (cause.word(), report(Some(cause))));
     assert_golden("pace:", ServerRequest::Pace, slow.chain([("none", report(None))]).collect());
-}
-
-#[test]
-fn the_subcommands_that_the_third_release_passes_on_may_be_in_any_case() {
-    assert_eq!(parse("RCLIENTS list").unwrap(), parse("RCLIENTS LIST").unwrap());
-    assert_eq!(parse("RCLIENTS Kill ID 5").unwrap(), parse("RCLIENTS KILL ID 5").unwrap());
 }
 
 #[test]
