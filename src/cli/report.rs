@@ -45,10 +45,11 @@ pub(super) fn check_redis_conf(file: &Path, arguments: ServeArguments) -> Result
 
 /// Checks the users, and returns the summary with further `lines` and the `warnings`.
 fn finish(config: &LoadedConfig, file: &Path, lines: Vec<String>, warnings: &[String]) -> Result<String, Failure> {
-    Users::check_config(&config.cluster).map_err(|error| Failure::usage_error(error.to_string()))?;
+    let declared = Users::new(config.server.requirepass.as_ref()).declare(&config.cluster);
+    let of_users = declared.map_err(|error| Failure::usage_error(error.to_string()))?;
     let mut text = summary(config, file);
     text.extend(lines);
-    for warning in warnings {
+    for warning in warnings.iter().chain(&of_users) {
         text.extend(["warning: ", warning, "\n"]);
     }
     Ok(text)

@@ -1,5 +1,6 @@
 //! The users that a configuration declares.
 
+use std::fmt;
 use std::path::PathBuf;
 
 use super::Secret;
@@ -15,4 +16,17 @@ pub struct UserConfig {
     pub file: Option<PathBuf>,
     /// Their line in that file.
     pub line: usize,
+    /// What the operator should know about the way in which that line was read.
+    pub warning: Option<&'static str>,
+}
+
+impl fmt::Display for UserConfig {
+    /// Its name and its place, with which a message about it begins.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, line, .. } = self;
+        match &self.file {
+            Some(file) => write!(f, "{}: the user `{name}` on line {line}", file.display()),
+            None => write!(f, "the user `{name}` on the command line"),
+        }
+    }
 }

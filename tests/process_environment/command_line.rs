@@ -162,7 +162,7 @@ fn new_users_and_selectors_have_the_channels_of_acl_pubsub_default() {
 }
 
 #[test]
-fn an_aclfile_has_no_quotes_and_is_named_in_its_errors() {
+fn an_aclfile_keeps_the_quotes_of_passwords_and_is_named_in_its_errors() {
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
     write("redis.conf", "aclfile users.acl");
@@ -173,7 +173,7 @@ fn an_aclfile_has_no_quotes_and_is_named_in_its_errors() {
     }
     for (text, part) in [
         ("\nuser app on sesame", "users.acl: the user `app` on line 2: rule 2"),
-        ("\nrequirepass sesame", "users.acl:2: "),
+        ("\nrequirepas sesame", "users.acl:2: "),
         ("user app\nuser app", "users.acl:2: "),
     ] {
         write("users.acl", text);
@@ -182,6 +182,61 @@ fn an_aclfile_has_no_quotes_and_is_named_in_its_errors() {
             code == Some(2) && text.contains(part) && !text.contains("redis.conf") && !text.contains("sesame"),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn an_aclfile_in_the_style_of_a_redis_conf_protects_its_node_with_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+    write("redis.conf", "save ''\naclfile users.acl");
+    write("more.acl", "user 'default' on >sesame +ping");
+    for (text, password) in [
+        (r#"user "default" on >sesame +ping"#, "sesame"),
+        (r#"user def"\x61ult" on >"sesame" +ping"#, "sesame"),
+        ("user 'default' on >sesame's +ping", "sesame's"),
+        ("user 'default' on >sesame +ping\nuser app on >it's", "sesame"),
+        ("user default on '>sesame' '(+ping ~*)'", "sesame"),
+        ("user default on >'sesame' +ping\nuser app +'get'", "sesame"),
+        ("user default on >'sesame' +ping", "'sesame'"),
+        ("user 'default' on nopass +ping\nuser default on >sesame +ping", "sesame"),
+        ("user app\nrequirepass 'sesame'", "sesame"),
+        ("include more.acl", "sesame"),
+        ("aclfile more.acl", "sesame"),
+    ] {
+        write("users.acl", text);
+        for arguments in ["redis.conf", "--aclfile users.acl"] {
+            let (_node, mut client) = serve(directory.path(), arguments, "");
+            assert!(client.ask(&["PING"]).is_error("NOAUTH"), "{text}");
+            assert_eq!(client.ask(&["AUTH", password]), Reply::ok(), "{text}");
+            assert_eq!(client.ask(&["PING"]).text(), "PONG", "{text}");
+            wait_until("the warning", || {
+                fs::read_to_string(directory.path().join("log")).unwrap().contains("users.acl")
+            });
+        }
+        let (code, report) = run(directory.path(), "check redis.conf");
+        assert!(code == Some(0) && report.contains("warning: ") && !report.contains("sesame"), "{text}: {report}");
+    }
+    write("users.acl", "aclfile users.acl");
+    assert!(run(directory.path(), "check redis.conf").1.contains("remove the cycle"));
+
+    let (_node, mut client) = serve(directory.path(), "--aclfile /dev/stdin", "user default on >sesame");
+    assert!(client.ask(&["PING"]).is_error("NOAUTH"));
+}
+
+#[test]
+fn users_that_an_earlier_release_took_start_without_more_access() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_node, mut client) = serve(directory.path(), "--acl-pubsub-default allchannels --user app +publish &news", "");
+    let may_publish = |channel| client.ask(&["ACL", "DRYRUN", "app", "PUBLISH", channel, "1"]) == Reply::ok();
+    assert_eq!(["news", "other"].map(may_publish), [true, false]);
+
+    for (rules, exit_code, part) in [("on ~* &* +@all", 0, "cannot log in"), ("on +get", 2, "set `secret`")] {
+        let nodes = "[[nodes]]\nid = 'a'\naddr = 'a:1'\n[[nodes]]\nid = 'b'\naddr = 'b:1'";
+        let file = format!("{nodes}\n[[users]]\nname = 'default'\nrules = '{rules}'");
+        fs::write(directory.path().join("c.toml"), file).unwrap();
+        let (code, report) = run(directory.path(), "check c.toml");
+        assert!(code == Some(exit_code) && report.contains(part), "{report}");
     }
 }
 

@@ -4,6 +4,11 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use bytes::BytesMut;
+use tokio_util::codec::Decoder;
+
+use crate::codec::{DecodeLimits, RequestDecoder};
+
 /// The name that stands for standard input.
 pub(in crate::cli) const STANDARD_INPUT: &str = "-";
 /// The largest file. The example that comes with Redis has a hundred kilobytes, and an `aclfile` may have many users.
@@ -39,4 +44,19 @@ pub(super) fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
         let line = &std::mem::replace(&mut text, rest)[..length];
         Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii())
     })
+}
+
+/// The words of a line, which are quoted like those of an inline command.
+pub(in crate::cli) fn split(line: &[u8]) -> Result<Vec<String>, &'static str> {
+    match line.first() {
+        None | Some(b'#') => return Ok(Vec::new()),
+        Some(first) if first.is_ascii_alphabetic() => {}
+        Some(_) => return Err("this is no directive of redis.conf; name a cluster.toml with --config"),
+    }
+    let mut input = BytesMut::from([line, b"\r\n"].concat().as_slice());
+    let Ok(Some(requests)) = RequestDecoder::new(DecodeLimits::default()).decode(&mut input) else {
+        return Err("the quotes do not match, or the line is too long");
+    };
+    let words = requests.iter().flat_map(|request| request.args().map(<[u8]>::to_vec).collect::<Vec<_>>());
+    words.map(|word| String::from_utf8(word).map_err(|_| "write the line in UTF-8")).collect()
 }

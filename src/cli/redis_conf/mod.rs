@@ -12,18 +12,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use bytes::BytesMut;
-use tokio_util::codec::Decoder;
-
-use crate::codec::{DecodeLimits, RequestDecoder};
-use crate::config::{LoadedConfig, SaveRules, Secret, Setting, Source, UserConfig, decode};
+use crate::config::{LoadedConfig, SaveRules, Setting, Source, decode};
 
 use super::setting_flags::TLS_PORT;
 use directives::Unread;
 use files::{lines, read_file};
 
 pub(super) use directives::is_directive;
-pub(super) use files::{STANDARD_INPUT, locate};
+pub(super) use files::{STANDARD_INPUT, locate, split};
 pub(super) use users::read_acl_file;
 
 /// How deeply files may include each other.
@@ -113,12 +109,16 @@ impl RedisConf {
         let Some((name, values)) = words.split_first() else { return Ok(()) };
         let error = |why: &str| format!("{place}: {why}");
         match (name.to_ascii_lowercase().as_str(), values) {
-            ("include", _) if depth == INCLUDE_DEPTH_MAX => {
-                Err(error("files include each other too deeply; remove the cycle"))
+            // 0.2.0 took every directive there, and one of them may be the password.
+            ("aclfile", [other]) if users::has_other_directives(Path::new(other))? => {
+                self.warnings.push(format!(
+                    "the `aclfile` {other} has more than `user` lines, so it is read as a redis.conf; name it with `include`"
+                ));
+                self.include(Path::new(other), place, depth)
             }
             ("include", [other]) if !other.is_empty() => {
                 let other = locate(Path::new(other), self.config.server.dir.as_deref());
-                self.read(&read_file(&other)?, &other, depth + 1)
+                self.include(&other, place, depth)
             }
             ("include", _) => Err(error("write the path of exactly one file")),
             (name, _) => match self.apply(name, values, place).map_err(|why| error(&format!("`{name}`: {why}")))? {
@@ -132,6 +132,13 @@ impl RedisConf {
                 }
             },
         }
+    }
+
+    fn include(&mut self, file: &Path, place: Place<'_>, depth: usize) -> Result<(), String> {
+        if depth == INCLUDE_DEPTH_MAX {
+            return Err(format!("{place}: files include each other too deeply; remove the cycle"));
+        }
+        self.read(&read_file(file)?, file, depth + 1)
     }
 
     /// Notes a directive at `place` that is not read, or refuses it.
@@ -176,15 +183,11 @@ impl RedisConf {
             }
             "aclfile" => self.acl_files.extend(Some(value?).filter(|path| !path.is_empty()).map(PathBuf::from)),
             "user" => {
-                let (name, rules) = values.split_first().ok_or("write a name and rules")?;
-                if rules.iter().any(|rule| rule.starts_with('>') && rule.contains(char::is_whitespace)) {
-                    return Err("a password has a space in it; write `#` and its SHA-256 instead".to_owned());
-                }
-                let (file, line) = match place {
-                    Place::Line(file, number) => (Some(file.to_owned()), number),
-                    Place::CommandLine => (None, 0),
+                let declaration = users::Declaration::of(values)?;
+                let user = match place {
+                    Place::Line(file, number) => declaration.at(Some(file), number),
+                    Place::CommandLine => declaration.at(None, 0),
                 };
-                let user = UserConfig { name: name.clone(), rules: Secret::new(rules.join(" ")), file, line };
                 users::declare(user, &mut self.config.cluster.users)?;
             }
             "rename-command" => {
@@ -230,21 +233,6 @@ pub(super) fn unused_addresses(others: &[impl Borrow<str>]) -> Option<String> {
 enum Directive {
     Read,
     Unread,
-}
-
-/// The words of a line, which are quoted like those of an inline command.
-pub(super) fn split(line: &[u8]) -> Result<Vec<String>, &'static str> {
-    match line.first() {
-        None | Some(b'#') => return Ok(Vec::new()),
-        Some(first) if first.is_ascii_alphabetic() => {}
-        Some(_) => return Err("this is no directive of redis.conf; name a cluster.toml with --config"),
-    }
-    let mut input = BytesMut::from([line, b"\r\n"].concat().as_slice());
-    let Ok(Some(requests)) = RequestDecoder::new(DecodeLimits::default()).decode(&mut input) else {
-        return Err("the quotes do not match, or the line is too long");
-    };
-    let words = requests.iter().flat_map(|request| request.args().map(<[u8]>::to_vec).collect::<Vec<_>>());
-    words.map(|word| String::from_utf8(word).map_err(|_| "write the line in UTF-8")).collect()
 }
 
 fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {

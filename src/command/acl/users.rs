@@ -18,7 +18,7 @@ use super::shortcuts::Shortcuts;
 use super::user::{Passwords, User};
 use super::{DEFAULT_USER, file};
 use crate::command::errors::CommandError;
-use crate::config::{AclPubsubDefault, ClusterConfig, Secret, UserConfig};
+use crate::config::{AclPubsubDefault, ClusterConfig, Secret};
 use crate::fsync::SmallFiles;
 use crate::peer::UserDirectory;
 use crate::task;
@@ -97,7 +97,46 @@ impl Users {
     /// # Errors
     /// A rule is wrong, or could be bypassed.
     pub fn check_config(cluster: &ClusterConfig) -> Result<(), UsersError> {
-        Self::new(None).load(cluster, None, false)
+        Self::new(None).declare(cluster).map(drop)
+    }
+
+    /// Whether a configuration may have a user with this name and these rules.
+    pub(crate) fn can_declare(name: &str, rules: &str) -> bool {
+        parse(name, rules, AclPubsubDefault::ResetChannels).is_ok()
+    }
+
+    /// Adds the users of the configuration, and returns the warnings about them.
+    pub(crate) fn declare(&self, cluster: &ClusterConfig) -> Result<Vec<String>, UsersError> {
+        self.set_pubsub_default(cluster.acl_pubsub_default);
+        let mut warnings = Vec::new();
+        let mut restricts_default = !cluster.users.is_empty();
+        for config in &cluster.users {
+            let read = |channels| parse(&config.name, config.rules.reveal(), channels);
+            warnings.extend(config.warning.map(|warning| format!("{config}: {warning}")));
+            let user = read(cluster.acl_pubsub_default).or_else(|_| {
+                warnings.push(format!(
+                    "{config}: it gets only the channels that it names; write `resetchannels` before them"
+                ));
+                read(AclPubsubDefault::ResetChannels)
+            });
+            let mut user = user.map_err(|why| UsersError(format!("{config}: {why}")))?;
+            let mut state = self.state.lock();
+            // Only `nopass` opens a declared user. A missing `requirepass` does not.
+            if user.uses_requirepass && state.requirepass.accepts_any {
+                user.uses_requirepass = false;
+                // No rule of such a file restricts the user, and 0.2.0 started with it. Nodes dial back.
+                restricts_default = !(user.lacks_password() && user.permissions.root.is_unlimited());
+            }
+            if user.lacks_password() {
+                warnings.push(format!("{config}: it has neither a password nor `nopass`, so it cannot log in"));
+            }
+            self.put(&mut state, config.name.as_bytes(), Some(user));
+        }
+        if restricts_default && self.can_be_bypassed(cluster) {
+            let mistake = "the user `default` is restricted, but only their addresses would tell nodes from clients; set `secret` in [cluster]";
+            return Err(UsersError(mistake.to_owned()));
+        }
+        Ok(warnings)
     }
 
     /// Adds the users of the configuration, and the changes that are kept in `directory`. A node with peers then holds
@@ -111,24 +150,8 @@ impl Users {
         directory: Option<Arc<dyn SmallFiles>>,
         has_peers: bool,
     ) -> Result<(), UsersError> {
-        self.set_pubsub_default(cluster.acl_pubsub_default);
-        for config @ UserConfig { name, file, line, .. } in &cluster.users {
-            let mut user =
-                parse(config, RuleSource::Operator(cluster.acl_pubsub_default)).map_err(|why| match file {
-                    Some(file) => UsersError(format!("{}: the user `{name}` on line {line}: {why}", file.display())),
-                    None => UsersError(format!("the user `{name}` on the command line: {why}")),
-                })?;
-            let mut state = self.state.lock();
-            // Only `nopass` opens a declared user. A missing `requirepass` does not.
-            user.uses_requirepass &= !state.requirepass.accepts_any;
-            if user.lacks_password() {
-                tracing::warn!(user = %name, "the configuration gives this user neither a password nor `nopass`, so it cannot log in");
-            }
-            self.put(&mut state, name.as_bytes(), Some(user));
-        }
-        if !cluster.users.is_empty() && self.can_be_bypassed(cluster) {
-            let mistake = "the user `default` is restricted, but only their addresses would tell nodes from clients; set `secret` in [cluster]";
-            return Err(UsersError(mistake.to_owned()));
+        for warning in self.declare(cluster)? {
+            tracing::warn!("{warning}");
         }
         if let Some(directory) = directory {
             let unusable = |why: String| {
@@ -362,11 +385,12 @@ impl fmt::Debug for Users {
     }
 }
 
-fn parse(UserConfig { name, rules, .. }: &UserConfig, source: RuleSource) -> Result<User, String> {
+fn parse(name: &str, rules: &str, channels: AclPubsubDefault) -> Result<User, String> {
     if !is_word(name.as_bytes()) {
         return Err("a name cannot contain spaces".to_owned());
     }
-    let words = rules.reveal().split_ascii_whitespace().map(str::as_bytes);
+    let source = RuleSource::Operator(channels);
+    let words = rules.split_ascii_whitespace().map(str::as_bytes);
     let mut user = User::blank(name.as_bytes(), source);
     for (rule, number) in join_selectors(words).map_err(|_| "a parenthesis is not closed")?.iter().zip(1..) {
         user.apply(rule, source).map_err(|error| format!("rule {number} is wrong: {error}"))?;

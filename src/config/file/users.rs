@@ -23,7 +23,13 @@ impl Document<'_> {
                 return Err(self.error_at(header, format!("another user is named `{name}` too; write it once instead")));
             }
             let line = self.line_number(rules.span().start);
-            users.push(UserConfig { name, rules: Secret::new(rules.into_inner()), file: Some(self.file.into()), line });
+            users.push(UserConfig {
+                name,
+                rules: Secret::new(rules.into_inner()),
+                file: Some(self.file.into()),
+                line,
+                warning: None,
+            });
         }
         Ok(users)
     }
