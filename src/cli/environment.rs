@@ -16,7 +16,8 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches};
 use super::Cli;
 use super::redis_flags::CommandLine;
 use super::spelling::{distance, is_near};
-use crate::config::Setting;
+use super::strict_names::has_strict_variable;
+use crate::config::{LoadedConfig, Setting, Source};
 
 /// The variables that may contain the address of a service, `ringkv` or `ringkv-sentinel`, instead of a port.
 const PORTS: [&str; 2] = ["RINGKV_PORT", "RINGKV_SENTINEL_PORT"];
@@ -77,6 +78,23 @@ fn parse_own(words: &[OsString]) -> Result<Cli, clap::Error> {
     }
 }
 
+/// What a node and `ringkv check` say of the variables that they ignore.
+pub(super) fn warnings(cli: &Cli) -> Vec<String> {
+    if !needs_serve_arguments(cli) && !matches!(cli.command, Some(super::Command::Check { .. })) {
+        return Vec::new();
+    }
+    stray_variables().map(|(name, why)| format!("{name} is ignored: {why}")).collect()
+}
+
+/// The variables with invalid values that do not stop a start, each with its mistake.
+fn stray_variables() -> impl Iterator<Item = (&'static str, String)> {
+    Setting::all().filter(|setting| setting.is_of_node() && !has_strict_variable(setting)).filter_map(|setting| {
+        let value = env::var_os(&setting.variable).filter(|value| !value.is_empty())?;
+        let why = setting.set(&mut LoadedConfig::default(), value.as_encoded_bytes(), Source::Flag).err()?;
+        Some((setting.variable.as_str(), why))
+    })
+}
+
 /// The error for a variable that is none of ringkv's, but nearly one of the [`GUARDS`] that is not set.
 fn misspelt_guard() -> Option<clap::Error> {
     let command = Cli::command();
@@ -107,15 +125,17 @@ fn parse_by(command: Command, words: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches(&command.try_get_matches_from(words)?)
 }
 
-/// `command`, changed to ignore variables that are empty or that describe a service.
+/// `command`, changed to ignore variables that are empty or stray, or that describe a service.
 fn ignore_foreign_variables(command: Command) -> Command {
+    let stray: Vec<OsString> = stray_variables().map(|(name, _)| name.into()).collect();
     let ignore_foreign = |arg: Arg| {
         let name = arg.get_env().map(ToOwned::to_owned);
         let value = name.as_ref().and_then(env::var_os);
+        let is_stray = name.as_ref().is_some_and(|name| stray.contains(name));
         let says_nothing = |value: OsString| {
             value.is_empty() || name.is_some_and(|name| PORTS.iter().any(|&port| name == port) && is_url(&value))
         };
-        if value.is_some_and(says_nothing) { without_variable(arg) } else { arg }
+        if is_stray || value.is_some_and(says_nothing) { without_variable(arg) } else { arg }
     };
     command.mut_args(ignore_foreign).mut_subcommands(|subcommand| subcommand.mut_args(ignore_foreign))
 }

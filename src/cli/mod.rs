@@ -26,6 +26,7 @@ mod setting_flags;
 mod simulate;
 mod spelling;
 mod status;
+mod strict_names;
 mod tls_arguments;
 mod transfer;
 
@@ -57,7 +58,10 @@ const DEFAULT_FILE: &str = "cluster.toml";
 /// `ringkv status` tells the state of the cluster.
 pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> ExitCode {
     let outcome = match environment::parse(&std::env::args_os().collect::<Vec<_>>()) {
-        Ok(cli) => execute(cli, serve),
+        Ok(cli) => {
+            warn(environment::warnings(&cli));
+            execute(cli, serve)
+        }
         Err(error) => {
             // Help and version are "errors" that belong on standard output.
             let exit_code = if error.use_stderr() { ExitCode::from(USAGE_ERROR) } else { ExitCode::SUCCESS };
@@ -66,6 +70,12 @@ pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Ex
         }
     };
     outcome.map_or_else(Failure::report, ExitCode::from)
+}
+
+fn warn(warnings: Vec<String>) {
+    if !warnings.is_empty() {
+        write_final(move || warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}")));
+    }
 }
 
 fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Result<u8, Failure> {
@@ -77,7 +87,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
             let files: Vec<&Path> =
                 cli.redis_conf.as_deref().into_iter().chain(cli.standard_input.as_deref().map(Path::new)).collect();
             let (options, warnings) = cli.serve.resolve(&files, config)?;
-            write_final(move || warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}")));
+            warn(warnings);
             serve(options)?;
         }
         Some(_) if cli.redis_conf.is_some() => {

@@ -241,6 +241,26 @@ fn users_that_an_earlier_release_took_start_without_more_access() {
 }
 
 #[test]
+fn a_wrong_value_that_an_earlier_release_ignored_is_only_warned_of() {
+    let directory = tempfile::tempdir().unwrap();
+    for (text, flags, exit_code, part) in [
+        ("client-query-buffer-limit 512kb", "", 0, "line 1: `client-query-buffer-limit` is ignored"),
+        ("acl-pubsub-default all channels", "", 0, "`acl-pubsub-default` is ignored"),
+        ("worker-threads many", "", 0, "`worker-threads` is ignored"),
+        ("lua-time-limit +9999999", "", 0, "is lowered"),
+        ("", "--maxmemory-clients 200% ", 0, "`maxmemory-clients` is ignored"),
+        ("", "--max-value-bytes +2048 ", 0, "<= 2048"),
+        ("", "--hint-bytes-max many ", 2, "`hint-bytes-max`: "),
+        ("io-threads many", "", 2, "`io-threads`: "),
+        ("sentinel-requirepass open sesame", "", 2, "exactly one value"),
+    ] {
+        fs::write(directory.path().join("redis.conf"), text).unwrap();
+        let (code, report) = run(directory.path(), &format!("{flags}check redis.conf"));
+        assert!(code == Some(exit_code) && report.contains(part), "{text}{flags}: {report}");
+    }
+}
+
+#[test]
 fn relative_files_are_looked_for_in_the_working_directory_and_then_in_dir() {
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();

@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 use std::process::{Command, Output};
 
+use super::command_line::setting;
 use crate::harness::{Cluster, Layout, NodeProcess, Reply, TIMEOUT, poll, ringkv_command};
 
 /// What Kubernetes sets in every container beside a service that is called `ringkv`, and `docker --link`.
@@ -57,6 +58,20 @@ fn foreign_and_empty_variables_are_ignored() {
         poll("a node that serves", TIMEOUT, || node.try_info());
         assert_eq!(node.client().ask(&["SET", "a", "b"]), Reply::ok());
         poll("a line of the log, since an empty level is none", TIMEOUT, || node.log().find(" INFO "));
+    }
+}
+
+#[test]
+fn variables_with_which_an_earlier_release_started_stop_no_start() {
+    let stray = ["RINGKV_TIMEOUT", "RINGKV_QUORUM_ERRORS", "RINGKV_CLUSTER_ENABLED", "RINGKV_MOVE_RATE"];
+    let cluster = Cluster::configure(Layout { server: "timeout = 700".to_owned(), ..Layout::of(1) });
+    let mut command = ringkv_command(None);
+    command.envs(stray.map(|name| (name, "5s"))).env("RINGKV_MAX_VALUE_BYTES", "+2048");
+    let node = NodeProcess::spawn_with(command, &cluster.config, "node-1", cluster.ports[0]);
+    poll("a node that serves", TIMEOUT, || node.try_info());
+    assert_eq!(["timeout", "proto-max-bulk-len"].map(|name| setting(&mut node.client(), name)), ["700", "2048"]);
+    for name in stray {
+        poll(name, TIMEOUT, || node.log().find(&format!("warning: {name} is ignored: ")));
     }
 }
 

@@ -42,13 +42,18 @@ pub(super) enum Unread {
 /// Whether Redis, Valkey or ringkv has a directive with this name, which is in lower case.
 pub(in crate::cli) fn is_directive(name: &str) -> bool {
     Setting::of_directive(name).is_some()
-        || KNOWN.lines().any(|known| known == name)
+        || is_listed(name)
         || MODULE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether `name` is a directive even if no setting has it.
+pub(super) fn is_listed(name: &str) -> bool {
+    KNOWN.lines().any(|known| known == name)
 }
 
 /// Judges the directive `name`, in lower case. No text repeats one of its `values`, which may be passwords.
 pub(super) fn judge(name: &str, values: &[String]) -> Unread {
-    if KNOWN.lines().any(|known| known == name) {
+    if is_listed(name) {
         let warning = consequence(name, values).map(|consequence| format!("`{name}` is ignored: {consequence}"));
         return warning.map_or(Unread::Harmless, Unread::Warned);
     }

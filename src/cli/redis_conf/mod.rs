@@ -15,6 +15,7 @@ use std::str::FromStr;
 use crate::config::{LoadedConfig, SaveRules, Setting, Source, decode};
 
 use super::setting_flags::TLS_PORT;
+use super::strict_names::is_strict_directive;
 use directives::Unread;
 use files::{lines, read_file};
 
@@ -123,12 +124,12 @@ impl RedisConf {
             ("include", _) => Err(error("write the path of exactly one file")),
             (name, _) => match self.apply(name, values, place).map_err(|why| error(&format!("`{name}`: {why}")))? {
                 Directive::Read => Ok(()),
-                Directive::Unread => {
+                Directive::Unread(verdict) => {
                     let shown = match place {
                         Place::Line(_, number) if depth == 0 => format!("line {number}"),
                         Place::Line(..) | Place::CommandLine => place.to_string(),
                     };
-                    self.pass_over(name, values, &shown).map_err(|why| error(&why))
+                    self.pass_over(name, verdict, &shown).map_err(|why| error(&why))
                 }
             },
         }
@@ -142,8 +143,8 @@ impl RedisConf {
     }
 
     /// Notes a directive at `place` that is not read, or refuses it.
-    fn pass_over(&mut self, name: &str, values: &[String], place: &str) -> Result<(), String> {
-        match directives::judge(name, values) {
+    fn pass_over(&mut self, name: &str, verdict: Unread, place: &str) -> Result<(), String> {
+        match verdict {
             Unread::Harmless => drop(self.ignored.insert(name.escape_debug().to_string())),
             Unread::Warned(_) if self.warnings.len() >= WARNINGS_MAX => {
                 return Err(format!("more than {WARNINGS_MAX} lines would be ignored; is this a redis.conf?"));
@@ -196,8 +197,17 @@ impl RedisConf {
                     "`rename-command` is ignored, so {command} stays available; forbid it with a `user` line"
                 ));
             }
-            _ if let Some(setting) = Setting::of_directive(name) => self.set(setting, name, values)?,
-            _ => return Ok(Directive::Unread),
+            _ if let Some(setting) = Setting::of_directive(name) => {
+                // No release has ignored a flag that it did not know.
+                let is_own_flag = matches!(place, Place::CommandLine) && !directives::is_listed(name);
+                match self.set(setting, name, values) {
+                    Err(why) if !is_own_flag && !is_strict_directive(setting, name) => {
+                        return Ok(Directive::Unread(Unread::Warned(format!("`{name}` is ignored: {why}"))));
+                    }
+                    result => result?,
+                }
+            }
+            _ => return Ok(Directive::Unread(directives::judge(name, values))),
         }
         Ok(Directive::Read)
     }
@@ -232,7 +242,7 @@ pub(super) fn unused_addresses(others: &[impl Borrow<str>]) -> Option<String> {
 /// Whether ringkv has a use for a directive.
 enum Directive {
     Read,
-    Unread,
+    Unread(Unread),
 }
 
 fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {

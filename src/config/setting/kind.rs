@@ -130,7 +130,7 @@ impl Kind {
     /// most such settings are generous rather than needed.
     pub(crate) fn clamped(self, name: &str, value: &str, warnings: &mut Vec<String>) -> Option<String> {
         let Self::Number(Number { min, max, is_clamped: true, .. }) = self else { return None };
-        if parse_bytes(value).is_some_and(|number| number > max.cast_unsigned()) {
+        if parse_bytes(without_plus(value)).is_some_and(|number| number > max.cast_unsigned()) {
             warnings.push(format!("`{name}` is lowered to {max}, the most that ringkv supports"));
             return Some(max.to_string());
         }
@@ -215,6 +215,7 @@ impl Number {
     }
 
     fn parse(self, text: &str, source: Source) -> Result<i64, String> {
+        let text = if source == Source::Command { text } else { without_plus(text) };
         let is_bounded = self.max < i64::MAX;
         let not_whole = |error| format!("{error}; write a whole number");
         let number: i128 = match (self.units, parse_bytes(text), source) {
@@ -265,6 +266,10 @@ impl From<Text> for Kind {
     fn from(text: Text) -> Self {
         Self::Text(text)
     }
+}
+
+fn without_plus(number: &str) -> &str {
+    number.strip_prefix('+').filter(|rest| rest.starts_with(|sign: char| sign.is_ascii_digit())).unwrap_or(number)
 }
 
 fn memory(text: &str, source: Source) -> Result<u64, String> {
