@@ -52,6 +52,7 @@ fn a_source_whose_certificate_has_another_name_or_none_is_trusted_on_request() {
     }
     // Before OpenSSL 3.2, these have version 1 of X.509.
     openssl(directory, &format!("{sign} -out plain.crt"));
+    openssl(directory, &format!("{sign} -set_serial 0x{} -out long.crt", "7b".repeat(32)));
     openssl(directory, &format!("{sign} -days 0 -out expired.crt"));
 
     let files = format!("--tls-cert-file {at}/named.crt --tls-key-file {at}/redis.key --tls-ca-cert-file {at}/ca.crt");
@@ -68,7 +69,7 @@ fn a_source_whose_certificate_has_another_name_or_none_is_trusted_on_request() {
     import("named", &format!("{trusted} --from-sni other.test")).expect(1, "add --from-sni");
     import("named", &format!("{trusted} --from-sni cache.test")).expect(0, "Imported 1 key");
     import("named", "--from-any-name").expect(2, "--from-cacert");
-    for (name, protocol) in [("nameless", "TLSv1.3"), ("plain", "TLSv1.3"), ("plain", "TLSv1.2")] {
+    for (name, protocol) in [("nameless", "TLSv1.3"), ("plain", "TLSv1.3"), ("long", "TLSv1.3"), ("plain", "TLSv1.2")] {
         serve(name);
         ask(redis.port, &format!("CONFIG SET tls-protocols {protocol}"));
         import("named", &trusted).expect(1, "add --from-any-name");

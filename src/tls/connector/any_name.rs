@@ -17,10 +17,10 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme, crypto,
 };
-use x509_cert::der::asn1::AnyRef;
-use x509_cert::der::{Any, Decode, Encode, Tag};
+use x509_cert::der::asn1::{AnyRef, BitStringRef};
+use x509_cert::der::{Any, Decode, Encode, Tag, Tagged};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
-use x509_cert::{Certificate, Version};
+use x509_cert::time::Time;
 
 use crate::tls::files::{self, TlsError};
 use crate::tls::provider;
@@ -165,23 +165,57 @@ struct Version1 {
 }
 
 impl Version1 {
-    /// `None` for anything else, which is left to rustls.
+    /// `None` for anything else, which is left to rustls: later versions have more fields.
+    ///
+    /// The serial number and the names are not decoded. OpenSSL writes and accepts some that RFC 5280 forbids, and an issuer
+    /// has to be compared byte for byte.
     fn parse(bytes: &[u8]) -> Option<Self> {
-        let certificate = Certificate::from_der(bytes).ok()?;
-        let fields = certificate.tbs_certificate();
-        let is_version_1 = fields.version() == Version::V1 && fields.extensions().is_none();
-        if !is_version_1 || fields.signature() != certificate.signature_algorithm() {
+        let [signed, repeated_algorithm, signature] = fields(AnyRef::from_der(bytes).ok()?)?;
+        let [serial_number, algorithm, issuer, period, _subject, key_info] = fields(signed)?;
+        let [not_before, not_after] = fields(period)?;
+        if serial_number.tag() != Tag::Integer || algorithm != repeated_algorithm {
             return None;
         }
         Some(Self {
-            // The bytes as they came: encoding `fields` would normalise their times.
-            signed: Vec::<AnyRef<'_>>::from_der(bytes).ok()?.first()?.to_der().ok()?,
-            algorithm: Any::encode_from(fields.signature()).ok()?,
-            issuer: Any::encode_from(fields.issuer()).ok()?,
-            not_before: fields.validity().not_before.to_unix_duration().as_secs(),
-            not_after: fields.validity().not_after.to_unix_duration().as_secs(),
-            key_info: fields.subject_public_key_info().to_der().ok()?,
-            signature: certificate.signature().as_bytes()?.to_vec(),
+            signed: signed.to_der().ok()?,
+            algorithm: algorithm.into(),
+            issuer: issuer.into(),
+            not_before: unix_seconds(not_before)?,
+            not_after: unix_seconds(not_after)?,
+            key_info: key_info.to_der().ok()?,
+            signature: signature.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?.to_vec(),
         })
+    }
+}
+
+/// The fields of a sequence that has exactly so many.
+fn fields<const COUNT: usize>(sequence: AnyRef<'_>) -> Option<[AnyRef<'_>; COUNT]> {
+    sequence.decode_as::<Vec<AnyRef<'_>>>().ok()?.try_into().ok()
+}
+
+/// A time before 1970, which the library refuses, is 0.
+fn unix_seconds(time: AnyRef<'_>) -> Option<u64> {
+    match (time.tag(), time.value()) {
+        (Tag::UtcTime, [b'5' | b'6', ..]) => Some(0),
+        (Tag::GeneralizedTime, text) if text < b"1970".as_slice() => Some(0),
+        _ => Some(Time::from_der(&time.to_der().ok()?).ok()?.to_unix_duration().as_secs()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_in_both_forms_and_before_1970() {
+        for (tag, text, expected) in [
+            (Tag::UtcTime, "700101000001Z", Some(1)),
+            (Tag::UtcTime, "691231230000Z", Some(0)),
+            (Tag::UtcTime, "24022912345xZ", None),
+            (Tag::GeneralizedTime, "19000101000000Z", Some(0)),
+            (Tag::GeneralizedTime, "21000301000000Z", Some(4_107_542_400)),
+        ] {
+            assert_eq!(unix_seconds(AnyRef::new(tag, text.as_bytes()).unwrap()), expected, "{text}");
+        }
     }
 }
