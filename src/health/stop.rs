@@ -9,6 +9,10 @@ use super::Survey;
 use super::node_report::{NodeReport, NodeState};
 use super::ring::{count_slots, ring};
 
+/// With the name of a node, the channel whose subscriber says that this node is about to stop. That can end the wait of the
+/// other nodes, so it takes the permission for SHUTDOWN.
+pub(crate) const STOPPING_CHANNEL_PREFIX: &str = "__ringkv__:stopping:";
+
 /// Whether the other nodes that still run are all `stopping`, so that the whole cluster is being stopped.
 pub(crate) fn do_all_stop(own: &NodeReport, stopping: &BTreeSet<String>) -> bool {
     let mut running = own.peers.iter().filter(|(_, peer)| peer.state != NodeState::Down).peekable();

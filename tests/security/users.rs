@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{edit_config, failed_start, layout};
-use crate::harness::{Cluster, Layout, RawClient, Reply, TIMEOUT, poll, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, TIMEOUT, poll, ringkv_command, wait_until};
 
 fn ask(client: &mut RawClient, request: &str) -> Reply {
     client.ask(&request.split(' ').collect::<Vec<_>>())
@@ -183,4 +183,56 @@ fn a_blocked_client_that_has_lost_its_permission_leaves_the_element_to_the_next(
         assert!(matches!(next.reply(), Reply::Array(_) | Reply::Bulk(_)), "{request}");
     }
     assert_eq!(cluster.node(1).info("acl_access_denied_key").unwrap(), "3");
+}
+
+#[test]
+fn a_request_needs_the_permission_of_each_command_whose_effect_it_has() {
+    let cluster = Cluster::start(&Layout::of(2));
+    let mut admin = connect(&cluster, 0);
+    // From now on a member may do more than a client without a login.
+    ok(&mut admin, "ACL SETUSER default -flushall");
+    let join = format!("CLUSTER JOIN new 127.0.0.1:{}", cluster.ports[1]);
+    for (missing, request) in [
+        ("config|set", "CLUSTER SET loglevel nothing"),
+        ("config|set", "CLUSTER SET RESET appendonly"),
+        ("config|set", "CLUSTER SET read_quorum 2 timeout 900 ANYWAY"),
+        ("acl|setuser", "CLUSTER SET secret known"),
+        ("acl|setuser", &join),
+        ("cluster|leave", &format!("{join} REPLACE node-2")),
+        ("cluster|leave", "CLUSTER RECOVER node-2"),
+        ("shutdown", "CLUSTER LEAVE node-2"),
+    ] {
+        ok(&mut admin, &format!("ACL SETUSER app reset on >sesame ~* &* +@all -{missing}"));
+        let refusal = format!("NOPERM this user has no permissions to run the '{missing}' command");
+        assert_eq!(ask(&mut log_in(&cluster, 0, "app"), request), Reply::Error(refusal), "{request}");
+    }
+    assert!(ask(&mut admin, "INFO settings").text().contains("cluster_settings:\r\n"));
+    ok(&mut admin, "ACL SETUSER app reset on >sesame +cluster|set");
+    ok(&mut log_in(&cluster, 0, "app"), "CLUSTER SET move_rate 1mb");
+    ok(&mut admin, "ACL SETUSER app (+config|set)");
+    ok(&mut log_in(&cluster, 0, "app"), "CLUSTER SET timeout 900");
+}
+
+#[test]
+fn only_a_user_who_may_stop_a_node_can_say_that_it_stops() {
+    const CHANNEL: &str = "__ringkv__:stopping:node-2";
+    let cluster = Cluster::start(&layout(2));
+    let mut admin = connect(&cluster, 0);
+    ok(&mut admin, "ACL SETUSER app on >sesame &* +@pubsub +info");
+    let mut app = log_in(&cluster, 1, "app");
+    assert!(app.ask(&["SUBSCRIBE", "news", CHANNEL]).is_error("NOPERM"));
+    assert!(matches!(app.ask(&["PSUBSCRIBE", CHANNEL]), Reply::Array(_)));
+    assert_eq!(ask(&mut admin, "PUBSUB CHANNELS"), Reply::Array(Vec::new()));
+
+    let port = cluster.ports[0];
+    let hook =
+        format!("status --wait stoppable 60 --timeout 20000 --user app --password sesame --addr 127.0.0.1:{port}");
+    let output = ringkv_command(None).args(hook.split(' ')).output().unwrap();
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("+shutdown"), "{output:?}");
+
+    ok(&mut admin, "ACL SETUSER app +shutdown");
+    assert!(matches!(app.ask(&["SUBSCRIBE", CHANNEL]), Reply::Array(_)));
+    assert_eq!(ask(&mut admin, "PUBSUB CHANNELS"), Reply::Array(vec![Reply::bulk(CHANNEL)]));
+    ok(&mut admin, "ACL SETUSER app -shutdown");
+    assert!(app.is_closed());
 }

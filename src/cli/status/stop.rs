@@ -18,6 +18,7 @@ use crate::health::stop::{awaited_before_stop, do_all_stop};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the other hooks get to see that all nodes stop, before this one ends.
 const NOTICE_TIME: Duration = Duration::from_secs(2);
+const PERMISSIONS: &str = "the user needs +subscribe +pubsub|channels +shutdown &__ringkv__:stopping:*";
 
 /// How long to wait.
 #[derive(Clone, Copy)]
@@ -34,6 +35,7 @@ pub(in crate::cli) struct StopTimes {
 pub(in crate::cli) async fn wait_stoppable(address: &str, access: &Access, times: StopTimes) -> Result<u8, Failure> {
     let (deadline, mut shown) = (Instant::now() + times.limit, String::new());
     let mut stopping = StoppingNodes::default();
+    let mut warned = String::new();
     let mut draining_since = None;
     loop {
         let found = survey(&[address.to_owned()], access, times.timeout).await;
@@ -49,7 +51,12 @@ pub(in crate::cli) async fn wait_stoppable(address: &str, access: &Access, times
             pause(deadline, times.limit, &shown).await?;
             continue;
         };
-        let refreshed = stopping.refresh(&own.id, address, access).await;
+        if let Err(error) = stopping.refresh(&own.id, address, access).await {
+            report(
+                format!("warning: nodes that stop together may not see each other ({error}); {PERMISSIONS}"),
+                &mut warned,
+            );
+        }
         if do_all_stop(own, &stopping.waiting) {
             sleep(times.drain.max(NOTICE_TIME)).await;
             return show_once(("stoppable: all nodes that still run are being stopped\n".to_owned(), 0));
@@ -62,9 +69,8 @@ pub(in crate::cli) async fn wait_stoppable(address: &str, access: &Access, times
             sleep(POLL_INTERVAL).await;
             continue;
         }
-        let note = refreshed.err().map(|error| format!(" (and cannot tell whether others stop too: {error})"));
         let reason = format!("{} is needed for a quorum; waits for {}", own.id, awaited.join(", "));
-        report(reason + &note.unwrap_or_default(), &mut shown);
+        report(reason, &mut shown);
         pause(deadline, times.limit, &shown).await?;
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use crate::cli::connection::{Access, Connection, Reply, Request, send_request};
+use crate::health::stop::STOPPING_CHANNEL_PREFIX;
 
-const CHANNEL_PREFIX: &str = "__ringkv__:stopping:";
 /// How long a node may still run after its hook has ended.
 const STOP_TIME: Duration = Duration::from_secs(10);
 /// How long the list may take. The node waits for peers that hang.
@@ -29,17 +29,19 @@ pub(super) struct StoppingNodes {
 impl StoppingNodes {
     /// Says that the node `id` at `address` is about to stop, and asks which others are.
     pub(super) async fn refresh(&mut self, id: &str, address: &str, access: &Access) -> io::Result<()> {
-        if !std::mem::take(&mut self.waiting).contains(id) {
-            self.subscription = Some(subscribe(id, address, access)?);
-        }
-        let request = Request::new(&[b"PUBSUB", b"CHANNELS", format!("{CHANNEL_PREFIX}*").as_bytes()]);
+        // A hook that the others cannot see still has to wait for them.
+        let announced = match std::mem::take(&mut self.waiting).contains(id) {
+            true => Ok(()),
+            false => subscribe(id, address, access).map(|connection| self.subscription = Some(connection)),
+        };
+        let request = Request::new(&[b"PUBSUB", b"CHANNELS", format!("{STOPPING_CHANNEL_PREFIX}*").as_bytes()]);
         let channels = match timeout(LIST_TIMEOUT, send_request(address, access, request)).await?? {
             Reply::Array(channels) => channels,
             other => return other.check(),
         };
         self.waiting = channels.iter().filter_map(node_of).collect();
         self.last_seen.extend(self.waiting.iter().map(|id| (id.clone(), Instant::now())));
-        Ok(())
+        announced
     }
 
     /// The nodes whose hooks are running or have just ended.
@@ -52,12 +54,12 @@ impl StoppingNodes {
 fn subscribe(id: &str, address: &str, access: &Access) -> io::Result<Connection> {
     let mut connection = Connection::open(address, access.tls.as_ref())?;
     let login = connection.log_in(access)?;
-    let request = Request::new(&[b"SUBSCRIBE", format!("{CHANNEL_PREFIX}{id}").as_bytes()]);
+    let request = Request::new(&[b"SUBSCRIBE", format!("{STOPPING_CHANNEL_PREFIX}{id}").as_bytes()]);
     connection.first_call(login, &request)?.check()?;
     Ok(connection)
 }
 
 fn node_of(channel: &Reply) -> Option<String> {
     let Reply::Bulk(name) = channel else { return None };
-    Some(str::from_utf8(name).ok()?.strip_prefix(CHANNEL_PREFIX)?.to_owned())
+    Some(str::from_utf8(name).ok()?.strip_prefix(STOPPING_CHANNEL_PREFIX)?.to_owned())
 }

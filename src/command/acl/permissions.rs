@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::command::catalog::spec::CommandSpec;
+use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::errors::CommandError;
 
 use super::rule::{RuleError, RuleSource, SEPARATOR};
@@ -83,6 +83,10 @@ impl Permissions {
             denial = denial.max(other);
         }
         Err(denial)
+    }
+
+    pub(super) fn allows_command(&self, id: CommandId) -> bool {
+        std::iter::once(&self.root).chain(&self.others).any(|selector| selector.commands.allows(id, None))
     }
 
     pub(super) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {

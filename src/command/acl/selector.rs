@@ -3,6 +3,7 @@
 use crate::command::catalog::spec::{Access, CommandId, CommandSpec, Flags, KeySearch};
 use crate::config::AclPubsubDefault;
 use crate::glob::{self, Case};
+use crate::health::stop::STOPPING_CHANNEL_PREFIX;
 
 use super::command_rules::CommandRules;
 use super::permissions::Denial;
@@ -169,6 +170,10 @@ impl Selector {
 
     /// A pattern of PSUBSCRIBE has to be one of the allowed patterns, letter for letter.
     pub(super) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        let announces_stop = !is_pattern && name.starts_with(STOPPING_CHANNEL_PREFIX.as_bytes());
+        if announces_stop && !self.commands.allows(CommandId::Shutdown, None) {
+            return false;
+        }
         self.all_channels
             || self.channels.iter().any(|allowed| if is_pattern { allowed.text == name } else { allowed.matches(name) })
     }

@@ -97,6 +97,21 @@ pub(in crate::command) fn check(context: &mut Context<'_>, spec: &CommandSpec) -
     permissions.check(spec, &args, name_of).map_err(|denial| deny(context, spec, &args, denial))
 }
 
+/// Fails unless the connection's user may use the command `id`, whose effect its request has.
+pub(in crate::command) fn require(context: &mut Context<'_>, id: CommandId) -> Result<(), CommandError> {
+    if allows(context, id) {
+        return Ok(());
+    }
+    let spec = table::everything().find(|spec| spec.id == id).expect("every command is in the table");
+    Err(deny(context, spec, &[], Denial::Command))
+}
+
+/// Whether the connection may use the command `id`, which has neither keys nor channels.
+pub(in crate::command) fn allows(context: &Context<'_>, id: CommandId) -> bool {
+    context.state.peer.is_some()
+        || context.state.login.limits().is_none_or(|permissions| permissions.allows_command(id))
+}
+
 /// Fails unless the user of `client` may still make a request that has waited, during which its session takes over no changes.
 pub(in crate::command) fn check_again(
     server: &Server,

@@ -1,5 +1,7 @@
 //! CLUSTER JOIN, LEAVE, SET, RECOVER, CANCEL and PROGRESS: changes of the members and the settings. Each replies as soon as the
 //! members have agreed to carry the change out.
+//!
+//! A request that has the effect of another command needs the permission for that command, too.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,6 +11,8 @@ use subtle::ConstantTimeEq;
 
 use super::cluster_settings;
 use crate::codec::reply;
+use crate::command::acl;
+use crate::command::catalog::spec::CommandId;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::config::{Assignment, SECRET_BYTES_MAX, check_announced, check_name};
@@ -43,6 +47,13 @@ pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         .chain([&member.address])
         .try_for_each(|address| check_announced(address))
         .map_err(invalid)?;
+    // No secret keeps this client from acting as the new member, which is bound by no user's rules.
+    if acl::needs_dialback(context.server) {
+        acl::require(context, CommandId::AclSetUser)?;
+    }
+    if member.replaces.is_some() {
+        require_removal(context)?;
+    }
     let (config, settings) = (&context.server.replica.config, &context.server.settings);
     if !is_configured && !config.users.is_empty() {
         return Err(invalid("this cluster has users; start the new node with --config and their file"));
@@ -81,6 +92,7 @@ pub(crate) fn leave(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             _ => names.push(word),
         }
     }
+    require_removal(context)?;
     request(context, ChangeRequest::Leave(names), options)
 }
 
@@ -100,6 +112,13 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             Some(assignment) => assignments.push(assignment),
             None => agreed.push(Setting::parse(name, value).map_err(invalid)?),
         }
+    }
+    if !assignments.is_empty() {
+        acl::require(context, CommandId::ConfigSet)?;
+    }
+    // Whoever knows the secret is bound by no user's rules.
+    if agreed.iter().any(|setting| matches!(setting, Setting::Secret(_))) {
+        acl::require(context, CommandId::AclSetUser)?;
     }
     let options = ChangeOptions { is_forced, drain_seconds: None };
     if assignments.is_empty() {
@@ -122,6 +141,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(crate) fn recover(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let mut names = words(context)?;
     if names.len() == 1 || names.pop_if(|last| last.eq_ignore_ascii_case("DRYRUN")).is_none() {
+        require_removal(context)?;
         return request(context, ChangeRequest::Recover(names), ChangeOptions::default());
     }
     let coordinator = &context.server.coordinator;
@@ -152,6 +172,12 @@ pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         );
         out
     }))
+}
+
+/// Fails unless the user may remove a member, which also ends its process.
+fn require_removal(context: &mut Context<'_>) -> Result<(), CommandError> {
+    acl::require(context, CommandId::ClusterLeave)?;
+    acl::require(context, CommandId::Shutdown)
 }
 
 /// The arguments of the subcommand. Errors repeat them, so they must be short and printable.
