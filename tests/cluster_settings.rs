@@ -117,6 +117,51 @@ fn a_log_that_was_switched_on_for_the_cluster_keeps_writes_over_restarts() {
 }
 
 #[test]
+fn a_value_that_costs_any_node_most_keys_or_clients_needs_a_flag() {
+    let cluster = Cluster::start(&Layout { replication_factor: 1, write_quorum: 1, ..Layout::of(2) });
+    let refusal = |port, settings: &str| {
+        let text = run(port, &format!("set tcp_keepalive=77 {settings}")).unwrap_err();
+        assert!(text.contains("--anyway"), "{text}");
+        assert_eq!([0, 1].map(|node| value(cluster.node(node), "tcp-keepalive")), ["300", "300"]);
+        text
+    };
+    let port = cluster.ports[0];
+    assert!(refusal(port, "maxmemory=4").contains("a unit such as gb"));
+    let mut clients: Vec<_> = (0..12).map(|_| cluster.node(1).client()).collect();
+    for (number, client) in clients.iter_mut().enumerate() {
+        assert_eq!(client.ask(&["SELECT", "5"]), Reply::ok());
+        assert_eq!(client.ask(&["SET", &format!("{{one node}}{number}"), &"x".repeat(100_000)]), Reply::ok());
+    }
+    for &port in &cluster.ports {
+        assert!(refusal(port, "maxmemory=200kb maxmemory_policy=allkeys-lru").contains("leave 204800 bytes"));
+        assert!(refusal(port, "databases=5").contains("12 of 12 keys"));
+        assert!(refusal(port, "max_clients=4").contains("at node-2, max_clients"));
+    }
+    assert!(refusal(port, "maxmemory_clients=4").contains("maxmemory_clients"));
+    assert!(
+        clients[0].ask(&["CLUSTER", "SET", "client_output_buffer_limit", "normal 4 0 0"]).is_error("ERR at node-2")
+    );
+
+    run(port, "set maxmemory=1mb databases=6 max_clients=50").unwrap();
+    run(port, "set maxmemory=200kb --anyway").unwrap();
+    run(port, "set maxmemory=300kb").unwrap();
+    assert!(refusal(port, "maxmemory_policy=allkeys-lru").contains("leave 307200 bytes"));
+    assert_eq!(clients[0].ask(&["CONFIG", "SET", "maxmemory", "4"]), Reply::ok());
+    wait_until("the warning", || cluster.node(1).log().contains("costs most keys or clients"));
+    assert_eq!(clients[0].ask(&["DBSIZE"]), Reply::Integer(12));
+}
+
+#[test]
+fn a_reset_to_a_value_that_costs_most_keys_needs_a_flag() {
+    let cluster = Cluster::start(&Layout { server: "maxmemory = '100kb'".to_owned(), ..Layout::of(1) });
+    run(cluster.ports[0], "set maxmemory=1gb").unwrap();
+    assert_eq!(cluster.node(0).client().ask(&["SET", "key", &"x".repeat(500_000)]), Reply::ok());
+    assert!(run(cluster.ports[0], "set --reset maxmemory").unwrap_err().contains("--anyway"));
+    run(cluster.ports[0], "set --reset maxmemory --anyway").unwrap();
+    assert_eq!(value(cluster.node(0), "maxmemory"), "102400");
+}
+
+#[test]
 fn the_log_level_changes_at_once() {
     let (_data, cluster) = start(1);
     for pair in ["loglevel=warning", "timeout=7777", "--reset loglevel", "timeout=8888"] {

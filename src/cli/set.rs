@@ -33,7 +33,7 @@ pub struct SetArguments {
     /// A file with the new password of the user `default`
     #[arg(long, value_name = "FILE", value_parser = secret_file)]
     requirepass_file: Option<Secret>,
-    /// Even if that takes a node above its maxmemory
+    /// Even if that takes a node above its maxmemory, or costs it most of its keys or clients
     #[arg(long)]
     anyway: bool,
     #[command(flatten)]

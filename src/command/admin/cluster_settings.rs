@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::live_settings;
 use super::settings_change::{MemoryChange, SettingsChange};
 use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable};
+use super::settings_trial::Trial;
 use crate::codec::reply;
 use crate::command::context::Flow;
 use crate::command::errors::CommandError;
@@ -56,8 +57,16 @@ pub(super) fn set(
     })
 }
 
-/// RSETTINGS: merges the table of a peer.
+/// RSETTINGS: merges the table of a peer, or replies to its [`Trial`] with this node's loss, or with OK.
 pub(in crate::command) fn serve_peer(server: &Server, json: &[u8]) -> Result<Flow, CommandError> {
+    if let Ok(trial) = serde_json::from_slice::<Trial>(json) {
+        let mut out = Vec::new();
+        match trial.loss(server) {
+            Some(loss) => reply::bulk(&mut out, loss.as_bytes()),
+            None => reply::ok(&mut out),
+        }
+        return Ok(Flow::task(std::future::ready(out)));
+    }
     let table = Arc::clone(&server.runtime_config.of_cluster);
     table.merge(json).map_err(|why| CommandError::text(format!("ERR {why}")))?;
     Ok(Flow::task(async move {

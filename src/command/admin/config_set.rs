@@ -10,8 +10,8 @@ use crate::command::notifications;
 use crate::command::server::Server;
 use crate::config::{Effect, Setting};
 
-use super::config_get;
 use super::settings_change::{SettingsChange, obstacle};
+use super::{config_get, live_settings, settings_loss};
 
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it for the whole cluster with CLUSTER SET or `ringkv set`";
@@ -26,10 +26,15 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let mut change = SettingsChange::begin(server);
     let effects = parse(server, pairs, &mut change)?;
     let classes = change.has(Effect::Events).then_some(change.settings().server.notify_keyspace_events);
+    let loss = settings_loss::of(server, &live_settings::current(server), change.settings());
     let change_memory = change.apply().map_err(|why| {
         let position = effects.iter().position(|&effect| effect == Some(Effect::Tls)).expect("only TLS can fail");
         CommandError::setting_refused(pairs[position][0], why)
     })?;
+    // Redis takes such a value, and its CONFIG SET has no option that could confirm one.
+    if let Some(loss) = loss {
+        tracing::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
+    }
     let events_sent = classes.map(|classes| notifications::set_classes(context, classes));
     if events_sent.is_none() && change_memory.is_none() {
         return Ok(context.ok());

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use subtle::ConstantTimeEq;
 
 use super::cluster_settings;
+use super::settings_trial::Trial;
 use crate::codec::reply;
 use crate::command::acl;
 use crate::command::catalog::spec::CommandId;
@@ -97,7 +98,8 @@ pub(crate) fn leave(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 }
 
 /// `CLUSTER SET setting value [setting value ...] [ANYWAY]`, where a pair may be `RESET setting`. If the members
-/// refuse a setting on which they have to agree, the other settings stay as they are, too.
+/// refuse a setting on which they have to agree, the other settings stay as they are, too. ANYWAY allows values that cost
+/// a node most of its keys or clients.
 pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words = words(context)?;
     let (pairs, is_forced) = match words.as_chunks() {
@@ -124,17 +126,19 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     if assignments.is_empty() {
         return request(context, ChangeRequest::Set(agreed), options);
     }
+    let trial = (!is_forced).then(|| Trial::of(&assignments).run(context.server));
     let assigning = cluster_settings::set(context.server, assignments).map_err(invalid)?;
-    if agreed.is_empty() {
-        return Ok(Flow::task(assigning));
-    }
-    let agreement = propose(context, ChangeRequest::Set(agreed), options)?;
-    Ok(Flow::task(async move {
-        match agreement.await {
-            Ok(_) => assigning.await,
-            Err(error) => reply::encoded_error(&error),
+    let agreement = (!agreed.is_empty()).then(|| propose(context, ChangeRequest::Set(agreed), options)).transpose()?;
+    let steps = async move {
+        if let Some(trial) = trial {
+            trial.await?;
         }
-    }))
+        if let Some(agreement) = agreement {
+            agreement.await?;
+        }
+        Ok::<_, String>(assigning.await)
+    };
+    Ok(Flow::task(async move { steps.await.unwrap_or_else(|error| reply::encoded_error(&error)) }))
 }
 
 /// `CLUSTER RECOVER name [name ...] [DRYRUN]`. A dry run replies with what would be lost, and changes nothing.

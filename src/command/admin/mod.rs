@@ -14,6 +14,8 @@ pub(super) mod report_exchange;
 pub(super) mod runtime_config;
 pub(super) mod sentinel;
 mod settings_change;
+mod settings_loss;
 pub(super) mod settings_table;
+mod settings_trial;
 pub(super) mod slowlog;
 pub(super) mod specs;

@@ -107,7 +107,7 @@ impl Memory {
     }
 
     /// How much of a `maxmemory` the process itself counts for.
-    pub(super) fn process_share(limit: usize) -> usize {
+    pub(crate) fn process_share(limit: usize) -> usize {
         limit.saturating_sub(KEYS_ONLY_BYTES).min(PROCESS_BYTES)
     }
 
