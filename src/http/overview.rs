@@ -16,6 +16,7 @@ use crate::command::Server;
 use crate::command::catalog::table;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, NodeState};
+use crate::health::settings::VALUE_PREFIX;
 use crate::health::verdict::{Assessment, Row, assess};
 use crate::node::membership::Proposer;
 use crate::peer::{PeerMessage, PeerReply, ServerRequest};
@@ -52,9 +53,9 @@ const CACHE_TIME: Duration = Duration::from_secs(1);
 /// How many slow commands are shown.
 const SLOW_COMMANDS: usize = 10;
 
-/// The last overview, and when it was made.
+/// The last overview, and when it was made: for users who may not read the settings, and for those who may.
 #[derive(Default)]
-pub(super) struct Cache(Mutex<Option<(Instant, Value)>>);
+pub(super) struct Cache([Mutex<Option<(Instant, Value)>>; 2]);
 
 /// The overview for the user of `client`, who needs INFO, and SLOWLOG GET to see slow commands.
 pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Value, HttpError> {
@@ -65,12 +66,13 @@ pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Va
         Err(error) => return Err(error),
     };
     drop(client);
-    let mut cache = service.overview.0.lock().await;
+    let shows_settings = own_info.lines().any(|line| line.starts_with(VALUE_PREFIX));
+    let mut cache = service.overview.0[usize::from(shows_settings)].lock().await;
     let mut overview = match &*cache {
         Some((made_at, overview)) if made_at.elapsed() < CACHE_TIME => overview.clone(),
         _ => {
             let server = Arc::clone(&service.server);
-            let (infos, change) = tokio::join!(ask_peers(&server, &own_info), describe_change(&server));
+            let (infos, change) = tokio::join!(ask_peers(&server, &own_info, shows_settings), describe_change(&server));
             // The verdict visits every slot for every node, which clients should not wait for.
             let overview = task::spawn_blocking(move || describe(&server, &infos)).await;
             let mut overview = overview.map_err(HttpError::internal)??;
@@ -89,7 +91,8 @@ async fn describe_change(server: &Server) -> Option<String> {
 }
 
 /// The INFO of each node in the order of their numbers, or why there is none.
-async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String>> {
+async fn ask_peers(server: &Server, own_info: &str, shows_settings: bool) -> Vec<Result<String, String>> {
+    let is_shown = |line: &&str| shows_settings || !line.starts_with(VALUE_PREFIX);
     let replica = &server.replica;
     let message = PeerMessage::from(ServerRequest::Info(SECTIONS.map(str::as_bytes).into()));
     let ask = |node| (node != replica.number).then(|| server.coordinator.peers.exchange(node, message.clone()));
@@ -99,7 +102,9 @@ async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String
         infos.push(match exchange {
             None => Ok(own_info.to_owned()),
             Some(exchange) => match exchange.await.replies.into_iter().next() {
-                Some(PeerReply::Text(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+                Some(PeerReply::Text(text)) => {
+                    Ok(String::from_utf8_lossy(&text).split_inclusive('\n').filter(is_shown).collect())
+                }
                 Some(PeerReply::Refused(reason)) => Err(reason),
                 _ => Err("it does not answer".to_owned()),
             },

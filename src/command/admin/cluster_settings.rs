@@ -130,12 +130,12 @@ pub(crate) async fn replicate_settings(server: Arc<Server>) {
 }
 
 /// The fields of `INFO settings`, which `health/settings.rs` reads.
-pub(super) fn info_fields(server: &Server) -> Vec<(String, String)> {
+pub(super) fn info_fields(server: &Server, with_values: bool) -> Vec<(String, String)> {
     let config = live_settings::current(server);
     let applied = server.runtime_config.of_cluster.applied.borrow();
     let of_cluster = applied.entries.iter().filter(|(_, entry)| entry.value.is_some());
     let of_cluster: Vec<&str> = of_cluster.map(|(key, _)| key.as_str()).collect();
-    let compared = Setting::all().filter(|setting| !setting.is_of_machine && !setting.names.is_empty());
+    let compared = Setting::all().filter(|setting| with_values && !setting.is_of_machine && !setting.names.is_empty());
     let mut fields = vec![(OF_CLUSTER_FIELD.to_owned(), of_cluster.join(" "))];
     fields.extend(compared.map(|setting| (format!("{VALUE_PREFIX}{}", setting.key), setting.show(&config))));
     fields.extend(applied.refusals.iter().map(|(key, why)| (format!("{REFUSAL_PREFIX}{key}"), why.clone())));

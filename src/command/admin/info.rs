@@ -27,6 +27,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
+use crate::command::acl;
+use crate::command::catalog::spec::CommandId;
 use crate::command::client::connection::{REDIS_VERSION, redis_mode};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
@@ -51,7 +53,7 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 /// INFO: all sections, or those named.
 pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let sections = Section::select(context.request.args().skip(1));
-    let mut report = Report::new(context.server, context.now);
+    let mut report = Report::new(context.server, context.now, acl::allows(context, CommandId::ConfigGet));
     for section in sections {
         report.add(section);
     }
@@ -77,6 +79,8 @@ pub(crate) fn reset_expired_keys(context: &Context<'_>) {
 struct Report<'a> {
     server: &'a Server,
     now: UnixMs,
+    /// Whether the user may read the values of the settings.
+    shows_settings: bool,
     /// Computed at most once per reply, because it visits every slot.
     counts: OnceCell<StoreCounts>,
     /// The names of the fields so far.
@@ -85,8 +89,8 @@ struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    fn new(server: &'a Server, now: UnixMs) -> Self {
-        Self { server, now, counts: OnceCell::new(), field_names: HashSet::new(), text: String::new() }
+    fn new(server: &'a Server, now: UnixMs, shows_settings: bool) -> Self {
+        Self { server, now, shows_settings, counts: OnceCell::new(), field_names: HashSet::new(), text: String::new() }
     }
 
     fn add(&mut self, section: Section) {
@@ -108,7 +112,7 @@ impl<'a> Report<'a> {
             Section::Ring => self.add_ring(),
             Section::Convergence => self.add_convergence(),
             Section::Settings => {
-                for (name, value) in super::cluster_settings::info_fields(self.server) {
+                for (name, value) in super::cluster_settings::info_fields(self.server, self.shows_settings) {
                     self.field(name, value);
                 }
             }
