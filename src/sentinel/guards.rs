@@ -3,7 +3,7 @@
 //! Clients send a Sentinel no password unless they are told to. So the password of the data port does not apply here, but
 //! it ends protected mode here, too: such a node is meant for other machines.
 
-use crate::command::Server;
+use crate::command::{RuntimeConfig, Server};
 
 const PROTECTED_MODE: &str = "DENIED Redis is running in protected mode because protected mode is enabled and no password \
     is set. In this mode connections are only accepted from the loopback interface. To serve other machines, give this node \
@@ -17,8 +17,20 @@ const FAILOVER_NEEDS_PASSWORD: &str =
 enum DataAccess {
     /// It is refused: protected mode.
     Closed,
+    /// It needs one to be served, or to get all permissions.
     Password,
     Open,
+}
+
+impl DataAccess {
+    fn of(runtime_config: &RuntimeConfig) -> Self {
+        match runtime_config.has_password() {
+            true => Self::Password,
+            false if runtime_config.is_protected() => Self::Closed,
+            false if runtime_config.users.verify(b"default", b"") == Some(true) => Self::Open,
+            false => Self::Password,
+        }
+    }
 }
 
 /// The settings that decide who is served.
@@ -40,13 +52,8 @@ pub(super) struct Origin {
 
 impl Guards {
     pub(super) fn of(Server { settings, runtime_config, port, .. }: &Server) -> Self {
-        let data = match runtime_config.has_password() {
-            true => DataAccess::Password,
-            false if runtime_config.is_protected() => DataAccess::Closed,
-            false => DataAccess::Open,
-        };
         Self {
-            data,
+            data: DataAccess::of(runtime_config),
             has_own_password: settings.sentinel_requirepass.is_some(),
             is_tls_only: settings.tls_port == Some(*port),
         }
@@ -75,6 +82,21 @@ impl Guards {
 mod tests {
     use super::DataAccess::{Closed, Open, Password};
     use super::*;
+    use crate::config::ClusterConfig;
+
+    #[test]
+    fn a_data_port_is_open_only_if_its_default_user_may_do_everything() {
+        for (rules, expected) in [("+@all", Open), ("+@all -@admin", Password)] {
+            let file = format!(
+                "[server]\nprotected_mode = false\n[[nodes]]\nid = 'a'\naddr = 'a:1'\n\
+                 [[users]]\nname = 'default'\nrules = 'on nopass ~* &* {rules}'"
+            );
+            let config = ClusterConfig::parse(&file, "cluster.toml").unwrap();
+            let runtime_config = RuntimeConfig::new(&config.server);
+            runtime_config.users.declare(&config.cluster).unwrap();
+            assert_eq!(DataAccess::of(&runtime_config), expected, "{rules}");
+        }
+    }
 
     #[test]
     fn a_client_of_another_machine_changes_nothing_that_it_could_not_change_on_the_data_port() {

@@ -224,6 +224,9 @@ impl<'a> Session<'a> {
         let login = if user == b"default" {
             let required = server.settings.sentinel_requirepass.as_ref();
             required.is_none_or(|required| required.matches(password)).then_some(Login::Unlimited)
+        } else if server.settings.sentinel_requirepass.is_some() && server.users().is_open(user) {
+            // Anybody can log in as a user with `nopass`.
+            None
         } else {
             server
                 .users()

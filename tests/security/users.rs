@@ -236,3 +236,11 @@ fn only_a_user_who_may_stop_a_node_can_say_that_it_stops() {
     ok(&mut admin, "ACL SETUSER app -shutdown");
     assert!(app.is_closed());
 }
+
+#[test]
+fn a_user_without_a_password_is_no_way_around_that_of_the_sentinel_port() {
+    let server = "sentinel_requirepass = 'sesame'".to_owned();
+    let cluster = Cluster::start(&Layout { sentinels: 1, server, ..Layout::of(1) });
+    ok(&mut connect(&cluster, 0), "ACL SETUSER probe on nopass +ping");
+    assert!(ask(&mut RawClient::connect(cluster.sentinel_ports[0]), "AUTH probe any").is_error("WRONGPASS"));
+}
