@@ -19,6 +19,7 @@ use super::monitor::Monitor;
 use super::session::Session;
 use crate::codec::{DecodeLimits, RequestDecoder, reply};
 use crate::config::SECRET_BYTES_MAX;
+use crate::session::ignore_disconnect;
 
 /// The longest request: a password, or all channels of Redis Sentinel, with ample room.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
@@ -92,7 +93,7 @@ async fn serve_requests(
                 return Ok(());
             }
         }
-        stream.write_all(&std::mem::take(&mut session.out)).await?;
-        stream.flush().await?;
+        stream.write_all(&std::mem::take(&mut session.out)).await.or_else(ignore_disconnect)?;
+        stream.flush().await.or_else(ignore_disconnect)?;
     }
 }

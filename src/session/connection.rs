@@ -18,6 +18,7 @@ use crate::command::{KillToken, RuntimeConfig};
 use crate::replica::Charge;
 
 use super::buffers::{self, READ_BYTES_MAX};
+use super::disconnect::ignore_disconnect;
 use super::pending_output::PendingOutput;
 use super::prefetch::disable_briefly;
 use super::read_ahead::{InputLimits, ReadAhead};
@@ -134,7 +135,7 @@ impl Connection {
         }
         buffers::release_input(buffer);
         self.check_input(limits)?;
-        read
+        read.map(|read| read.or_else(ignore_disconnect))
     }
 
     /// Reads ahead until the client has closed its side.

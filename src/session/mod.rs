@@ -7,6 +7,7 @@
 mod admission;
 mod buffers;
 mod connection;
+mod disconnect;
 mod in_memory;
 mod login;
 mod lookahead;
@@ -47,6 +48,7 @@ use read_ahead::InputLimits;
 use transport::Transport;
 
 pub use admission::{Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
+pub(crate) use disconnect::ignore_disconnect;
 pub use in_memory::{inject_request, serve_in_memory};
 pub use tls::{refuse_tls, serve_tls};
 pub(crate) use turns::note_idle;
@@ -323,6 +325,10 @@ impl Session {
             Statistics::add(&self.server.statistics.output_bytes, taken);
             if taken < out.len() {
                 sent = Box::pin(self.send(&out, taken, &large, killed)).await;
+                // A peer that has closed its link has given up its requests.
+                if self.state.peer.is_none() {
+                    sent = sent.or_else(ignore_disconnect);
+                }
             }
         }
         buffers::release_output(out);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::connection::Received;
+use super::disconnect::ignore_disconnect;
 use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
 use crate::codec::Protocol;
@@ -75,7 +76,7 @@ impl Session {
                 return Ok(Received::Killed);
             }
             Statistics::add(&self.server.statistics.output_bytes, output.len());
-            self.send_within_limits(&[&output], killed).await?;
+            self.send_within_limits(&[&output], killed).await.or_else(ignore_disconnect)?;
         }
     }
 

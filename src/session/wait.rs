@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
 use super::read_ahead::InputLimits;
@@ -150,18 +150,24 @@ impl Session {
         BatchEnd::Close
     }
 
-    /// Serves WAIT, which may take for ever: until it is done, or the client leaves or is killed.
+    /// Serves WAIT, which may take for ever: until it is done, or the client leaves or is killed. If the client has left, the
+    /// replicas still get the time to reply, since the requests behind a WAIT that need not block are carried out.
     pub(super) async fn wait(&mut self, request: WaitRequest, killed: &KillToken) -> BatchEnd {
         let began = Instant::now();
         let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
         let connection = Mutex::new(&mut self.connection);
+        let given_up = async {
+            until_left(&connection, limits, killed).await;
+            sleep(limits.server.replica.config.request_timeout()).await;
+        };
         tokio::select! {
             biased;
             () = command::wait(&self.server, request, &mut self.batch) => {
                 self.server.metrics.add_deferred(self.batch.timer.current().id, began.elapsed(), &[]);
                 BatchEnd::Continue
             }
-            () = until_left(&connection, limits, killed) => BatchEnd::Close,
+            () = killed.killed() => BatchEnd::Close,
+            () = given_up => BatchEnd::Close,
         }
     }
 }
@@ -172,7 +178,10 @@ async fn until_left(connection: &Mutex<&mut Connection>, limits: InputLimits<'_>
         biased;
         () = killed.killed() => {}
         closed = poll_fn(|context| connection.lock().poll_closed(context, limits)) => {
-            closed.unwrap_or_else(|error| log_loss(limits.client, &error));
+            if let Err(error) = closed {
+                log_loss(limits.client, &error);
+                killed.kill();
+            }
         }
     }
 }

@@ -68,6 +68,45 @@ fn a_client_that_has_closed_its_side_gets_all_replies() {
 }
 
 #[test]
+fn what_a_client_has_sent_is_carried_out_after_it_has_left() {
+    const PUSHES: u8 = 20;
+    for nodes in [1, 3] {
+        let cluster = Cluster::start(&Layout { request_timeout_ms: 5000, ..Layout::of(nodes) });
+        let mut other = cluster.node(0).client();
+        assert_eq!(other.ask(&["SET", "large", &"v".repeat(MEGABYTE)]), Reply::ok());
+        let between_pushes = [
+            "PUBLISH news x",
+            "DBSIZE",
+            "GET large",
+            "WATCH k\r\nMULTI\r\nINCR k\r\nEXEC",
+            "RPUSH jobs x\r\nBLPOP jobs 0",
+            "HELLO 3\r\nSUBSCRIBE news\r\nPUBLISH news x",
+            &format!("WAIT {} 0", nodes - 1),
+            &format!("PUBLISH news {}", "x".repeat(2000)),
+        ];
+        for (list, between) in between_pushes.iter().enumerate() {
+            // The client has left before the node reads its first byte.
+            cluster.node(0).signal(Signal::Stop);
+            cluster.node(0).client().send(format!("{between}\r\nRPUSH {list} x\r\n").repeat(PUSHES.into()));
+            cluster.node(0).signal(Signal::Continue);
+            wait_until(between, || other.ask(&["LLEN", &list.to_string()]) == Reply::Integer(PUSHES.into()));
+        }
+    }
+}
+
+#[test]
+fn the_requests_behind_a_command_that_blocks_end_with_their_client() {
+    let cluster = single();
+    for blocking in ["BLPOP empty 0", "WAIT 5 0"] {
+        let mut client = cluster.node(0).client();
+        client.send(format!("{blocking}\r\nSET behind x\r\n"));
+        client.end_sending();
+        assert!(client.is_closed(), "{blocking}");
+        assert_eq!(cluster.node(0).client().ask(&["EXISTS", "behind"]), Reply::Integer(0));
+    }
+}
+
+#[test]
 fn a_client_beyond_its_limit_is_closed_wherever_its_requests_wait() {
     let cluster = with_settings("client_query_buffer_limit = \"2mb\"");
     for (first, closed) in ["", "MULTI\r\n", "BLPOP list 0\r\n", "*1\r\n$100000000\r\n"].into_iter().zip(1..) {
