@@ -53,7 +53,7 @@ pub struct Server {
     pub query_buffers: QueryBuffers,
     /// The pause of the clients (CLIENT PAUSE).
     pub pause: Pause,
-    /// Cancelled by SHUTDOWN, which makes the owner of the node stop it.
+    /// Cancelled when the node begins to stop. SHUTDOWN cancels it to make the owner of the node stop it.
     pub shutdown: CancellationToken,
     /// Recently refused handshakes, for the log.
     pub rejected_peers: RejectedPeers,

@@ -45,6 +45,7 @@ pub(super) struct Opinion {
 pub(super) struct Knowledge {
     pub(super) me: NodeNumber,
     pub(super) is_candidate: bool,
+    pub(super) is_stopping: bool,
     /// Its choice so far.
     pub(super) choice: Option<Choice>,
     /// The opinions of the peers that it reaches.
@@ -55,9 +56,12 @@ pub(super) struct Knowledge {
 
 impl Knowledge {
     /// The node's opinion from now on. A node that is no candidate may be the one that is cut off, so it only follows.
+    /// But a master that stops chooses its successor, so that there is a master at every moment.
     pub(super) fn choose(&self) -> Opinion {
         let mut choice = self.latest_choice();
-        if self.is_candidate && !self.awaits_peer && !choice.is_some_and(|choice| self.is_confirmed(choice)) {
+        if self.is_stopping && self.is_me(choice) {
+            choice = self.fail_over().or(choice);
+        } else if self.is_candidate && !self.awaits_peer && !choice.is_some_and(|choice| self.is_confirmed(choice)) {
             choice = self.candidates().min().map(|master| Choice::after(choice, master));
         }
         let confirms = choice.is_some_and(|choice| self.sees_candidate(choice.master));
@@ -75,6 +79,15 @@ impl Knowledge {
     pub(super) fn is_confirmed(&self, choice: Choice) -> bool {
         self.sees_candidate(choice.master)
             || self.peers.iter().any(|(_, peer)| peer.confirms && peer.choice == Some(choice))
+    }
+
+    /// Whether a peer still names this node, although another one is chosen.
+    pub(super) fn is_handing_over(&self) -> bool {
+        !self.is_me(self.latest_choice()) && self.peers.iter().any(|(_, peer)| self.is_me(peer.choice))
+    }
+
+    fn is_me(&self, choice: Option<Choice>) -> bool {
+        choice.is_some_and(|choice| choice.master == self.me)
     }
 
     /// Of two choices with one epoch, that of the lower node wins.
@@ -103,7 +116,7 @@ mod tests {
         Some(Choice { epoch: epoch.parse().unwrap(), master: NodeNumber(master.parse().unwrap()) })
     }
 
-    /// Reads `NUMBER ready|unready CHOICE [confirms]` for this node and then for each peer, where `?` is one that is awaited.
+    /// Reads `NUMBER ready|unready|stopping CHOICE [confirms]` for this node and then for each peer, where `?` is one that is awaited.
     fn knowledge(text: &str) -> Knowledge {
         let opinion = |text: &str| {
             let words: Vec<&str> = text.split(' ').collect();
@@ -112,7 +125,8 @@ mod tests {
         };
         let mut nodes = text.split(", ").filter(|&node| node != "?").map(opinion);
         let (me, Opinion { is_candidate, choice, .. }) = nodes.next().unwrap();
-        Knowledge { me, is_candidate, choice, peers: nodes.collect(), awaits_peer: text.contains('?') }
+        let is_stopping = text.contains("stopping");
+        Knowledge { me, is_candidate, is_stopping, choice, peers: nodes.collect(), awaits_peer: text.contains('?') }
     }
 
     #[test]
@@ -125,6 +139,10 @@ mod tests {
             ("the master is dead", "2 ready 0@1, 1 ready 0@1", "1@2", true),
             ("it is catching up or leaving", "2 ready 0@1, 0 unready 0@1, 1 ready 0@1", "1@2", true),
             ("it leaves, and follows", "0 unready 0@1, 1 ready 1@2 confirms", "1@2", true),
+            ("it stops", "0 stopping 0@1, 1 unready 0@1, 2 ready 0@1 confirms", "2@2", true),
+            ("it stops as the last one", "0 stopping 0@1, 1 unready 0@1", "0@1", false),
+            ("another node stops", "1 stopping 0@1, 0 ready 0@1, 2 ready 0@1", "0@1", true),
+            ("it is chosen while it stops", "1 stopping 0@1, 0 unready 1@2, 2 ready 0@1", "2@3", true),
             ("only this node has lost it", "1 ready 0@1, 2 ready 0@1 confirms", "0@1", true),
             ("an older choice is confirmed", "1 ready 0@2, 2 ready 2@1 confirms", "1@3", true),
             ("this node is cut off", "1 unready 0@1", "0@1", false),
@@ -141,6 +159,13 @@ mod tests {
             assert_eq!(chosen, choice(expected), "{case}");
             assert_eq!(chosen.is_some_and(|chosen| knowledge.is_confirmed(chosen)), is_confirmed, "{case}");
         }
+    }
+
+    #[test]
+    fn a_handover_lasts_until_every_peer_has_followed() {
+        assert!(knowledge("0 stopping 1@2, 1 ready 1@2, 2 ready 0@1").is_handing_over());
+        assert!(!knowledge("0 stopping 1@2, 1 ready 1@2, 2 ready 1@2").is_handing_over());
+        assert!(!knowledge("0 stopping 0@1, 1 unready 0@1").is_handing_over(), "there is no successor");
     }
 
     #[test]
@@ -178,7 +203,15 @@ mod tests {
                     let reached = (0..).zip(opinions).filter(|&(peer, _)| is_linked(me, peer));
                     let peers: Vec<_> = reached.map(|(peer, opinion)| (NodeNumber(peer), opinion)).collect();
                     let (is_candidate, choice) = (peers.len() >= 2, opinions[usize::from(me)].choice);
-                    Knowledge { me: NodeNumber(me), is_candidate, choice, peers, awaits_peer: false }.choose()
+                    Knowledge {
+                        me: NodeNumber(me),
+                        is_candidate,
+                        is_stopping: false,
+                        choice,
+                        peers,
+                        awaits_peer: false,
+                    }
+                    .choose()
                 })
             };
             let before = Opinion { is_candidate: true, choice: choice(&format!("{first}@1")), confirms: true };

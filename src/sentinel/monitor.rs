@@ -117,6 +117,18 @@ impl Monitor {
         true
     }
 
+    /// Tells the peers that this node is stopping, and chooses another master if it was the master. Returns whether it did that.
+    pub(crate) fn resign(&self) -> bool {
+        self.update();
+        self.changed.notify_one();
+        self.is_handing_over()
+    }
+
+    /// Whether a peer still names this node, although another one is chosen.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.knowledge(&mut self.state.lock()).is_handing_over()
+    }
+
     /// Whether this node or a peer has a Sentinel port.
     fn is_needed(&self) -> bool {
         let state = self.state.lock();
@@ -156,9 +168,11 @@ impl Monitor {
         let replica = &self.server.replica;
         let linked: BTreeSet<_> = self.server.coordinator.linked_nodes().collect();
         peers.retain(&linked, |node| replica.topology.member(node).is_some());
+        let is_stopping = self.server.shutdown.is_cancelled();
         Knowledge {
             me: replica.number,
-            is_candidate: own.opinion.is_candidate,
+            is_candidate: own.opinion.is_candidate && !is_stopping,
+            is_stopping,
             choice: own.opinion.choice,
             peers: peers.current().map(|(node, report)| (node, report.opinion)).collect(),
             awaits_peer: linked.iter().any(|&node| !peers.has_heard(node)),

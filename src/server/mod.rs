@@ -32,6 +32,7 @@ use crate::node::{DiskThread, Node};
 use crate::peer::{LinkOptions, LocalNode, Release, RespCommunicator, check_members};
 use crate::replica::FastPaths;
 use crate::ring::NodeNumber;
+use crate::sentinel::Monitor;
 use crate::task;
 use crate::time::WallClock;
 use crate::tls::Tls;
@@ -84,7 +85,8 @@ pub struct RunningNode {
     /// The address that it listens on.
     pub address: SocketAddr,
     instance: Instance,
-    /// Closes all ports, and the connections to those of HTTP and Sentinel.
+    sentinel: Arc<Monitor>,
+    /// Closes the ports for data and HTTP, and the connections to the latter.
     stop_listeners: KillToken,
     /// It ends when nothing changes the store any more.
     disk_thread: Option<DiskThread>,
@@ -131,7 +133,8 @@ impl RunningNode {
         let sentinel_port = SentinelPort::open(&server).await?;
         log_startup(&server, address);
         instance.start();
-        let node = Self { server, address, instance, stop_listeners: KillToken::default(), disk_thread };
+        let sentinel = Arc::clone(&sentinel_port.monitor);
+        let node = Self { server, address, instance, sentinel, stop_listeners: KillToken::default(), disk_thread };
         node.start_tasks(seeds);
         node.serve_ports(listeners, sentinel_port, http_listener);
         // Testcontainers and other tools wait for these words of Redis, some of them with the star.
@@ -164,16 +167,19 @@ impl RunningNode {
         let stop = &self.stop_listeners;
         let clients = accept::run(Arc::clone(server), listeners, sessions.clone(), stop.clone(), stop_sessions.clone());
         sessions.spawn(task::boxed(clients));
-        sessions.spawn(task::boxed(sentinel_port.serve(stop.clone())));
+        // It tells the clients where to go while they are being closed.
+        sessions.spawn(task::boxed(sentinel_port.serve(stop_sessions.clone())));
         if let Some(listener) = http_listener {
             sessions.spawn(task::boxed(http::serve(Arc::clone(server), listener, sessions.clone(), stop.clone())));
         }
     }
 
-    /// Closes the ports, stops the [`Instance`] in order, and waits for the disk.
+    /// Hands over to another master, closes the ports, stops the [`Instance`] in order, and waits for the disk.
     ///
     /// Returns the error if its data could not be saved.
     pub async fn stop(self) -> Option<ServeError> {
+        self.server.shutdown.cancel();
+        stop::hand_over(&self.sentinel).await;
         self.stop_listeners.kill();
         self.instance.stop().await;
         let error = match self.disk_thread {

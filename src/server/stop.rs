@@ -6,6 +6,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use super::Instance;
+use crate::command::ClientInfo;
+use crate::sentinel::Monitor;
 
 /// How long a step may take that waits for running commands or tasks.
 const LONG_STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -14,6 +16,25 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a step checks whether it is done.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// How long a master still serves after all Sentinel ports have named another one. Clients do not acknowledge an event, or
+/// say that they are about to connect, so only time can tell that these have arrived.
+const HANDOVER_GRACE: Duration = Duration::from_millis(100);
+
+/// Has the Sentinel ports name another master, while this node still serves. The order matters: ioredis gives up for good if
+/// it hears of a switch while it is connecting again.
+pub(super) async fn hand_over(sentinel: &Monitor) {
+    if !sentinel.resign() {
+        return;
+    }
+    let followed = async {
+        while sentinel.is_handing_over() {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    wait_for("switches of the Sentinel ports", STEP_TIMEOUT, followed).await;
+    sleep(HANDOVER_GRACE).await;
+}
 
 impl Instance {
     /// Lets the running commands of its clients and the updates that peers have forwarded finish, sends their replies and the
@@ -31,10 +52,12 @@ impl Instance {
     }
 
     /// Ends the sessions of clients. Those of peers stay, since they bring the results of the updates that this node has forwarded.
+    ///
+    /// A client that only has to close its socket is not waited for: the slot maps of the peers list this node until their sessions end.
     async fn close_clients(&self) {
         loop {
             let mut clients = self.server.clients.all();
-            clients.retain(|client| client.info().peer.is_none());
+            clients.retain(|client| matches!(client.info(), ClientInfo { peer: None, is_closing: false, .. }));
             if clients.is_empty() {
                 return;
             }

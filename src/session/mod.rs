@@ -183,7 +183,7 @@ impl Session {
             let Received::Bytes(count) = received else { return Ok(None) };
             Statistics::add(&self.server.statistics.input_bytes, count);
             if self.serve_batches(killed).await? == BatchEnd::Close {
-                return self.connection.close().await.map(|()| None);
+                return self.close().await.map(|()| None);
             }
             self.connection.check_input(InputLimits {
                 server: &self.server,
@@ -203,11 +203,17 @@ impl Session {
         }
     }
 
+    /// Closes the connection after its last reply.
+    async fn close(&mut self) -> std::io::Result<()> {
+        self.client.update_info(|client_info| client_info.is_closing = true);
+        self.connection.close().await
+    }
+
     /// Refuses and closes a connection.
     async fn reject(&mut self, refusal: &[u8], killed: &KillToken) -> std::io::Result<()> {
         Statistics::add(&self.server.statistics.rejected_connections, 1);
         self.connection.send(&[refusal], None, None, killed).await?;
-        self.connection.close().await
+        self.close().await
     }
 
     /// The refusal for `request` if only peers are admitted, and the sender is none and does not introduce itself as

@@ -74,6 +74,33 @@ fn a_killed_master_is_replaced_and_does_not_return_to_its_place() {
 }
 
 #[test]
+fn a_master_that_stops_hands_over_before_it_closes_a_client() {
+    for signal in [Some(Signal::Terminate), Some(Signal::Interrupt), None] {
+        let (mut cluster, first, _) = start(&layout());
+        // After this, the master has heard of a node that could follow it.
+        wait_until("a failover", || ask(&mut sentinel(&cluster, first), "SENTINEL FAILOVER mymaster") == Reply::ok());
+        let old = agreed_master(&cluster, &[0, 1, 2], Some(first));
+        let mut subscriber = sentinel(&cluster, old);
+        ask(&mut subscriber, "SUBSCRIBE +switch-master");
+        let mut worker = cluster.node(old).client();
+        worker.send("BRPOP jobs 0\r\n");
+        wait_until("the worker waits", || cluster.node(old).info("blocked_clients").as_deref() == Some("1"));
+
+        let mut node = cluster.detach(old);
+        match signal {
+            Some(signal) => node.signal(signal),
+            None => node.client().send("SHUTDOWN\r\n"),
+        }
+        assert!(worker.is_closed());
+        for other in [(old + 1) % 3, (old + 2) % 3] {
+            assert!(master_at(&cluster, other).is_some_and(|master| master != old), "{}", node.log());
+        }
+        assert!(matches!(subscriber.reply(), Reply::Array(event) if event[1].text() == "+switch-master"));
+        assert_eq!(node.wait_for_exit(TIMEOUT).code(), Some(0));
+    }
+}
+
+#[test]
 fn a_hanging_master_is_replaced_and_follows_when_it_goes_on() {
     let (cluster, old, others) = start(&layout());
     cluster.node(old).signal(Signal::Stop);

@@ -33,6 +33,9 @@ pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
     let (node, replica) = (&server.node, &server.replica);
     let topology = &*replica.topology;
     let (Quorum { write: write_quorum, read: read_quorum, .. }, id) = (topology.quorum, topology.name(replica.number));
+    if server.shutdown.is_cancelled() {
+        return Some(format!("ERR {id} is stopping"));
+    }
     if let Some(member) = replica.awaited_upgrade() {
         return Some(format!("ERR {member} {UNSUPPORTED_RELEASE}"));
     }

@@ -43,6 +43,8 @@ pub struct ClientInfo {
     pub is_monitor: bool,
     /// Whether the client waits in a blocking command.
     pub is_blocked: bool,
+    /// Whether it has been sent its last reply, and only has to close its side.
+    pub is_closing: bool,
     /// Whether it has connected to the Unix socket.
     pub is_on_unix_socket: bool,
     /// Set by SELECT.
@@ -61,6 +63,7 @@ impl ClientInfo {
         flags.push_str(if self.peer.is_some() { "S" } else { "" });
         flags.push_str(if self.subscriptions.any() { "P" } else { "" });
         flags.push_str(if self.is_blocked { "b" } else { "" });
+        flags.push_str(if self.is_closing { "c" } else { "" });
         flags.push_str(if self.is_on_unix_socket { "U" } else { "" });
         flags.push_str(if self.no_evict { "e" } else { "" });
         flags.push_str(if self.no_touch { "T" } else { "" });

@@ -18,7 +18,7 @@ use crate::task;
 /// The Sentinel side of a node. One without the port has it too, since it may be the master.
 pub(in crate::server) struct SentinelPort {
     server: Arc<Server>,
-    monitor: Arc<Monitor>,
+    pub(in crate::server) monitor: Arc<Monitor>,
     listeners: Option<Listeners>,
 }
 
