@@ -3,6 +3,8 @@
 
 #[path = "server/abuse.rs"]
 mod abuse;
+#[path = "server/client_memory.rs"]
+mod client_memory;
 #[path = "server/pipelines.rs"]
 mod pipelines;
 #[path = "server/requests.rs"]

@@ -20,7 +20,6 @@ use super::admin::report_exchange::ReportExchange;
 use super::admin::runtime_config::RuntimeConfig;
 use super::capture::OpenCaptures;
 use super::client::pause::Pause;
-use super::client::query_buffers::QueryBuffers;
 use super::client::registry::Clients;
 use super::internal::rejected_peers::RejectedPeers;
 use super::metrics::{Metrics, Statistics};
@@ -49,8 +48,6 @@ pub struct Server {
     pub tls: Option<Arc<Tls>>,
     /// The connected clients.
     pub clients: Clients,
-    /// How much their requests take while they wait to be served.
-    pub query_buffers: QueryBuffers,
     /// The pause of the clients (CLIENT PAUSE).
     pub pause: Pause,
     /// Cancelled when the node begins to stop. SHUTDOWN cancels it to make the owner of the node stop it.
@@ -106,7 +103,7 @@ impl Server {
             coordinator,
             started_at: node.replica.machine_time(),
             run_id: run_id(&node.replica),
-            clients: Clients::new(node.replica.number),
+            clients: Clients::new(node.replica.number, node.replica.working_memory.clone()),
             node,
             node_config,
             port,
@@ -114,7 +111,6 @@ impl Server {
             settings,
             config_file,
             tls,
-            query_buffers: QueryBuffers::default(),
             pause: Pause::default(),
             barriers: Barriers::default(),
             captures: OpenCaptures::default(),

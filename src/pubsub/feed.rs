@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::message::EncodedMessage;
+use super::meter::Meter;
 use crate::codec::Protocol;
 use crate::config::OutputLimit;
 
@@ -49,10 +50,13 @@ struct FeedState {
     /// That count when each [`Hold`] began, by the number of the hold.
     holds: BTreeMap<u64, usize>,
     next_hold: u64,
-    /// The bytes in `queue`, and those that the session is sending.
-    unsent: usize,
+    /// The bytes in `queue`.
+    queued: usize,
+    /// The bytes that the session is sending.
+    sending: usize,
+    meter: Box<dyn Meter>,
     limit: OutputLimit,
-    /// Since when `unsent` has been above the soft limit.
+    /// Since when the unsent bytes have been above the soft limit.
     over_soft_limit_since: Option<Instant>,
     is_closed: bool,
 }
@@ -71,7 +75,7 @@ impl Drop for Hold {
 impl MessageFeed {
     /// The feed of a client that uses `protocol`.
     #[must_use]
-    pub fn new(client: u64, protocol: Protocol, limit: OutputLimit) -> Self {
+    pub fn new(client: u64, protocol: Protocol, limit: OutputLimit, meter: Box<dyn Meter>) -> Self {
         let state = FeedState {
             protocol,
             has_subscriptions: false,
@@ -79,7 +83,9 @@ impl MessageFeed {
             pushed: 0,
             holds: BTreeMap::new(),
             next_hold: 0,
-            unsent: 0,
+            queued: 0,
+            sending: 0,
+            meter,
             limit,
             over_soft_limit_since: None,
             is_closed: false,
@@ -114,17 +120,22 @@ impl MessageFeed {
 
     /// Queues a message. Returns false if the client gets nothing more.
     pub(super) fn push_message(&self, message: &mut EncodedMessage<'_>) -> bool {
-        self.push_with(|protocol| message.bytes(protocol))
+        self.push_shared(|protocol, meter| message.bytes(protocol, meter))
     }
 
     pub(super) fn push_with(&self, encoded: impl FnOnce(Protocol) -> Bytes) -> bool {
+        self.push_shared(|protocol, meter| meter.share(encoded(protocol)))
+    }
+
+    fn push_shared(&self, encoded: impl FnOnce(Protocol, &dyn Meter) -> Bytes) -> bool {
         let mut state = self.state.lock();
         if state.is_closed {
             return false;
         }
-        let encoded = encoded(state.protocol);
-        state.unsent += encoded.len();
+        let encoded = encoded(state.protocol, &*state.meter);
+        let queued = state.queued + encoded.len();
         state.queue.push_back(encoded);
+        state.set_queued(queued);
         state.pushed = state.pushed.wrapping_add(1);
         let is_open = state.check_limit();
         drop(state);
@@ -143,8 +154,9 @@ impl MessageFeed {
     pub(super) fn push_invalidation(&self, encoded: Bytes) {
         let state = &mut *self.state.lock();
         if !state.is_closed {
-            state.unsent += encoded.len();
-            state.queue.insert(state.ready(), encoded);
+            let queued = state.queued + encoded.len();
+            state.queue.insert(state.ready(), state.meter.share(encoded));
+            state.set_queued(queued);
             state.check_limit();
             self.changed.notify_one();
         }
@@ -195,14 +207,19 @@ impl MessageFeed {
 
     /// Counts `bytes` that the session begins to send. They count until [`Self::end_sending`].
     pub fn begin_sending(&self, bytes: usize) {
-        self.state.lock().unsent += bytes;
+        self.state.lock().sending += bytes;
     }
 
     /// The client has taken `bytes`.
     pub fn end_sending(&self, bytes: usize) {
         let mut state = self.state.lock();
-        state.unsent -= bytes;
+        state.sending -= bytes;
         state.check_limit();
+    }
+
+    /// Drops the messages of a client that is being closed, and takes no more.
+    pub(crate) fn close(&self) {
+        self.state.lock().close();
     }
 
     /// Waits until the client has to be closed, for a session that sends and does not get on.
@@ -219,6 +236,18 @@ impl MessageFeed {
 }
 
 impl FeedState {
+    /// Notes how many bytes the queue has after a change.
+    fn set_queued(&mut self, bytes: usize) {
+        self.queued = bytes;
+        self.meter.set_queued(self.queue.len(), bytes);
+    }
+
+    fn close(&mut self) {
+        self.is_closed = true;
+        self.queue = VecDeque::new();
+        self.set_queued(0);
+    }
+
     /// How many messages at the front of the queue are not held back.
     fn ready(&self) -> usize {
         let held = self.holds.values().next().map_or(0, |&before| self.pushed.wrapping_sub(before));
@@ -228,7 +257,7 @@ impl FeedState {
     fn take_ready(&mut self) -> Vec<Bytes> {
         let held = self.queue.split_off(self.ready());
         let taken: Vec<Bytes> = std::mem::replace(&mut self.queue, held).into();
-        self.unsent -= taken.iter().map(Bytes::len).sum::<usize>();
+        self.set_queued(self.queued - taken.iter().map(Bytes::len).sum::<usize>());
         taken
     }
 
@@ -239,7 +268,7 @@ impl FeedState {
         let is_small = |next: &Bytes| next.len() < LARGE_MESSAGE_BYTES;
         let output = match self.queue.front() {
             Some(next) if is_small(&first) && is_small(next) => {
-                let mut joined = Vec::with_capacity(self.unsent.min(OUTPUT_BYTES_MAX));
+                let mut joined = Vec::with_capacity(self.queued.min(OUTPUT_BYTES_MAX));
                 joined.extend_from_slice(&first);
                 while self.queue.len() > held
                     && let Some(next) =
@@ -247,21 +276,21 @@ impl FeedState {
                 {
                     joined.extend_from_slice(&next);
                 }
-                joined.into()
+                self.meter.share(joined.into())
             }
             _ => first,
         };
         if self.queue.is_empty() && self.queue.capacity() * size_of::<Bytes>() > OUTPUT_BYTES_MAX {
             self.queue = VecDeque::new();
         }
-        self.unsent -= output.len();
+        self.set_queued(self.queued - output.len());
         Some(output)
     }
 
     /// Closes the feed if its client has left too much unread. Returns whether it is open.
     fn check_limit(&mut self) -> bool {
         let OutputLimit { hard_bytes, soft_bytes, soft_seconds } = self.limit;
-        let reaches = |limit: u64| limit > 0 && self.unsent as u64 >= limit;
+        let reaches = |limit: u64| limit > 0 && (self.queued + self.sending) as u64 >= limit;
         let is_overdue = if reaches(soft_bytes) {
             let since = *self.over_soft_limit_since.get_or_insert_with(Instant::now);
             since.elapsed().as_secs() > soft_seconds
@@ -269,10 +298,8 @@ impl FeedState {
             self.over_soft_limit_since = None;
             false
         };
-        if (reaches(hard_bytes) || is_overdue) && !self.is_closed {
-            self.is_closed = true;
-            self.unsent -= self.queue.iter().map(Bytes::len).sum::<usize>();
-            self.queue = VecDeque::new();
+        if reaches(hard_bytes) || is_overdue {
+            self.close();
         }
         !self.is_closed
     }
@@ -290,11 +317,12 @@ impl Eq for MessageFeed {}
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pubsub::meter::Unmetered;
 
     const NO_LIMIT: OutputLimit = OutputLimit { hard_bytes: 0, soft_bytes: 0, soft_seconds: 0 };
 
     fn feed(limit: OutputLimit) -> MessageFeed {
-        MessageFeed::new(1, Protocol::Resp2, limit)
+        MessageFeed::new(1, Protocol::Resp2, limit, Box::new(Unmetered))
     }
 
     fn bytes(length: usize) -> Bytes {
@@ -313,7 +341,7 @@ mod tests {
         assert_eq!(feed.next_output(|| NO_LIMIT).await.unwrap(), "c");
         let (output, ()) = tokio::join!(feed.next_output(|| NO_LIMIT), async { feed.push(Bytes::from_static(b"d")) });
         assert_eq!(output.unwrap(), "d");
-        assert_eq!(feed.state.lock().unsent, 0);
+        assert_eq!(feed.state.lock().queued, 0);
     }
 
     #[tokio::test]
@@ -332,7 +360,7 @@ mod tests {
         assert!(feed.push_with(|_| bytes(49)));
         assert!(!feed.push_with(|_| bytes(1)), "what is being sent counts, too");
         assert!(!feed.push_with(|_| bytes(1)));
-        let left = |state: &FeedState| (state.unsent, state.queue.capacity());
+        let left = |state: &FeedState| (state.queued + state.sending, state.queue.capacity());
         assert_eq!(left(&feed.state.lock()), (50, 0));
         assert_eq!(feed.next_output(|| limit).await, Err(OutputLimitExceeded));
     }

@@ -8,6 +8,7 @@ use std::task::{Poll, Waker};
 use parking_lot::Mutex;
 
 use super::feed::MessageFeed;
+use super::meter::Meter;
 use crate::codec::Protocol;
 use crate::config::OutputLimit;
 
@@ -25,12 +26,12 @@ struct State {
 
 impl Inbox {
     /// The feed, which is made if there is none.
-    pub fn open(&self, client: u64, limit: OutputLimit) -> Arc<MessageFeed> {
+    pub fn open(&self, client: u64, limit: OutputLimit, meter: Box<dyn Meter>) -> Arc<MessageFeed> {
         let State { feed, protocol, waker } = &mut *self.0.lock();
         if let Some(waker) = waker.take() {
             waker.wake();
         }
-        Arc::clone(feed.get_or_insert_with(|| Arc::new(MessageFeed::new(client, *protocol, limit))))
+        Arc::clone(feed.get_or_insert_with(|| Arc::new(MessageFeed::new(client, *protocol, limit, meter))))
     }
 
     /// The feed, if there is one.

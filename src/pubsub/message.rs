@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 
+use super::meter::Meter;
 use crate::codec::{Protocol, reply};
 
 /// A message that is published to a channel.
@@ -53,13 +54,13 @@ impl<'a> EncodedMessage<'a> {
         Self { message, pattern, resp2: None, resp3: None }
     }
 
-    pub(super) fn bytes(&mut self, protocol: Protocol) -> Bytes {
+    pub(super) fn bytes(&mut self, protocol: Protocol, meter: &dyn Meter) -> Bytes {
         let Self { message, pattern, resp2, resp3 } = self;
         let encoded = match protocol {
             Protocol::Resp2 => resp2,
             Protocol::Resp3 => resp3,
         };
-        encoded.get_or_insert_with(|| encode(*message, *pattern, protocol)).clone()
+        encoded.get_or_insert_with(|| meter.share(encode(*message, *pattern, protocol))).clone()
     }
 }
 

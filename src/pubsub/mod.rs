@@ -21,6 +21,7 @@ mod inbox;
 mod invalidation;
 mod key_use;
 mod message;
+mod meter;
 mod peer_counts;
 mod query;
 mod tracking;
@@ -46,6 +47,7 @@ pub use inbox::Inbox;
 pub use invalidation::{INVALIDATION_CHANNEL, Redirect};
 pub use key_use::KeyState;
 pub use message::{Message, OwnedMessage};
+pub use meter::Meter;
 pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery};
 pub use tracking::{Tracker, Tracking};
 pub use watchers::{Changed, Watchers};
@@ -255,7 +257,7 @@ mod tests {
     use crate::config::OutputLimit;
 
     fn feed(client: u64, protocol: Protocol) -> Arc<MessageFeed> {
-        Arc::new(MessageFeed::new(client, protocol, OutputLimit::default()))
+        Arc::new(MessageFeed::new(client, protocol, OutputLimit::default(), Box::new(meter::Unmetered)))
     }
 
     fn name(name: &'static str) -> Bytes {

@@ -386,11 +386,14 @@ impl Table {
 mod tests {
     use super::*;
     use crate::config::OutputLimit;
+    use crate::pubsub::meter::Unmetered;
 
     #[test]
     fn a_full_table_invalidates_keys_and_the_last_client_leaves_nothing() {
-        let (tracking, feed) =
-            (Tracking::default(), Arc::new(MessageFeed::new(1, Protocol::Resp3, OutputLimit::default())));
+        let (tracking, feed) = (
+            Tracking::default(),
+            Arc::new(MessageFeed::new(1, Protocol::Resp3, OutputLimit::default(), Box::new(Unmetered))),
+        );
         tracking
             .insert(1, Tracker { feed: Arc::clone(&feed), redirect: None, prefixes: BTreeSet::new(), no_loop: false });
         let name = |number: u8| vec![number; TABLE_BYTES_MAX / 8];

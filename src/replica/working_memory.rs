@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The sum of a node's charges.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct WorkingMemory(Arc<AtomicUsize>);
 
 impl WorkingMemory {

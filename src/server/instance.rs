@@ -12,8 +12,9 @@ use super::accept;
 use super::directory::{NodeDirectory, restore};
 use super::error::ServeError;
 use crate::command::{
-    Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, expire_captures, load_settings,
-    replicate_functions, replicate_settings, replicate_users, start_notifications, track_remote_keys, wake_clients,
+    Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, evict_clients, expire_captures,
+    load_settings, replicate_functions, replicate_settings, replicate_users, start_notifications, track_remote_keys,
+    wake_clients,
 };
 use crate::config::{ClusterConfig, Secret};
 use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
@@ -153,6 +154,7 @@ impl Instance {
         self.spawn_background(membership::run(node(), peers(), interval, self.small_files.clone()));
         self.spawn_background(track_remote_keys(server()));
         self.spawn_background(accept::close_idle(server()));
+        self.spawn_background(evict_clients(server()));
         if let Some(directory) = self.small_files.clone() {
             self.spawn_background(follow_password(server(), directory, self.kept_secret.clone()));
         }

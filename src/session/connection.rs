@@ -14,8 +14,7 @@ use bytes::{BufMut, BytesMut};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::command::{KillToken, RuntimeConfig};
-use crate::replica::Charge;
+use crate::command::{ClientCharge, KillToken, RuntimeConfig};
 
 use super::buffers::{self, READ_BYTES_MAX};
 use super::disconnect::ignore_disconnect;
@@ -52,7 +51,7 @@ pub(super) struct Connection {
     /// What has arrived behind `input` while the session could not serve it.
     read_ahead: ReadAhead,
     /// Set if the last check has found so much input that it counts toward the limits of the node.
-    input_charge: Option<Charge>,
+    input_charge: Option<ClientCharge>,
     /// Whether a kill already wakes the session's task, wherever the task waits.
     kill_waker_registered: bool,
 }
@@ -178,7 +177,7 @@ impl Connection {
             // If the client takes everything at once, the other branch is not polled.
             biased;
             sent = self.send_within(pending, limits, input_limits) => sent,
-            () = linger_after(killed) => Err(io::Error::new(ErrorKind::TimedOut, "killed without reading its replies")),
+            () = linger_after(killed, input_limits) => Err(io::Error::new(ErrorKind::TimedOut, "killed without reading its replies")),
         }
     }
 
@@ -252,8 +251,10 @@ impl Connection {
     }
 }
 
-/// Ends [`LINGER`] after `killed`.
-async fn linger_after(killed: &KillToken) {
+/// Ends [`LINGER`] after `killed`, or at once if the client was killed for its memory.
+async fn linger_after(killed: &KillToken, limits: Option<InputLimits<'_>>) {
     killed.killed().await;
-    tokio::time::sleep(LINGER).await;
+    if !limits.is_some_and(|limits| limits.client.account.is_evicted()) {
+        tokio::time::sleep(LINGER).await;
+    }
 }

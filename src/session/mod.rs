@@ -95,7 +95,6 @@ impl Drop for Session {
     fn drop(&mut self) {
         command::stop_monitoring(&self.server, &self.client, &mut self.state);
         command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
-        self.server.query_buffers.remove(&self.client);
         if let Some(peer) = self.state.peer {
             self.server.replica.note_disconnection(peer);
         }
@@ -203,8 +202,11 @@ impl Session {
         }
     }
 
-    /// Closes the connection after its last reply.
+    /// Closes the connection after its last reply. An evicted client is not waited for.
     async fn close(&mut self) -> std::io::Result<()> {
+        if self.client.account.is_evicted() {
+            return Ok(());
+        }
         self.client.update_info(|client_info| client_info.is_closing = true);
         self.connection.close().await
     }
@@ -377,13 +379,18 @@ impl Session {
         killed: &KillToken,
     ) -> std::io::Result<()> {
         let (mut from, mut pieces) = (taken, SmallVec::<[&[u8]; 3]>::new());
+        let memory = Arc::clone(&self.server.clients.memory);
+        let mut value_charges = Vec::with_capacity(large.len());
         for large in large {
             pieces.push(&out[std::mem::replace(&mut from, large.at)..large.at]);
+            let first_part = pieces.len();
             pieces.extend(large.parts());
+            value_charges.push(memory.charge_value(&pieces[first_part..]));
         }
         pieces.push(&out[from..]);
-        Statistics::add(&self.server.statistics.output_bytes, pieces.iter().map(|piece| piece.len()).sum());
-        let _charge = self.server.replica.working_memory.charge(out.len());
+        let unsent: usize = pieces.iter().map(|piece| piece.len()).sum();
+        Statistics::add(&self.server.statistics.output_bytes, unsent);
+        let _charge = self.client.account.charge(out.len(), taken + unsent - out.len());
         self.send_within_limits(&pieces, killed).await
     }
 

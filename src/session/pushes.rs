@@ -18,7 +18,7 @@ use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
 use crate::codec::Protocol;
 use crate::command::{self, KillToken, Statistics, Subscriber};
-use crate::pubsub::OutputLimitExceeded;
+use crate::pubsub::{Meter, OutputLimitExceeded};
 
 impl Session {
     /// Whether the client may get something without a request. In RESP3, others may redirect their invalidations to it.
@@ -48,6 +48,7 @@ impl Session {
                 received = self.connection.receive(kill_signal.as_mut(), killed) => return received,
             }
         }
+        let mut charge = self.client.account.charge(0, 0);
         loop {
             let (subscriber, monitor_feed) = (&self.state.subscriber, &self.state.monitor_feed);
             let messages = async {
@@ -60,7 +61,7 @@ impl Session {
             };
             let lines = async {
                 match monitor_feed {
-                    Some(feed) => Bytes::from(feed.next_lines().await),
+                    Some(feed) => feed.next_lines().await,
                     None => pending().await,
                 }
             };
@@ -68,15 +69,17 @@ impl Session {
                 biased;
                 received = self.connection.receive(kill_signal.as_mut(), killed) => return received,
                 messages = messages => messages.map_err(closed)?,
-                lines = lines => lines,
+                lines = lines => charge.share(lines.into()),
                 () = self.state.login.outdated(self.server.users()) => Bytes::new(),
             };
+            charge.resize(0, output.len());
             let users = self.server.users();
             if self.state.login.is_outdated(users) && !Box::pin(self.refresh_login(killed)).await {
                 return Ok(Received::Killed);
             }
             Statistics::add(&self.server.statistics.output_bytes, output.len());
             self.send_within_limits(&[&output], killed).await.or_else(ignore_disconnect)?;
+            charge.resize(0, 0);
         }
     }
 

@@ -11,12 +11,8 @@ use bytes::{Buf, BufMut, BytesMut};
 
 use super::admission::is_unauthenticated;
 use super::buffers::READ_BYTES_MAX;
-use crate::command::{Client, Server, SessionState, Statistics};
+use crate::command::{Client, ClientCharge, Server, SessionState, Statistics};
 use crate::config::QUERY_BUFFER_BYTES_MIN;
-use crate::replica::Charge;
-
-/// A smaller query buffer counts toward neither `maxmemory` nor `maxmemory-clients`, so ordinary requests take no shared lock.
-const COUNTED_BYTES_MIN: usize = 64 << 10;
 
 /// Bytes in the order of their arrival, in pieces that are freed one by one.
 #[derive(Default)]
@@ -63,51 +59,38 @@ pub(super) struct InputLimits<'a> {
 }
 
 impl InputLimits<'_> {
-    /// Checks a connection with so many `undecoded` bytes. `charge` is set while its query buffer is large enough to count.
+    /// Checks a connection with so many `undecoded` bytes. `charge` counts its query buffer and the names that its state holds,
+    /// and is set while these are large enough to count.
     #[inline]
-    pub(super) fn check(self, undecoded: usize, charge: &mut Option<Charge>) -> io::Result<()> {
-        let bytes = undecoded + self.state.queued_bytes();
-        if bytes < COUNTED_BYTES_MIN && charge.is_none() { Ok(()) } else { self.check_large(bytes, charge) }
+    pub(super) fn check(self, undecoded: usize, charge: &mut Option<ClientCharge>) -> io::Result<()> {
+        let waiting = undecoded + self.state.queued_bytes();
+        let held = waiting + self.state.name_bytes();
+        if held < ClientCharge::STEP_BYTES && charge.is_none() {
+            Ok(())
+        } else {
+            self.check_large(waiting as u64, held, charge)
+        }
     }
 
     #[cold]
-    fn check_large(self, bytes: usize, charge: &mut Option<Charge>) -> io::Result<()> {
-        let is_large = bytes >= COUNTED_BYTES_MIN;
-        if is_large {
-            charge.get_or_insert_with(|| self.server.replica.working_memory.charge(0)).resize(bytes);
-        } else {
+    fn check_large(self, waiting: u64, held: usize, charge: &mut Option<ClientCharge>) -> io::Result<()> {
+        let Self { server: Server { runtime_config, statistics, .. }, client, state } = self;
+        if held < ClientCharge::STEP_BYTES {
             *charge = None;
+        } else {
+            charge.get_or_insert_with(|| client.account.charge(0, 0)).resize(held, 0);
         }
-        let bytes = bytes as u64;
-        let Self { server, client, state } = self;
-        let Server { runtime_config, query_buffers, statistics, .. } = server;
-        if state.peer.is_some() {
-            query_buffers.remove(client);
+        if waiting <= QUERY_BUFFER_BYTES_MIN || state.peer.is_some() {
             return Ok(());
         }
         let (limit, name) = match is_unauthenticated(state) {
             true => (QUERY_BUFFER_BYTES_MIN, "the limit before AUTH"),
             false => (runtime_config.query_buffer_limit(), "client-query-buffer-limit"),
         };
-        if bytes > limit {
+        if waiting > limit {
             Statistics::add(&statistics.query_buffer_disconnections, 1);
             let reason = format!("its waiting requests exceed {name} ({limit} bytes)");
             return Err(io::Error::new(ErrorKind::QuotaExceeded, reason));
-        }
-        let total_max = runtime_config.maxmemory_clients().bytes(server.node.memory.limit() as u64);
-        let Some(total_max) = total_max.filter(|_| is_large) else {
-            query_buffers.remove(client);
-            return Ok(());
-        };
-        for (evicted, bytes) in query_buffers.set(client, bytes, total_max) {
-            Statistics::add(&statistics.evicted_clients, 1);
-            tracing::warn!(
-                client = evicted.id,
-                address = %evicted.address,
-                bytes,
-                "closed the largest client: the waiting requests of all exceed maxmemory-clients ({total_max} bytes)"
-            );
-            evicted.kill_token.kill();
         }
         Ok(())
     }

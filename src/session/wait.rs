@@ -108,6 +108,13 @@ impl Session {
     pub(super) async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
         let (quorum, slots) = (self.read_quorum(), command.updated_slots());
         let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
+        // The command has left the query buffer, and counts by itself while it waits.
+        if let Err(error) = self.connection.check_input(limits) {
+            log_loss(&self.client, &error);
+            return BatchEnd::Close;
+        }
+        let _charge =
+            self.client.account.charge(self.requests.current().map_or(0, |(request, _)| request.frame_len()), 0);
         let connection = Mutex::new(&mut self.connection);
         let left = || until_left(&connection, limits, killed);
         let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {

@@ -38,13 +38,18 @@ pub(crate) fn apply_settings(server: &Server) {
 }
 
 /// Hands the `new` settings to the parts that only have to store them.
-pub(super) fn hand_out(Server { replica, metrics, .. }: &Server, mut old: ServerConfig, mut new: ServerConfig) {
+pub(super) fn hand_out(
+    Server { replica, metrics, clients, .. }: &Server,
+    mut old: ServerConfig,
+    mut new: ServerConfig,
+) {
     replica.limits.databases.store(new.databases, Ordering::Relaxed);
     replica.limits.bytes_max.store(new.transaction_bytes_max, Ordering::Relaxed);
     replica.limits.keys_max.store(new.transaction_keys_max, Ordering::Relaxed);
     replica.limits.script_ms.store(new.script_time_limit_ms, Ordering::Relaxed);
     replica.limits.script_bytes.store(new.script_memory_bytes_max, Ordering::Relaxed);
     replica.value_cache.set_bytes_max(new.value_cache_bytes_max);
+    clients.memory.set_limit(new.maxmemory_clients.bytes(new.maxmemory));
     metrics.slow_log.set_slower_than(new.slowlog_log_slower_than);
     metrics.slow_log.set_len_max(new.slowlog_max_len);
     // These belong to the process, in which another node may have set them.

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::settings_table::SettingsTable;
 use crate::command::acl::Users;
-use crate::config::{ClientView, MaxmemoryClients, OutputLimit, QuorumErrors, ServerConfig};
+use crate::config::{ClientView, OutputLimit, QuorumErrors, ServerConfig};
 
 /// The settings that can change at run time.
 #[derive(Debug)]
@@ -84,11 +84,6 @@ impl RuntimeConfig {
     /// The bytes of waiting requests beyond which a client is closed.
     pub(crate) fn query_buffer_limit(&self) -> u64 {
         self.settings.lock().client_query_buffer_limit
-    }
-
-    /// The same for all clients together.
-    pub(crate) fn maxmemory_clients(&self) -> MaxmemoryClients {
-        self.settings.lock().maxmemory_clients
     }
 
     /// What a client that has not chosen otherwise gets for lack of a quorum.

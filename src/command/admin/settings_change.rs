@@ -116,7 +116,8 @@ impl<'a> SettingsChange<'a> {
             server.users().set_requirepass(new.server.requirepass.as_ref());
         }
         server.runtime_config.replace(new.server.clone());
-        if self.has(Effect::Live) {
+        // `maxmemory_clients` may be a share of the limit.
+        if self.has(Effect::Live) || self.has(Effect::MemoryLimit) {
             server.users().set_pubsub_default(new.cluster.acl_pubsub_default);
             live_settings::hand_out(server, old.clone(), new.server.clone());
         }

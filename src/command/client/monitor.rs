@@ -22,7 +22,9 @@ pub(crate) fn monitor(context: &mut Context<'_>) -> Flow {
         return Flow::Next;
     }
     context.client.update_info(|client_info| client_info.is_monitor = true);
-    context.state.monitor_feed = Some(context.server.metrics.monitors.subscribe(context.client.kill_token.clone()));
+    let charge = context.client.account.charge(0, 0);
+    context.state.monitor_feed =
+        Some(context.server.metrics.monitors.subscribe(context.client.kill_token.clone(), charge));
     context.ok()
 }
 

@@ -18,7 +18,7 @@ const RETRY_DIVISOR: u32 = 4;
 /// The feed of a client of this node. The link of a peer is no client.
 pub(super) fn local_feed(server: &Server, id: u64) -> Option<Arc<MessageFeed>> {
     let client = server.clients.get(id).filter(|client| client.info().peer.is_none())?;
-    Some(client.inbox.open(id, server.runtime_config.subscriber_output_limit()))
+    Some(client.open_feed(server.runtime_config.subscriber_output_limit()))
 }
 
 /// The redirect from the client `tracker` to the client `receiver` of `node`; `None` if that node does not confirm that it exists.

@@ -14,12 +14,15 @@ use crate::command::blocking::BlockedClients;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::pubsub::subscriber::SubscriptionCounts;
+use crate::config::OutputLimit;
 use crate::database::Database;
-use crate::pubsub::Inbox;
+use crate::pubsub::{Inbox, MessageFeed};
+use crate::replica::WorkingMemory;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
 
 use super::kill_token::KillToken;
+use super::memory::{Account, ClientMemory};
 
 /// The settings that a client has made for its connection. CLIENT LIST shows it to other clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -35,7 +38,7 @@ pub struct ClientInfo {
     pub library_version: String,
     /// The RESP version of its replies.
     pub protocol: Protocol,
-    /// Set by CLIENT NO-EVICT ON.
+    /// Set by CLIENT NO-EVICT ON, and for a backup or an export, as Redis evicts no replica.
     pub no_evict: bool,
     /// Set by CLIENT NO-TOUCH ON.
     pub no_touch: bool,
@@ -113,6 +116,8 @@ pub struct Client {
     pub kill_token: KillToken,
     /// The messages for it.
     pub(crate) inbox: Inbox,
+    /// The memory that the node holds for it.
+    pub(crate) account: Arc<Account>,
 }
 
 impl Client {
@@ -129,12 +134,20 @@ impl Client {
             info: Mutex::default(),
             kill_token: KillToken::default(),
             inbox: Inbox::default(),
+            account: Arc::default(),
         }
     }
 
     /// Changes what the client has set for its connection.
     pub fn update_info(&self, change: impl FnOnce(&mut ClientInfo)) {
-        change(&mut self.info.lock());
+        let mut client_info = self.info.lock();
+        change(&mut client_info);
+        self.account.set_exempt(client_info.no_evict || client_info.peer.is_some());
+    }
+
+    /// The feed of its messages, which is made if there is none.
+    pub(crate) fn open_feed(&self, limit: OutputLimit) -> Arc<MessageFeed> {
+        self.inbox.open(self.id, limit, Box::new(self.account.charge(0, 0)))
     }
 
     /// What the client has set for its connection.
@@ -219,6 +232,8 @@ impl Client {
 pub struct Clients {
     /// Those that wait in blocking commands.
     pub blocked: BlockedClients,
+    /// The memory that the node holds for them.
+    pub(crate) memory: Arc<ClientMemory>,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
     id_base: u64,
     /// How many ids have been drawn.
@@ -228,8 +243,9 @@ pub struct Clients {
 impl Clients {
     /// The registry of `node`, which has ids of its own.
     #[must_use]
-    pub fn new(node: NodeNumber) -> Self {
-        Self { id_base: u64::from(node.0) << ID_COUNTER_BITS, ..Self::default() }
+    pub fn new(node: NodeNumber, working_memory: WorkingMemory) -> Self {
+        let memory = Arc::new(ClientMemory::new(working_memory));
+        Self { memory, id_base: u64::from(node.0) << ID_COUNTER_BITS, ..Self::default() }
     }
 
     /// Registers a client that has just connected; `None` if there are `max` already. `stop` ends its session too.
@@ -247,7 +263,9 @@ impl Clients {
         }
         let draw = || self.id_base + 1 + self.drawn_ids.fetch_add(1, Ordering::Relaxed) % ((1 << ID_COUNTER_BITS) - 1);
         let id = std::iter::repeat_with(draw).find(|id| !connected.contains_key(id))?;
-        let client = Arc::new(Client { id, address, local_address, kill_token: stop.child(), ..Client::unlisted(now) });
+        let account = Arc::new(Account::new(Arc::clone(&self.memory)));
+        let client =
+            Arc::new(Client { id, account, address, local_address, kill_token: stop.child(), ..Client::unlisted(now) });
         connected.insert(client.id, Arc::clone(&client));
         Some(client)
     }
@@ -290,7 +308,7 @@ mod tests {
 
     #[test]
     fn ids_stay_within_the_range_of_their_node() {
-        let (clients, stop) = (Clients::new(NodeNumber(u16::MAX)), KillToken::default());
+        let (clients, stop) = (Clients::new(NodeNumber(u16::MAX), WorkingMemory::default()), KillToken::default());
         let connect = || clients.connect(String::new(), String::new(), UnixMs(0), usize::MAX, &stop).unwrap().id;
         let first = connect();
         clients.drawn_ids.store((1 << ID_COUNTER_BITS) - 2, Ordering::Relaxed);

@@ -114,6 +114,12 @@ impl SessionState {
     pub(crate) fn queued_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, |transaction| transaction.bytes())
     }
+
+    /// The memory of the names that it watches, tracks or is subscribed to.
+    #[inline]
+    pub(crate) fn name_bytes(&self) -> usize {
+        self.watch.as_ref().map_or(0, |watch| watch.bytes) + self.subscriber.as_deref().map_or(0, Subscriber::bytes)
+    }
 }
 
 impl SessionState {

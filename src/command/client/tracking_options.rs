@@ -15,6 +15,13 @@ pub(crate) struct TrackingOptions {
     pub(super) has_exception: bool,
 }
 
+impl TrackingOptions {
+    /// The memory of its prefixes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.prefixes.iter().map(|prefix| size_of::<Bytes>() + prefix.len()).sum()
+    }
+}
+
 /// The keys that are tracked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum TrackingMode {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::command::KillToken;
+use crate::command::{ClientCharge, KillToken};
 
 /// Most bytes that are buffered for one monitor: Redis' limit for subscribers.
 const PENDING_BYTES_MAX: usize = 32 << 20;
@@ -25,10 +25,28 @@ pub(crate) struct Monitors {
 /// Lines that one monitor has not been sent yet.
 #[derive(Debug)]
 pub(crate) struct MonitorFeed {
-    pending: Mutex<Vec<u8>>,
+    pending: Mutex<PendingLines>,
     filled: Notify,
     /// Ends the monitor's session.
     kill_token: KillToken,
+}
+
+#[derive(Debug)]
+struct PendingLines {
+    lines: Vec<u8>,
+    charge: ClientCharge,
+}
+
+impl PendingLines {
+    fn push(&mut self, line: &[u8]) {
+        self.lines.extend_from_slice(line);
+        self.charge.resize(self.lines.len(), 0);
+    }
+
+    fn take(&mut self) -> Vec<u8> {
+        self.charge.resize(0, 0);
+        std::mem::take(&mut self.lines)
+    }
 }
 
 impl Monitors {
@@ -37,9 +55,10 @@ impl Monitors {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Adds a monitor. The token ends its session if it does not read.
-    pub(crate) fn subscribe(&self, kill_token: KillToken) -> Arc<MonitorFeed> {
-        let feed = Arc::new(MonitorFeed { pending: Mutex::default(), filled: Notify::new(), kill_token });
+    /// Adds a monitor. The token ends its session if it does not read, and `charge` counts its lines.
+    pub(crate) fn subscribe(&self, kill_token: KillToken, charge: ClientCharge) -> Arc<MonitorFeed> {
+        let pending = Mutex::new(PendingLines { lines: Vec::new(), charge });
+        let feed = Arc::new(MonitorFeed { pending, filled: Notify::new(), kill_token });
         self.edit_feeds(|feeds| feeds.push(Arc::clone(&feed)));
         feed
     }
@@ -64,7 +83,7 @@ impl MonitorFeed {
     /// Takes the buffered lines; waits until there are some.
     pub(crate) async fn next_lines(&self) -> Vec<u8> {
         loop {
-            let lines = std::mem::take(&mut *self.pending.lock());
+            let lines = self.pending.lock().take();
             if !lines.is_empty() {
                 return lines;
             }
@@ -75,12 +94,12 @@ impl MonitorFeed {
     /// Buffers a line. If there is no room, ends the monitor's session and returns false.
     fn push(&self, line: &[u8]) -> bool {
         let mut pending = self.pending.lock();
-        if pending.len() + line.len() > PENDING_BYTES_MAX {
-            *pending = Vec::new();
+        if pending.lines.len() + line.len() > PENDING_BYTES_MAX {
+            drop(pending.take());
             self.kill_token.kill();
             return false;
         }
-        pending.extend_from_slice(line);
+        pending.push(line);
         drop(pending);
         self.filled.notify_one();
         true
@@ -99,12 +118,17 @@ impl Eq for MonitorFeed {}
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::client::memory::Account;
+
+    fn charge() -> ClientCharge {
+        Arc::<Account>::default().charge(0, 0)
+    }
 
     #[tokio::test]
     async fn lines_are_buffered_until_they_are_taken() {
         let monitors = Monitors::default();
         assert!(!monitors.any());
-        let feed = monitors.subscribe(KillToken::default());
+        let feed = monitors.subscribe(KillToken::default(), charge());
         assert!(monitors.any());
         monitors.publish(b"+one\r\n");
         monitors.publish(b"+two\r\n");
@@ -119,14 +143,15 @@ mod tests {
     async fn a_monitor_that_does_not_read_is_closed_and_its_lines_are_dropped() {
         let monitors = Monitors::default();
         let (stalled, killed) = (KillToken::default(), KillToken::default());
-        let (feed, other) = (monitors.subscribe(stalled.clone()), monitors.subscribe(killed.clone()));
+        let (feed, other) =
+            (monitors.subscribe(stalled.clone(), charge()), monitors.subscribe(killed.clone(), charge()));
         let line = vec![b'x'; PENDING_BYTES_MAX / 2];
         for _ in 0..3 {
             monitors.publish(&line);
             assert_eq!(other.next_lines().await.len(), line.len());
         }
         assert!(stalled.is_killed() && !killed.is_killed());
-        assert_eq!(feed.pending.lock().capacity(), 0);
+        assert_eq!(feed.pending.lock().lines.capacity(), 0);
         assert!(monitors.any(), "the other one goes on");
     }
 }

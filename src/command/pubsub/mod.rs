@@ -143,7 +143,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
 /// What the client is subscribed to, perhaps nothing. The caller puts it back.
 pub(super) fn take_subscriber(server: &Server, client: &Client, state: &mut SessionState) -> Subscriber {
     state.subscriber.take().map_or_else(
-        || Subscriber::new(client.inbox.open(client.id, server.runtime_config.subscriber_output_limit())),
+        || Subscriber::new(client.open_feed(server.runtime_config.subscriber_output_limit())),
         |subscriber| *subscriber,
     )
 }
@@ -168,7 +168,7 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     // Confirmations leave with the batch, so the command must not be divided if they have to wait.
     while next < request.len() && (next - begin < NAMES_PER_BATCH || confirm_at.is_some()) {
         let name = Bytes::copy_from_slice(request.arg(next));
-        let is_new = subscriber.names(kind).insert(name.clone());
+        let is_new = subscriber.insert(kind, name.clone());
         confirm(context, &subscriber, (kind, word), Some(&name));
         if is_new {
             confirm_at = server.node.subscriptions.subscribe(kind, name, &subscriber.feed);
@@ -205,7 +205,7 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         _ => (begin..request.len()).take(NAMES_PER_BATCH).map(|index| request.bytes(index)).collect(),
     };
     for name in &names {
-        if subscriber.names(kind).remove(name) {
+        if subscriber.remove(kind, name) {
             server.node.subscriptions.unsubscribe(kind, name, &subscriber.feed);
             subscriber.feed.set_subscribed(subscriber.counts().any());
         }

@@ -8,6 +8,9 @@ use bytes::Bytes;
 use crate::command::client::tracking_options::TrackingOptions;
 use crate::pubsub::{MessageFeed, SubscriptionKind};
 
+/// About what a subscription takes beside its name, here and in the node's table.
+const SUBSCRIPTION_BYTES: usize = 100;
+
 /// A client's subscriptions, and the messages for it. Kept until the connection ends or is reset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Subscriber {
@@ -15,6 +18,8 @@ pub(crate) struct Subscriber {
     pub(super) channels: BTreeSet<Bytes>,
     pub(super) patterns: BTreeSet<Bytes>,
     pub(super) shard_channels: BTreeSet<Bytes>,
+    /// The memory of these subscriptions.
+    subscription_bytes: usize,
     /// Set while it tracks keys.
     pub(crate) tracking: Option<TrackingOptions>,
 }
@@ -45,6 +50,7 @@ impl Subscriber {
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             shard_channels: BTreeSet::new(),
+            subscription_bytes: 0,
             tracking: None,
         }
     }
@@ -55,6 +61,30 @@ impl Subscriber {
             SubscriptionKind::Pattern => &mut self.patterns,
             SubscriptionKind::ShardChannel => &mut self.shard_channels,
         }
+    }
+
+    /// Adds a subscription. Returns whether it is new.
+    pub(super) fn insert(&mut self, kind: SubscriptionKind, name: Bytes) -> bool {
+        let bytes = SUBSCRIPTION_BYTES + name.len();
+        let is_new = self.names(kind).insert(name);
+        if is_new {
+            self.subscription_bytes += bytes;
+        }
+        is_new
+    }
+
+    /// Ends a subscription. Returns whether it existed.
+    pub(super) fn remove(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
+        let existed = self.names(kind).remove(name);
+        if existed {
+            self.subscription_bytes -= SUBSCRIPTION_BYTES + name.len();
+        }
+        existed
+    }
+
+    /// The memory of its subscriptions and of the prefixes that it tracks.
+    pub(crate) fn bytes(&self) -> usize {
+        self.subscription_bytes + self.tracking.as_ref().map_or(0, TrackingOptions::bytes)
     }
 
     /// Each name that it is subscribed to, and whether that is a pattern.

@@ -18,6 +18,8 @@ use crate::topology::Quorum;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::command) struct Watch {
     pub(super) keys: Vec<WatchedKey>,
+    /// The memory of these.
+    pub(in crate::command) bytes: usize,
     /// The quorum that the connection has chosen, and gets back at the end.
     quorum: Quorum,
 }
@@ -76,7 +78,8 @@ pub(in crate::command) async fn watch(
         };
         watched.push(WatchedKey { key, version });
     }
-    state.watch = Some(Box::new(Watch { keys: watched, quorum }));
+    let bytes = watched.iter().map(|watched| size_of::<WatchedKey>() + watched.key.len()).sum();
+    state.watch = Some(Box::new(Watch { keys: watched, bytes, quorum }));
     state.quorum = quorum_of_reads;
     Ok(())
 }
@@ -107,7 +110,7 @@ mod tests {
     fn a_connection_gets_its_own_quorum_back() {
         let mut bench = TestBench::three_nodes();
         let (configured, shown) = (bench.state.quorum, bench.ask("QUORUM"));
-        bench.state.watch = Some(Box::new(Watch { keys: Vec::new(), quorum: configured }));
+        bench.state.watch = Some(Box::new(Watch { keys: Vec::new(), bytes: 0, quorum: configured }));
         assert_eq!(bench.ask("QUORUM"), shown);
         bench.ask("QUORUM WRITE 3");
         assert_eq!((bench.state.quorum.read, bench.state.quorum.write), (2, 3));

@@ -55,6 +55,7 @@ pub(crate) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     if context.state.sync_options != (SyncOptions { supports_eof_marker: true, wants_file_only: true }) {
         return Err(CommandError::text(NO_REPLICAS));
     }
+    context.client.update_info(|client_info| client_info.no_evict = true);
     // Earlier replies leave first.
     Ok(if context.batch.is_empty() { Flow::Sync } else { Flow::Barrier })
 }

@@ -1,0 +1,188 @@
+//! The memory that a node holds for its clients. Whoever holds some for a client keeps a [`ClientCharge`] for as long.
+//!
+//! It counts in two sums. `maxmemory` limits what is allocated, so a message or a value that many clients wait for is working
+//! memory once. `maxmemory-clients` finds the clients to close, so there it counts for each of them, as in Redis.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::pubsub::Meter;
+use crate::replica::{Charge, WorkingMemory};
+
+/// About what the allocations of a message take beside its bytes.
+const MESSAGE_OVERHEAD_BYTES: usize = 160;
+
+/// The sum of the accounts of a node's clients, and its limit.
+#[derive(Debug, Default)]
+pub(crate) struct ClientMemory {
+    working: WorkingMemory,
+    total: AtomicUsize,
+    /// `maxmemory-clients` in bytes; 0 is no limit.
+    limit: AtomicUsize,
+    /// Notified when the total may exceed the limit.
+    pub(super) exceeded: Notify,
+    /// The large values that are being sent, by their addresses, and in how many replies each is.
+    values: Mutex<BTreeMap<usize, (Charge, usize)>>,
+}
+
+impl ClientMemory {
+    pub(super) fn new(working: WorkingMemory) -> Self {
+        Self { working, ..Self::default() }
+    }
+
+    pub(crate) fn set_limit(&self, bytes: Option<u64>) {
+        self.limit.store(bytes.map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX)), Ordering::Relaxed);
+        self.exceeded.notify_one();
+    }
+
+    /// The limit, if the clients have more than that.
+    pub(super) fn exceeded_limit(&self) -> Option<usize> {
+        let limit = self.limit.load(Ordering::Relaxed);
+        (limit > 0 && self.total.load(Ordering::Relaxed) > limit).then_some(limit)
+    }
+
+    /// Counts a value with these parts as working memory, until the last reply that has it is sent. The store may have
+    /// dropped it by then, or never have had it.
+    pub(crate) fn charge_value(&self, parts: &[&[u8]]) -> ValueCharge<'_> {
+        let address = parts.first().map_or(0, |part| part.as_ptr().addr());
+        let bytes = parts.iter().map(|part| part.len()).sum();
+        self.values.lock().entry(address).or_insert_with(|| (self.working.charge(bytes), 0)).1 += 1;
+        ValueCharge { memory: self, address }
+    }
+}
+
+/// One reply's use of a large value.
+pub(crate) struct ValueCharge<'a> {
+    memory: &'a ClientMemory,
+    address: usize,
+}
+
+impl Drop for ValueCharge<'_> {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut value) = self.memory.values.lock().entry(self.address) {
+            value.get_mut().1 -= 1;
+            if value.get().1 == 0 {
+                value.remove();
+            }
+        }
+    }
+}
+
+/// The sum of one client's charges.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    memory: Arc<ClientMemory>,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    bytes: usize,
+    is_exempt: bool,
+    is_evicted: bool,
+}
+
+impl Usage {
+    fn counted(&self) -> usize {
+        if self.is_exempt || self.is_evicted { 0 } else { self.bytes }
+    }
+}
+
+impl Account {
+    pub(super) fn new(memory: Arc<ClientMemory>) -> Self {
+        Self { memory, usage: Mutex::default() }
+    }
+
+    /// Counts bytes for this client until the result is dropped. The `shared` ones are working memory already.
+    pub(crate) fn charge(self: &Arc<Self>, own: usize, shared: usize) -> ClientCharge {
+        let mut charge = ClientCharge { account: Arc::clone(self), working: self.memory.working.charge(0), bytes: 0 };
+        charge.resize(own, shared);
+        charge
+    }
+
+    /// What counts toward `maxmemory-clients`.
+    pub(super) fn counted_bytes(&self) -> usize {
+        self.usage.lock().counted()
+    }
+
+    pub(super) fn set_exempt(&self, is_exempt: bool) {
+        self.change(|usage| usage.is_exempt = is_exempt);
+    }
+
+    /// Notes that the client is being closed, so that no other one is closed for its memory.
+    pub(super) fn set_evicted(&self) {
+        self.change(|usage| usage.is_evicted = true);
+    }
+
+    /// Whether the session has to free its memory at once, without waiting for the client.
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.usage.lock().is_evicted
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Usage)) {
+        let mut usage = self.usage.lock();
+        let before = usage.counted();
+        change(&mut usage);
+        self.memory.total.fetch_add(usage.counted().wrapping_sub(before), Ordering::Relaxed);
+        if usage.counted() > before && self.memory.exceeded_limit().is_some() {
+            self.memory.exceeded.notify_one();
+        }
+    }
+}
+
+/// Bytes that count for a client.
+#[derive(Debug)]
+pub(crate) struct ClientCharge {
+    account: Arc<Account>,
+    working: Charge,
+    bytes: usize,
+}
+
+impl ClientCharge {
+    /// A charge grows in steps of this size, so that ordinary requests and messages change no sum that threads share.
+    pub(crate) const STEP_BYTES: usize = 1 << 10;
+
+    /// Counts these bytes in place of the present ones.
+    pub(crate) fn resize(&mut self, own: usize, shared: usize) {
+        let bytes = (own + shared) / Self::STEP_BYTES * Self::STEP_BYTES;
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes != before {
+            self.working.resize(own.min(bytes));
+            self.account.change(|usage| usage.bytes = usage.bytes - before + bytes);
+        }
+    }
+}
+
+impl Drop for ClientCharge {
+    fn drop(&mut self) {
+        self.resize(0, 0);
+    }
+}
+
+impl Meter for ClientCharge {
+    fn share(&self, encoded: Bytes) -> Bytes {
+        let charge = self.account.memory.working.charge(encoded.len() + MESSAGE_OVERHEAD_BYTES);
+        Bytes::from_owner(ChargedMessage { encoded, _charge: charge })
+    }
+
+    fn set_queued(&mut self, messages: usize, bytes: usize) {
+        self.resize(messages * size_of::<Bytes>(), bytes + messages * MESSAGE_OVERHEAD_BYTES);
+    }
+}
+
+struct ChargedMessage {
+    encoded: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedMessage {
+    fn as_ref(&self) -> &[u8] {
+        &self.encoded
+    }
+}

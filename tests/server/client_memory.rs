@@ -1,0 +1,129 @@
+//! All that a node holds for a client counts as working memory, and toward `maxmemory-clients`.
+
+use super::*;
+
+/// A client that has sent these commands and has read their replies.
+fn client_after(node: &NodeProcess, commands: &[&[&str]]) -> RawClient {
+    let mut client = node.client();
+    for words in commands {
+        assert!(!client.ask(words).is_error(""), "{}", words[0]);
+    }
+    client
+}
+
+fn figure(node: &NodeProcess, field: &str) -> usize {
+    node.info(field).unwrap().parse().unwrap()
+}
+
+fn working_megabytes(node: &NodeProcess) -> usize {
+    figure(node, "used_memory_working") / MEGABYTE
+}
+
+fn set(node: &NodeProcess, setting: &str, value: &str) {
+    assert_eq!(node.client().ask(&["CONFIG", "SET", setting, value]), Reply::ok());
+}
+
+/// The node comes to hold megabytes for one client, and frees them by closing it once there is a lower limit.
+fn assert_counted_and_evicted(node: &NodeProcess, what: &str) {
+    let evicted = figure(node, "evicted_clients");
+    wait_until(&format!("{what} counts"), || working_megabytes(node) >= 2);
+    set(node, "maxmemory-clients", "1mb");
+    wait_until(&format!("{what} is freed"), || figure(node, "used_memory_working") == 0);
+    assert_eq!(figure(node, "evicted_clients"), evicted + 1, "{what}");
+    set(node, "maxmemory-clients", "0");
+}
+
+#[test]
+fn what_a_client_does_not_read_of_others_counts() {
+    let cluster = single();
+    let node = cluster.node(0);
+    let long = "x".repeat(30_000);
+    let fill = |_stalled: RawClient, words: &[&str]| {
+        let mut other = node.client();
+        wait_until("the socket is full", || {
+            assert!((0..50).all(|_| !other.ask(words).is_error("")));
+            working_megabytes(node) >= 8
+        });
+        assert_counted_and_evicted(node, words[0]);
+    };
+    fill(client_after(node, &[&["SUBSCRIBE", "news"]]), &["PUBLISH", "news", &long]);
+    fill(client_after(node, &[&["PSUBSCRIBE", "*"]]), &["PUBLISH", "news", &long]);
+    fill(client_after(node, &[&["SSUBSCRIBE", "news"]]), &["SPUBLISH", "news", &long]);
+    fill(client_after(node, &[&["MONITOR"]]), &[&["EXISTS"][..], &[&long[..1000]; 30]].concat());
+    let mut tracker = node.client();
+    tracker.send("HELLO 3\r\nCLIENT TRACKING ON BCAST\r\nBLPOP empty 0\r\n");
+    fill(tracker, &["INCR", &long]);
+}
+
+#[test]
+fn replies_requests_and_names_count() {
+    let cluster = single();
+    let node = cluster.node(0);
+    let large = "x".repeat(20 * MEGABYTE);
+    client_after(node, &[&["SET", "string", &large], &["RPUSH", "list", &large]]);
+    let names: Vec<String> = (100..200).map(|number| number.to_string().repeat(10_000)).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let each = |start: &[&str]| names.iter().flat_map(|&name| command(&[start, &[name]].concat())).collect();
+    let cases: [(&str, Vec<u8>); 6] = [
+        ("a value", command(&["GET", "string"])),
+        ("a reply", command(&["LRANGE", "list", "0", "-1"])),
+        ("a blocked command", command(&[&["BLPOP"], &names[..], &["0"]].concat())),
+        ("WATCH", each(&["WATCH"])),
+        ("SUBSCRIBE", each(&["SUBSCRIBE"])),
+        ("PREFIX", each(&["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX"])),
+    ];
+    for (what, requests) in cases {
+        let mut client = node.client();
+        client.send(requests);
+        assert_counted_and_evicted(node, what);
+    }
+}
+
+#[test]
+fn many_small_buffers_count_toward_a_share_of_maxmemory() {
+    let cluster = single();
+    let node = cluster.node(0);
+    let value = "x".repeat(40_000);
+    let _clients: Vec<_> = (0..100).map(|_| client_after(node, &[&["MULTI"], &["SET", "k", &value]])).collect();
+    set(node, "maxmemory-clients", "1%");
+    set(node, "maxmemory", "100mb");
+    wait_until("three quarters are closed", || working_megabytes(node) == 0);
+    assert!((74..=76).contains(&figure(node, "evicted_clients")));
+}
+
+#[test]
+fn what_many_clients_wait_for_is_working_memory_once() {
+    let cluster = single();
+    let node = cluster.node(0);
+    let large = "x".repeat(20 * MEGABYTE);
+    let mut clients: Vec<_> = (0..5).map(|_| client_after(node, &[&["SUBSCRIBE", "news"]])).collect();
+    client_after(node, &[&["PUBLISH", "news", &large], &["SET", "k", &large], &["PING"]]);
+    for _ in 0..5 {
+        let mut reader = node.client();
+        reader.send("GET k\r\n");
+        assert_eq!(reader.stream().peek(&mut [0]).unwrap(), 1);
+        clients.push(reader);
+    }
+    assert_eq!(working_megabytes(node), 40);
+    drop(clients);
+    wait_until("all is freed", || figure(node, "used_memory_working") == 0);
+}
+
+#[test]
+fn slow_subscribers_are_closed_and_one_that_reads_or_is_exempt_gets_everything() {
+    const MESSAGES: usize = 200;
+    let server = "maxmemory_clients = '2mb'".to_owned();
+    let cluster = Cluster::start(&Layout { server, request_timeout_ms: 5000, ..Layout::of(3) });
+    let node = cluster.node(0);
+    let [mut reader, _slow, _also_slow] = [(); 3].map(|()| client_after(node, &[&["SUBSCRIBE", "news"]]));
+    let mut exempt = client_after(node, &[&["CLIENT", "NO-EVICT", "ON"], &["SUBSCRIBE", "news"]]);
+    let mut publisher = cluster.node(1).client();
+    let payload = "x".repeat(100_000);
+    let message = Reply::Array(["message", "news", &payload].map(Reply::bulk).into());
+    for _ in 0..MESSAGES {
+        publisher.ask(&["PUBLISH", "news", &payload]);
+        assert!(reader.reply() == message);
+    }
+    assert_eq!(figure(node, "evicted_clients"), 2);
+    assert!((0..MESSAGES).all(|_| exempt.reply() == message));
+}
