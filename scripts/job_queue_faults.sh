@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Runs the real BullMQ on three nodes with default settings, while one node after the other is killed and restarted. Fails if a job is
-# lost or ends twice. The top of scripts/bullmq/faults.mjs has the checks. Before that, runs the README's example, examples/bullmq.mjs,
-# through the Sentinel ports. A stage of the gate (scripts/test.sh).
+# lost or ends twice. The top of scripts/bullmq/faults.mjs has the checks. Before that, workers in Sentinel mode and the README's example,
+# examples/bullmq.mjs, have to outlive restarts of the node that they use (scripts/bullmq/restarts.mjs). A stage of the gate (scripts/test.sh).
 #
-# Usage: scripts/job_queue_faults.sh [--kills COUNT]
+# Usage: scripts/job_queue_faults.sh [--kills COUNT] [--restarts COUNT]
 #
-#   --kills COUNT  how often a node is killed (default: 3, which takes about a minute)
-#   --help         this text
+#   --kills COUNT     how often a node is killed (default: 3, which takes about a minute)
+#   --restarts COUNT  how often the master is stopped and started (default: 6; 50 take some minutes)
+#   --help            this text
 #
 # BullMQ is installed into target/bullmq. Environment: RINGKV_BIN names the binary to test (default: the release build).
 set -euo pipefail
@@ -14,7 +15,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 KILLS=3
-# Time limit for each kill, and again for the check, in case they hang.
+RESTARTS=6
+# Time limit for each kill or restart, and again for the check, in case they hang.
 STEP_SECONDS_MAX=300
 
 # start_cluster BASE_PORT: the Sentinel ports follow the data ports.
@@ -34,8 +36,9 @@ print_logs() {
 }
 
 main() {
-    read_options --kills=KILLS -- "$@"
+    read_options --kills=KILLS --restarts=RESTARTS -- "$@"
     require_number --kills "$KILLS" 1 1000
+    require_number --restarts "$RESTARTS" 1 1000
     clean_up_at_exit
     require_node_packages "$ROOT/scripts/bullmq"
     find_or_build_binary
@@ -43,8 +46,8 @@ main() {
     TEMP=$(mktemp -d)
     start_on_free_ports 6 start_cluster
     cp "$ROOT/examples/bullmq.mjs" "$ROOT/target/bullmq/example.mjs"
-    run_interruptible env JOB_MS=0 timeout "$STEP_SECONDS_MAX" node "$ROOT/target/bullmq/example.mjs" "${SENTINELS[@]}" >"$TEMP/example.log"
-    tail -n 1 "$TEMP/example.log"
+    run_interruptible timeout $(((RESTARTS + 1) * STEP_SECONDS_MAX)) node "$ROOT/target/bullmq/restarts.mjs" \
+        "$ROOT/scripts/start_cluster.sh" "$TEMP/state" "$RESTARTS" "$ROOT/target/bullmq/example.mjs" "${SENTINELS[@]}"
     run_interruptible timeout $(((KILLS + 1) * STEP_SECONDS_MAX)) node "$ROOT/target/bullmq/faults.mjs" \
         "$ROOT/scripts/start_cluster.sh" "$TEMP/state" "$KILLS"
 }
