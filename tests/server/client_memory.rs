@@ -89,6 +89,8 @@ fn many_small_buffers_count_toward_a_share_of_maxmemory() {
     set(node, "maxmemory", "100mb");
     wait_until("three quarters are closed", || working_megabytes(node) == 0);
     assert!((74..=76).contains(&figure(node, "evicted_clients")));
+    set(node, "maxmemory-clients", "1");
+    wait_until("128 KiB are left to them", || figure(node, "evicted_clients") == 97);
 }
 
 #[test]

@@ -39,6 +39,7 @@ pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, Com
     // It shows all keys, so a user who is kept from SYNC must not get it by a category.
     acl::check(context, table::resolve([&b"SYNC"[..]].into_iter())?)?;
     let (id, action) = parse(context).ok_or(CommandError::Syntax)?;
+    context.client.update_info(|client_info| client_info.no_evict = true);
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
             if let Err(error) = run(Cluster::new(server, id), action, &mut batch.out).await {

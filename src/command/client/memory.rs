@@ -17,6 +17,8 @@ use crate::replica::{Charge, WorkingMemory};
 
 /// About what the allocations of a message take beside its bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 160;
+/// A lower limit has the effect of this one, as in Redis, so that it leaves clients room for ordinary commands.
+const LIMIT_BYTES_MIN: usize = 128 << 10;
 
 /// The sum of the accounts of a node's clients, and its limit.
 #[derive(Debug, Default)]
@@ -37,7 +39,8 @@ impl ClientMemory {
     }
 
     pub(crate) fn set_limit(&self, bytes: Option<u64>) {
-        self.limit.store(bytes.map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX)), Ordering::Relaxed);
+        let limit = bytes.map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX).max(LIMIT_BYTES_MIN));
+        self.limit.store(limit, Ordering::Relaxed);
         self.exceeded.notify_one();
     }
 
