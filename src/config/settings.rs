@@ -155,7 +155,7 @@ server_settings! {
     client_query_buffer_limit: u64 = 1 << 30,
         Text::new("BYTES", "\"1mb\" or more").checked_by(|text| Ok(parse_query_buffer_limit(text)?.to_string())),
         effect(Live), page("security.md#limits-for-clients");
-    /// How many bytes of the requests of all clients may wait to be served; 0 is no limit.
+    /// How much memory the requests, replies and messages of all clients may take; 0 is no limit.
     maxmemory_clients: MaxmemoryClients = MaxmemoryClients::Bytes(0),
         Text::new("BYTES", "bytes, or a share of `maxmemory` such as \"10%\""), effect(Live);
     /// Whether a node without a password serves only clients on its own machine.
