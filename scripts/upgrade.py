@@ -1,11 +1,14 @@
 """Upgrades the nodes of a running cluster one by one to another release, and downgrades them again, under load.
 
-    upgrade.py --dir DIR --earlier BINARY [--through BINARY] --later BINARY --restart SCRIPT [--strings-only | --without-functions]
+    upgrade.py --dir DIR --earlier BINARY [--through BINARY]... --later BINARY --restart SCRIPT [--read-quorum R]
+               [--without-ledger BINARY]... [--strings-only | --without-functions]
 
 Meanwhile clients of every node use strings, collections, transactions, scripts, queues, functions and hash fields that expire.
 Their replies are checked at once, and their keys at every node in the end. Then all nodes are stopped and started with the later release,
 which must show the same data, and once more with the earlier one.
---through names a release between the two, which all nodes run on the way up and on the way back.
+--through names a release between the two, which all nodes run on the way up and on the way back. Name the oldest first.
+--read-quorum is that of the cluster (default: 2).
+--without-ledger names a release beside which an update may end INDETERMINATE if the node that carries it out restarts.
 --strings-only is for an earlier release that has neither other types nor directories.
 --without-functions is for one that has neither functions nor hash fields that expire.
 scripts/upgrade.sh calls this script, and starts and stops the cluster.
@@ -24,7 +27,7 @@ from itertools import product
 from pathlib import Path
 
 from upgrading.applications import Applications
-from upgrading.client import Client, Connection, Reply, UpgradeStatus
+from upgrading.client import AllowedErrors, Client, Connection, Reply, UpgradeStatus
 from upgrading.leases import SHORT_LEASE_MS, LeaseClient
 from upgrading.strings import StringClient, miscounted, wrong_values
 
@@ -48,7 +51,15 @@ class Cluster:
     def __init__(self, arguments: argparse.Namespace) -> None:
         self.dir = Path(arguments.dir)
         self.restart_script: str = arguments.restart
+        self.earlier: str = arguments.earlier
         self.later: str = arguments.later
+        self.without_ledger: set[str] = set(arguments.without_ledger)
+        self.earlier_refusals = FIRST_RELEASE_REFUSALS if arguments.strings_only else ()
+
+    def allowed_errors(self, binaries: list[str]) -> AllowedErrors:
+        """The errors that nodes may return while they run these binaries."""
+        refusals = self.earlier_refusals if self.earlier in binaries else ()
+        return AllowedErrors(refusals, interruptions=not self.without_ledger.isdisjoint(binaries))
 
     def nodes(self) -> list[tuple[str, int, int]]:
         """Name, process id and port of each node."""
@@ -131,18 +142,18 @@ def served_by(clients: list[Client]) -> int:
 def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], steps: list[tuple[str, str]]) -> None:
     """Replaces each node by the release of the first step, given as its name and binary, then by that of the next, and so on."""
     count = len(status.ports)
-    running = ["earlier"] * count
+    running = [cluster.earlier] * count
     for (release, binary), node in product(steps, range(count)):
         time.sleep(CALM_SECONDS)
-        status.is_mixed = "earlier" in [*running, release]
+        status.allowed = cluster.allowed_errors([*running, binary])
         begin, served = time.monotonic(), served_by(clients)
         status.begin_restart(node)
         status.step = f"node-{node + 1} is replaced by the {release} release"
         cluster.replace(node, binary)
-        running[node] = release
+        running[node] = binary
         status.step = "all nodes serve"
         status.restarting[node] = False
-        status.is_mixed = "earlier" in running
+        status.allowed = cluster.allowed_errors(running)
         took = time.monotonic() - begin
         print(f"  node-{node + 1} runs the {release} release after {took:.1f} s, {served_by(clients) - served} requests served", flush=True)
     time.sleep(CALM_SECONDS)
@@ -197,12 +208,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name in ("--dir", "--earlier", "--later", "--restart"):
         parser.add_argument(name, required=True)
-    parser.add_argument("--through")
+    parser.add_argument("--through", action="append", default=[])
+    parser.add_argument("--without-ledger", action="append", default=[])
+    parser.add_argument("--read-quorum", type=int, default=2)
     parser.add_argument("--strings-only", action="store_true")
     parser.add_argument("--without-functions", action="store_true")
     arguments = parser.parse_args()
     cluster = Cluster(arguments)
-    status = UpgradeStatus([port for _, _, port in cluster.nodes()], FIRST_RELEASE_REFUSALS if arguments.strings_only else ())
+    status = UpgradeStatus([port for _, _, port in cluster.nodes()], arguments.read_quorum, cluster.allowed_errors([cluster.earlier]))
     strings = [StringClient(number, status) for number in range(CLIENTS_PER_NODE * len(status.ports))]
     applications = None if arguments.strings_only else Applications(status)
     has_functions = not (arguments.strings_only or arguments.without_functions)
@@ -215,9 +228,10 @@ def main() -> int:
         found = [*wrong_values(port, strings), *miscounted(port, strings), *(applications.check(port) if applications else [])]
         return found + [text for client in leases for text in client.check(port)]
 
-    through = [("intermediate", arguments.through)] if arguments.through else []
-    run_load(cluster, status, clients, [*through, ("later", arguments.later), *through, ("earlier", arguments.earlier)])
+    through = [("intermediate", binary) for binary in arguments.through]
+    run_load(cluster, status, clients, [*through, ("later", arguments.later), *reversed(through), ("earlier", arguments.earlier)])
     time.sleep(SHORT_LEASE_MS / 1000)
+    cluster.wait_until_ready()
     errors = [text for client in clients for text in client.errors]
     for port in status.ports:
         errors += check(port)
@@ -225,12 +239,13 @@ def main() -> int:
     allowed_failures = sum(client.allowed_failures for client in clients)
     keys = sum(len(client.expected_values) for client in strings)
     print(f"  {served_by(clients)} requests of {keys} keys; {allowed_failures} failed at nodes that restarted")
-    print(f"  {sum(client.interrupted for client in clients)} updates ended INDETERMINATE because the node that carried them out stopped")
+    if cluster.without_ledger:
+        interrupted = sum(client.interrupted for client in clients)
+        print(f"  {interrupted} updates ended INDETERMINATE because the node that carried them out stopped")
     if leases:
         print(f"  {sum(len(client.leases.certain) for client in leases)} fields with an expiry were written by a function")
     if applications:
         print(f"  {applications.summary()}")
-        cluster.wait_until_ready()
         errors += [*reopen(cluster, "later", arguments.later, check), *reopen(cluster, "earlier", arguments.earlier, check)]
     else:
         print(f"  updates refused as only an earlier release may, while one was left: {dict(refused) or 'none'}")

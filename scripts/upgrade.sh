@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Upgrades a running cluster of an earlier release node by node and then downgrades it again, while clients use it. Fails if a write
-# is lost, a deleted value comes back, a counter is wrong, or a request fails at a node that does not restart. Only an update
-# that the restarting node carries out may end INDETERMINATE there.
+# is lost, a deleted value comes back, a counter is wrong, or a request fails at a node that does not restart.
+# That is done with R = 1 and with R = 2.
 #
-# A cluster of a release before 0.2.0 goes through 0.2.0, in both directions: scripts/upgrade.sh 58a3128 6f0afff
+# A cluster of a release before 0.3.0 goes through each release in between, in both directions, and only with R = 2:
+# scripts/upgrade.sh 58a3128 6f0afff 45f40c1e
+# While such a node is left, an update that the restarting node carries out may end INDETERMINATE at the other nodes.
 #
 # From the second release on, the nodes have directories, and the clients also use collections, transactions, scripts and blocking
 # commands. In the end all nodes are stopped, and each of the two releases must open the directories that the other has left.
@@ -14,7 +16,7 @@
 #
 # Usage: scripts/upgrade.sh [COMMIT...] [--build-only] [--help]
 #
-#   COMMIT        the earlier release, as a git revision (default: 45f40c1e, and the newest tag before this commit)
+#   COMMIT        the earlier release, as a git revision (default: 2d01f1a5, and the newest tag before this commit)
 #   --build-only  only build the earlier releases
 #   --help        this text
 #
@@ -29,8 +31,11 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 SECOND_RELEASE=6f0afff
 # 0.2.0, the first release with functions and hash fields that expire.
 THIRD_RELEASE=45f40c1e
-# The oldest release whose running nodes this one talks to.
-PREVIOUS_RELEASE=$THIRD_RELEASE
+# 0.3.0, the first release with a ledger, by which a restart causes no error at other nodes.
+FOURTH_RELEASE=2d01f1a5
+# The releases that a running cluster cannot skip, oldest first. This release talks only to the last one.
+REQUIRED_RELEASES=("$THIRD_RELEASE" "$FOURTH_RELEASE")
+PREVIOUS_RELEASE=${REQUIRED_RELEASES[-1]}
 NODES=3
 REQUEST_TIMEOUT_MS=3000
 # Time limit for the upgrade and downgrade of one cluster.
@@ -39,8 +44,8 @@ UPGRADE_SECONDS_MAX=600
 COMMITS=() BUILD_ONLY=''
 # The binary of the earlier release that is tested now.
 EARLIER=''
-# The binary of the release that its clusters go through, if they need one.
-THROUGH=''
+# The options of upgrade.py that describe it, and the releases that its clusters go through.
+CHAIN=()
 
 parse_arguments() {
     while [[ -n ${1:-} && $1 != -* ]]; do
@@ -95,37 +100,44 @@ build_earlier() {
     exec 6>&-
 }
 
-# build_chain COMMIT: sets EARLIER and THROUGH for an upgrade from COMMIT.
-build_chain() {
-    local commit
-    commit=$(full_name "$1")
-    THROUGH=''
-    if ! git -C "$ROOT" merge-base --is-ancestor "$PREVIOUS_RELEASE" "$commit"; then
-        build_earlier "$PREVIOUS_RELEASE"
-        THROUGH=$EARLIER
-    fi
-    build_earlier "$1"
+# has_release COMMIT RELEASE: whether COMMIT is RELEASE or a later one.
+has_release() {
+    git -C "$ROOT" merge-base --is-ancestor "$2" "$1"
 }
 
-# start_earlier DIR BASE_PORT: starts a cluster of the earlier release in which every read returns the last acknowledged write. The
-# long request timeout keeps nodes from being considered dead when a busy machine does not run them for a second.
+# build_chain COMMIT: sets EARLIER and CHAIN for an upgrade from COMMIT.
+build_chain() {
+    local commit release
+    commit=$(full_name "$1")
+    CHAIN=()
+    has_release "$commit" "$THIRD_RELEASE" || CHAIN=(--without-functions)
+    has_release "$commit" "$SECOND_RELEASE" || CHAIN=(--strings-only)
+    for release in "${REQUIRED_RELEASES[@]}"; do
+        has_release "$commit" "$release" && continue
+        build_earlier "$release"
+        CHAIN+=(--through "$EARLIER")
+        has_release "$release" "$FOURTH_RELEASE" || CHAIN+=(--without-ledger "$EARLIER")
+    done
+    build_earlier "$1"
+    has_release "$commit" "$FOURTH_RELEASE" || CHAIN+=(--without-ledger "$EARLIER")
+}
+
+# start_earlier DIR READ_QUORUM BASE_PORT: starts a cluster of the earlier release. The long request timeout keeps nodes from being
+# considered dead when a busy machine does not run them for a second.
 start_earlier() {
-    printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = 2\nrequest_timeout_ms = %d\nsecret = "upgrade"\n%s\n' \
-        "$REQUEST_TIMEOUT_MS" "$(node_tables "$2" "$NODES")" >"$1.toml"
+    printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = %d\nrequest_timeout_ms = %d\nsecret = "upgrade"\n%s\n' \
+        "$2" "$REQUEST_TIMEOUT_MS" "$(node_tables "$3" "$NODES")" >"$1.toml"
     run_interruptible env RINGKV_BIN="$EARLIER" "$ROOT/scripts/start_cluster.sh" --config "$1.toml" --dir "$1"
 }
 
-# upgrade COMMIT: upgrades a cluster of COMMIT and downgrades it again.
+# upgrade COMMIT READ_QUORUM: upgrades a cluster of COMMIT and downgrades it again.
 upgrade() {
-    local dir=$TEMP/${1//\//_} options=()
-    build_chain "$1"
-    git -C "$ROOT" merge-base --is-ancestor "$THIRD_RELEASE" "$1" || options=(--without-functions)
-    git -C "$ROOT" merge-base --is-ancestor "$SECOND_RELEASE" "$1" || options=(--strings-only)
-    if [[ -n $THROUGH ]]; then options+=(--through "$THROUGH"); fi
-    start_on_free_ports "$NODES" start_earlier "$dir"
-    say "upgrading a cluster of $1 under load"
+    local dir=$TEMP/${1//\//_}-r$2
+    start_on_free_ports "$NODES" start_earlier "$dir" "$2"
+    say "upgrading a cluster of $1 with R = $2 under load"
     run_interruptible timeout "$UPGRADE_SECONDS_MAX" python3 "$ROOT/scripts/upgrade.py" --dir "$dir" --earlier "$EARLIER" --later "$BIN" \
-        --restart "$ROOT/scripts/start_cluster.sh" "${options[@]}" || die "the upgrade from $1 failed, see above"
+        --restart "$ROOT/scripts/start_cluster.sh" --read-quorum "$2" "${CHAIN[@]}" \
+        || die "the upgrade from $1 with R = $2 failed, see above"
     stop_servers_below "$TEMP"
 }
 
@@ -148,7 +160,12 @@ main() {
     fi
     find_or_build_binary
     TEMP=$(mktemp -d)
-    for commit in "${COMMITS[@]}"; do upgrade "$commit"; done
+    for commit in "${COMMITS[@]}"; do
+        build_chain "$commit"
+        # Only since 0.3.0 does a node with R = 1 promise to show what it has acknowledged.
+        if has_release "$commit" "$FOURTH_RELEASE"; then upgrade "$commit" 1; fi
+        upgrade "$commit" 2
+    done
 }
 
 main "$@"

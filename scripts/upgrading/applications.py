@@ -128,7 +128,7 @@ class CollectionClient(ApplicationClient):
         if number in members.certain:
             oldest = min(members.certain)
             members.remove(oldest, self.is_acknowledged(kind.remove(key, oldest)))
-        for text in members.compare(key, kind.numbers(self.request(*kind.read(key)))):
+        for text in members.compare(key, kind.numbers(self.read_back(*kind.read(key)))):
             self.record_error(text)
 
     def check(self, connection: Connection) -> Iterator[str]:

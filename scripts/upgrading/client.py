@@ -64,19 +64,27 @@ class Connection:
         self.socket.close()
 
 
+@dataclass(frozen=True)
+class AllowedErrors:
+    """The errors that a node may return although it does not restart. There are none unless some node is older than 0.3.0."""
+
+    # Parts of the errors with which an update may be refused.
+    refusals: tuple[str, ...]
+    # Whether an update may end INDETERMINATE because the node that carries it out restarts.
+    interruptions: bool
+
+
 class UpgradeStatus:
     """The progress of the upgrade, which the clients need to know."""
 
-    def __init__(self, ports: list[int], allowed_refusals: tuple[str, ...]) -> None:
+    def __init__(self, ports: list[int], read_quorum: int, allowed: AllowedErrors) -> None:
         self.ports = ports
-        # Parts of the errors that an update may get while a node of the earlier release is left.
-        self.allowed_refusals = allowed_refusals
+        self.read_quorum = read_quorum
+        self.allowed = allowed
         self.is_over = threading.Event()
         # For each node: whether it restarts now, and how often it has restarted.
         self.restarting = [False] * len(ports)
         self.restart_counts = [0] * len(ports)
-        # Whether a node of the earlier release is left.
-        self.is_mixed = True
         # The current step, for error messages.
         self.step = "all nodes serve"
 
@@ -111,11 +119,20 @@ class Client(ABC):
         """Sends one command, as `request_all` does."""
         return self.request_all([words])
 
+    def read_back(self, *words: str | int) -> Reply:
+        """Reads the key that the last request has written. With R = 1, only the node that has acknowledged the write must show it
+        at once. At another node the read is therefore repeated in a transaction, which is never stale."""
+        writer = self.connection
+        reply = self.request(*words)
+        if self.status.read_quorum > 1 or self.connection is writer:
+            return reply
+        return as_list(self.request_all([("MULTI",), words, ("EXEC",)]))[0]
+
     def request_all(self, commands: Sequence[Command]) -> Reply:
         """Sends commands to the chosen node and returns the last reply. If one fails, records whether that is allowed, and raises the
         error again."""
         node = self.choose_node()
-        restart_counts, was_restarting, was_mixed = list(self.status.restart_counts), list(self.status.restarting), self.status.is_mixed
+        restart_counts, was_restarting, was_allowed = list(self.status.restart_counts), list(self.status.restarting), self.status.allowed
 
         def has_restarted(other: int) -> bool:
             return was_restarting[other] or self.status.restart_counts[other] > restart_counts[other]
@@ -130,13 +147,13 @@ class Client(ABC):
             # The connection may be in the middle of a transaction or of a reply.
             self.disconnect()
             name = commands[-1][0]
-            known = next((words for words in self.status.allowed_refusals if words in str(error)), None)
+            known = next((words for words in was_allowed.refusals + self.status.allowed.refusals if words in str(error)), None)
             proposer = PROPOSER_STOPPED.fullmatch(str(error))
             if has_restarted(node):
                 self.allowed_failures += 1
-            elif known and name in ("INCR", "DEL", "PEXPIRE") and (was_mixed or self.status.is_mixed):
+            elif known and name in ("INCR", "DEL", "PEXPIRE"):
                 self.refused[f"{name}: {known}"] += 1
-            elif proposer and has_restarted(int(proposer[1]) - 1):
+            elif proposer and has_restarted(int(proposer[1]) - 1) and (was_allowed.interruptions or self.status.allowed.interruptions):
                 self.interrupted += 1
             else:
                 self.record_error(f"{name} failed with {error!r}: {commands}")

@@ -104,7 +104,7 @@ class StringClient(Client):
         """Reads a key, which must have the last acknowledged value."""
         sent = time.time()
         try:
-            value = self.request("GET", key)
+            value = self.read_back("GET", key)
         except (ErrorReply, OSError):
             return
         expected_values = self.expected_values[key]
