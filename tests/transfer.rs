@@ -4,6 +4,8 @@
 mod access;
 #[path = "transfer/bank.rs"]
 mod bank;
+#[path = "transfer/encodings.rs"]
+mod encodings;
 #[path = "transfer/fields.rs"]
 mod fields;
 #[path = "transfer/files.rs"]

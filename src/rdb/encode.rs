@@ -1,7 +1,7 @@
 //! Encodes values in the plainest record type of their kind. A server that loads them packs them as it likes.
 
 use super::format::{FIELD_EXPIRY_MAX, RdbVersion, value_type};
-use super::{output, stream};
+use super::{StreamFormat, output, stream};
 use crate::value::{Hash, Kind, List, Set, SortedSet, Stream, ValueRef, WrongType};
 
 /// The oldest of Redis' versions that hold all of a value.
@@ -24,11 +24,16 @@ impl RdbVersion {
 }
 
 /// Appends as much of the value as `version` holds, and returns its record type.
-pub(super) fn value(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion) -> u8 {
-    by_kind(out, value, version).expect("a value opens as its own kind")
+pub(super) fn value(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion, streams: StreamFormat) -> u8 {
+    by_kind(out, value, version, streams).expect("a value opens as its own kind")
 }
 
-fn by_kind(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion) -> Result<u8, WrongType> {
+fn by_kind(
+    out: &mut Vec<u8>,
+    value: ValueRef<'_>,
+    version: RdbVersion,
+    streams: StreamFormat,
+) -> Result<u8, WrongType> {
     Ok(match value.kind() {
         Kind::String => {
             output::string(out, &value.as_string().ok_or(WrongType)?.to_bytes());
@@ -51,7 +56,7 @@ fn by_kind(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion) -> Resul
             });
             value_type::SORTED_SET
         }
-        Kind::Stream => stream::encode(out, &Stream::open(Some(value))?, version),
+        Kind::Stream => stream::encode(out, &Stream::open(Some(value))?, version, streams),
     })
 }
 

@@ -28,4 +28,5 @@ pub use error::{RdbError, Unsupported};
 pub use format::{FIELD_EXPIRY_MAX, RdbVersion};
 pub use payload::{Payload, dump, dump_as, dump_libraries, libraries_in};
 pub use reader::{Entry, Item, Reader};
+pub use stream::StreamFormat;
 pub use writer::Writer;

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use bytes::{Buf, BufMut};
 
-use super::RdbError;
 use super::input::parse;
+use super::{RdbError, StreamFormat};
 
 /// The last byte of a listpack, a ziplist and a zipmap.
 const END: u8 = 0xFF;
@@ -183,13 +183,17 @@ fn signed(rest: &mut &[u8], width: usize) -> Option<Element<'static>> {
 }
 
 /// Builds a listpack, which has to stay below 4 GiB.
-#[derive(Default)]
 pub(super) struct ListpackWriter {
+    format: StreamFormat,
     elements: Vec<u8>,
     count: u16,
 }
 
 impl ListpackWriter {
+    pub(super) fn new(format: StreamFormat) -> Self {
+        Self { format, elements: Vec::new(), count: 0 }
+    }
+
     pub(super) fn integer(&mut self, number: i64) {
         let start = self.elements.len();
         let bytes = number.to_le_bytes();
@@ -226,15 +230,7 @@ impl ListpackWriter {
     /// Appends the size of the element that begins at `start`, for readers that go backwards.
     fn end_element(&mut self, start: usize) {
         let size = self.elements.len() - start;
-        // Readers compute the number of groups from the size. Redis 7.0 takes one more than needed for the sizes 2^14 - 1,
-        // 2^21 - 1 and 2^28 - 1, where Redis 8.8 and Valkey 9.1 do not. Both are read, and the former is written.
-        let groups = match size {
-            0..0x80 => 1,
-            0x80..0x3FFF => 2,
-            0x3FFF..0x1F_FFFF => 3,
-            0x1F_FFFF..0xFFF_FFFF => 4,
-            _ => 5,
-        };
+        let groups = self.format.size_groups(size);
         for group in (0..groups).rev() {
             let bits = (size >> (7 * group)).to_le_bytes()[0];
             self.elements.push(if group == groups - 1 { bits } else { bits | 0x80 });

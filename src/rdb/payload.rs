@@ -4,7 +4,7 @@
 use super::decode::{self, Decoded};
 use super::format::{RdbVersion, opcode};
 use super::input::Input;
-use super::{RdbError, crc64, encode, output};
+use super::{RdbError, StreamFormat, crc64, encode, output};
 use crate::value::ValueRef;
 
 /// Room for the type, a length, the version and the checksum.
@@ -13,15 +13,15 @@ const FRAME_BYTES: usize = 16;
 /// The payload of a value, in the oldest version that holds all of it, so that as many servers as possible restore it.
 #[must_use]
 pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
-    dump_as(value, encode::oldest_version(value))
+    dump_as(value, encode::oldest_version(value), StreamFormat::Old)
 }
 
 /// The payload of as much of a value as `version` holds.
 #[must_use]
-pub fn dump_as(value: ValueRef<'_>, version: RdbVersion) -> Vec<u8> {
+pub fn dump_as(value: ValueRef<'_>, version: RdbVersion, streams: StreamFormat) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.byte_len() + FRAME_BYTES);
     out.push(0);
-    out[0] = encode::value(&mut out, value, version);
+    out[0] = encode::value(&mut out, value, version, streams);
     with_footer(out, version)
 }
 
@@ -72,7 +72,7 @@ fn with_footer(mut out: Vec<u8>, version: RdbVersion) -> Vec<u8> {
 #[derive(Clone, Copy, Debug)]
 pub struct Payload<'a> {
     pub(super) value_type: u8,
-    body: &'a [u8],
+    pub(super) body: &'a [u8],
     pub(super) version: u16,
 }
 

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use super::format::{RdbVersion, opcode};
-use super::{crc64, encode, output};
+use super::{StreamFormat, crc64, encode, output};
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 
@@ -15,6 +15,7 @@ pub struct Writer<W> {
     sink: W,
     /// The version whose record types are used.
     version: RdbVersion,
+    streams: StreamFormat,
     checksum: u64,
     database: Option<u64>,
     /// The buffer in which a key is encoded.
@@ -48,9 +49,16 @@ impl<W: Write> Writer<W> {
             output::string(&mut header, name.as_bytes());
             output::string(&mut header, value.as_bytes());
         }
-        let mut writer = Self { sink, version, checksum: 0, database: None, record: Vec::new() };
+        let mut writer =
+            Self { sink, version, streams: StreamFormat::Old, checksum: 0, database: None, record: Vec::new() };
         writer.write(&header)?;
         Ok(writer)
+    }
+
+    /// The same writer with this format of streams in place of the old one.
+    #[must_use]
+    pub fn with_streams(self, streams: StreamFormat) -> Self {
+        Self { streams, ..self }
     }
 
     /// The version that says what the file has a place for.
@@ -93,7 +101,7 @@ impl<W: Write> Writer<W> {
         let type_at = record.len();
         record.push(0);
         output::string(&mut record, key);
-        record[type_at] = encode::value(&mut record, value, self.version);
+        record[type_at] = encode::value(&mut record, value, self.version, self.streams);
         let written = self.write(&record);
         if record.capacity() <= KEPT_BYTES_MAX {
             self.record = record;

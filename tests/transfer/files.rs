@@ -51,9 +51,10 @@ fn numbers_in_a_stream_come_back_with_the_bytes_of_redis() {
 fn an_export_for_redis_5_has_all_but_the_counters_of_streams() {
     let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(1)));
     import(&redis.save(), "", &cluster).expect(0, "Imported");
-    let file = export("--rdb-version 9", cluster.ports[0]);
+    let file = export("--rdb-version 9 --stream-format old", cluster.ports[0]);
     assert!(file.starts_with(b"REDIS0009"));
-    Transfer::start("export --rdb-version 9", cluster.ports[0]).expect(0, "no place for the counters of streams");
+    Transfer::start("export --rdb-version 9 --stream-format old", cluster.ports[0])
+        .expect(0, "no place for the counters of streams");
     let (copy, questions) = (Redis::start(Some(&file)), ["DEBUG DIGEST", "XPENDING stream:small workers"]);
     assert_eq!(run(copy.port, &questions), run(redis.port, &questions));
     let added = |port| {
@@ -199,11 +200,11 @@ fn an_export_takes_one_pass_and_goes_by_scan_only_for_a_user_without_sync() {
     import(&redis.save(), "", &cluster).expect(0, "Imported");
     redis.assert_equals(port);
     assert_eq!(calls(port, "sync"), 0);
-    let copy = Redis::start(Some(&export("--max-pause=0", port)));
+    let copy = Redis::start(Some(&export("--max-pause=0 --stream-format old", port)));
     assert_eq!(ask(copy.port, "DEBUG DIGEST"), ask(redis.port, "DEBUG DIGEST"));
     assert_eq!(["sync", "scan", "dump"].map(|command| calls(port, command)), [1, 0, 0]);
     ask(port, "ACL SETUSER reader on >secret ~* +@all -sync");
-    let copy = Redis::start(Some(&export("--user reader --password secret", port)));
+    let copy = Redis::start(Some(&export("--user reader --password secret --stream-format old", port)));
     assert_eq!(ask(copy.port, "DEBUG DIGEST"), ask(redis.port, "DEBUG DIGEST"));
     assert_eq!(calls(port, "dump"), 5547);
 }

@@ -4,12 +4,12 @@ use super::bank::Bank;
 use super::setup::{Redis, Transfer, ask, run};
 use crate::harness::{Cluster, Layout, RawClient, Reply, members, wait_until};
 
-fn follow(target: u16, options: &str, cluster: &Cluster) -> Transfer {
+pub(crate) fn follow(target: u16, options: &str, cluster: &Cluster) -> Transfer {
     let addresses: Vec<_> = cluster.ports.iter().map(|port| format!("--addr 127.0.0.1:{port}")).collect();
     Transfer::start_in(&[], &format!("export --follow redis://127.0.0.1:{target} {options} {}", addresses.join(" ")))
 }
 
-fn switch_over(mut export: Transfer) {
+pub(crate) fn switch_over(mut export: Transfer) {
     export.wait_for("Following the cluster");
     export.interrupt();
     export.expect(0, "The target has every write of the cluster");

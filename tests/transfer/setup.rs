@@ -37,12 +37,17 @@ impl Redis {
 
     /// The same with further arguments, in which `PORT` stands for [`Self::second_port`].
     pub(crate) fn start_with(file: Option<&[u8]>, arguments: &str) -> Self {
+        Self::start_program("redis-server", file, arguments)
+    }
+
+    /// The same for any release of Redis or Valkey.
+    pub(crate) fn start_program(program: &str, file: Option<&[u8]>, arguments: &str) -> Self {
         let (directory, reserved) = (tempfile::tempdir().unwrap(), Ports::reserve(2));
         let (port, second_port) = (reserved.numbers[0], reserved.numbers[1]);
         if let Some(file) = file {
             fs::write(directory.path().join("dump.rdb"), file).unwrap();
         }
-        let mut server = Command::new("redis-server");
+        let mut server = Command::new(program);
         server.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--logfile", "log"]);
         server.args(["--enable-debug-command", "yes", "--sanitize-dump-payload", "yes"]);
         server.args(["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "64mb"]);
@@ -104,7 +109,7 @@ impl Redis {
 
     /// Exports the cluster of the node at `port` into a new server, which has to hold the same as this one.
     pub(crate) fn assert_equals(&self, port: u16) -> Self {
-        let copy = Self::start(Some(&export("", port)));
+        let copy = Self::start(Some(&export("--stream-format old", port)));
         assert_eq!(ask(copy.port, "DEBUG DIGEST").text(), ask(self.port, "DEBUG DIGEST").text());
         copy
     }

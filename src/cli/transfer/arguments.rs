@@ -9,7 +9,7 @@ use crate::cli::Failure;
 use crate::cli::secrets::password;
 use crate::cli::status::{DEFAULT_ADDRESS, LoginArguments};
 use crate::config::Secret;
-use crate::rdb::RdbVersion;
+use crate::rdb::{RdbVersion, StreamFormat};
 use crate::tls::{ClientOptions, Connector};
 
 use super::client::Target;
@@ -155,6 +155,10 @@ pub struct ExportArguments {
     /// that the server of --follow reads]
     #[arg(long, value_name = "9|10|12|80", value_parser = rdb_version)]
     pub(super) rdb_version: Option<RdbVersion>,
+    /// A stream with a field or value of 16,378, 2,097,146 or 268,435,450 bytes needs `new` for Redis 8.8, Valkey 9.1 and
+    /// later, and `old` for earlier servers [default: that of the server of --follow]
+    #[arg(long, value_name = "old|new", value_parser = stream_format)]
+    pub(super) stream_format: Option<StreamFormat>,
     /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments
     #[arg(long, value_name = "MILLISECONDS", default_value = DEFAULT_PAUSE_MS, conflicts_with = "follow")]
     pub(super) max_pause: u32,
@@ -210,6 +214,14 @@ fn rdb_version(text: &str) -> Result<RdbVersion, &'static str> {
         "12" => Ok(RdbVersion::Redis74),
         "80" => Ok(RdbVersion::Valkey9),
         _ => Err("write 9, 10, 12 or 80"),
+    }
+}
+
+fn stream_format(text: &str) -> Result<StreamFormat, &'static str> {
+    match text {
+        "old" => Ok(StreamFormat::Old),
+        "new" => Ok(StreamFormat::New),
+        _ => Err("write old or new"),
     }
 }
 

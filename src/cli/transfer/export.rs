@@ -15,7 +15,7 @@ use super::summary::{Summary, keys, libraries};
 use super::{BackupArguments, ExportArguments, describe_key, failure};
 use crate::cli::{Failure, print};
 use crate::fsync::sync_directory;
-use crate::rdb::{Decoded, Entry, Item, RdbVersion, Writer};
+use crate::rdb::{Decoded, Entry, Item, RdbVersion, StreamFormat, Writer};
 use crate::script::{self, Library};
 use crate::time::WallClock;
 use crate::value::Kind;
@@ -80,7 +80,8 @@ pub(in crate::cli) fn export(arguments: &ExportArguments, config: Option<&Path>)
     let target = arguments.rdb_version.map_or(Target::AnyServer, Target::Version);
     // What has gone to standard output cannot be taken back.
     let attempt = Attempt { pause_ms_max: arguments.max_pause, is_last: true };
-    let summary = write_file(&mut connect(&arguments.cluster, config)?, target, attempt, &mut io::stdout().lock())?;
+    let mut cluster = connect(&arguments.cluster, config)?;
+    let summary = write_file(&mut cluster, target, arguments.stream_format, attempt, &mut io::stdout().lock())?;
     progress::note(format!("Exported {summary}").trim_end());
     Ok(())
 }
@@ -127,13 +128,13 @@ fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client
 
 fn write_backup(cluster: &mut Client, pause_ms_max: u32, mut file: &File) -> Result<Summary, Failure> {
     for _ in 1..ATTEMPTS_MAX {
-        match write_file(cluster, Target::Backup, Attempt { pause_ms_max, is_last: false }, &mut file) {
+        match write_file(cluster, Target::Backup, None, Attempt { pause_ms_max, is_last: false }, &mut file) {
             Err(CaptureError::Lost(reason)) => progress::note(format!("{reason}; beginning again")),
             outcome => return Ok(outcome?),
         }
         file.set_len(0).and_then(|()| file.rewind()).map_err(unwritable)?;
     }
-    Ok(write_file(cluster, Target::Backup, Attempt { pause_ms_max, is_last: true }, &mut file)?)
+    Ok(write_file(cluster, Target::Backup, None, Attempt { pause_ms_max, is_last: true }, &mut file)?)
 }
 
 fn unwritable(error: impl std::fmt::Display) -> Failure {
@@ -161,6 +162,7 @@ fn read(
 fn write_file(
     cluster: &mut Client,
     target: Target,
+    stream_format: Option<StreamFormat>,
     attempt: Attempt,
     sink: &mut dyn Write,
 ) -> Result<Summary, CaptureError> {
@@ -171,7 +173,7 @@ fn write_file(
         Target::AnyServer => Writer::with_version(sink, RdbVersion::Redis7, now),
         Target::Version(version) => Writer::with_version(sink, version, now),
     };
-    let mut writer = writer.map_err(unwritable)?;
+    let mut writer = writer.map_err(unwritable)?.with_streams(stream_format.unwrap_or_default());
     let version = writer.version();
     let (mut summary, warnings, mut progress) = (Summary::default(), Warnings::default(), Progress::new());
     let scan = Scan::new(cluster, &warnings)?;
@@ -199,6 +201,9 @@ fn write_file(
             _ => return Err(failure("the cluster holds data that this release cannot write; use that of its nodes")),
         };
         let value = value.as_ref();
+        if stream_format.is_none() && StreamFormat::matters_for(value) {
+            check_stream_without_format(target, &describe_key(database, &key), &warnings)?;
+        }
         match value.kind() {
             _ if version.holds(value) => {}
             Kind::Hash if target == Target::AnyServer => return Err(needs_version(database, &key)),
@@ -231,6 +236,21 @@ fn check_for_redis(name: &str, source: &[u8], warnings: &Warnings) {
         )),
         Err(error) => warnings.add(format!("cannot tell whether Redis can load the function library {name}: {error}")),
     }
+}
+
+/// Refuses to guess the format of a stream on which servers disagree. A backup goes on, since ringkv reads both formats.
+fn check_stream_without_format(target: Target, key: &str, warnings: &Warnings) -> Result<(), Failure> {
+    if target != Target::Backup {
+        return Err(failure(format!(
+            "{key} is a stream with a string of a length that servers store differently, and the wrong format makes them \
+             abort. Add --stream-format new for Redis 8.8, Valkey 9.1 and later, or --stream-format old for earlier ones."
+        )));
+    }
+    warnings.add(
+        "ringkv can restore this backup, but it has a stream at which Redis 8.8, Valkey 9.1 and later would abort; for \
+         these, use `ringkv export --stream-format new`",
+    );
+    Ok(())
 }
 
 fn needs_version(database: u64, key: &[u8]) -> Failure {

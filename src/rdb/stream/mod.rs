@@ -3,12 +3,14 @@
 //! A record has the entries in nodes, then the stream's counters, then its groups. A group lists its pending entries,
 //! and then its consumers, each with the IDs of those that it owns.
 
+mod format;
 mod node;
 
 use std::collections::BTreeMap;
 
 use bytes::BufMut;
 
+pub use self::format::StreamFormat;
 use super::format::RdbVersion;
 use super::format::value_type::{STREAM_1, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 use super::input::Input;
@@ -101,9 +103,9 @@ pub(super) fn needs_counters(stream: &Stream<'_>) -> bool {
 }
 
 /// Appends the stream, with its counters if `version` has them, and returns its record type.
-pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>, version: RdbVersion) -> u8 {
+pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>, version: RdbVersion, format: StreamFormat) -> u8 {
     let has_counters = version != RdbVersion::Redis5;
-    node::encode_all(out, stream);
+    node::encode_all(out, stream, format);
     let metadata = stream.metadata();
     output::length(out, stream.len() as u64);
     write_id(out, metadata.last_id);

@@ -8,7 +8,7 @@
 
 use crate::rdb::input::Input;
 use crate::rdb::packed::{Encoding, ListpackWriter, Packed};
-use crate::rdb::{RdbError, output};
+use crate::rdb::{RdbError, StreamFormat, output};
 use crate::value::Stream;
 use crate::value::stream::{Entry, StreamId};
 
@@ -54,7 +54,7 @@ pub(super) fn decode(input: &mut Input<'_>, stream: &mut Stream<'_>) -> Result<(
 }
 
 /// Appends the number of nodes and the nodes.
-pub(super) fn encode_all(out: &mut Vec<u8>, stream: &Stream<'_>) {
+pub(super) fn encode_all(out: &mut Vec<u8>, stream: &Stream<'_>, format: StreamFormat) {
     let (mut node_lengths, mut bytes) = (Vec::new(), 0);
     for entry in stream.range(StreamId::ALL) {
         match node_lengths.last_mut() {
@@ -68,14 +68,14 @@ pub(super) fn encode_all(out: &mut Vec<u8>, stream: &Stream<'_>) {
     }
     let mut entries = stream.range(StreamId::ALL);
     output::sequence(out, node_lengths.into_iter(), |out, len| {
-        encode(out, &entries.by_ref().take(len).collect::<Vec<_>>());
+        encode(out, &entries.by_ref().take(len).collect::<Vec<_>>(), format);
     });
 }
 
-fn encode(out: &mut Vec<u8>, entries: &[Entry<'_>]) {
+fn encode(out: &mut Vec<u8>, entries: &[Entry<'_>], format: StreamFormat) {
     let count = |count: usize| (count as u64).cast_signed();
     let (base, names) = (entries[0].id, entries[0].fields().map(|(name, _)| name));
-    let mut node = ListpackWriter::default();
+    let mut node = ListpackWriter::new(format);
     for number in [entries.len(), 0, names.clone().count()] {
         node.integer(count(number));
     }

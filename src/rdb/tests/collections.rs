@@ -107,7 +107,7 @@ fn repeated_elements_invalid_scores_and_false_counts_are_refused() {
 
 #[test]
 fn shared_field_names_cannot_multiply_without_bound() {
-    let mut node = packed::ListpackWriter::default();
+    let mut node = packed::ListpackWriter::new(StreamFormat::Old);
     for number in [10_000, 0, 1] {
         node.integer(number);
     }
@@ -132,7 +132,7 @@ fn expiring_fields_are_written_as_redis_8_and_valkey_9_write_them() {
         (RdbVersion::Valkey9, b"\x16\x01\x01a\xc0\x01\xff\x9frN\x18\t\0\0"),
     ] {
         let mut out = vec![0];
-        out[0] = encode::value(&mut out, hash.as_ref(), version);
+        out[0] = encode::value(&mut out, hash.as_ref(), version, StreamFormat::Old);
         assert_eq!((&*out, version.holds(hash.as_ref())), (object, version != RdbVersion::Redis7));
     }
 }

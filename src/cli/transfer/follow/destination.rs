@@ -9,8 +9,8 @@ use crate::cli::transfer::client::Client;
 use crate::cli::transfer::endpoint::Endpoint;
 use crate::cli::transfer::progress::Warnings;
 use crate::cli::transfer::scan::unreadable;
-use crate::cli::transfer::{describe_key, failure, libraries};
-use crate::rdb::{self, Payload, RdbVersion};
+use crate::cli::transfer::{ExportArguments, describe_key, failure, libraries};
+use crate::rdb::{self, Payload, RdbVersion, StreamFormat};
 use crate::value::Kind;
 
 pub(super) struct Destination {
@@ -20,6 +20,8 @@ pub(super) struct Destination {
     version: RdbVersion,
     /// Whether the user has named the version, and so accepts that it has no place for some things.
     accepts_losses: bool,
+    /// Unless the user has named it, it is unknown until a stream depends on it.
+    stream_format: Option<StreamFormat>,
     /// The texts of the libraries that it was given, sorted.
     libraries: Vec<Vec<u8>>,
     warnings: Warnings,
@@ -30,15 +32,21 @@ impl Destination {
     pub(super) fn connect(
         endpoint: &Endpoint,
         retry_period: Duration,
-        named: Option<RdbVersion>,
+        arguments: &ExportArguments,
         warnings: &Warnings,
     ) -> Result<Self, Failure> {
         let mut server = Client::connect(vec![endpoint.clone()], retry_period)?;
         let info = require(&mut server, &[b"INFO"])?;
         let newest = newest_version(&info).map_err(|why| failure(format!("the target {} {why}", endpoint.address)))?;
-        let version = named.unwrap_or(newest);
-        let warnings = warnings.clone();
-        Ok(Self { server, info, version, accepts_losses: named.is_some(), libraries: Vec::new(), warnings })
+        Ok(Self {
+            server,
+            info,
+            version: arguments.rdb_version.unwrap_or(newest),
+            accepts_losses: arguments.rdb_version.is_some(),
+            stream_format: arguments.stream_format,
+            libraries: Vec::new(),
+            warnings: warnings.clone(),
+        })
     }
 
     pub(super) fn require_empty(&mut self) -> Result<(), Failure> {
@@ -100,14 +108,15 @@ impl Destination {
         Ok(())
     }
 
-    fn request(&self, entry: &Captured) -> Result<Request, Failure> {
+    fn request(&mut self, entry: &Captured) -> Result<Request, Failure> {
         let (database, name) = (entry.database(), entry.name());
         let Some(dumped) = entry.dumped() else { return Ok(Request::new(&[b"UNLINK", name])) };
         let expiry = dumped.expires_at.map_or(0, |at| at.0).to_string();
         let restore =
             |payload: &[u8]| Request::new(&[b"RESTORE", name, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
         let payload = Payload::parse(dumped.payload).map_err(|error| unreadable(database, name, error))?;
-        if payload.is_read_by(self.version) {
+        let streams = if StreamFormat::may_matter_for(payload) { self.stream_format()? } else { StreamFormat::Old };
+        if payload.is_read_by(self.version) && streams == StreamFormat::Old {
             return Ok(restore(dumped.payload));
         }
         let decoded = payload.decode().map_err(|error| unreadable(database, name, error))?;
@@ -118,7 +127,26 @@ impl Destination {
                 if value.kind() == Kind::Hash { "the expiries of hash fields" } else { "the counters of streams" };
             self.lose(what, &describe_key(database, name))?;
         }
-        Ok(restore(&rdb::dump_as(value, self.version)))
+        Ok(restore(&rdb::dump_as(value, self.version, streams)))
+    }
+
+    /// The format in which the server dumps a stream of its own. Its release decides only if it refuses that, because a
+    /// patch release or a fork may have either format.
+    fn stream_format(&mut self) -> Result<StreamFormat, Failure> {
+        if let Some(known) = self.stream_format {
+            return Ok(known);
+        }
+        let key = format!("ringkv-export-sample:{:x}", fastrand::u128(..)).into_bytes();
+        let text = vec![b'x'; StreamFormat::DIFFERING_LENGTHS[0]];
+        let request = Request::new(&[b"XADD", &key, b"1-1", b"f", &text]).and(&[b"DUMP", &key]).and(&[b"UNLINK", &key]);
+        let mut shown = None;
+        self.server.run(0, &[request], |_, replies| {
+            if let Reply::Bulk(dumped) = &replies[1] {
+                shown = Payload::parse(dumped).ok().and_then(|payload| StreamFormat::of_sample(payload, &text));
+            }
+            replies[2].error().map_or(Ok(()), |error| Err(failure(format!("the target refuses UNLINK: {error}"))))
+        })?;
+        Ok(*self.stream_format.insert(shown.unwrap_or_else(|| usual_stream_format(&self.info))))
     }
 
     /// Gives the server exactly these libraries, in one step. Returns whether it had others.
@@ -169,17 +197,25 @@ fn newest_version(info: &Reply) -> Result<RdbVersion, &'static str> {
     if info.info_field("role") == Some("slave") {
         return Err("is a replica; name its master");
     }
-    let release = |field| {
-        let mut numbers = info.info_field(field)?.split('.').map(str::parse::<u32>);
-        Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-    };
-    match (release("valkey_version"), release("redis_version")) {
+    match (release(info, "valkey_version"), release(info, "redis_version")) {
         (Some((9.., _)), _) => Ok(RdbVersion::Valkey9),
         (None, Some((8.., _) | (7, 4..))) => Ok(RdbVersion::Redis74),
         (Some(_), _) | (None, Some((7, _))) => Ok(RdbVersion::Redis7),
         (None, Some((5.., _))) => Ok(RdbVersion::Redis5),
         (None, _) => Err("is neither Valkey nor Redis 5 or later"),
     }
+}
+
+/// The format of streams in the release of a server with this reply to INFO.
+fn usual_stream_format(info: &Reply) -> StreamFormat {
+    let is_new = release(info, "valkey_version") >= Some((9, 1)) || release(info, "redis_version") >= Some((8, 8));
+    if is_new { StreamFormat::New } else { StreamFormat::Old }
+}
+
+/// The major and the minor number in a field of INFO.
+fn release(info: &Reply, field: &str) -> Option<(u32, u32)> {
+    let mut numbers = info.info_field(field)?.split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ fn copy_and_follow(
     warnings: &Warnings,
     is_stopping: &mut Option<Arc<AtomicBool>>,
 ) -> Result<(), CaptureError> {
-    let mut destination = Destination::connect(target, cluster.retry_period(), arguments.rdb_version, warnings)?;
+    let mut destination = Destination::connect(target, cluster.retry_period(), arguments, warnings)?;
     let total = Scan::new(cluster, warnings)?.total();
     let mut capture = Capture::follow(cluster)?;
     let mut run = || {
