@@ -20,6 +20,8 @@ mod random_strings;
 pub(crate) mod reference_server;
 #[path = "conformance/runner.rs"]
 mod runner;
+#[path = "conformance/trimming.rs"]
+mod trimming;
 
 use std::fs;
 use std::path::{Path, PathBuf};

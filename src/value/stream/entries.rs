@@ -20,6 +20,11 @@ impl<'a> Entry<'a> {
         Self { id: id_of(key), fields }
     }
 
+    /// The bytes of its fields and values, with their lengths.
+    pub(super) fn byte_len(self) -> usize {
+        self.fields.len()
+    }
+
     /// The fields with their values, in the order in which they were given. A field may occur more than once.
     pub fn fields(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone {
         let mut reader = Reader(self.fields);

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | 0, entries | ID | fields and their values in turn, each after its length in LEB128 |
 //! | 1, directory | 0 | last ID, highest deleted ID, entries added; all 0 if the record is missing |
-//! | | 1 | the next number for a group or consumer; 0 if the record is missing |
+//! | | 1 | the next number for a group or consumer, whose highest bit is [`UNALIGNED`]; 0 if the record is missing |
 //! | | 2, name | group, last delivered ID, entries read (all bits set if unknown) |
 //! | | 3, group, name | consumer, time when it was last seen |
 //! | | 4, consumer | name |
@@ -38,6 +38,10 @@ pub(super) const NEXT_NUMBER: u64 = 1;
 pub(super) const GROUP: u64 = 2;
 pub(super) const CONSUMER: u64 = 3;
 pub(super) const CONSUMER_NAME: u64 = 4;
+
+/// Set in the next number once the stream is not aligned (`blocks.rs`). Release 0.3.0 would refuse a record of another kind,
+/// whereas it takes this for a higher number, and keeps it.
+pub(super) const UNALIGNED: u64 = 1 << 63;
 
 pub(super) const NUMBER_BYTES: usize = 8;
 

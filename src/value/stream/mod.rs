@@ -3,6 +3,7 @@
 //! All of a stream is in the trees of one [`TreeValue`], so it is encoded, compared and sent in deltas like any large
 //! collection, and an operation takes logarithmic time for each record that it touches. `layout.rs` has the format.
 
+mod blocks;
 mod consumer_times;
 mod entries;
 mod groups;

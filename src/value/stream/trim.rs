@@ -1,16 +1,10 @@
 //! Removing the oldest entries of a stream.
 //!
-//! Redis stores entries in blocks, and approximate trimming removes only whole ones. Here blocks are not stored but
-//! computed, as if all entries ever added had the size of the oldest one and only trimming had removed any. For small
-//! entries without deletions, that gives the blocks of Redis.
+//! Redis stores entries in blocks, and approximate trimming removes only whole ones. Here it removes the same entries where
+//! those blocks can be found (`blocks.rs`), and is exact elsewhere. So it keeps no more than Redis.
 
 use super::layout::ENTRIES;
-use super::{Entry, Stream, StreamId};
-use crate::value::limits::{STREAM_BLOCK_BYTES, STREAM_BLOCK_ENTRIES};
-
-/// About what an entry, and each of its values, take in a block of Redis beyond the values' bytes.
-const ENTRY_OVERHEAD: usize = 8;
-const VALUE_OVERHEAD: usize = 2;
+use super::{Stream, StreamId};
 
 /// Which entries are to be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +20,7 @@ pub enum Threshold {
 pub struct Trim {
     /// Which entries are to be kept.
     pub threshold: Threshold,
-    /// Whether only whole blocks are removed.
+    /// Whether the rest of a block may stay.
     pub is_approximate: bool,
     /// The maximum number of entries to remove.
     pub limit: usize,
@@ -35,10 +29,14 @@ pub struct Trim {
 impl Stream<'_> {
     /// Removes old entries, and returns how many.
     pub fn trim(&mut self, trim: Trim) -> usize {
-        let mut count = self.excess(trim);
-        if trim.is_approximate && (1..self.len()).contains(&count) {
-            let (size, removed) = self.first_block();
-            count = count.saturating_sub((removed + count) % size);
+        let excess = self.excess(trim);
+        if excess == 0 {
+            return 0;
+        }
+        let block = self.block_at(excess);
+        let count = block.as_ref().filter(|_| trim.is_approximate).map_or(excess, |block| block.start);
+        if !block.is_some_and(|block| self.stays_aligned(&block, count)) {
+            self.forget_blocks();
         }
         self.remove_range(ENTRIES, 0..count)
     }
@@ -54,25 +52,7 @@ impl Stream<'_> {
 
     /// Removes one entry. Unlike [`Self::remove`] it leaves the metadata alone, as all trimming does.
     pub fn trim_entry(&mut self, id: StreamId) {
+        self.forget_blocks();
         self.tree_mut(ENTRIES).remove(&id.to_bytes());
-    }
-
-    /// The number of blocks, as approximate trimming counts them.
-    #[must_use]
-    pub fn blocks(&self) -> usize {
-        let (size, removed) = self.first_block();
-        if self.is_empty() { 0 } else { (removed + self.len()).div_ceil(size) }
-    }
-
-    /// The number of entries in a full block, and how many have been removed from the first one.
-    #[expect(clippy::cast_possible_truncation, reason = "the remainder is below the size of a block")]
-    fn first_block(&self) -> (usize, usize) {
-        let fields = self.first().into_iter().flat_map(Entry::fields);
-        let bytes = fields.fold(ENTRY_OVERHEAD, |bytes, (_, value)| bytes + value.len() + VALUE_OVERHEAD);
-        let [bytes_max, entries_max] = [&STREAM_BLOCK_BYTES, &STREAM_BLOCK_ENTRIES]
-            .map(|limit| if limit.get() == 0 { usize::MAX } else { limit.get() });
-        let size = (bytes_max / bytes).clamp(1, entries_max);
-        let removed = self.metadata().entries_added.saturating_sub(self.len() as u64);
-        (size, (removed % size as u64) as usize)
     }
 }

@@ -108,6 +108,9 @@ pub(super) fn set_id(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     if added.is_some_and(|added| added < stream.len()) {
         return too_small("entries_added", "the target stream length");
     }
+    if added.is_some_and(|added| added as u64 != old.entries_added) {
+        stream.forget_blocks();
+    }
     stream.set_metadata(Metadata {
         last_id,
         max_deleted_id: if deleted == StreamId::MIN { old.max_deleted_id } else { deleted },

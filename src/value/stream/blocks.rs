@@ -1,0 +1,171 @@
+//! Finds the blocks in which Redis would store the oldest entries of a stream.
+//!
+//! Redis ends a block at a number of entries or of bytes. Blocks are not stored here, so they are computed from the entries
+//! that are left. That works while the stream is *aligned*: each block that was removed had the full number of entries, and
+//! each entry that was removed from the first block took at most an even share of a block's bytes. The number of removed
+//! entries then tells where the first block began.
+
+use super::layout::{DIRECTORY, NEXT_NUMBER, UNALIGNED, encode};
+use super::{Entry, Stream, StreamId};
+use crate::value::integers;
+use crate::value::limits::{STREAM_BLOCK_BYTES, STREAM_BLOCK_ENTRIES};
+
+/// The size of a block if the settings give none.
+const BLOCK_BYTES_MAX: usize = 1 << 30;
+/// The bytes of entries that one search reads at most, since a command that removes any number of them has to be quick.
+const SEARCHED_BYTES_MAX: usize = 1 << 20;
+/// The bytes of a block's frame, of its count of deleted entries, and of the end of its header.
+const BLOCK_OVERHEAD: usize = 11;
+/// The bytes of an entry's flags.
+const FLAGS_BYTES: usize = 2;
+/// The most bytes of an entry's ID.
+const ID_BYTES_MAX: usize = 20;
+
+/// The sizes at which a block ends.
+#[derive(Clone, Copy)]
+struct Limits {
+    entries: usize,
+    bytes: usize,
+}
+
+impl Limits {
+    fn current() -> Self {
+        let [entries, bytes] = [&STREAM_BLOCK_ENTRIES, &STREAM_BLOCK_BYTES]
+            .map(|limit| if limit.get() == 0 { BLOCK_BYTES_MAX } else { limit.get().min(BLOCK_BYTES_MAX) });
+        Self { entries, bytes }
+    }
+
+    /// An even share of the bytes for each entry and for the header, which is smaller than the first entry can be.
+    fn share(self) -> usize {
+        self.bytes / (self.entries + 1)
+    }
+}
+
+/// A block, up to some entry.
+pub(super) struct Block<'a> {
+    /// The position in the stream of the first entry that is left of it.
+    pub(super) start: usize,
+    /// Whether all blocks before it have the full number of entries.
+    follows_full_blocks: bool,
+    /// Its first entry. If that was removed, `bytes` is only an upper bound.
+    first: Option<Entry<'a>>,
+    entries: usize,
+    bytes: usize,
+}
+
+impl<'a> Block<'a> {
+    fn new(start: usize, first: Entry<'a>, follows_full_blocks: bool) -> Self {
+        let names: usize = first.fields().map(|(name, _)| string_bytes(name)).sum();
+        let bytes = BLOCK_OVERHEAD + count_bytes(first.fields().count()) + names;
+        Self { start, follows_full_blocks, first: Some(first), entries: 0, bytes }
+    }
+
+    /// Redis judges the next entry by the lengths of its strings alone.
+    fn has_room_for(&self, entry: Entry<'_>, limits: Limits) -> bool {
+        let strings: usize = entry.fields().map(|(name, value)| name.len() + value.len()).sum();
+        self.bytes + count_bytes(self.entries) + strings < limits.bytes
+    }
+}
+
+impl Stream<'_> {
+    /// About how many blocks the stream has, as if all entries had the size of the oldest one.
+    #[must_use]
+    pub fn blocks(&self) -> usize {
+        let Some(first) = self.first() else { return 0 };
+        let limits = Limits::current();
+        let size = (limits.bytes / entry_bytes(first, Some(first))).clamp(1, limits.entries);
+        (self.removed_from_first_block(size) + self.len()).div_ceil(size)
+    }
+
+    /// The block of the entry at `position`, if there is such an entry and its block can be found.
+    pub(super) fn block_at(&self, position: usize) -> Option<Block<'_>> {
+        if position >= self.len() || !self.is_aligned() {
+            return None;
+        }
+        let limits = Limits::current();
+        let removed = self.removed_from_first_block(limits.entries);
+        let bytes = (removed + 1) * limits.share();
+        let mut block = Block { start: 0, follows_full_blocks: true, first: None, entries: removed, bytes };
+        let mut budget = SEARCHED_BYTES_MAX;
+        for (at, entry) in (0..=position).zip(self.range(StreamId::ALL)) {
+            budget = budget.checked_sub(ID_BYTES_MAX + entry.byte_len())?;
+            if block.entries == 0 || block.entries == limits.entries {
+                block = Block::new(at, entry, block.follows_full_blocks);
+            } else if !block.has_room_for(entry, limits) {
+                block = block.first.is_some().then(|| Block::new(at, entry, false))?;
+            }
+            block.entries += 1;
+            block.bytes += entry_bytes(entry, block.first);
+        }
+        Some(block)
+    }
+
+    /// Whether the stream is still aligned without the entries before `position`, which is in `block`.
+    pub(super) fn stays_aligned(&self, block: &Block<'_>, position: usize) -> bool {
+        let share = Limits::current().share();
+        let mut removed = self.range(StreamId::ALL).take(position).skip(block.start);
+        block.follows_full_blocks && removed.all(|entry| entry_bytes(entry, None) <= share)
+    }
+
+    /// Notes for good that the blocks cannot be found any more.
+    pub fn forget_blocks(&mut self) {
+        if self.is_aligned() {
+            self.put(DIRECTORY, &encode(&[NEXT_NUMBER]), &encode(&[self.next_number() | UNALIGNED]));
+        }
+    }
+
+    fn is_aligned(&self) -> bool {
+        self.next_number() & UNALIGNED == 0 && self.metadata().max_deleted_id == StreamId::MIN
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the remainder is below the size of a block")]
+    fn removed_from_first_block(&self, block_entries: usize) -> usize {
+        (self.metadata().entries_added.saturating_sub(self.len() as u64) % block_entries as u64) as usize
+    }
+}
+
+/// The bytes of an entry in the block that begins with `first`, or the most that it takes in any block.
+/// `rdb/stream/node.rs` describes the layout.
+fn entry_bytes(entry: Entry<'_>, first: Option<Entry<'_>>) -> usize {
+    let distance = |number: u64, base| integer_bytes(number.wrapping_sub(base).cast_signed());
+    let id = first.map_or(ID_BYTES_MAX, |first| {
+        distance(entry.id.ms, first.id.ms) + distance(entry.id.sequence, first.id.sequence)
+    });
+    let (fields, values) =
+        entry.fields().fold((0, 0), |(fields, bytes), (_, value)| (fields + 1, bytes + string_bytes(value)));
+    let names = entry.fields().map(|(name, _)| name);
+    let names_and_counts = if first.is_some_and(|first| first.fields().map(|(name, _)| name).eq(names.clone())) {
+        count_bytes(3 + fields)
+    } else {
+        count_bytes(fields) + names.map(string_bytes).sum::<usize>() + count_bytes(4 + 2 * fields)
+    };
+    FLAGS_BYTES + id + values + names_and_counts
+}
+
+/// The bytes of a string in a listpack, with its length before it and its size behind it.
+fn string_bytes(text: &[u8]) -> usize {
+    if let Some(number) = integers::parse(text) {
+        return integer_bytes(number);
+    }
+    let size = match text.len() {
+        len @ 0..0x40 => 1 + len,
+        len @ 0x40..0x1000 => 2 + len,
+        len => 5 + len,
+    };
+    size + size.ilog2() as usize / 7 + 1
+}
+
+fn count_bytes(count: usize) -> usize {
+    integer_bytes((count as u64).cast_signed())
+}
+
+fn integer_bytes(number: i64) -> usize {
+    match number {
+        0..0x80 => 2,
+        -0x1000..0x1000 => 3,
+        -0x8000..0x8000 => 4,
+        -0x80_0000..0x80_0000 => 5,
+        -0x8000_0000..0x8000_0000 => 6,
+        _ => 10,
+    }
+}
