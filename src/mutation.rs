@@ -89,6 +89,8 @@ pub enum Mutation {
     ReadKeyIsNotCompared,
     /// Such a key then still takes plain writes that are older than the transaction.
     ReadKeyIsNotPromised,
+    /// Its proposer still reverts the record that such a key has held.
+    ReservedBaseIsReverted,
     /// The ledger does not learn that such a transaction has relied on an open write.
     ReadKeyIsNotInEntry,
     /// A replica stores the writes of a transaction in one round without its intent.
@@ -363,6 +365,7 @@ impl Mutation {
         Self::RetryWithoutRevert,
         Self::ReadKeyIsNotCompared,
         Self::ReadKeyIsNotPromised,
+        Self::ReservedBaseIsReverted,
         Self::ReadKeyIsNotInEntry,
         Self::OneRoundLeavesNoIntent,
         Self::ProposerNotesNoIntent,

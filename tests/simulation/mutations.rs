@@ -90,6 +90,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::UnchangedIsNotChecked => &["updates in one round"],
         Mutation::ReadKeyIsNotCompared
         | Mutation::ReadKeyIsNotPromised
+        | Mutation::ReservedBaseIsReverted
         | Mutation::ReadKeyIsNotInEntry
         | Mutation::OneRoundLeavesNoIntent
         | Mutation::ProposerNotesNoIntent

@@ -8,18 +8,21 @@
 //! A reservation is stronger than a promise: a larger ballot does not end it. So the first ack decides an update, and of
 //! two that meet, the third replica takes one, while the other is refused by both and has nothing to revert.
 //!
+//! Like a prepare, both let the base count as read (`held_base.rs`).
+//!
 //! All this holds for any number of keys. With more than one, both replicas also note the intent (`intents.rs`).
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::edit::{LockedSlot, find_slot};
+use super::held_base::{BaseUse, HeldBase};
 use crate::mutation::{Mutation, is_on};
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::store::records::external::build_record;
 use crate::store::records::record::StoredRecord;
-use crate::store::records::slot_table::{HashedKey, SlotTable};
+use crate::store::records::slot_table::HashedKey;
 use crate::store::writes::copy::CopyOrigin;
 use crate::store::{Journal, LocalKvStore, NewRecord, PREFETCH_KEYS_MAX, ascending_slots};
 use crate::time::UnixMs;
@@ -34,17 +37,6 @@ pub(crate) struct ConditionalKey<'a> {
     /// What the update was computed from.
     pub(crate) base: Base,
     pub(crate) is_written: bool,
-}
-
-impl SlotTable {
-    /// Whether a key whose newest record is this one holds `base`. A value that has expired only by the proposer's
-    /// clock is another one.
-    fn shows(&self, key: &[u8], newest: Option<&StoredRecord>, base: Base, now: UnixMs) -> bool {
-        match newest {
-            Some(record) => record.version() == base.version && (base.is_live || !record.is_live(now)),
-            None => self.flush_marker(key) == base.version && !base.is_live,
-        }
-    }
 }
 
 impl LocalKvStore {
@@ -102,12 +94,11 @@ impl LocalKvStore {
             keys.iter().all(|&ConditionalKey { slot, record, base, .. }| {
                 let key = self.hashed(record.key);
                 let table = &locked[find_slot(locked, slot)].table;
-                let is_confirmed = table.shows(key.bytes, table.newest(key), base, now)
-                    && self.intents.conflict(key.hash, Version::default()).is_none();
-                if is_confirmed {
-                    table.look_up(key, now);
-                }
-                is_confirmed
+                self.intents.conflict(key.hash, Version::default()).is_none()
+                    && HeldBase::of(table, key, base, BaseUse::Confirm, now)
+                        // Eviction counts this as a use of the key.
+                        .map(|held| table.look_up(held.key(), now))
+                        .is_some()
             })
         })
     }
@@ -116,16 +107,16 @@ impl LocalKvStore {
     /// [`Self::commit_reserved`] or [`Self::release`] has to follow.
     pub(crate) fn reserve(&self, slot: Slot, key: &[u8], base: Base, ballot: Version, now: UnixMs) -> bool {
         let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
-        let is_free =
-            table.shows(key.bytes, table.newest(key), base, now) && self.make_free_for(ballot, slot, key, now);
-        if is_free {
-            debug_assert!(base.version < ballot, "a key is reserved above the version that it holds");
-            debug_assert!(self.promises.active(key.hash, now).is_none(), "a key with a promise is not reserved");
-            table.count_update(key, now);
-            self.promises.raise_max_promised(slot, ballot);
-            self.promises.reservations.insert(key.hash, ballot);
+        if !self.make_free_for(ballot, slot, key, now) {
+            return false;
         }
-        is_free
+        let Some(held) = HeldBase::of(&table, key, base, BaseUse::Reserve, now) else { return false };
+        debug_assert!(base.version < ballot, "a key is reserved above the version that it holds");
+        debug_assert!(self.promises.active(key.hash, now).is_none(), "a key with a promise is not reserved");
+        table.count_update(key, now);
+        self.promises.raise_max_promised(slot, ballot);
+        self.promises.reservations.insert(held, ballot);
+        true
     }
 
     /// Stores the writes of reserved keys, which another replica has accepted, with their entry of the ledger, and ends the
@@ -194,15 +185,20 @@ impl LocalKvStore {
         let is_uncommitted = self.context(keys[0].slot, now).arrives_uncommitted(ballot);
         let mut records = records_of(keys, ballot, is_uncommitted, now);
         let is_here = self.change_all(keys, now, |locked| {
-            let is_accepted = keys.iter().all(|key| self.may_accept(&locked[find_slot(locked, key.slot)], key, ballot))
+            let mut bases = SmallVec::<[HeldBase<'_>; 4]>::new();
+            for key in keys {
+                let Some(held) = self.acceptable_base(&locked[find_slot(locked, key.slot)], key, ballot) else { break };
+                bases.push(held);
+            }
+            let is_accepted = bases.len() == keys.len()
                 && !self.ledger_view().has_fenced_request(keys.iter().map(|key| key.slot), entry)
                 && (keys.len() == 1 || is_on(Mutation::OneRoundLeavesNoIntent) || self.note_intent(keys, ballot, now));
             if !is_accepted {
                 return self.refuse_in(locked, keys, ballot);
             }
             let _group = self.journal().filter(|_| keys.len() > 1).map(Journal::group);
-            for (key, record) in keys.iter().zip(&mut records) {
-                self.accept_key(&mut locked[find_slot(locked, key.slot)], key.record.key, record.take(), ballot);
+            for ((key, &held), record) in keys.iter().zip(&bases).zip(&mut records) {
+                self.accept_key(&mut locked[find_slot(locked, key.slot)], held, record.take(), ballot);
             }
             self.ledger_view().add_accepted(entry, ballot);
             true
@@ -213,19 +209,22 @@ impl LocalKvStore {
         is_here
     }
 
-    fn may_accept(&self, locked: &LockedSlot<'_>, key: &ConditionalKey<'_>, ballot: Version) -> bool {
+    /// `None` if this key keeps the update under `ballot` from being accepted.
+    fn acceptable_base<'a>(
+        &self,
+        locked: &LockedSlot<'_>,
+        key: &ConditionalKey<'a>,
+        ballot: Version,
+    ) -> Option<HeldBase<'a>> {
         let LockedSlot { table, context, .. } = locked;
         let hashed = self.hashed(key.record.key);
         table.count_update(hashed, context.now);
-        let newest = table.newest(hashed);
         // A tombstone that was dropped may have been newer.
-        let below = newest.map_or_else(|| table.superseding_version(hashed), StoredRecord::version);
-        let is_unchecked =
-            is_on(if key.is_written { Mutation::AnyBaseIsAccepted } else { Mutation::ReadKeyIsNotCompared });
-        (table.shows(hashed.bytes, newest, key.base, context.now) || is_unchecked)
-            && below < ballot
+        let is_free = table.superseding_version(hashed) < ballot
             && (self.make_free_for(ballot, key.slot, hashed, context.now) || is_on(Mutation::OneRoundIgnoresPromises))
-            && !table.pending.is_aborted(hashed.hash, ballot, context)
+            && !table.pending.is_aborted(hashed.hash, ballot, context);
+        let usage = BaseUse::Accept { is_written: key.is_written };
+        is_free.then(|| HeldBase::of(table, hashed, key.base, usage, context.now))?
     }
 
     /// False if another transaction has just begun, which takes no lock of a slot.
@@ -234,10 +233,16 @@ impl LocalKvStore {
         self.intents.conflict(self.hashed(keys[0].record.key).hash, ballot).is_none()
     }
 
-    /// Lets the base of a key count as read, and stores its new record if it has one.
-    fn accept_key(&self, locked: &mut LockedSlot<'_>, key: &[u8], record: Option<StoredRecord>, ballot: Version) {
+    /// Stores the new record of a key, if it has one.
+    fn accept_key(
+        &self,
+        locked: &mut LockedSlot<'_>,
+        base: HeldBase<'_>,
+        record: Option<StoredRecord>,
+        ballot: Version,
+    ) {
         let LockedSlot { slot, table, context, .. } = locked;
-        let key = self.hashed(key);
+        let key = base.key();
         debug_assert!(
             self.promises
                 .active_ballot(key.hash, context.now)
@@ -246,11 +251,7 @@ impl LocalKvStore {
                 || is_on(Mutation::OneRoundIgnoresPromises),
             "a write in one round is stored only while its key is neither promised nor reserved"
         );
-        let replace = |below: Version, newest: Option<&StoredRecord>| {
-            newest.inspect(|base| base.mark_observed());
-            record.filter(|_| below < ballot)
-        };
-        if table.put(key, context, replace).is_some() {
+        if table.put(key, context, |below, _| record.filter(|_| below < ballot)).is_some() {
             table.pending.mark_update(key.hash, ballot);
             self.promises.raise_max_promised(*slot, ballot);
             self.awaited_keys.note_change(key.bytes);

@@ -5,6 +5,7 @@ pub(super) mod conditional;
 pub(super) mod edit;
 pub(super) mod fences;
 pub(super) mod further_slots;
+mod held_base;
 mod intent_keys;
 mod intent_lists;
 pub(super) mod intents;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use foldhash::fast::FixedState;
 use parking_lot::Mutex;
 
+use super::held_base::HeldBase;
 use crate::mutation::{Mutation, is_on};
 use crate::version::Version;
 
@@ -32,7 +33,8 @@ impl Reservations {
         is_used.then(|| shard.ballots.lock().get(&hash).copied())?
     }
 
-    pub(in crate::store) fn insert(&self, hash: u64, ballot: Version) {
+    pub(in crate::store) fn insert(&self, base: HeldBase<'_>, ballot: Version) {
+        let hash = base.key().hash;
         let shard = self.shard(hash);
         let mut ballots = shard.ballots.lock();
         let replaced = ballots.insert(hash, ballot);

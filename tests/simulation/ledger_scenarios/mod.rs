@@ -33,6 +33,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::UnchangedLeavesNoMark => plain_writes::a_write_that_an_update_has_only_seen_is_not_repeated,
         Mutation::PartsLeaveNoEntries => plain_writes::a_write_that_a_large_transaction_has_replaced_is_not_repeated,
         Mutation::ReadKeyIsNotInEntry => plain_writes::a_write_that_a_transaction_has_only_read_is_not_repeated,
+        Mutation::ReservedBaseIsReverted => plain_writes::a_write_that_a_transaction_has_only_read_is_not_reverted,
         Mutation::MarkIgnoresFence => plain_writes::a_slow_read_does_not_return_a_write_that_is_being_repeated,
         Mutation::ForgottenHasNoEffect => dropping::an_update_whose_entry_was_dropped_is_not_repeated,
         Mutation::FloorIsNotPassedOn => dropping::an_entry_stays_for_a_node_that_only_others_reach,

@@ -45,6 +45,24 @@ pub(super) async fn a_write_that_a_transaction_has_only_read_is_not_repeated() {
     assert_eq!(seen_and_overwritten(majorities(4, 3), SCRIPT, |_, _| {}).await, ClientReply::value("+OK"));
 }
 
+/// The third replica never gets the write, and the second dies. So only the proposer of the transaction can keep it.
+#[tokio::test(start_paused = true)]
+pub(super) async fn a_write_that_a_transaction_has_only_read_is_not_reverted() {
+    const SCRIPT: &str = r#"EVAL "redis.call('INCR', KEYS[1]) return redis.call('GET', KEYS[2])" 2 {k}a k"#;
+    let (cluster, [first, second, third, origin]) = start(majorities(4, 3)).await;
+    cluster.network.block_link(index(origin), index(third));
+    cluster.wait_until("the link is down", |_| !cluster.is_linked(origin, third)).await;
+    cluster.network.heal_all();
+    mute(&cluster, second, &[origin]);
+    let client = send(&cluster, origin, "SET k open").await;
+    assert_eq!(cluster.call(first, SCRIPT).await, ClientReply::value("open"));
+    cluster.dial_all();
+    cluster.until_linked().await;
+    cluster.crash(second);
+    assert_eq!(reply(client).await, ClientReply::value("+OK"));
+    assert_eq!(cluster.get(first, "k").await, ClientReply::value("open"));
+}
+
 #[tokio::test(start_paused = true)]
 pub(super) async fn a_write_that_a_large_transaction_has_replaced_is_not_repeated() {
     const SCRIPT: &str = r#"EVAL "return redis.call('GETSET', KEYS[2], 'replaced')" 2 {k}a k"#;
