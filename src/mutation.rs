@@ -1,9 +1,9 @@
 //! Rules that can be broken on purpose, to prove that the simulation notices.
 //!
 //! A simulation that finds nothing may be blind. So each rule that it guards has a switch here, checked with [`is_on`]
-//! exactly where the rule is applied. Without the feature `mutations`, `is_on` is constantly false and compiles to
-//! nothing. With it, a thread turns on one mutation at a time for everything that runs on it, which suffices because
-//! each simulated cluster runs on one thread. `scripts/mutations.sh` shows that each one is caught.
+//! exactly where the rule is applied. In a release, `is_on` is constantly false and compiles to nothing. With debug
+//! assertions or the feature `mutations`, a thread turns on one mutation at a time for everything that runs on it, which
+//! suffices because each simulated cluster runs on one thread. `scripts/mutations.sh` shows that each one is caught.
 
 use std::cell::Cell;
 
@@ -484,8 +484,8 @@ impl Mutation {
     ];
 }
 
-/// Whether this build can break rules. Without the feature the compiler removes every check, but the lints still see the code.
-const ARE_BUILT: bool = cfg!(feature = "mutations");
+/// Whether this build can break rules. Otherwise the compiler removes every check, but the lints still see the code.
+const ARE_BUILT: bool = cfg!(any(debug_assertions, feature = "mutations"));
 
 thread_local! {
     static PRESENT: Cell<Option<Mutation>> = const { Cell::new(None) };
@@ -494,7 +494,7 @@ thread_local! {
 /// Breaks this rule, and no other, on the current thread.
 ///
 /// # Panics
-/// If a rule is to be broken in a build without the feature `mutations`.
+/// If a rule is to be broken in a build that cannot do so.
 pub fn set(mutation: Option<Mutation>) {
     assert!(ARE_BUILT || mutation.is_none(), "to break a rule, build with --features mutations");
     PRESENT.set(mutation);
