@@ -19,6 +19,7 @@ use super::connection::{OutboundMessage, SimConnection};
 use super::messages::{MessagesInTransit, Payload, SimMessage};
 use super::network::{Delivery, InMemoryNetwork, ProcessId};
 use super::remote_end::{ExchangeId, RemoteEnd, Replies};
+use super::scheduler::{Arrival, Channel};
 use crate::peer::transport::backoff::Backoff;
 use crate::peer::transport::clock_probe::{self, ClockRequest};
 use crate::peer::transport::dial::{ConnectError, Connection, accept_welcome, greet};
@@ -182,6 +183,10 @@ impl MemoryLink {
         let mut ticker = Ticker::new(length());
         while self.network.process_id(self.local) == Some(self.local_process) {
             let changed = self.network.changed();
+            if self.network.take_reset(self.local, self.status_cell.peer()) {
+                transit = MessagesInTransit::default();
+                self.close(&LinkFault::Lost("reset by the network".to_owned()));
+            }
             transit.release();
             self.notice_dead_peer();
             self.send_replies(&mut transit);
@@ -283,7 +288,11 @@ impl MemoryLink {
 
     fn deliver(&self, transit: &mut MessagesInTransit, message: SimMessage) {
         let (from, to) = self.endpoints(&message.payload);
-        match (self.delivery(from, to), message.payload) {
+        let delivery = match self.delivery(from, to) {
+            Delivery::Delivered(_) if !self.network.admits(self.arrival_of(&message)) => Delivery::Held,
+            delivery => delivery,
+        };
+        match (delivery, message.payload) {
             (Delivery::Held, payload) => transit.held.push_back(SimMessage { payload, ..message }),
             (Delivery::Lost | Delivery::Refused, _) => {}
             (Delivery::Delivered(process_id), Payload::Requests { .. }) if process_id != message.process_id => {
@@ -292,6 +301,15 @@ impl MemoryLink {
             (Delivery::Delivered(_), Payload::Requests { to, bytes, count }) => to.deliver(message.id, bytes, count),
             (Delivery::Delivered(_), Payload::Replies(replies)) => self.handle_replies(message.id, replies),
         }
+    }
+
+    fn arrival_of<'m>(&self, message: &'m SimMessage) -> Arrival<'m> {
+        let (has_replies, requests) = match &message.payload {
+            Payload::Requests { bytes, .. } => (false, &bytes[..]),
+            Payload::Replies(_) => (true, &[][..]),
+        };
+        let channel = Channel { dialler: self.local, peer: self.status_cell.peer(), has_replies };
+        Arrival { channel, exchange: message.id, requests }
     }
 
     /// Ends the exchange that the replies belong to, if it still waits. If the replies are invalid, closes the

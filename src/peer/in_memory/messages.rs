@@ -34,7 +34,7 @@ pub(super) enum Payload {
 #[derive(Default)]
 pub(super) struct MessagesInTransit {
     pub(super) in_transit: BinaryHeap<Reverse<SimMessage>>,
-    /// Messages that have arrived, but whose sender or receiver hangs.
+    /// Messages that have arrived, but whose sender or receiver hangs, or which the scheduler holds.
     pub(super) held: VecDeque<SimMessage>,
     pub(super) sequence: u64,
     /// For requests and for replies: when the last message arrives that later ones must not overtake.

@@ -14,11 +14,13 @@ mod link;
 mod messages;
 mod network;
 mod remote_end;
+mod scheduler;
 mod socket;
 
 use std::sync::Arc;
 
 pub use network::{FaultRates, InMemoryNetwork};
+pub use scheduler::{Arrival, Channel};
 pub use socket::MemorySocket;
 
 use self::link::MemoryLink;

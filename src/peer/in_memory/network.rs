@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+use super::scheduler::{Arrival, Scheduler};
 use super::socket::MemorySocket;
 use crate::peer::transport::backoff::Rng;
 use crate::ring::NodeNumber;
@@ -54,10 +55,13 @@ struct NetworkState {
     cuts: BTreeSet<(NodeNumber, NodeNumber)>,
     /// Links on which nothing is delivered, by the node that dials and its peer.
     blocked_links: BTreeSet<(NodeNumber, NodeNumber)>,
+    /// Links whose connections have to break, in the same form.
+    resets: BTreeSet<(NodeNumber, NodeNumber)>,
     /// Delays that are not zero.
     delays: VecMap<(NodeNumber, NodeNumber), Duration>,
     faults: FaultRates,
     watcher: Option<Watcher>,
+    scheduler: Option<Scheduler>,
     rng: Rng,
 }
 
@@ -90,9 +94,11 @@ impl InMemoryNetwork {
             nodes: VecMap::new(),
             cuts: BTreeSet::new(),
             blocked_links: BTreeSet::new(),
+            resets: BTreeSet::new(),
             delays: VecMap::new(),
             faults: FaultRates::default(),
             watcher: None,
+            scheduler: None,
             rng: Rng::new(seed),
         };
         Self(Arc::new(SimNetwork { state: Mutex::new(state), changed: Notify::new() }))
@@ -157,6 +163,15 @@ impl InMemoryNetwork {
         self.0.state.lock().blocked_links.contains(&(from, to))
     }
 
+    /// Breaks the connection that `from` has made to `to`. Its messages are lost, and `from` notices that at once.
+    pub fn reset_link(&self, from: NodeNumber, to: NodeNumber) {
+        self.change(|state| state.resets.insert((from, to)));
+    }
+
+    pub(super) fn take_reset(&self, from: NodeNumber, to: NodeNumber) -> bool {
+        self.0.state.lock().resets.remove(&(from, to))
+    }
+
     /// Undoes every cut and block between `a` and `b`.
     pub fn heal(&self, a: NodeNumber, b: NodeNumber) {
         self.heal_where(|pair| pair == (a, b) || pair == (b, a));
@@ -193,6 +208,20 @@ impl InMemoryNetwork {
         if let Some(watcher) = &mut self.0.state.lock().watcher {
             watcher(requests);
         }
+    }
+
+    /// From now on a message arrives only when `scheduler` returns true for it. That must not use the network.
+    pub fn schedule(&self, scheduler: impl FnMut(Arrival<'_>) -> bool + Send + 'static) {
+        self.0.state.lock().scheduler = Some(Box::new(scheduler));
+    }
+
+    /// Has the scheduler asked again about the messages that it holds, in their order.
+    pub fn reschedule(&self) {
+        self.0.changed.notify_waiters();
+    }
+
+    pub(super) fn admits(&self, arrival: Arrival<'_>) -> bool {
+        self.0.state.lock().scheduler.as_mut().is_none_or(|scheduler| scheduler(arrival))
     }
 
     /// Waits for the first change after this call.
