@@ -315,6 +315,8 @@ pub enum Mutation {
     MissedSwitchCounts,
     /// A node keeps the records of slots that it has given away.
     LeftoversStay,
+    /// A plain write that has waited for a switch keeps the former W, as if its client had chosen that.
+    WriteKeepsFormerQuorum,
     /// A node that has taken writes as a cluster of its own is let in.
     SeparateNodeIsMerged,
     /// A node evicts keys from its own copy alone.
@@ -478,6 +480,7 @@ impl Mutation {
         Self::NoFence,
         Self::MissedSwitchCounts,
         Self::LeftoversStay,
+        Self::WriteKeepsFormerQuorum,
         Self::SeparateNodeIsMerged,
         Self::EvictionOfOneNode,
         Self::EvictionAsTombstone,

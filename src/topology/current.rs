@@ -11,7 +11,8 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Quorum, Topology, Versioned};
+use super::{ClientQuorum, Quorum, Topology, Versioned};
+use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 
 /// The bit beside the count of permits that says that no more are given.
@@ -255,6 +256,17 @@ impl Permit<'_> {
     #[must_use]
     pub fn fit(&self, chosen: Quorum) -> Quorum {
         if self.0.has_changed() { self.0.fit_changed(chosen) } else { chosen }
+    }
+
+    /// The same for a batch that may write. If it came with the cluster's W, it gets the present one, since only such
+    /// writes take effect exactly once. Its R is not lowered, because its commands were ordered under it.
+    #[inline]
+    pub(crate) fn fit_batch(&self, quorum: ClientQuorum) -> Quorum {
+        let mut chosen = quorum.chosen;
+        if self.0.has_changed() && !is_on(Mutation::WriteKeepsFormerQuorum) {
+            chosen.write = quorum.after_change_to(self.0.quorum).write;
+        }
+        self.fit(chosen)
     }
 }
 

@@ -27,7 +27,7 @@ pub use cluster_id::ClusterId;
 pub use current::{CurrentTopology, Permit};
 pub use file::TopologyFile;
 pub use join_proof::join_proof;
-pub use quorum::Quorum;
+pub use quorum::{ClientQuorum, Quorum};
 pub use settings::{Setting, Settings};
 pub use state::{Change, ClusterState, MemberState, Role};
 pub use versioned::Versioned;

@@ -92,9 +92,44 @@ impl Quorum {
     }
 }
 
+/// The quorum of a client, with that of the cluster at the same moment. A size that both have is the cluster's, and follows its changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClientQuorum {
+    /// The quorum of the client.
+    pub chosen: Quorum,
+    /// The quorum of the cluster.
+    pub configured: Quorum,
+}
+
+impl ClientQuorum {
+    /// The quorum of the client once the cluster has changed to `next`.
+    #[must_use]
+    pub fn after_change_to(self, next: Quorum) -> Quorum {
+        let follow = |size: fn(Quorum) -> u16| match size(self.chosen) {
+            chosen if chosen == size(self.configured) => size(next),
+            chosen => chosen.min(next.replicas),
+        };
+        Quorum { write: follow(|quorum| quorum.write), read: follow(|quorum| quorum.read), ..next }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_sizes_of_the_cluster_follow_its_change() {
+        let quorum = |(replicas, write, read)| Quorum { replicas, write, read };
+        // The client, the cluster, the next cluster, the next client.
+        let table = [
+            [(3, 3, 1), (3, 3, 1), (3, 2, 2), (3, 2, 2)],
+            [(3, 3, 1), (3, 2, 1), (3, 2, 2), (3, 3, 2)],
+            [(5, 5, 1), (5, 3, 3), (3, 2, 2), (3, 3, 1)],
+        ];
+        for [chosen, configured, next, expected] in table.map(|row| row.map(quorum)) {
+            assert_eq!(ClientQuorum { chosen, configured }.after_change_to(next), expected);
+        }
+    }
 
     #[test]
     fn limits_match_the_table() {

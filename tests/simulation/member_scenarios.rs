@@ -7,9 +7,13 @@ use ringkv::mutation::Mutation;
 use ringkv::peer::PeerRequest;
 use ringkv::record::Record;
 use ringkv::version::Version;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
-use crate::support::cluster::members::{assert_placed, filled, grown_from_one, join, leave, set_all, set_quorum};
+use crate::support::cluster::client::Client;
+use crate::support::cluster::members::{assert_placed, filled, grown_from_one, join, leave, set, set_all, set_quorum};
 use crate::support::cluster::{ClientReply, Setup, index};
+use crate::support::rng::SeededRng;
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -20,6 +24,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::LeftoversStay => Some(deleted_keys_do_not_return_with_their_slots),
         Mutation::SeparateNodeIsMerged => Some(a_first_node_that_has_served_alone_with_a_new_disk_overwrites_nothing),
         Mutation::SwitchWithoutDraining => Some(writes_in_flight_at_the_pause_reach_the_next_replicas),
+        Mutation::WriteKeepsFormerQuorum => Some(competing_requests_count_once_while_settings_change),
         _ => None,
     }
 }
@@ -163,4 +168,55 @@ async fn a_node_that_lets_its_clients_go_is_not_removed_by_one_that_was_cut_off(
     cluster.request(2, &join(4, None)).await.unwrap();
     assert!(cluster.state().member(index(3)).is_some());
     assert_eq!(cluster.get(3, "k0").await, ClientReply::value("v"));
+}
+
+/// Sets keys that others set, too, and counts, until `stop`. Returns how often it has counted.
+async fn compete(mut client: Client, mut rng: SeededRng, stop: CancellationToken) -> usize {
+    const PIPELINES: &[&[&str]] =
+        &[&["SET k 1"], &["SET k 2"], &["SET k 3", "SET l 3"], &["GET k"], &["INCR l"], &["INCR n"], &["MSET l 4 m 4"]];
+    let mut count = 0;
+    while !stop.is_cancelled() {
+        let pipeline = rng.pick(PIPELINES);
+        for reply in client.pipeline(pipeline).await {
+            assert!(reply.as_ref().is_some_and(|reply| !reply.starts_with('-')), "{pipeline:?}: {reply:?}");
+        }
+        count += usize::from(pipeline == ["INCR n"]);
+        tokio::time::sleep(rng.millis(1..40)).await;
+    }
+    count
+}
+
+#[tokio::test(start_paused = true)]
+async fn competing_requests_count_once_while_settings_change() {
+    const CHANGES: [&str; 8] = [
+        "write_quorum=2",
+        "write_quorum=3 read_quorum=1",
+        "write_quorum=2 read_quorum=2",
+        "request_timeout_ms=600",
+        "replication_factor=4 write_quorum=4",
+        "write_quorum=3",
+        "replication_factor=2 write_quorum=2",
+        "replication_factor=3",
+    ];
+    let cluster = Setup::new(4, (3, 3, 2)).with(|config| config.request_timeout_ms = 1_000).start().await;
+    let mut rng = SeededRng::new(1);
+    for from in cluster.indices() {
+        cluster.indices().for_each(|to| cluster.delay(from, &[to], rng.within(1..6)));
+    }
+    let mut count = 0;
+    for change in CHANGES {
+        // After a doubt, plain writes go as updates for a timeout. So the clients begin only in the pause.
+        cluster.sleep_ms(1_000).await;
+        let stop = CancellationToken::new();
+        let clients = async {
+            let is_paused = |node| cluster.node(node).replica().topology.is_paused();
+            cluster.wait_until("the pause", |cluster| cluster.indices().all(is_paused)).await;
+            let client = |number: usize| compete(cluster.connect(number % 4), rng.fork(), stop.clone());
+            (0..16).map(client).collect::<JoinSet<_>>()
+        };
+        let (clients, ()) = tokio::join!(clients, cluster.change(set(change)));
+        stop.cancel();
+        count += clients.join_all().await.into_iter().sum::<usize>();
+    }
+    assert_eq!(cluster.get(0, "n").await, ClientReply::value(&count.to_string()));
 }

@@ -39,9 +39,11 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::SwitchBeforeLastWrites | Mutation::SwitchWithoutDraining | Mutation::UncommittedStaysBehind => {
             &["members with few copies"]
         }
-        Mutation::NoFence | Mutation::OnlyNewReplicasCopy | Mutation::MissedSwitchCounts | Mutation::LeftoversStay => {
-            &["members"]
-        }
+        Mutation::NoFence
+        | Mutation::OnlyNewReplicasCopy
+        | Mutation::MissedSwitchCounts
+        | Mutation::LeftoversStay
+        | Mutation::WriteKeepsFormerQuorum => &["members"],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction"],
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],

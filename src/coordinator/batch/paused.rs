@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use crate::coordinator::{
     ConsistentHashingKvStore, Operations, Outcome, Outcomes, PendingBatch, QuorumError, SpeculativeRetry,
 };
-use crate::topology::{Permit, Quorum};
+use crate::topology::{ClientQuorum, Permit};
 
 /// How long they wait, in `request_timeout`s: enough for another node to end a pause whose driver has vanished, and less
 /// than a node waits for an update that it has forwarded.
@@ -14,7 +14,7 @@ const WAITING_TIMEOUTS: u32 = 3;
 /// A batch of which nothing was stamped or sent.
 pub(super) struct PausedBatch<'a> {
     pub(in crate::coordinator) coordinator: &'a ConsistentHashingKvStore,
-    pub(in crate::coordinator) quorum: Quorum,
+    pub(in crate::coordinator) quorum: ClientQuorum,
     pub(in crate::coordinator) operations: Operations,
 }
 

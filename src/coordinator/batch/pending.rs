@@ -11,7 +11,7 @@ use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::writes::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, Operations, Outcome, Outcomes};
 use crate::time::UnixMs;
-use crate::topology::{Permit, Quorum};
+use crate::topology::{ClientQuorum, Permit, Quorum};
 
 /// A batch in progress; [`PendingBatch::wait`] returns its outcomes.
 pub struct PendingBatch<'a>(pub(super) BatchKind<'a>, Option<Permit<'a>>);
@@ -25,7 +25,12 @@ pub(super) enum BatchKind<'a> {
 
 impl<'a> PendingBatch<'a> {
     /// Starts the operations of a client with this quorum.
-    fn new(coordinator: &'a ConsistentHashingKvStore, quorum: Quorum, operations: Operations, now: UnixMs) -> Self {
+    fn new(
+        coordinator: &'a ConsistentHashingKvStore,
+        quorum: ClientQuorum,
+        operations: Operations,
+        now: UnixMs,
+    ) -> Self {
         match coordinator.replica.topology.try_permit() {
             Some(permit) => Self::with_permit(coordinator, permit, quorum, operations, now),
             None => Self(BatchKind::Paused(Box::new(PausedBatch { coordinator, quorum, operations })), None),
@@ -36,11 +41,11 @@ impl<'a> PendingBatch<'a> {
     pub(in crate::coordinator) fn with_permit(
         coordinator: &'a ConsistentHashingKvStore,
         permit: Permit<'a>,
-        quorum: Quorum,
+        quorum: ClientQuorum,
         mut operations: Operations,
         now: UnixMs,
     ) -> Self {
-        let mut quorum = permit.fit(quorum);
+        let mut quorum = permit.fit_batch(quorum);
         if coordinator.replica.may_lag() {
             quorum = coordinator.quorum_despite_lag(quorum, &operations);
         }
@@ -134,12 +139,18 @@ impl ConsistentHashingKvStore {
     /// replica, and all requests are queued on the links; with a large value, only [`PendingBatch::wait`] does that.
     #[must_use]
     pub fn start(&self, operations: impl Into<Operations>, now: UnixMs) -> PendingBatch<'_> {
-        self.start_with(self.quorum(), operations.into(), now)
+        let configured = self.quorum();
+        self.start_for(ClientQuorum { chosen: configured, configured }, operations.into(), now)
     }
 
     /// As [`Self::start`], for a client with this quorum.
     #[must_use]
     pub fn start_with(&self, quorum: Quorum, operations: Operations, now: UnixMs) -> PendingBatch<'_> {
+        self.start_for(ClientQuorum { chosen: quorum, configured: self.quorum() }, operations, now)
+    }
+
+    /// The same for a client that may have waited since its quorum was looked up.
+    pub(crate) fn start_for(&self, quorum: ClientQuorum, operations: Operations, now: UnixMs) -> PendingBatch<'_> {
         PendingBatch::new(self, quorum, operations, now)
     }
 }
