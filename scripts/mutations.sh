@@ -6,7 +6,7 @@
 #
 # Tries up to SEEDS seeds for each mutation (default: 3000). Exits with 1 if no seed detects a mutation, or if a seed that detects one
 # also fails without it. RINGKV_MUTATION=Name tests that mutation alone. To see what happened in its seed:
-#   RINGKV_MUTATION=Name RINGKV_SIM_SEED=n cargo test --features mutations --test simulation promises
+#   RINGKV_MUTATION=Name RINGKV_SIM_SEED=n cargo test --test simulation promises
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -19,6 +19,6 @@ seeds=${1:-3000}
 SECONDS_MAX=3600
 
 cd "$ROOT"
-cargo test --quiet --features mutations --test simulation --no-run
+cargo test --quiet --test simulation --no-run
 export RINGKV_SIM_SEEDS=$seeds RUST_BACKTRACE=0
-timeout "$SECONDS_MAX" cargo test --quiet --features mutations --test simulation every_mutation -- --ignored
+timeout "$SECONDS_MAX" cargo test --quiet --test simulation every_mutation -- --ignored

@@ -31,14 +31,19 @@ STAGE_SECONDS_MAX=3000
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
 
-# The test that runs the seeds of the simulation. It reads no real clock, so it may get its processor time whenever there is some.
-SEEDS_TEST=promises_hold_under_random_faults
+# These settings shorten one build of everything; see docs/building.md.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
+# The unit tests compile the whole library a second time. Optimising that takes much longer than it saves.
+UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-level=0)
+
+# The tests that run the seeds of the simulation. They read no real clock, so they may get their processor time whenever there is some.
+SEEDS_TESTS=_hold_under_random_
 
 ALL_STAGES=(
-    format lints script-lints docs test-build tests rdb-samples earlier-releases release-build
+    format lints script-lints docs unit-tests rdb-samples test-build tests doc-tests earlier-releases release-build
     image smoke upgrade clients job-queue workers growth trouble dashboard seeds budget
 )
-QUICK_STAGES=(format lints script-lints test-build tests load-tests doc-tests rdb-samples simulated-tests)
+QUICK_STAGES=(format lints script-lints unit-tests rdb-samples test-build tests load-tests doc-tests simulated-tests)
 
 QUICK='' FROM='' LIST='' STAGE='' BACKGROUND_PID=''
 # The stages on the command line, and those that have still to pass.
@@ -125,7 +130,7 @@ test_rdb_samples() {
     is_pending rdb-samples || return 0
     export RINGKV_RDB_SAMPLES=${RINGKV_RDB_SAMPLES:-$ROOT/../shared/rdb}
     if [[ -d $RINGKV_RDB_SAMPLES ]]; then
-        stage rdb-samples cargo test --locked --lib rdb::tests::files -- --ignored
+        stage rdb-samples "${UNIT_TESTS[@]}" rdb::tests::files -- --ignored
     else
         TIMES+=('not run  rdb-samples: set RINGKV_RDB_SAMPLES to the directory test/dumps of redis/librdb')
         PENDING=("${PENDING[@]:1}")
@@ -136,6 +141,13 @@ check_style() {
     stage format cargo fmt --check
     stage lints cargo clippy --all-targets --locked -- -D warnings
     stage script-lints "$ROOT/scripts/lint.sh"
+}
+
+# The examples are not built: the lints have checked them, and tests/examples.rs runs those for users.
+test_units_and_build() {
+    stage unit-tests "${UNIT_TESTS[@]}"
+    test_rdb_samples
+    stage test-build cargo test --locked --test '*' --no-run
 }
 
 # start_background_tests NAME ARGUMENTS...: runs `cargo test` in idle time for the stage NAME. These tests must not read a real clock.
@@ -157,7 +169,7 @@ await_background_tests() {
 }
 
 run_quick_stages() {
-    local name simulated=() under_load=() others=(--lib --bins)
+    local name simulated=() under_load=() others=()
     while read -r name; do
         case $name in
             quorum | simulation) simulated+=(--test "$name") ;;
@@ -166,15 +178,14 @@ run_quick_stages() {
         esac
     done < <(sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml)
     export RINGKV_SIM_SEEDS=${RINGKV_SIM_SEEDS:-40} RINGKV_CONFORMANCE_SEEDS=${RINGKV_CONFORMANCE_SEEDS:-30}
-    export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15}
+    export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15} RINGKV_SCHEDULE_SEEDS=${RINGKV_SCHEDULE_SEEDS:-6}
     check_style
-    stage test-build cargo test --locked --no-run
+    test_units_and_build
     start_background_tests simulated-tests "${simulated[@]}"
     # Most tests of real nodes spend much of their time waiting, so three of them can share a core.
     stage tests cargo test --locked "${others[@]}" -- --test-threads $((3 * $(nproc)))
     stage load-tests cargo test --locked "${under_load[@]}"
     stage doc-tests cargo test --locked --doc
-    test_rdb_samples
     await_background_tests simulated-tests
 }
 
@@ -185,15 +196,13 @@ run_all_stages() {
         require_node_clients
         require_tool haproxy haproxy
     fi
-    # One build of everything is quicker this way, and so are its tests. --quick keeps the incremental build of `cargo test`.
-    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
     # The stage release-build waits for this build, and then runs the same command, which shows any error.
     if is_pending release-build; then in_idle_time /dev/null cargo build --release --locked; fi
     check_style
     stage docs env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
-    stage test-build cargo test --locked --no-run
-    stage tests cargo test --locked -- --skip "$SEEDS_TEST"
-    test_rdb_samples
+    test_units_and_build
+    stage tests cargo test --locked --test '*' -- --skip "$SEEDS_TESTS"
+    stage doc-tests cargo test --locked --doc
     stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only
     # Without this variable, each script brings the release build up to date itself.
     unset RINGKV_BIN
@@ -202,7 +211,7 @@ run_all_stages() {
         RINGKV_BIN=$(release_binary)
         export RINGKV_BIN
     fi
-    start_background_tests seeds --test simulation "$SEEDS_TEST"
+    start_background_tests seeds --test simulation "$SEEDS_TESTS"
     stage image "$ROOT/scripts/image.sh"
     stage smoke "$ROOT/scripts/smoke.sh"
     stage upgrade "$ROOT/scripts/upgrade.sh"
