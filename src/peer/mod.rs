@@ -121,6 +121,12 @@ pub trait NodeCommunicator: Send + Sync + 'static {
         ValueTransfer::within_request()
     }
 
+    /// Whether messages for the subscribers at `to` wait for the transfer of a large one.
+    fn has_publish_backlog(&self, to: NodeNumber) -> bool {
+        let _ = to;
+        false
+    }
+
     /// Whether a large value is being fetched from `to`.
     fn is_fetching_value(&self, to: NodeNumber) -> bool {
         let _ = to;

@@ -25,6 +25,8 @@ mod examples;
 mod functions;
 #[path = "../http.rs"]
 mod http;
+#[path = "../message_order.rs"]
+mod message_order;
 #[path = "../monitoring.rs"]
 mod monitoring;
 #[path = "../peers.rs"]

@@ -33,8 +33,7 @@ pub fn reply_of(result: UpdateResult) -> Bytes {
 pub(super) fn run_now(server: &Server, update: &Update, now: UnixMs, out: &mut Vec<u8>) -> LocalResult {
     let (engine, reply_at) = (&server.updates, out.len());
     if update.keys.is_empty() && !update.is_open() {
-        engine.update_without_keys_now(update, out);
-        return LocalResult::Done;
+        return engine.update_without_keys_now(update, out);
     }
     let result = update.with_ref(|update| engine.update_local(update, now, out));
     out.drain(reply_at..reply_at + ScriptTrace::record(&out[reply_at..], &server.metrics, &server.replica.wall));

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::silence::Silence;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
 use crate::peer::{Exchange, Health, PeerMessage, PeerReply, PeerRequest};
 use crate::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
@@ -54,9 +55,6 @@ impl ConsistentHashingKvStore {
 
     /// Delivers a message here and sends it to all other nodes, before it returns. Messages that are published one after
     /// the other arrive in that order, also if nobody waits for the first.
-    ///
-    /// A message of [`LARGE_BULK_BYTES`] or more is sent in chunks, and later ones may overtake it until
-    /// [`Self::count_receivers`] has returned.
     #[must_use]
     pub fn start_publish(&self, message: Message<'_>) -> PendingPublish {
         let sent_at = Instant::now();
@@ -75,6 +73,9 @@ impl ConsistentHashingKvStore {
                 pending.known += there as u64;
             } else if is_large || self.peers.health(node) == Health::Alive {
                 pending.exchanges.push((node, exchange));
+                if self.peers.has_publish_backlog(node) {
+                    pending.patience = None;
+                }
             }
         }
         pending.known += self.node.subscriptions.deliver(message);
@@ -97,6 +98,28 @@ impl ConsistentHashingKvStore {
     pub(in crate::coordinator) fn publish_all(&self, messages: &[OwnedMessage]) {
         if !messages.is_empty() {
             self.publish_after_removals(messages);
+        }
+    }
+
+    /// Whether these messages of an update would take longer to other nodes than its reply. Then the reply has to wait for
+    /// [`Self::arrival_of_messages`], since the client's next message may leave from another node.
+    #[inline]
+    pub(in crate::coordinator) fn would_arrive_late(&self, messages: &[OwnedMessage]) -> bool {
+        !messages.is_empty()
+            && self.linked_nodes().any(|node| are_large(messages) || self.peers.has_publish_backlog(node))
+    }
+
+    /// The future ends when the nodes that are not silent have all messages that this one has published before the call.
+    pub(in crate::coordinator) fn arrival_of_messages(&self) -> impl Future<Output = ()> {
+        let mut marker = PeerMessage::new();
+        marker.push(&PeerRequest::Heartbeat);
+        marker.keep_publish_order();
+        let exchanges: Vec<_> =
+            self.linked_nodes().map(|node| (node, self.peers.exchange(node, marker.clone()))).collect();
+        async move {
+            for (node, exchange) in exchanges {
+                Silence(self).wait_for(node, exchange).await;
+            }
         }
     }
 
@@ -182,6 +205,12 @@ impl ConsistentHashingKvStore {
     }
 }
 
+/// Whether these messages together take as long to send as a large one.
+pub(in crate::coordinator) fn are_large(messages: &[OwnedMessage]) -> bool {
+    let bytes = |message: Message<'_>| size_of::<OwnedMessage>() + message.channel.len() + message.payload.len();
+    messages.iter().map(OwnedMessage::as_message).map(bytes).sum::<usize>() >= LARGE_BULK_BYTES
+}
+
 fn encode(message: Message<'_>) -> PeerMessage {
     let mut encoded = PeerMessage::new();
     if message.payload.len() < LARGE_BULK_BYTES {
@@ -189,7 +218,7 @@ fn encode(message: Message<'_>) -> PeerMessage {
     } else {
         let payload = Bytes::copy_from_slice(message.payload);
         encoded.push_with_args(&PeerRequest::Publish(Message { payload: b"", ..message }), &[payload]);
-        encoded.allow_reordering();
     }
+    encoded.keep_publish_order();
     encoded
 }

@@ -38,7 +38,11 @@ impl<'a> Questions<'a> {
                 questions.answered.push((node, serve(coordinator, node, &request_for(node))));
             } else {
                 let mut message = PeerMessage::new();
-                message.push(&PeerRequest::Ledger(request_for(node)));
+                let request = request_for(node);
+                if matches!(request, LedgerRequest::Publish { .. }) {
+                    message.keep_publish_order();
+                }
+                message.push(&PeerRequest::Ledger(request));
                 questions.in_flight.push((node, coordinator.peers.exchange(node, message)));
             }
         }

@@ -72,7 +72,6 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
                 assigner.note_conflict(&keys);
             }
         }
-        Effect::Publish(messages) => coordinator.publish_all(&messages),
     }
 }
 

@@ -19,6 +19,7 @@ use crate::peer::{Reason, UpdateResult};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::{FurtherSlots, KeyEditor, NewValue, StoredRecord, ascending_slots};
+use crate::task::block_on;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::Version;
@@ -42,6 +43,8 @@ pub enum LocalResult {
 /// How one run has ended.
 enum Run {
     Ended(LocalResult),
+    /// It was carried out, and its reply has to wait for its messages.
+    Publishing,
     /// It has had no effect, and may be repeated.
     Dropped(RunResult),
 }
@@ -131,6 +134,10 @@ impl UpdateEngine {
             };
             let dropped = match ran {
                 Run::Ended(LocalResult::Done) => return LocalResult::Done,
+                Run::Publishing => {
+                    block_on(self.coordinator.arrival_of_messages());
+                    return LocalResult::Done;
+                }
                 Run::Ended(failure) => {
                     out.truncate(reply_at);
                     return failure;
@@ -173,10 +180,10 @@ impl UpdateEngine {
             return Run::Dropped(result);
         }
         if result.more_keys.is_empty() {
-            self.commit(update.keys, &result, editor, now)
+            self.commit(update.keys, &result, scope.may_block, editor, now)
         } else {
             let keys = with_more_keys(update.keys, &result.more_keys);
-            self.commit(&keys, &result, &mut further.editor(editor), now)
+            self.commit(&keys, &result, scope.may_block, &mut further.editor(editor), now)
         }
     }
 
@@ -196,18 +203,29 @@ impl UpdateEngine {
             {
                 return Run::Dropped(result);
             }
-            self.commit(&keys, &result, editor, now)
+            self.commit(&keys, &result, scope.may_block, editor, now)
         })
     }
 
     /// Writes the changes of a run. Its messages leave under the locks, so they have the order of the changes.
     #[inline]
-    fn commit(&self, keys: &[&[u8]], result: &RunResult, editor: &mut impl KeyEditor, now: UnixMs) -> Run {
+    fn commit(
+        &self,
+        keys: &[&[u8]],
+        result: &RunResult,
+        may_block: bool,
+        editor: &mut impl KeyEditor,
+        now: UnixMs,
+    ) -> Run {
         if !self.replica.is_disk_well() && !result.changes.is_empty() {
             return Run::Ended(LocalResult::Failed(Box::new(refused_with(DISK_UNWELL))));
         }
         // Its version might be above the flush marker, and keep what it has read from before.
         if self.replica.awaits_flush(now) && !result.changes.is_empty() {
+            return Run::Ended(LocalResult::NotHere);
+        }
+        let must_wait = self.coordinator.would_arrive_late(&result.messages);
+        if must_wait && !may_block {
             return Run::Ended(LocalResult::NotHere);
         }
         editor.atomically(|editor| {
@@ -216,7 +234,7 @@ impl UpdateEngine {
             }
         });
         self.coordinator.publish_all(&result.messages);
-        Run::Ended(LocalResult::Done)
+        if must_wait { Run::Publishing } else { Run::Ended(LocalResult::Done) }
     }
 
     #[inline]

@@ -281,14 +281,18 @@ impl Round<'_> {
     fn reply(&mut self, place: usize, replies: Vec<(UpdateResult, KeyVersions)>, began: Instant) {
         let Some(mut proposal) = self.proposals[place].take() else { return };
         let settles = proposal.settles();
+        let coordinator = &*self.engine.coordinator;
         let arrivals: Vec<_> =
-            proposal.take_publications().iter().map(|messages| messages.publish(&self.engine.coordinator)).collect();
+            proposal.take_publications().iter().map(|messages| messages.publish(coordinator)).collect();
+        let unrecorded = proposal.unrecorded_messages();
+        coordinator.publish_all(unrecorded);
+        let late_arrival = coordinator.would_arrive_late(unrecorded).then(|| coordinator.arrival_of_messages());
         let (keys, updates) = proposal.into_parts();
         if let (Some(first), Some((UpdateResult::Done { .. }, _))) = (updates.first(), replies.first()) {
             report_progress(&self.engine.coordinator, began.saturating_duration_since(first.arrived_at));
         }
         let answers = updates.into_iter().zip(replies);
-        if arrivals.is_empty() {
+        if arrivals.is_empty() && late_arrival.is_none() {
             self.answer(answers);
         } else {
             if let Some(mut assigner) = Assigner::new(&self.engine.coordinator, Instant::now()) {
@@ -297,6 +301,9 @@ impl Round<'_> {
             let answers = answers.collect();
             self.steps.push(task::boxed(async move {
                 for arrival in arrivals {
+                    arrival.await;
+                }
+                if let Some(arrival) = late_arrival {
                     arrival.await;
                 }
                 StepEnd::Published(answers)

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::Update;
 use super::executor::KeyListings;
 use super::proposal::Proposal;
 use super::round::Retries;
 use super::run::RunResult;
+use super::{LocalResult, Update};
 use crate::coordinator::UpdateEngine;
 use crate::task::{block_on, off_thread};
 
@@ -49,14 +49,22 @@ impl UpdateEngine {
             return Err(result.more_keys);
         }
         self.coordinator.publish_all(&result.messages);
+        if self.coordinator.would_arrive_late(&result.messages) {
+            self.coordinator.arrival_of_messages().await;
+        }
         Ok(out.into())
     }
 
-    /// Carries out an update that uses no key and runs no script, and appends its reply to `out`.
-    pub fn update_without_keys_now(&self, command: &Update, out: &mut Vec<u8>) {
+    /// Carries out an update that uses no key and runs no script, and appends its reply to `out`. If the reply has to wait for its
+    /// messages, it is left to [`Self::update_without_keys`].
+    pub fn update_without_keys_now(&self, command: &Update, out: &mut Vec<u8>) -> LocalResult {
         let (result, reply) = self.run_without_keys(command, true);
+        if self.coordinator.would_arrive_late(&result.messages) {
+            return LocalResult::NotHere;
+        }
         self.coordinator.publish_all(&result.messages);
         out.extend_from_slice(&reply);
+        LocalResult::Done
     }
 
     fn run_without_keys(&self, command: &Update, may_block: bool) -> (RunResult, Vec<u8>) {

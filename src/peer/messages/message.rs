@@ -28,6 +28,8 @@ pub struct PeerMessage {
     returns_unacked: bool,
     /// Whether later messages may overtake this one while its large values are being transferred.
     allows_reordering: bool,
+    /// Whether it keeps its place among the messages for subscribers (`values/publish_queue.rs`).
+    keeps_publish_order: bool,
 }
 
 /// Values that are sent without being copied.
@@ -100,6 +102,17 @@ impl PeerMessage {
     /// Lets later messages overtake this one, which then may leave once its large values have arrived.
     pub fn allow_reordering(&mut self) {
         self.allows_reordering = true;
+    }
+
+    /// Lets it leave only after the earlier messages with this mark, and once its large values have arrived. Messages without the
+    /// mark may overtake it.
+    pub fn keep_publish_order(&mut self) {
+        self.keeps_publish_order = true;
+    }
+
+    #[inline]
+    pub(in crate::peer) fn keeps_publish_order(&self) -> bool {
+        self.keeps_publish_order
     }
 
     pub(in crate::peer) fn allows_reordering(&self) -> bool {

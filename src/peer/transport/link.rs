@@ -379,11 +379,21 @@ impl PeerLink for TcpLink {
 
     /// Queues a message for the next write.
     fn exchange(&self, message: PeerMessage) -> Exchange {
-        if message.has_large() { self.exchange_large(message) } else { self.queue(message) }
+        if message.keeps_publish_order() {
+            self.send_in_publish_order(message, self.options.queue_bytes_max)
+        } else if message.has_large() {
+            self.exchange_large(message)
+        } else {
+            self.queue(message)
+        }
     }
 
     fn transfer_value(&self, value: &Bytes) -> ValueTransfer {
         self.begin_transfer(value)
+    }
+
+    fn has_publish_backlog(&self) -> bool {
+        self.transfers.has_publish_backlog()
     }
 
     fn is_fetching_value(&self) -> bool {

@@ -49,6 +49,11 @@ pub trait PeerLink: Send + Sync + 'static {
         ValueTransfer::probing(self.exchange(message))
     }
 
+    /// As [`NodeCommunicator::has_publish_backlog`].
+    fn has_publish_backlog(&self) -> bool {
+        false
+    }
+
     /// As [`NodeCommunicator::is_fetching_value`].
     fn is_fetching_value(&self) -> bool {
         false
@@ -135,6 +140,10 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
 
     fn transfer_value(&self, to: NodeNumber, value: &Bytes) -> ValueTransfer {
         self.find(to).map_or_else(ValueTransfer::unsent, |link| link.transfer_value(value))
+    }
+
+    fn has_publish_backlog(&self, to: NodeNumber) -> bool {
+        self.find(to).is_some_and(L::has_publish_backlog)
     }
 
     fn is_fetching_value(&self, to: NodeNumber) -> bool {

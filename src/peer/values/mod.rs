@@ -34,8 +34,10 @@
 //! * A peer of a release without this feature receives and sends values inside their messages, on the same link.
 //!   Exchanges behind such a value get more time while it flows (`peer/transport/pipeline.rs`).
 
+mod blocked_message;
 mod incoming;
 mod message;
+mod publish_queue;
 mod received;
 mod remote_values;
 mod transfer;

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::blocked_message::BlockedMessage;
+use super::publish_queue::PublishQueue;
 use super::transfer::{DeliveredValue, TransferOutcome, Transfers};
-use super::{ChunkWindow, RemoteValueGuard, Transfer, ValueOffer, ValueRequest, ValueTransfer};
+use super::{ChunkWindow, Transfer, ValueOffer, ValueRequest, ValueTransfer};
 use crate::peer::transport::link::TcpLink;
 use crate::peer::transport::pipeline::{FinishedExchange, Pipeline};
-use crate::peer::{Exchange, LinkFault, PeerMessage, PeerResponse};
-use crate::version::Incarnation;
+use crate::peer::{Exchange, LinkFault, PeerMessage};
 
 /// Transfers that have not started yet.
 #[derive(Debug, Default)]
@@ -25,40 +25,10 @@ pub(in crate::peer) struct TransferQueue {
     added: Notify,
     /// Messages that are sent once their values have arrived.
     blocked: Mutex<Vec<BlockedMessage>>,
+    /// Those that also keep their order.
+    published: Mutex<PublishQueue>,
     /// Whether values are being fetched.
     is_fetching: AtomicBool,
-}
-
-/// A message that waits for its values.
-#[derive(Debug)]
-struct BlockedMessage {
-    batch: PeerMessage,
-    /// One entry for each value; `None` once the value has arrived.
-    values: Vec<Option<oneshot::Receiver<RemoteValueGuard>>>,
-    guards: Vec<RemoteValueGuard>,
-    sender: oneshot::Sender<PeerResponse>,
-}
-
-impl BlockedMessage {
-    fn value_bytes(&self) -> usize {
-        self.batch.large_values().map(Bytes::len).sum()
-    }
-
-    /// Whether all values have arrived, or one never will.
-    fn poll_done(&mut self) -> bool {
-        for value in &mut self.values {
-            match value.as_mut().map(oneshot::Receiver::try_recv) {
-                None => {}
-                Some(Ok(guard)) => {
-                    self.guards.push(guard);
-                    *value = None;
-                }
-                Some(Err(TryRecvError::Empty)) => return false,
-                Some(Err(TryRecvError::Closed)) => return true,
-            }
-        }
-        true
-    }
 }
 
 impl TransferQueue {
@@ -71,20 +41,20 @@ impl TransferQueue {
         self.is_fetching.load(Ordering::Relaxed)
     }
 
+    pub(in crate::peer) fn has_publish_backlog(&self) -> bool {
+        !self.published.lock().is_empty()
+    }
+
     /// The connection is gone: ends all exchanges that wait.
     pub(in crate::peer) fn close(&self) {
         self.is_fetching.store(false, Ordering::Relaxed);
         let (waiting, blocked) = (std::mem::take(&mut *self.waiting.lock()), std::mem::take(&mut *self.blocked.lock()));
         drop(waiting);
-        for BlockedMessage { sender, .. } in blocked {
-            fail(sender, LinkFault::Down);
+        let published = self.published.lock().take_all();
+        for message in blocked.into_iter().chain(published) {
+            message.fail(LinkFault::Down);
         }
     }
-}
-
-/// Reports that a message was not sent. The response may get lost: messages that allow reordering return no requests.
-fn fail(sender: oneshot::Sender<PeerResponse>, fault: LinkFault) {
-    drop(sender.send(PeerResponse::new(Incarnation::default(), Vec::new(), Some(fault))));
 }
 
 impl TcpLink {
@@ -104,12 +74,6 @@ impl TcpLink {
     /// `bytes_max` or more are in transit for other such messages, since each takes memory of the peer. Its own size
     /// does not matter, so that the largest value passes.
     pub(in crate::peer) fn send_after_values(&self, batch: PeerMessage, bytes_max: usize) -> Exchange {
-        let (mut transfers, mut values) = (Vec::new(), Vec::new());
-        for value in batch.large_values() {
-            let (done, arrived) = oneshot::channel();
-            transfers.push(Transfer::put(value.clone(), done));
-            values.push(Some(arrived));
-        }
         // Under the lock, as in `begin_transfer`.
         let pipeline = self.pipeline.lock();
         if pipeline.is_none() {
@@ -119,32 +83,52 @@ impl TcpLink {
         if blocked.iter().map(BlockedMessage::value_bytes).sum::<usize>() >= bytes_max {
             return Exchange::unsent(LinkFault::Overloaded, batch);
         }
-        let (sender, receiver) = oneshot::channel();
-        blocked.push(BlockedMessage { batch, values, guards: Vec::new(), sender });
+        let (message, transfers, exchange) = BlockedMessage::new(batch);
+        blocked.push(message);
         drop(blocked);
         self.transfers.add(transfers);
         drop(pipeline);
-        Exchange::waiting(receiver)
+        exchange
     }
 
-    /// Sends the messages whose wait is over. They fail if a value has not arrived.
-    fn send_unblocked(&self) {
-        let ended: Vec<BlockedMessage> =
-            self.transfers.blocked.lock().extract_if(.., BlockedMessage::poll_done).collect();
-        for BlockedMessage { mut batch, values, guards, sender } in ended {
-            let mut wakes = false;
-            self.with_pipeline(|pipeline| {
-                let remote_values = pipeline.remote_values();
-                let is_complete = batch.refer_to_values(|value| remote_values.number_of(value)).is_some();
-                if is_complete && guards.len() == values.len() {
-                    let replies = Vec::with_capacity(batch.len());
-                    wakes = pipeline.push(batch, (sender, replies));
-                } else {
-                    fail(sender, LinkFault::Overloaded);
-                }
-            });
-            self.wake_writer(wakes);
+    /// The same for a message that also waits for those that were published before it.
+    #[inline(never)]
+    pub(in crate::peer) fn send_in_publish_order(&self, message: PeerMessage, bytes_max: usize) -> Exchange {
+        if !message.has_large() && !self.transfers.has_publish_backlog() {
+            return self.queue(message);
         }
+        // Under the lock, as in `begin_transfer`.
+        let pipeline = self.pipeline.lock();
+        if pipeline.is_none() {
+            return Exchange::unsent(LinkFault::Down, message);
+        }
+        let mut published = self.transfers.published.lock();
+        if !published.has_room(&message, bytes_max) {
+            return Exchange::unsent(LinkFault::Overloaded, message);
+        }
+        let (message, transfers, exchange) = BlockedMessage::new(message);
+        published.push(message);
+        drop(published);
+        self.transfers.add(transfers);
+        drop(pipeline);
+        // The messages before it may have left since the first check.
+        self.send_unblocked();
+        exchange
+    }
+
+    /// Sends the messages whose wait is over. They move under the pipeline's lock, so that no new one gets between them.
+    fn send_unblocked(&self) {
+        let mut wakes = false;
+        self.with_pipeline(|pipeline| {
+            for message in self.transfers.blocked.lock().extract_if(.., BlockedMessage::poll_done) {
+                wakes |= message.send(pipeline);
+            }
+            let mut published = self.transfers.published.lock();
+            while let Some(message) = published.pop_unblocked() {
+                wakes |= message.send(pipeline);
+            }
+        });
+        self.wake_writer(wakes);
     }
 
     /// Tells the peer to forget values that are no longer used.
@@ -213,9 +197,7 @@ impl TcpLink {
                 }
                 None => {}
             }
-            if !self.transfers.blocked.lock().is_empty() {
-                self.send_unblocked();
-            }
+            self.send_unblocked();
         }
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::QuorumError;
+use crate::coordinator::cluster::publish::are_large;
 use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::assigner::ASSIGNED_KEYS_MAX;
 use crate::coordinator::update::queued_update::{QueuedUpdate, ReplyTo};
@@ -12,6 +13,7 @@ use crate::coordinator::update::result::{CONTENDED, failed, fenced};
 use crate::coordinator::update::workspace::{Output, Workspace};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
+use crate::pubsub::OwnedMessage;
 use crate::version::Version;
 
 /// A large transaction gets so many attempts, however long they take.
@@ -48,7 +50,7 @@ impl Proposal {
         if self.is_done() {
             self.cache_writes(context);
             if phase != Phase::RewritingBase {
-                return self.succeed(context);
+                return self.succeed();
             }
             self.end_attempt();
         }
@@ -93,7 +95,8 @@ impl Proposal {
 
     /// The keys and the versions that its updates have read, if they have taken effect and publish.
     pub(in crate::coordinator::update) fn bases_of_messages(&self) -> impl Iterator<Item = (&Bytes, Version)> {
-        let keys = if self.proof.has_own_publication && self.is_done() { &self.keys[..] } else { &[] };
+        let publishes = self.proof.has_own_publication || are_large(self.unrecorded_messages());
+        let keys = if publishes && self.is_done() { &self.keys[..] } else { &[] };
         keys.iter().map(|key| (&key.name, key.base()))
     }
 
@@ -106,13 +109,18 @@ impl Proposal {
         }
     }
 
+    /// What the updates publish without the ledgers, if they have taken effect.
+    pub(in crate::coordinator::update) fn unrecorded_messages(&self) -> &[OwnedMessage] {
+        &self.computation.unrecorded_messages
+    }
+
     /// Ends with the outputs of the updates, if any update is left.
-    fn succeed(&mut self, context: &mut StepContext<'_>) -> Next {
+    fn succeed(&mut self) -> Next {
         let Some(Workspace { outputs, messages, replies, .. }) = self.computation.latest.take() else {
             return Next::Reply(Vec::new());
         };
-        if !messages.is_empty() && !self.proof.has_own_publication {
-            context.effects.push(Effect::Publish(messages));
+        if !self.proof.has_own_publication {
+            self.computation.unrecorded_messages = messages;
         }
         let replies = Bytes::from(replies);
         let result = |(Output { reply, changed_slots, further_keys, .. }, update): (Output, &QueuedUpdate)| {

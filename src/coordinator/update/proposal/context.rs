@@ -12,8 +12,6 @@ use crate::coordinator::update::time_readings::TimeReadings;
 use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::peer::UpdateResult;
-use crate::pubsub::OwnedMessage;
-
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{StoredRecord, ValueCache};
 use crate::time::UnixMs;
@@ -144,6 +142,4 @@ pub(in crate::coordinator::update) enum Effect {
     Announce { ballot: Version, keys: Vec<Bytes> },
     /// Another update of these keys was in the way, so they are assigned to one proposer.
     Assign(Vec<Bytes>),
-    /// The updates have taken effect, and publish these messages.
-    Publish(Vec<OwnedMessage>),
 }

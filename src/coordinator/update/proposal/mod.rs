@@ -54,6 +54,7 @@ use crate::coordinator::{Action, Traits};
 use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
+use crate::pubsub::OwnedMessage;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::is_commit_record;
 use crate::time::UnixMs;
@@ -104,6 +105,8 @@ struct Computation {
     /// The time of the latest one, if the next one has to use it again.
     repeated_time: Option<UnixMs>,
     times: TimeReadings,
+    /// What the one that has taken effect publishes, unless the ledgers keep that.
+    unrecorded_messages: Vec<OwnedMessage>,
 }
 
 /// The write of one key, with its position in the proposal.

@@ -475,7 +475,6 @@ fn show_effect(effect: &Effect) -> String {
         Effect::Repair(key, _) => format!("repair {}", text(key)),
         Effect::Announce { keys, .. } => format!("announce {}", show_keys(keys)),
         Effect::Assign(keys) => format!("assign {}", show_keys(keys)),
-        Effect::Publish(messages) => format!("publish {} messages", messages.len()),
     }
 }
 
