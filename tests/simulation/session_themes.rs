@@ -1,9 +1,9 @@
-//! The themes about what a session does: pipelines, blocking pops, pushes and the tables that all nodes share (`sessions/`).
+//! The themes about what a session does: pipelines, blocking pops, pushes, streams, backups and the tables that all nodes share (`sessions/`).
 
 use ringkv::config::AppendFsync;
 
-use super::themes::{CRASHES, CUTS, DELAYS, FREEZES, LINK_FAULTS, MESSAGE_LOSS, MIX, RESTARTS};
-use super::{SpecialNode, Theme};
+use super::themes::{CRASHES, CUTS, DELAYS, FREEZES, LINK_FAULTS, MESSAGE_LOSS, MIX, ONE_WAY_CUTS, RESTARTS};
+use super::{SKEW_MS_MAX, SpecialNode, Theme};
 use crate::fault_injector::FaultInjector;
 
 const HEALTHY: Theme = Theme {
@@ -50,4 +50,41 @@ const DISKS: Theme = Theme {
     ..FAULTS
 };
 
-pub(super) static SESSION_THEMES: [Theme; 3] = [HEALTHY, FAULTS, DISKS];
+/// Consumer groups and backups promise the same with any R and any clocks.
+const BACKUPS: Theme = Theme {
+    name: "sessions with streams and backups under faults",
+    weight: 2,
+    clusters: &[(3, (3, 2, 1)), (3, (3, 2, 2)), (5, (3, 2, 1)), (5, (3, 2, 2))],
+    skews_ms: &[1, 1_000, SKEW_MS_MAX],
+    request_intervals_ms: &[20, 200],
+    fault_intervals_ms: &[100, 400],
+    delays_ms: &[1, 4],
+    fault_groups: &[
+        (70, &[FaultInjector::set_delays, FaultInjector::congest_links]),
+        (60, CUTS),
+        (40, ONE_WAY_CUTS),
+        (40, CRASHES),
+        (40, RESTARTS),
+        (30, FREEZES),
+        (30, LINK_FAULTS),
+    ],
+    ..FAULTS
+};
+
+pub(super) static SESSION_THEMES: [Theme; 7] = [
+    HEALTHY,
+    FAULTS,
+    DISKS,
+    BACKUPS,
+    Theme { name: "sessions with streams and backups in a healthy cluster", weight: 1, ..HEALTHY },
+    Theme { name: "sessions with streams and backups that lose power", ..DISKS },
+    Theme {
+        name: "sessions with streams and backups while nodes join and leave",
+        weight: 1,
+        fault_groups: &[
+            (100, &[FaultInjector::join, FaultInjector::leave, FaultInjector::set_delays]),
+            (40, &[FaultInjector::restart]),
+        ],
+        ..BACKUPS
+    },
+];

@@ -177,6 +177,9 @@ impl Simulation {
         if let Some(collections) = &self.collections {
             collections.fill(self).await;
         }
+        if self.scenario.theme.takes_backups() {
+            crate::sessions::create_groups(&self.cluster).await;
+        }
         if self.has_two_databases {
             assert_eq!(self.in_other_database(|key| format!("SET {key} kept")).await, vec![ok; self.keys.len()]);
         }

@@ -101,6 +101,11 @@ impl Theme {
         self.name.starts_with(SESSIONS)
     }
 
+    /// Whether these use streams and take backups.
+    pub(crate) fn takes_backups(&self) -> bool {
+        self.name.starts_with("sessions with streams and backups")
+    }
+
     /// What its clients do, if they are those of `model/`.
     pub(crate) fn workload(&self) -> Option<Workload> {
         MODEL_THEMES.iter().find(|(_, theme)| theme.name == self.name).map(|(workload, _)| *workload)

@@ -1,6 +1,6 @@
 //! A client that speaks RESP to a real session of a simulated node.
 
-use bytes::{Buf, BytesMut};
+use bytes::{Bytes, BytesMut};
 use ringkv::codec::reply;
 use ringkv::peer::MemorySocket;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,10 +96,15 @@ impl Client {
     }
 
     async fn frame(&mut self) -> Option<String> {
+        self.binary_frame().await.map(|frame| text(&frame[..frame.len() - 2]))
+    }
+
+    /// The next reply or push, with all its bytes.
+    pub(crate) async fn binary_frame(&mut self) -> Option<Bytes> {
         loop {
             if let Some(end) = frame_end(&self.input, 0) {
-                let frame = text(&self.input[..end - 2]);
-                self.input.advance(end);
+                let bytes = self.input.split_to(end).freeze();
+                let frame = text(&bytes[..end - 2]);
                 if (frame.contains("NOQUORUM") || frame.contains("INDETERMINATE"))
                     && !self.has_own_quorum.load(Ordering::Relaxed)
                 {
@@ -107,11 +112,11 @@ impl Client {
                         node: self.node,
                         connected_at: self.connected_at,
                         at: Instant::now(),
-                        text: frame.clone(),
+                        text: frame,
                     };
                     self.quorum_errors.lock().unwrap().push(error);
                 }
-                return Some(frame);
+                return Some(bytes);
             }
             if self.socket.read_buf(&mut self.input).await.unwrap() == 0 {
                 return None;
