@@ -1,4 +1,4 @@
-//! SCAN and WAIT on real processes, of which one is killed or hangs.
+//! The pages of scans, and SCAN and WAIT on real processes of which one is killed or hangs.
 
 use std::time::Duration;
 
@@ -62,6 +62,39 @@ fn a_scan_goes_on_at_another_node_when_one_is_killed() {
     cluster.kill(2);
     let refused = || clients[0].ask(&["SCAN", "0"]).is_error("NOQUORUM");
     wait_until("the last node notices that it is alone", refused);
+}
+
+#[test]
+fn a_collection_that_redis_keeps_packed_is_one_page() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let mut client = cluster.node(0).client();
+    for (setting, add, entries, bytes, is_one_page) in [
+        (None, "SADD", 65, 40, true),
+        (None, "SADD", 128, 64, true),
+        (None, "SADD", 129, 64, false),
+        (None, "SADD", 128, 65, false),
+        (None, "HSET", 512, 64, true),
+        (None, "HSET", 513, 64, false),
+        (None, "HSET", 512, 65, false),
+        (None, "ZADD", 128, 64, true),
+        (None, "ZADD", 129, 64, false),
+        (Some("set-max-intset-entries"), "SADD", 1000, 18, true),
+        (Some("set-max-listpack-entries"), "SADD", 1000, 64, true),
+        (Some("set-max-listpack-value"), "SADD", 100, 1000, true),
+        (Some("zset-max-listpack-entries"), "ZADD", 1000, 64, true),
+    ] {
+        if let Some(setting) = setting {
+            assert_eq!(client.ask(&["CONFIG", "SET", setting, "1000"]), Reply::ok());
+        }
+        let key = format!("{add} {entries} {bytes}");
+        let width = if add == "SADD" { 1 } else { 2 };
+        let strings = (0..width * entries).map(|number| format!("1{number:0>digits$}", digits = bytes - 1));
+        client.ask(&[add.to_owned(), key.clone()].into_iter().chain(strings).collect::<Vec<_>>());
+        let reply = client.ask(&[format!("{}SCAN", &add[..1]).as_str(), &key, "0"]);
+        let Reply::Array(parts) = reply else { panic!("no array") };
+        let [cursor, Reply::Array(page)] = parts.as_slice() else { panic!("not two parts: {parts:?}") };
+        assert_eq!([cursor.text() == "0", page.len() == width * entries], [is_one_page; 2], "{key}");
+    }
 }
 
 #[test]

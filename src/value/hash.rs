@@ -158,7 +158,11 @@ impl<'a> Hash<'a> {
     /// The next cursor, which is zero at the end, and about `count` stored fields from `cursor` on.
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl ExactSizeIterator<Item = Entry<'_>> + Clone) {
-        let (next, positions) = members::page(&self.storage, cursor, count);
+        let (next, positions) = members::page(&self.storage, cursor, count, || {
+            members::is_within(&self.storage, &HASH_ENTRIES, |(field, value)| {
+                field.len().max(value.len()) <= HASH_STRING.get()
+            })
+        });
         (next, members::range(&self.storage, positions))
     }
 

@@ -38,6 +38,8 @@ impl Limit {
 pub(crate) static HASH_ENTRIES: Limit = Limit::new(512);
 pub(crate) static HASH_STRING: Limit = Limit::new(64);
 pub(crate) static SET_INTEGERS: Limit = Limit::new(512);
+pub(crate) static SET_ENTRIES: Limit = Limit::new(128);
+pub(crate) static SET_STRING: Limit = Limit::new(64);
 pub(crate) static SORTED_SET_ENTRIES: Limit = Limit::new(128);
 pub(crate) static SORTED_SET_STRING: Limit = Limit::new(64);
 pub(crate) static STREAM_BLOCK_ENTRIES: Limit = Limit::new(100);

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::Tree;
 use super::flat::Flat;
+use super::limits::Limit;
 use super::storage::{Either, Storage, Trees};
 use super::tree::Entry;
 
@@ -84,11 +85,22 @@ pub(super) fn range<'a>(
     }
 }
 
+/// Whether a collection has at most `entries_max` entries, which all `fit`.
+pub(super) fn is_within(storage: &Storage<'_>, entries_max: &Limit, fit: impl Fn(Entry<'_>) -> bool) -> bool {
+    storage.len() <= entries_max.get() && range(storage, 0..storage.len()).all(fit)
+}
+
 /// The next cursor, which is zero at the end, and the positions of a page of about `count` entries. A flat collection
-/// is one page.
-pub(super) fn page(storage: &Storage<'_>, cursor: u64, count: usize) -> (u64, Range<usize>) {
+/// is one page. So is one that Redis would pack, because clients rely on that.
+pub(super) fn page(
+    storage: &Storage<'_>,
+    cursor: u64,
+    count: usize,
+    is_packed_in_redis: impl Fn() -> bool,
+) -> (u64, Range<usize>) {
     match storage {
         Storage::Flat(flat) => (0, 0..flat.len()),
+        Storage::Trees(_) if cursor == 0 && is_packed_in_redis() => (0, 0..storage.len()),
         Storage::Trees(trees) => {
             let tree = trees.get(BY_MEMBER);
             let start = position_of(tree, cursor);

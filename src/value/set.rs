@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::flat::{self, Flat};
 use super::integers::{self, Gaps};
-use super::limits::SET_INTEGERS;
+use super::limits::{SET_ENTRIES, SET_INTEGERS, SET_STRING};
 use super::members::{self, BY_MEMBER};
 use super::storage::Storage;
 use super::{Kind, Packed, TreeValue, Value, ValueRef, WrongType};
@@ -94,7 +94,10 @@ impl<'a> Set<'a> {
     /// The next cursor, which is zero at the end, and about `count` members from `cursor` on.
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl ExactSizeIterator<Item = &[u8]> + Clone) {
-        let (next, positions) = members::page(self.storage(), cursor, count);
+        let (next, positions) = members::page(self.storage(), cursor, count, || {
+            members::is_within(self.storage(), &SET_ENTRIES, |(member, _)| member.len() <= SET_STRING.get())
+                || members::is_within(self.storage(), &SET_INTEGERS, |(member, _)| is_integer(member))
+        });
         (next, members::range(self.storage(), positions).map(|(member, _)| member))
     }
 

@@ -126,7 +126,9 @@ impl<'a> SortedSet<'a> {
     /// The next cursor, which is zero at the end, and about `count` members from `cursor` on.
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl ExactSizeIterator<Item = (&[u8], f64)> + Clone) {
-        let (next, positions) = members::page(&self.0, cursor, count);
+        let (next, positions) = members::page(&self.0, cursor, count, || {
+            members::is_within(&self.0, &SORTED_SET_ENTRIES, |(member, _)| member.len() <= SORTED_SET_STRING.get())
+        });
         (next, members::range(&self.0, positions).map(|(member, score)| (member, unpack(score))))
     }
 

@@ -10,10 +10,12 @@ use crate::value::limits::{self, Limit};
 /// A limit of the encodings, and the field of its setting.
 type Encoding = (&'static Limit, fn(&mut ServerConfig) -> &mut i64);
 
-static ENCODINGS: [Encoding; 8] = [
+static ENCODINGS: [Encoding; 10] = [
     (&limits::HASH_ENTRIES, |settings| &mut settings.hash_max_listpack_entries),
     (&limits::HASH_STRING, |settings| &mut settings.hash_max_listpack_value),
     (&limits::SET_INTEGERS, |settings| &mut settings.set_max_intset_entries),
+    (&limits::SET_ENTRIES, |settings| &mut settings.set_max_listpack_entries),
+    (&limits::SET_STRING, |settings| &mut settings.set_max_listpack_value),
     (&limits::SORTED_SET_ENTRIES, |settings| &mut settings.zset_max_listpack_entries),
     (&limits::SORTED_SET_STRING, |settings| &mut settings.zset_max_listpack_value),
     (&limits::STREAM_BLOCK_ENTRIES, |settings| &mut settings.stream_node_max_entries),
