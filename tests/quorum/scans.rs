@@ -343,3 +343,62 @@ async fn a_random_key_is_found_among_tombstones_and_never_a_deleted_one() {
         }
     }
 }
+
+/// The keys that a client finds in a database, and the number of its calls. `$` in the command stands for the cursor.
+async fn scan_database(cluster: &TestCluster, database: u8, command: &str) -> (BTreeSet<String>, usize) {
+    let mut found = BTreeSet::new();
+    let mut cursor = "0".to_owned();
+    let mut calls = 0;
+    while calls == 0 || cursor != "0" {
+        let replies = cluster.connect(0).pipeline(&[format!("SELECT {database}"), command.replace('$', &cursor)]).await;
+        let mut strings = replies[1].as_ref().expect("a reply").lines().filter(|line| !line.starts_with(['*', '$']));
+        strings.next().expect("a cursor").clone_into(&mut cursor);
+        assert!(cursor.parse::<u64>().is_ok(), "{cursor}");
+        found.extend(strings.map(String::from));
+        calls += 1;
+    }
+    (found, calls)
+}
+
+async fn set_in(cluster: &TestCluster, database: u8, keys: &[String]) {
+    for part in keys.chunks(500) {
+        let replies =
+            cluster.call_all(0, &[format!("SELECT {database}"), format!("MSET {} v", part.join(" v "))]).await;
+        assert_eq!(replies[1], ClientReply::value("+OK"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_calls_of_a_scan_follow_the_size_of_its_database() {
+    for (setup, tag, small, large) in [
+        (Setup::new(1, (1, 1, 1)), "", 0, 1),
+        (Setup::new(1, (1, 1, 1)), "{tag}", 1, 0),
+        (Setup::new(5, (3, 2, 1)), "", 1, 0),
+        (three().old_release(&[2]), "", 1, 0),
+    ] {
+        let cluster = setup.start().await;
+        let keys = names(&format!("{tag}few"), 20);
+        set_in(&cluster, large, &names(&format!("{tag}many"), 6000)).await;
+        set_in(&cluster, small, &keys).await;
+        for command in ["SCAN $", "EVAL \"return redis.call('SCAN', ARGV[1])\" 0 $"] {
+            let (found, calls) = scan_database(&cluster, small, command).await;
+            assert_eq!(found, keys.iter().cloned().collect());
+            assert!(calls <= 4, "{calls} calls of {command}");
+            assert_eq!(scan_database(&cluster, 2, command).await, (BTreeSet::new(), 1));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tombstones_add_few_calls_to_a_scan() {
+    let cluster = three().without_anti_entropy().without_early_drop().start().await;
+    let keys = names("k", 4000);
+    set_each(&cluster, 0, &keys).await;
+    for part in keys[20..].chunks(500) {
+        let deletes = part.iter().map(|key| write(key, None)).collect();
+        assert!(cluster.batch(0, deletes).await.iter().all(ClientReply::is_done));
+    }
+    let (found, calls) = scan_database(&cluster, 0, "SCAN $").await;
+    assert_eq!(found, keys[..20].iter().cloned().collect());
+    assert!(calls <= 4, "{calls} calls");
+}

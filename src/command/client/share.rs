@@ -74,7 +74,11 @@ mod tests {
 
     #[test]
     fn a_part_begins_at_the_cursor_or_the_next_own_slot_and_ends_before_a_foreign_one() {
-        let range = |slot, hash, until| ScanRange { from: ScanPosition::new(Slot::new(slot).unwrap(), hash), until };
+        let range = |slot, hash, until| ScanRange {
+            from: ScanPosition::new(Slot::new(slot).unwrap(), hash),
+            until,
+            database: None,
+        };
         let is_own = |slot: Slot| matches!(slot.number(), 2..5 | 16_380..);
         for (whole, part) in [
             (ScanRange::ALL, Some(range(2, 0, 5))),

@@ -160,9 +160,8 @@ impl Pattern {
         }
     }
 
-    /// The keys of a database that match. If that takes long, another thread finds them.
-    pub(crate) async fn select(&self, mut keys: Vec<Bytes>, database: Database) -> Result<Vec<Bytes>, CommandError> {
-        keys.retain(|key| Database::of(key) == database);
+    /// The keys that match. If that takes long, another thread finds them.
+    pub(crate) async fn select(&self, keys: Vec<Bytes>) -> Result<Vec<Bytes>, CommandError> {
         let (work, pattern) = (self.work(keys.iter().map(Bytes::len))?, self.clone());
         let select = move || keys.into_iter().filter(|key| pattern.matches(name_of(key))).collect();
         Ok(if work.is_quick() { select() } else { off_thread(select).await })
@@ -197,10 +196,10 @@ async fn serve_scan(
 ) -> Result<(), QuorumError> {
     let (coordinator, database) = (&server.coordinator, state.database);
     let scanned = match request.range {
-        Some(range) => share::scan(server, state.view, range, request.count).await?,
+        Some(range) => share::scan(server, state.view, range.in_database(database), request.count).await?,
         None => ScannedKeys::default(),
     };
-    let mut found = match request.pattern.select(scanned.keys, database).await {
+    let mut found = match request.pattern.select(scanned.keys).await {
         Ok(found) => found,
         Err(error) => return refuse(&error, out),
     };
@@ -222,10 +221,10 @@ async fn serve_keys(
     pattern: &Pattern,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
-    let (mut count, mut found, mut rest) = (0, Vec::new(), Some(pattern.range()));
+    let (mut count, mut found, mut rest) = (0, Vec::new(), Some(pattern.range().in_database(state.database)));
     while let Some(range) = rest {
         let ScannedKeys { keys, next } = share::scan(server, state.view, range, PAGE_KEYS).await?;
-        let keys = match pattern.select(keys, state.database).await {
+        let keys = match pattern.select(keys).await {
             Ok(keys) => keys,
             Err(error) => return refuse(&error, out),
         };

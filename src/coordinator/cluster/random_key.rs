@@ -94,10 +94,10 @@ impl ConsistentHashingKvStore {
     async fn first_key(&self, database: Database, range: ScanRange) -> Result<Option<Bytes>, QuorumError> {
         let mut first = None;
         let take = |key: &[u8]| {
-            first = (Database::of(key) == database).then(|| Bytes::copy_from_slice(key));
-            first.is_none()
+            first = Some(Bytes::copy_from_slice(key));
+            false
         };
-        self.walk(range, take).await?;
+        self.walk(range.in_database(database), take).await?;
         Ok(first)
     }
 }

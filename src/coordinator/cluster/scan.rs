@@ -9,7 +9,8 @@ use super::scan_pages::{
     ScanPart, ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered,
 };
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
-use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest};
+use crate::database::Database;
+use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, Release};
 use crate::ring::{NodeNumber, ScanPosition, Slot};
 
 /// How often a page is requested, because nodes may not reply.
@@ -31,9 +32,15 @@ impl ConsistentHashingKvStore {
         let (began_at, mut pages) = (range.from, 0);
         let mut scanned = ScannedKeys { keys: Vec::new(), next: Some(range.from) };
         let has_moved = |next: Option<ScanPosition>| next.is_none_or(|next| ScanRange::stop_before(next) > began_at);
+        let mut records_min = 0;
         loop {
-            match self.scan_page(range, count - scanned.keys.len().min(count)).await.map(ScannedKeys::from) {
+            let missing = count.saturating_sub(scanned.keys.len());
+            let records = missing.max(records_min);
+            match self.scan_page(range, records).await.map(ScannedKeys::from) {
                 Ok(page) => {
+                    // Pages grow while they have almost only tombstones, so that these add few calls.
+                    let is_sparse = page.keys.len() * 4 < missing;
+                    records_min = if is_sparse { records.saturating_mul(2).min(WALK_KEYS) } else { 0 };
                     scanned.keys.extend(page.keys);
                     scanned.next = page.next;
                 }
@@ -81,8 +88,8 @@ impl ConsistentHashingKvStore {
             self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
             let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
             let request_to = |nodes: &[NodeNumber]| {
-                let ScanRange { from, until } = range;
-                PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec() }
+                let ScanRange { from, until, database } = range;
+                PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), database }
             };
             match self.collect(&nodes, &request_to(&nodes)).await {
                 Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
@@ -118,7 +125,10 @@ impl ConsistentHashingKvStore {
             true => None,
             false => uncovered(slots, |slot| ring.preference_list(slot).as_slice(), nodes, self.quorum()),
         };
-        merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)))
+        let mut merged = merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)));
+        // A node of 0.3.0 returns the keys of all databases.
+        merged.keys.retain(|(key, _)| range.database.is_none_or(|database| Database::of(key) == database));
+        merged
     }
 
     /// Requests a whole page from each node. If one fails, returns it and the reason.
@@ -144,8 +154,9 @@ impl ConsistentHashingKvStore {
     /// Sends a node the request; `None` if the node is this one.
     fn request_page(&self, node: NodeNumber, request: &PeerScanRequest) -> Option<Exchange> {
         (node != self.replica.number).then(|| {
+            let database = request.database.filter(|_| self.replica.peer_has(node, Release::Fifth));
             let mut message = PeerMessage::default();
-            message.push(&PeerRequest::Scan(request.clone()));
+            message.push(&PeerRequest::Scan(PeerScanRequest { database, ..request.clone() }));
             self.peers.exchange(node, message)
         })
     }

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 
 use bytes::Bytes;
 
+use crate::database::Database;
 use crate::flush::MarkerSet;
 use crate::peer::ScannedKey;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
@@ -43,16 +44,24 @@ pub struct ScanRange {
     pub from: ScanPosition,
     /// The number of the slot before which to stop.
     pub until: u16,
+    /// The database of the keys, if not any.
+    pub database: Option<Database>,
 }
 
 impl ScanRange {
     /// Every key.
-    pub const ALL: Self = Self { from: ScanPosition::FIRST, until: SLOT_COUNT };
+    pub const ALL: Self = Self { from: ScanPosition::FIRST, until: SLOT_COUNT, database: None };
 
     /// Every key of one slot.
     #[must_use]
     pub fn slot(slot: Slot) -> Self {
-        Self { from: ScanPosition::new(slot, 0), until: slot.number() + 1 }
+        Self { from: ScanPosition::new(slot, 0), until: slot.number() + 1, database: None }
+    }
+
+    /// The keys of the range that are in one database.
+    #[must_use]
+    pub fn in_database(self, database: Database) -> Self {
+        Self { database: Some(database), ..self }
     }
 
     /// How many hashes share a position where a SCAN call can stop: a client's cursor has room for 32 bits of a hash.

@@ -22,8 +22,9 @@ use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    BACKLOG, CHECKS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, HORIZONS, KEYED_DIGESTS, LEDGER,
-    MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
+    BACKLOG, CHECKS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS,
+    KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of,
+    lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -75,7 +76,13 @@ fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let at = Some(UnixMs(1_700_000_000_000));
     let slot = |number| Slot::new(number).expect("a slot");
     let nodes = vec![NodeNumber(0), NodeNumber(2)];
-    let scan = PeerScanRequest { from: ScanPosition::of_key(key), end_slot: 16384, count: 10, nodes: nodes.clone() };
+    let scan = PeerScanRequest {
+        from: ScanPosition::of_key(key),
+        end_slot: 16384,
+        count: 10,
+        nodes: nodes.clone(),
+        database: None,
+    };
     let writes = |hlcs: &[u64]| {
         let write = |&hlc: &u64| BatchedWrite { key, value, version: self::version(hlc) };
         PeerRequest::WriteMany(hlcs.iter().map(write).collect())
@@ -620,4 +627,16 @@ fn replies_about_disks_keep_their_bytes() {
     ];
     let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
     assert_golden(DISK, "reply:", &replies, PeerReply::encode, read);
+}
+
+#[test]
+fn the_scan_of_one_database_keeps_its_bytes() {
+    let database = crate::database::Database::new(7);
+    let scan =
+        PeerScanRequest { from: ScanPosition::FIRST, end_slot: 16384, count: 10, nodes: vec![NodeNumber(2)], database };
+    let request = PeerRequest::Scan(scan);
+    let mut bytes = Vec::new();
+    request.encode(&mut bytes);
+    assert_eq!(bytes, bytes_of(lines(DATABASE_SCANS)["request:scan"]));
+    assert_eq!(PeerRequest::parse(&decode_requests(&bytes).first()), Ok(request));
 }

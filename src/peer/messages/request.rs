@@ -406,7 +406,7 @@ fn encode_flush(database: Option<Database>, version: Version, is_committed: bool
     }
 }
 
-fn parse_database(word: &[u8]) -> Result<Database, ParseError> {
+pub(super) fn parse_database(word: &[u8]) -> Result<Database, ParseError> {
     let database = parse_number(word).and_then(|number| Database::new(number.try_into().ok()?));
     database.ok_or_else(|| wrong_argument("database", word))
 }

@@ -5,9 +5,10 @@
 
 use bytes::Bytes;
 
-use super::request::PeerRequest;
+use super::request::{PeerRequest, parse_database};
 use super::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_slot, wrong_argument};
 use crate::codec::reply;
+use crate::database::Database;
 use crate::flush::MarkerSet;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
 use crate::version::{DigestKind, VERSION_TEXT_BYTES, Version};
@@ -19,7 +20,7 @@ const NO_STOP: &[u8] = b"-";
 /// Follows the version of a tombstone.
 const GONE: &[u8] = b" gone";
 
-/// A request for keys: `RSCAN cursor end-slot count node[,node..]`.
+/// A request for keys: `RSCAN cursor end-slot count node[,node..] [database]`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerScanRequest {
     /// The position from which keys are wanted.
@@ -31,6 +32,8 @@ pub struct PeerScanRequest {
     /// The nodes that the sender can reach and that count, itself included. The receiver returns the keys of those
     /// slots for which it is among the first N-W+1 replicas in this list.
     pub nodes: Vec<NodeNumber>,
+    /// The database whose keys are wanted, if not those of all. A node of 0.3.0 refuses it.
+    pub database: Option<Database>,
 }
 
 /// The reply: an array of `SCAN`, the flush markers, where the reply stops or `-`, then the key and the version
@@ -58,23 +61,27 @@ pub struct ScannedKey {
 
 impl PeerScanRequest {
     pub(in crate::peer) fn encode(&self, out: &mut Vec<u8>) {
-        reply::array(out, 5);
+        reply::array(out, 5 + usize::from(self.database.is_some()));
         reply::bulk(out, b"RSCAN");
         bulk_number(self.from.cursor(), out);
         bulk_number(self.end_slot.into(), out);
         bulk_number(self.count as u64, out);
         reply::bulk(out, format_nodes(&self.nodes).as_bytes());
+        if let Some(database) = self.database {
+            bulk_number(database.number().into(), out);
+        }
     }
 
     /// Reads the arguments after the name; `None` if there are too few or too many.
     pub(in crate::peer) fn parse(args: &[&[u8]]) -> Option<Result<Self, ParseError>> {
-        let &[from, end_slot, count, nodes] = args else { return None };
+        let (&[from, end_slot, count, nodes], database @ ([] | [_])) = args.split_first_chunk()? else { return None };
         let request = || {
             Ok(Self {
                 from: parse_scan_position(from)?,
                 end_slot: parse_end_slot(end_slot)?,
                 count: parse_count(count)?,
                 nodes: parse_nodes(nodes)?,
+                database: database.first().copied().map(parse_database).transpose()?,
             })
         };
         Some(request())
@@ -194,8 +201,9 @@ mod tests {
             end_slot in 0..=SLOT_COUNT,
             count in any::<usize>(),
             nodes in prop::collection::vec(any::<u16>().prop_map(NodeNumber), 0..5),
+            database in (0..2 * Database::COUNT).prop_map(Database::new),
         ) -> PeerScanRequest {
-            PeerScanRequest { from, end_slot, count, nodes }
+            PeerScanRequest { from, end_slot, count, nodes, database }
         }
     }
 
@@ -245,7 +253,8 @@ mod tests {
         assert_eq!(refusal("RSCAN 0 16384 10 0,1"), Ok(()));
         for (line, text) in [
             ("RSCAN 0 16384 10", "wrong arguments for 'RSCAN'"),
-            ("RSCAN 0 16384 10 0 5", "wrong arguments for 'RSCAN'"),
+            ("RSCAN 0 16384 10 0 256", "'256' is not a database"),
+            ("RSCAN 0 16384 10 0 5 5", "wrong arguments for 'RSCAN'"),
             ("RSCAN 9223372036854775808 16384 10 0", "'9223372036854775808' is not a place of a key"),
             ("RSCAN 0 16385 10 0", "'16385' is not a number of a slot"),
             ("RSCAN 0 1 ten 0", "'ten' is not a number of keys"),

@@ -35,7 +35,7 @@ impl Replica {
                 reply.stop = Some(ScanPosition::new(slot, 0));
                 break;
             }
-            let page = self.store.scan(slot, from, wanted, now);
+            let page = self.store.scan(slot, request.database, from, wanted, now);
             left = left.saturating_sub(page.scanned + RECORDS_PER_SLOT);
             bytes += page.keys.iter().map(|found| found.key.len()).sum::<usize>();
             let to_scanned_key =

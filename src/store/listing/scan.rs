@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use crate::database::Database;
 use crate::ring::{ScanPosition, Slot};
 use crate::store::LocalKvStore;
 use crate::store::records::record::StoredRecord;
@@ -53,12 +54,17 @@ impl LocalKvStore {
         self.slots[slot.as_usize()].lock().records.len()
     }
 
+    /// False if a slot is known to have no record of a database, not even a tombstone.
+    fn may_have_records(&self, slot: Slot, database: Database) -> bool {
+        database == Database::DEFAULT || self.slots[slot.as_usize()].lock().extras.databases().contains_key(&database)
+    }
+
     /// At least `count` keys of `slot` from the hash `from` on, if it has that many and they fit into a page. All returned keys
-    /// count as read.
+    /// count as read. With a `database`, the keys of the others are left out.
     #[must_use]
-    pub fn scan(&self, slot: Slot, from: u64, count: usize, now: UnixMs) -> ScanPage {
+    pub fn scan(&self, slot: Slot, database: Option<Database>, from: u64, count: usize, now: UnixMs) -> ScanPage {
         let records = self.record_count(slot);
-        if records == 0 {
+        if records == 0 || database.is_some_and(|database| !self.may_have_records(slot, database)) {
             return ScanPage { keys: Vec::new(), end: ScanPosition::HASHES, scanned: 0 };
         }
         let keys_min = (records / SMALLEST_PAGE_DIVISOR).clamp(1, EVEN_PAGE_RECORDS);
@@ -68,7 +74,7 @@ impl LocalKvStore {
             let table = self.slots[slot.as_usize()].lock();
             let (records, range) = table.records.table_at(position_of_hash(page.from));
             for record in records.iter() {
-                if page.offer(record, now) {
+                if database.is_none_or(|database| Database::of(record.key()) == database) && page.offer(record, now) {
                     record.mark_observed();
                 }
             }
@@ -179,7 +185,7 @@ mod tests {
     fn pages(store: &LocalKvStore, count: usize, mut between: impl FnMut()) -> Vec<Vec<ScanEntry>> {
         let (mut pages, mut from) = (Vec::new(), 0);
         while from < ScanPosition::HASHES {
-            let page = store.scan(slot(), from, count, NOW);
+            let page = store.scan(slot(), None, from, count, NOW);
             assert!(page.end > from);
             assert!(page.scanned <= page.keys.len() + 1_000, "{}", page.scanned);
             from = page.end;
@@ -247,7 +253,7 @@ mod tests {
     fn what_was_scanned_counts_as_read() {
         let store = single_node_store(true);
         write(&store, 1, 5, Some(b"v"));
-        assert_eq!(store.scan(slot(), 0, 10, NOW).keys.len(), 1);
+        assert_eq!(store.scan(slot(), None, 0, 10, NOW).keys.len(), 1);
         let version = Version::new(Hlc(5), NodeNumber(0), Incarnation::new(1));
         assert_eq!(store.revert(slot(), &key(1), version, NOW), crate::store::RevertResult::Refused);
     }

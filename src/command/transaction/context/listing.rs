@@ -1,6 +1,7 @@
 //! KEYS, SCAN, DBSIZE, RANDOMKEY and the flushes within a script: the keys of this node or of the cluster, corrected by the
 //! working copies.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -81,7 +82,7 @@ impl TransactionContext<'_> {
             let mut next = start_of_slot(first, until);
             // A slot that was begun is read to its end, or its later keys would never be chosen.
             while let Some(from) = next.filter(|from| names.len() < RANDOM_PAGE_KEYS || from.hash() > 0) {
-                let range = ScanRange { from, until };
+                let range = ScanRange { from, until, ..ScanRange::ALL };
                 let words: [&[u8]; 3] = [b"RANDOMKEY", &from.cursor().to_be_bytes(), &until.to_be_bytes()];
                 let Some(listing) = self.listing(&words, (database, range), Some(&request))? else { return Ok(()) };
                 names.extend(self.corrected(&listing, (database, range), &request).into_iter().map(<[u8]>::to_vec));
@@ -165,10 +166,15 @@ impl TransactionContext<'_> {
             if live_keys == 0 {
                 continue;
             }
+            let in_database = Cell::new(0);
             // The slot is locked meanwhile, so only a short match is made there.
-            let is_candidate = |key: &[u8]| Database::of(key) == database && request.pattern.may_match(name_of(key));
+            let is_candidate = |key: &[u8]| {
+                let is_in_database = Database::of(key) == database;
+                in_database.set(in_database.get() + usize::from(is_in_database));
+                is_in_database && request.pattern.may_match(name_of(key))
+            };
             let page = store.list(from, self.now, is_candidate);
-            listing.count += page.visited.min(live_keys);
+            listing.count += in_database.get().min(live_keys);
             listing.next = page.next.or(listing.next);
             if !self.may_do(Work::Elements(page.visited)) {
                 return Ok(None);
@@ -283,13 +289,13 @@ async fn list_cluster(
             return false;
         }
         listing.count += 1;
-        if Database::of(key) == database && request.pattern.may_match(name_of(key)) {
+        if request.pattern.may_match(name_of(key)) {
             bytes += key.len() + ENTRY_BYTES;
             keys.push(Bytes::copy_from_slice(key));
         }
         bytes <= LISTED_BYTES_MAX
     };
-    cluster.walk(range, &mut visit).await?;
+    cluster.walk(range.in_database(database), &mut visit).await?;
     let have_type = request.check_types(keys.len(), cluster.kinds_of(&keys)).await?;
     listing.keys = keys.into_iter().zip(have_type).collect();
     Ok(listing)
