@@ -195,6 +195,13 @@ impl<'a> Request<'a> {
         self.spans.iter().map(move |span| span.of(buffer))
     }
 
+    /// A batch of this request alone, which shares its read buffer.
+    pub(crate) fn to_batch(self) -> Requests {
+        let mut batch = Requests { buffer: self.buffer.clone(), spans: self.spans.to_vec(), extents: Vec::new() };
+        batch.end_request(self.frame_len()).expect("it has been a request of a batch");
+        batch
+    }
+
     /// How many bytes of its read buffer the request spans.
     #[must_use]
     #[inline]

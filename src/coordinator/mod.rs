@@ -202,8 +202,14 @@ impl ConsistentHashingKvStore {
 
     /// On a single node: writes or deletes keys in one step, and counts the deleted values. `None` if a change of the cluster has begun.
     pub(crate) fn write_all_local(&self, writes: &[(&[u8], Option<&[u8]>)], now: UnixMs) -> Option<usize> {
-        let may_write = || self.replica.topology.is_unreplicated() && !self.replica.awaits_flush(now);
+        let may_write = || self.may_write_all_local(now);
         self.replica.store.write_at_once(writes, now, may_write, |newest| self.stamp_above(newest, now))
+    }
+
+    /// Whether a single node may write keys whose slots it has locked.
+    #[inline]
+    pub(crate) fn may_write_all_local(&self, now: UnixMs) -> bool {
+        self.replica.topology.is_unreplicated() && !self.replica.awaits_flush(now)
     }
 
     /// Whether a client with this quorum may read keys of `slot` from this node alone.
@@ -254,7 +260,7 @@ impl ConsistentHashingKvStore {
     }
 
     #[inline]
-    fn stamp_above(&self, newest: Version, now: UnixMs) -> Version {
+    pub(crate) fn stamp_above(&self, newest: Version, now: UnixMs) -> Version {
         let replica = &self.replica;
         Version::new(replica.clock.tick_above(newest.hlc(), now), replica.number, replica.incarnation())
     }

@@ -22,6 +22,10 @@ impl Session {
     pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) {
         let Self { server, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
+        // Such a command begins only in a batch that waits for nothing else, and ends that batch.
+        if batch.long_command.is_due() {
+            return Box::pin(batch.long_command.run(Arc::clone(coordinator))).await;
+        }
         let (updates_wait, is_open) = (batch.order.waits, batch.order.is_open);
         let (operations, (updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
         let cost = Cost::of(&operations, &updates);

@@ -14,9 +14,11 @@
 
 mod changes;
 mod listing;
+mod many_keys;
 mod outcome;
 mod records;
 mod removal;
+mod slot_cell;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -26,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use foldhash::fast::RandomState;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::mutation::{Mutation, is_on};
 use crate::record::Record;
@@ -65,6 +67,7 @@ pub use updates::further_slots::{FurtherSlots, LockingReader, NotLocked};
 pub use updates::intents::is_commit_record;
 pub use updates::large_intents::{IntentPart, LARGE_RECORD_PREFIX, LargeIntents, PartResult, is_large_record};
 
+pub(crate) use many_keys::ManyKeys;
 pub use updates::ledger::Ledger;
 pub use updates::value_cache::ValueCache;
 
@@ -75,6 +78,7 @@ use records::slot_table::{HashedKey, SlotTable};
 use removal::due_hashes::DueHashes;
 use removal::expiry_index::ExpiryIndex;
 use removal::flush::FlushTracker;
+use slot_cell::SlotCell;
 use updates::fences::{Fences, LedgerView};
 use updates::intents::Intents;
 use updates::promise::Promises;
@@ -102,25 +106,6 @@ pub struct StoreOptions {
     pub uncommitted_bytes_max: usize,
 }
 
-/// A slot behind its lock, in a cache line of its own.
-#[derive(Default)]
-#[repr(align(64))]
-struct SlotCell(Mutex<SlotTable>);
-
-const _: () =
-    assert!(size_of::<SlotCell>() == 64, "a slot that takes two cache lines costs every request one more miss");
-
-impl SlotCell {
-    /// The address to prefetch.
-    fn address(&self) -> *const u8 {
-        std::ptr::from_ref(self).cast()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SlotTable> {
-        self.0.lock()
-    }
-}
-
 fn cells() -> Box<[SlotCell; SLOT_COUNT as usize]> {
     let cells: Box<[SlotCell]> = Slot::all().map(|_| SlotCell::default()).collect();
     cells.try_into().unwrap_or_else(|_| unreachable!("each slot has a cell"))
@@ -129,6 +114,8 @@ fn cells() -> Box<[SlotCell; SLOT_COUNT as usize]> {
 /// The records of one node.
 pub struct LocalKvStore {
     slots: Box<[SlotCell; SLOT_COUNT as usize]>,
+    /// Held during a step of [`ManyKeys`]. A second one would keep slots locked while it waits for those of the first.
+    many_keys_turn: Mutex<()>,
     /// Slots that a sweep has to visit.
     dirty: DirtySlots,
     max_hlcs: MaxHlcs,
@@ -162,6 +149,7 @@ impl LocalKvStore {
     pub fn new(options: StoreOptions) -> Self {
         Self {
             slots: cells(),
+            many_keys_turn: Mutex::default(),
             dirty: DirtySlots::new(),
             max_hlcs: MaxHlcs::new(),
             expiry_index: ExpiryIndex::default(),

@@ -1,11 +1,24 @@
 //! What a client costs at worst: its memory is bounded and freed in the end, and others are served meanwhile.
 
-use std::io::Read;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::io::{ErrorKind, Read};
 
 use super::*;
+
+/// Asserts that the node takes about as much processor time for some work as for all its parts. `work` gets the number of
+/// parts into which it is divided, and does one of them.
+fn assert_linear(node: &NodeProcess, mut work: impl FnMut(usize)) {
+    const PARTS: usize = 32;
+    /// Quadratic work would have the ratio `PARTS`. Large work also misses the caches more often.
+    const RATIO_MAX: u32 = 8;
+    /// Processor time is counted in ticks, so a shorter one says little.
+    const MEASURABLE: Duration = Duration::from_millis(250);
+    let [divided, whole] = [PARTS, 1].map(|parts| {
+        let before = node.processor_time();
+        (0..parts).for_each(|_| work(parts));
+        node.processor_time().saturating_sub(before)
+    });
+    assert!(whole < RATIO_MAX * divided.max(MEASURABLE), "{whole:?} for the whole, {divided:?} for all parts");
+}
 
 #[test]
 fn a_client_that_never_reads_costs_bounded_memory() {
@@ -62,13 +75,12 @@ fn a_large_value_in_small_pieces_arrives_in_linear_time() {
     let measured = MeasuredNode::new();
     let value = random_bytes(7, 64 * MEGABYTE);
     let mut client = measured.client();
-    let before = measured.node().processor_time();
-    for piece in command(&[b"SET", &b"large"[..], &value]).chunks(16 << 10) {
-        client.send(piece);
-    }
-    assert_eq!(client.reply(), Reply::ok());
-    let took = measured.node().processor_time().saturating_sub(before);
-    assert!(took < Duration::from_secs(5), "SET took {took:?}");
+    assert_linear(measured.node(), |parts| {
+        for piece in command(&[b"SET", &b"large"[..], &value[..value.len() / parts]]).chunks(16 << 10) {
+            client.send(piece);
+        }
+        assert_eq!(client.reply(), Reply::ok());
+    });
     assert_eq!(client.ask(&["STRLEN", "large"]), Reply::Integer(64 << 20));
     assert!(client.ask(&["GET", "large"]) == Reply::Bulk(value), "another value came back");
     assert!(measured.extra_bytes() < 5 * 64 * MEGABYTE, "{} bytes", measured.extra_bytes());
@@ -111,52 +123,83 @@ fn a_command_of_many_batches_stays_in_its_database() {
     }
 }
 
+/// A command with so many numbered keys. For MSET each has a value.
+fn words(name: &str, keys: usize) -> Vec<String> {
+    let pair = |number| [Some(format!("key{number}")), (name == "MSET").then(|| format!("value{number}"))];
+    [name.to_owned()].into_iter().chain((0..keys).flat_map(pair).flatten()).collect()
+}
+
 #[test]
-fn a_million_arguments_are_served_in_linear_time_and_let_others_through() {
-    const PAIRS: usize = 500_000;
+fn a_million_arguments_are_served_in_linear_time() {
     let measured = MeasuredNode::new();
-    let mut words = vec!["MSET".to_owned()];
-    words.extend((0..PAIRS).flat_map(|number| [format!("key{number}"), format!("value{number}")]));
-    let bytes = command(&words);
-    let done = Arc::new(AtomicBool::new(false));
-    let (mut client, sender_done) = (measured.client(), Arc::clone(&done));
-    let before = measured.node().processor_time();
-    let sender = thread::spawn(move || {
-        for piece in bytes.chunks(16 << 10) {
+    let mut client = measured.client();
+    assert_eq!(client.ask(&["DEL", "other"]), Reply::Integer(1));
+    assert_linear(measured.node(), |parts| {
+        let keys = 500_000 / parts;
+        let count = Reply::Integer(keys.try_into().unwrap());
+        for piece in command(&words("MSET", keys)).chunks(16 << 10) {
             client.send(piece);
         }
-        let reply = client.reply();
-        sender_done.store(true, Ordering::Release);
-        (reply, client)
+        assert_eq!(client.reply(), Reply::ok());
+        assert_eq!(client.ask(&["DBSIZE"]), count);
+        let values = (0..keys).map(|number| Reply::bulk(&format!("value{number}")));
+        assert!(client.ask(&words("MGET", keys)) == Reply::Array(values.collect()), "other values came back");
+        assert_eq!(client.ask(&words("EXISTS", keys)), count);
+        assert_eq!(client.ask(&words("DEL", keys)), count);
+        assert_eq!(client.ask(&["DBSIZE"]), Reply::Integer(0));
     });
-    while !done.load(Ordering::Acquire) {
-        assert_serves(measured.node());
-        // These requests count as the node's time, too, and must not be most of it.
-        thread::sleep(Duration::from_millis(1));
-    }
-    let (reply, mut client) = sender.join().unwrap();
-    assert_eq!(reply, Reply::ok());
-    let took = measured.node().processor_time().saturating_sub(before);
-    assert!(took < Duration::from_secs(5), "MSET and the clients beside it took {took:?}");
-    assert_eq!(client.ask(&["DEL", "other"]), Reply::Integer(1));
-    assert_eq!(client.ask(&["DBSIZE"]), Reply::Integer(500_000));
-
-    // Every pair took effect, and as many keys can be read, counted and deleted at once.
-    let keys = |name: &str| {
-        command(&[&[name.to_owned()][..], &(0..PAIRS).map(|n| format!("key{n}")).collect::<Vec<_>>()].concat())
-    };
-    client.send(keys("MGET"));
-    let Reply::Array(values) = client.reply() else { panic!("no array") };
-    assert!(
-        values.iter().enumerate().all(|(number, value)| *value == Reply::Bulk(format!("value{number}").into_bytes()))
-    );
-    client.send(keys("EXISTS"));
-    assert_eq!(client.reply(), Reply::Integer(500_000));
-    client.send(keys("DEL"));
-    assert_eq!(client.reply(), Reply::Integer(500_000));
-    assert_eq!(client.ask(&["DBSIZE"]), Reply::Integer(0));
-    drop((client, words, values));
+    drop(client);
     measured.assert_recovers();
+}
+
+fn has_reply(client: &RawClient) -> bool {
+    client.stream().set_nonblocking(true).unwrap();
+    let peeked = client.stream().peek(&mut [0]);
+    client.stream().set_nonblocking(false).unwrap();
+    !peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+}
+
+/// Sends a long command that also names a counter, which another client raises meanwhile. The counter shows when the command
+/// has taken effect. Returns how often the other client was served between that moment and the reply.
+fn served_within(node: &NodeProcess, name: &str) -> i64 {
+    const KEYS: usize = 50_000;
+    const FIRST_COUNT: i64 = 1 << 40;
+    let (mut client, mut other) = (node.client(), node.client());
+    let mut count = FIRST_COUNT;
+    assert_eq!(other.ask(&["SET", "counter", &count.to_string()]), Reply::ok());
+    let mut request = words(name, KEYS);
+    request.extend(["counter", "0"].map(str::to_owned));
+    client.send(command(&request));
+    while !has_reply(&client) {
+        let Reply::Integer(next) = other.ask(&["INCR", "counter"]) else { panic!("INCR has failed") };
+        count = next;
+        if count < FIRST_COUNT {
+            let exists = other.ask(&["EXISTS", &format!("key{}", fastrand::usize(..KEYS))]);
+            assert_eq!(exists, Reply::Integer((name == "MSET").into()), "only a part of {name} has taken effect");
+        }
+    }
+    match client.reply() {
+        Reply::Error(error) => panic!("{error}"),
+        Reply::Array(values) => count - values[KEYS].text().parse::<i64>().unwrap(),
+        _ if count < FIRST_COUNT => count,
+        _ => 0,
+    }
+}
+
+#[test]
+fn others_are_served_within_a_long_command_and_see_all_of_it() {
+    let data = tempfile::tempdir().unwrap();
+    for server in [String::new(), format!("dir = \"{}\"\nappendonly = true", data.path().display())] {
+        let cluster = Cluster::start(&Layout { server, ..Layout::of(1) });
+        let mut most = [0; 3];
+        // On a busy machine, the other client may get no processor during one command.
+        wait_until("another client is served several times within each command", || {
+            for (name, most) in ["MSET", "MGET", "DEL"].into_iter().zip(&mut most) {
+                *most = served_within(cluster.node(0), name).max(*most);
+            }
+            most.iter().all(|&served| served >= 4)
+        });
+    }
 }
 
 #[test]

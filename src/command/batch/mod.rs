@@ -5,6 +5,7 @@
 //! position and the number of operations whose outcomes it is made from. When all operations have completed,
 //! [`RequestBatch::finish`] puts the replies together.
 
+pub(super) mod long_command;
 mod multi_key;
 mod queries;
 pub(super) mod quorum_errors;
@@ -142,6 +143,7 @@ pub struct RequestBatch {
     multi_key: MultiKeyResult,
     /// The records of an MGET on a single node that are still to be replied with.
     pub(super) snapshot: std::vec::IntoIter<Option<StoredRecord>>,
+    pub(crate) long_command: long_command::LongCommand,
 }
 
 impl RequestBatch {
@@ -390,7 +392,7 @@ impl RequestBatch {
     /// Whether operations have to be started or pending replies made.
     #[inline]
     pub(crate) fn has_pending(&self) -> bool {
-        !self.replies.is_empty() || !self.operations.is_empty()
+        !self.replies.is_empty() || !self.operations.is_empty() || self.long_command.is_due()
     }
 
     /// The quorum for the operations of this batch, given the client's `own` one. It is larger if a read has to see a

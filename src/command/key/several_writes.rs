@@ -7,6 +7,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, count_of, is_error, reply};
+use crate::command::batch::long_command::{Access, LONG_COMMAND_KEYS, LongOutcome};
 use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
@@ -29,16 +30,16 @@ pub(in crate::command) fn write_at_once(
     let Context { server, request, .. } = *context;
     let is_deletion = spec.id != CommandId::MSet;
     let positions = (1..request.len()).step_by(if is_deletion { 1 } else { 2 });
+    match context.batch.long_command.outcome.take() {
+        Some(LongOutcome::Count(deleted)) => return Some(Ok(reply_to_write(context, is_deletion, deleted))),
+        Some(_) => return context.update(spec),
+        None => {}
+    }
     if context.resume_at > 0 || positions.len() == 1 || is_on(Mutation::WriteGoesKeyByKey) {
         return None;
     }
     if server.replica.topology.is_single_node() {
-        match write_here(context, positions, is_deletion) {
-            Some(deleted) if is_deletion => reply::count(&mut context.batch.out, deleted),
-            Some(_) => reply::ok(&mut context.batch.out),
-            None => return context.update(spec),
-        }
-        return Some(Ok(Flow::Next));
+        return write_here(context, positions, is_deletion).map(Ok).or_else(|| context.update(spec));
     }
     let memory = &server.node.memory;
     let write = LongWrite { keys: positions.len(), added_bytes: if is_deletion { 0 } else { request.frame_len() } };
@@ -58,16 +59,39 @@ pub(in crate::command) fn write_at_once(
     Some(Ok(defer_write(spec, vec![update], copies, waiting_write)))
 }
 
-/// Carries out the command on a single node, and returns how many values it has deleted. `None`, and nothing has happened, if it needs an update.
-fn write_here(context: &Context<'_>, positions: impl Iterator<Item = usize>, is_deletion: bool) -> Option<usize> {
+/// Serves the command on a single node. `None`, and nothing has happened, if it needs an update.
+fn write_here(
+    context: &mut Context<'_>,
+    positions: impl ExactSizeIterator<Item = usize> + Clone,
+    is_deletion: bool,
+) -> Option<Flow> {
     let Context { server, request, now, ref batch, .. } = *context;
     if batch.checks_writes || batch.has_pending() || is_deletion && batch.own_writes.is_some() {
         return None;
     }
+    if !is_deletion
+        && request.frame_len() >= LARGE_BULK_BYTES
+        && positions.clone().any(|position| request.arg(position + 1).len() >= LARGE_BULK_BYTES)
+    {
+        return None;
+    }
+    // The writes of a tracking client are known as its own only on this thread.
+    if positions.len() >= LONG_COMMAND_KEYS && batch.own_writes.is_none() {
+        context.batch.long_command.begin(if is_deletion { Access::Delete } else { Access::Write }, request);
+        return Some(Flow::Resume(1));
+    }
     let write = |position| (request.arg(position), (!is_deletion).then(|| request.arg(position + 1)));
     let writes: SmallVec<[_; 16]> = positions.map(write).collect();
-    let are_short = writes.iter().filter_map(|(_, value)| *value).all(|value| value.len() < LARGE_BULK_BYTES);
-    are_short.then(|| server.coordinator.write_all_local(&writes, now))?
+    let deleted = server.coordinator.write_all_local(&writes, now)?;
+    Some(reply_to_write(context, is_deletion, deleted))
+}
+
+fn reply_to_write(context: &mut Context<'_>, is_deletion: bool, deleted: usize) -> Flow {
+    match is_deletion {
+        true => reply::count(&mut context.batch.out, deleted),
+        false => reply::ok(&mut context.batch.out),
+    }
+    Flow::Next
 }
 
 /// Has a write carried out by these updates after its batch, with so many `copies` if these are given. A long one waits for its turn.

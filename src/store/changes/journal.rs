@@ -6,6 +6,7 @@
 //! Small records are copied. Of a large one the journal keeps a reference, and one to the record before it; the disk's
 //! thread finds the difference.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -16,6 +17,7 @@ use crate::database::Database;
 use crate::prefetch::prefetch;
 use crate::store::records::record::StoredRecord;
 use crate::value::{ValueRef, delta};
+use crate::version::Version;
 
 /// From this size on a value is not copied, and a delta is tried.
 const REFERENCED_BYTES_MIN: usize = 512;
@@ -49,6 +51,21 @@ pub(crate) struct Journal {
 /// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
 pub(in crate::store) type Group<'a> = RwLockReadGuard<'a, ()>;
 
+thread_local! {
+    /// Whether this thread has a [`RecordedAhead`]. As an argument it would cost every write, also without a log.
+    static IS_RECORDED_AHEAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// While it lives, the records that its thread stores are in the journal already.
+#[must_use]
+pub(in crate::store) struct RecordedAhead(());
+
+impl Drop for RecordedAhead {
+    fn drop(&mut self) {
+        IS_RECORDED_AHEAD.set(false);
+    }
+}
+
 /// Why the changes cannot be taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NotTaken {
@@ -78,6 +95,7 @@ impl Journal {
     #[inline(never)]
     pub(in crate::store) fn record(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
         match record.plain_string() {
+            _ if IS_RECORDED_AHEAD.get() => {}
             Some(string) if string.len() < REFERENCED_BYTES_MIN => {
                 let (key, version, expires_at) = (record.key(), record.version(), record.expires_at());
                 self.change(|changes| {
@@ -108,6 +126,24 @@ impl Journal {
             let at = changes.encoded.len();
             changes.large.push(LargeChange { at, before: before.cloned(), record: record.clone() });
         });
+    }
+
+    /// Notes strings and deletions that this thread is about to store in slots that it has locked. They reach the disk all or not
+    /// at all. A group that lasts until they are stored would hold up the log, and with it all replies.
+    pub(in crate::store) fn record_ahead<'a>(
+        &self,
+        writes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>, Version)>,
+    ) -> RecordedAhead {
+        let _group = self.group();
+        for (key, value, version) in writes {
+            if Database::of(key).is_extended() {
+                self.require_format(DiskFormat::ExtendedDatabases);
+            }
+            let body = value.map_or(Body::Tombstone, Body::String);
+            self.change(|changes| encode_record(key, version, None, body, &mut changes.encoded));
+        }
+        IS_RECORDED_AHEAD.set(true);
+        RecordedAhead(())
     }
 
     /// Notes any other change.

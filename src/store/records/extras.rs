@@ -72,6 +72,13 @@ impl Extras {
         self.0.as_ref().map(|extras| &extras.min_versions)
     }
 
+    /// A version above which no write of any key of the slot is refused.
+    pub(in crate::store) fn highest_min_version(&self) -> Version {
+        let Some(versions) = self.min_versions() else { return Version::default() };
+        let horizon = versions.partial_horizon.map(|horizon| horizon.version).unwrap_or_default();
+        versions.flush_markers.newest().max(versions.gc_version).max(horizon)
+    }
+
     pub(super) fn min_versions_mut(&mut self) -> &mut MinVersions {
         &mut self.0.get_or_insert_default().min_versions
     }

@@ -130,7 +130,10 @@ impl LocalKvStore {
             if *budget == 0 {
                 return Some(ExpiryCursor { slot, pass: begun });
             }
-            let mut table = self.slots[slot.as_usize()].lock();
+            // Its thread serves clients, and must not wait for each slot of a command with very many keys.
+            let Some(mut table) = self.slots[slot.as_usize()].0.try_lock() else {
+                return Some(ExpiryCursor { slot, pass: begun });
+            };
             let pass = self.expire(&mut table, begun.unwrap_or(ExpiryPass::new(now)), budget, &self.context(slot, now));
             if pass.is_some() {
                 return Some(ExpiryCursor { slot, pass });
@@ -173,7 +176,9 @@ impl LocalKvStore {
         self.expiry_index.expired.load(Ordering::Relaxed)
     }
 
+    /// For an assertion, which passes over a slot that is locked.
     fn may_have_expired(&self, slot: Slot, now: UnixMs) -> bool {
-        !self.is_unused(slot) && self.slots[slot.as_usize()].lock().stats.may_have_expired(now)
+        !self.is_unused(slot)
+            && self.slots[slot.as_usize()].0.try_lock().is_some_and(|table| table.stats.may_have_expired(now))
     }
 }

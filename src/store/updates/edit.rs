@@ -153,13 +153,13 @@ impl LocalKvStore {
     }
 
     #[inline]
-    pub(super) fn lock_slot(&self, slot: Slot, now: UnixMs) -> LockedSlot<'_> {
+    pub(in crate::store) fn lock_slot(&self, slot: Slot, now: UnixMs) -> LockedSlot<'_> {
         let context = self.context(slot, now);
         LockedSlot::new(slot, self.slots[slot.as_usize()].lock(), context)
     }
 
     /// Unlocks slots and updates the counters of pending memory and expiries.
-    pub(super) fn unlock_all<'a>(&self, locked: impl IntoIterator<Item = LockedSlot<'a>>) {
+    pub(in crate::store) fn unlock_all<'a>(&self, locked: impl IntoIterator<Item = LockedSlot<'a>>) {
         for LockedSlot { slot, mut table, context, bytes_before } in locked {
             self.expiry_index.update(slot, &table.stats);
             self.account_bytes(slot, &mut table, bytes_before, &context);
