@@ -118,12 +118,12 @@ impl Node {
         }
     }
 
-    /// Whether some writes of clients have to be refused at present. Sessions ask once for each batch, which
+    /// Whether some writes of clients may have to be refused at present. Sessions ask once for each batch, which
     /// also begins an eviction that is due.
     #[inline]
     pub fn refuses_writes(&self) -> bool {
         self.memory.wake_eviction();
-        self.persistence.is_only_disk_unwell() || self.memory.is_any_node_full()
+        self.persistence.is_any_disk_unwell() || self.memory.is_any_node_full()
     }
 
     /// Lets the writer do what is due. It blocks. Returns whether there is more to do at once.

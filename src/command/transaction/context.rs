@@ -219,7 +219,8 @@ impl<'a> TransactionContext<'a> {
     /// Ends the run: moves its changes and messages into the update, and the keys that it was not given.
     ///
     /// # Errors
-    /// Its scripts have used up all the time that they can get, or were killed; or it does not fit into `maxmemory`.
+    /// Its scripts have used up all the time that they can get, or were killed; or it does not fit into `maxmemory`; or too
+    /// few replicas can log its changes.
     pub(in crate::command) fn finish(self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
         if self.interruption == Some(Interruption::TooSlow) && self.may_block() {
             return Err(self.time_out_error());
@@ -228,6 +229,10 @@ impl<'a> TransactionContext<'a> {
         let is_too_large = |growth: &Growth<'_>| !is_stopped && !growth.fits(self.keys.all.len());
         if self.is_out_of_memory || self.growth.as_deref().is_some_and(is_too_large) {
             return Err(CommandError::text(OUT_OF_MEMORY));
+        }
+        if let Some(scope) = self.scope.filter(|_| !is_stopped) {
+            let changed = self.keys.all.iter().filter(|key| key.change.is_some()).map(|key| Slot::of_key(key.name()));
+            scope.node.persistence.check_logs_for_update(changed).map_err(CommandError::text)?;
         }
         let Self { keys, given, missing, now, messages, interruption, .. } = self;
         let keys = keys.into_all();

@@ -106,8 +106,10 @@ impl Context<'_> {
             return Ok(Flow::Barrier);
         }
         let (mut transaction, watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
-        if self.batch.checks_writes && transaction.queue.iter().any(|args| lacks_memory(self.server, &args)) {
-            return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}")));
+        if self.batch.checks_writes
+            && let Some(refusal) = transaction.queue.iter().find_map(|args| refusal_of(self.server, &args))
+        {
+            return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {refusal}")));
         }
         // Without keys there are no writes whose order the messages have to keep.
         if transaction.has_keys || transaction.queue.has_scripts {
@@ -137,11 +139,14 @@ impl Context<'_> {
     }
 }
 
-/// Whether a queued command may add data to a key whose replicas have become full since.
-fn lacks_memory(server: &Server, args: &[&[u8]]) -> bool {
-    let is_full = |position: usize| server.node.memory.is_slot_full(Slot::of_key(args[position]));
-    table::resolve(args.iter().copied())
-        .is_ok_and(|spec| spec.flags.contains(Flags::DENYOOM) && spec.key_positions(args).into_iter().any(is_full))
+/// The error for a queued write if the memory or the disks of its replicas have become full since.
+fn refusal_of(server: &Server, args: &[&[u8]]) -> Option<&'static str> {
+    let spec = table::resolve(args.iter().copied()).ok()?;
+    let slots = || spec.key_positions(args).into_iter().map(|position| Slot::of_key(args[position]));
+    if spec.flags.contains(Flags::DENYOOM) && slots().any(|slot| server.node.memory.is_slot_full(slot)) {
+        return Some(OUT_OF_MEMORY);
+    }
+    spec.flags.contains(Flags::WRITE).then(|| server.node.persistence.check_logs_for_update(slots()))?.err()
 }
 
 #[cfg(test)]

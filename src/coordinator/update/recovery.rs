@@ -90,6 +90,13 @@ async fn repeat(engine: &UpdateEngine, updates: &[Update], mut results: Vec<Upda
             }
         }
     }
+    for (update, result) in updates.iter().zip(&mut results) {
+        if let UpdateResult::NotDone { reason: Reason::Unavailable, message } = result
+            && let Some(refusal) = refusal_for_disks(engine, update)
+        {
+            *message = refusal.into();
+        }
+    }
     for position in were_fenced {
         reword_after_doubt(&mut results[position]);
     }
@@ -105,12 +112,22 @@ fn reword_after_doubt(result: &mut UpdateResult) {
     }
 }
 
+/// The error for an update that may write, if too few replicas of its keys can log. Those that cannot promise no transaction, so
+/// a script of several keys may fail before it has run.
+fn refusal_for_disks(engine: &UpdateEngine, update: &Update) -> Option<&'static str> {
+    let slots = update.keys.iter().map(|key| Slot::of_key(key));
+    engine.coordinator.node.persistence.check_logs_for_update(slots).err().filter(|_| update.has_effect())
+}
+
 fn is_passing(reason: Reason) -> bool {
     matches!(reason, Reason::Unavailable | Reason::InUseAt(_) | Reason::Contended | Reason::Fenced(_))
 }
 
 /// Whether an update with this result can safely be sent again, and may succeed then.
 fn may_repeat(engine: &UpdateEngine, update: &Update, result: &UpdateResult) -> bool {
+    if !result.is_done() && refusal_for_disks(engine, update).is_some() {
+        return false;
+    }
     let is_safe = match result {
         UpdateResult::Done { .. } => false,
         UpdateResult::NotDone { reason, .. } => is_passing(*reason),

@@ -8,7 +8,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::detector::{Activity, Baseline, Sample, nth_shortest};
 use crate::node::Node;
-use crate::peer::{FollowRequest, NodeCommunicator, PaceReport, PeerReply, ServerRequest};
+use crate::peer::{
+    DiskRequest, FollowRequest, LogState, NodeCommunicator, PaceReport, PeerMessage, PeerReply, PeerRequest,
+    ServerRequest,
+};
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
 
@@ -57,7 +60,8 @@ async fn disk_delay(local: &Node) -> Duration {
     timeout(limit, hold).await.map_or(limit, |_| began.elapsed())
 }
 
-/// Reports to all peers, and returns their answers within `request_timeout`.
+/// Reports to all peers, and returns their answers within `request_timeout`. The same message asks whether their logs work:
+/// anti-entropy asks that more rarely, and only of peers that share slots with this node.
 async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Answers) -> Answers {
     let replica = &local.replica;
     let cause = replica.slow_nodes.cause(replica.number);
@@ -65,12 +69,17 @@ async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Ans
     let mut exchanges = JoinSet::new();
     for peer in peers.linked(replica.topology.numbers(), replica.number) {
         let round_trip = previous.get(&peer).map_or(Duration::ZERO, |answer| answer.round_trip);
-        let exchange = peers.exchange(peer, ServerRequest::Pace(PaceReport { cause, round_trip }).into());
+        let mut message = PeerMessage::from(ServerRequest::Pace(PaceReport { cause, round_trip }));
+        message.push(&PeerRequest::Disk(DiskRequest::Report));
+        let exchange = peers.exchange(peer, message);
         exchanges.spawn(async move { (peer, exchange.await) });
     }
     let mut answers = Answers::new();
     while let Some(Ok((peer, response))) = exchanges.join_next().await {
-        if let [PeerReply::Integer(millis)] = response.replies[..] {
+        if let [_, PeerReply::Disk(report)] = &response.replies[..] {
+            local.persistence.set_peer_unwell(peer, report.log == LogState::Unwell && replica.is_linked(peer));
+        }
+        if let [PeerReply::Integer(millis), ..] = response.replies[..] {
             answers.insert(peer, Answer { round_trip: sent_at.elapsed(), peak_delay: Duration::from_millis(millis) });
         }
     }

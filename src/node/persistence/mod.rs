@@ -9,7 +9,7 @@ mod disk_thread;
 mod reports;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use crate::disk::Disk;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Horizons, ReplyHold};
 use crate::replica::Replica;
-use crate::ring::{NodeNumber, NodeTable};
+use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::version::{Hlc, LogPosition, Version};
 
 pub use disk_thread::DiskThread;
@@ -29,6 +29,9 @@ pub(super) use reports::serve;
 /// The error for a write whose only replica cannot keep it.
 pub(crate) const DISK_UNWELL: &str =
     "MISCONF this node cannot write to its disk, so nothing was written; see INFO persistence";
+/// The error for a write that too few of several replicas can keep, or whose only replica is another node.
+const DISKS_UNWELL: &str =
+    "MISCONF too few replicas can write to their disks, so nothing was written; `ringkv status` names the nodes";
 /// A disk is slow if its thread is not heard of for this many `request_timeout`s.
 const SLOW_TIMEOUTS: u32 = 10;
 /// If keys have other replicas, replies wait for a write of the log for this fraction of `request_timeout` at most.
@@ -39,6 +42,8 @@ pub struct Persistence {
     replica: Arc<Replica>,
     disk: Option<Arc<Disk>>,
     peers: NodeTable<PeerLog>,
+    /// How many of them are unwell, so that a batch need not look at each.
+    unwell_peers: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -47,6 +52,8 @@ struct PeerLog {
     position: Mutex<LogPosition>,
     /// Whether the peer has said how far it remembers this node's log to have come.
     has_checked_directory: AtomicBool,
+    /// Whether the peer has last reported, on the present link, that its log does not work.
+    is_unwell: AtomicBool,
 }
 
 impl Persistence {
@@ -57,7 +64,7 @@ impl Persistence {
                 *peers[node.as_usize()].position.lock() = disk.position_of(node);
             }
         }
-        Self { replica, disk, peers }
+        Self { replica, disk, peers, unwell_peers: AtomicUsize::new(0) }
     }
 
     /// The node's files, if it has a directory.
@@ -78,6 +85,50 @@ impl Persistence {
     #[inline]
     pub fn is_only_disk_unwell(&self) -> bool {
         self.disk.as_deref().is_some_and(|disk| !disk.is_well()) && self.replica.topology.quorum.replicas == 1
+    }
+
+    /// Whether the log of any node does not work, as far as known here.
+    #[inline]
+    pub fn is_any_disk_unwell(&self) -> bool {
+        self.disk.as_deref().is_some_and(|disk| !disk.is_well()) || self.unwell_peers.load(Ordering::Relaxed) > 0
+    }
+
+    /// Checks that failed disks do not keep a write to any of these slots from getting `needed` acks. Where too few replicas
+    /// can be reached anyway, that is left to the write, whose error says so.
+    ///
+    /// # Errors
+    /// The text for the client.
+    #[inline]
+    pub(crate) fn check_logs(&self, mut slots: impl Iterator<Item = Slot>, needed: u16) -> Result<(), &'static str> {
+        if self.is_any_disk_unwell() && slots.any(|slot| self.lacks_logs(slot, needed.into())) {
+            return Err(if self.is_only_disk_unwell() { DISK_UNWELL } else { DISKS_UNWELL });
+        }
+        Ok(())
+    }
+
+    /// The same for an update, which has the cluster's write quorum.
+    #[inline]
+    pub(crate) fn check_logs_for_update(&self, slots: impl Iterator<Item = Slot>) -> Result<(), &'static str> {
+        self.check_logs(slots, self.replica.topology.quorum.write)
+    }
+
+    fn lacks_logs(&self, slot: Slot, needed: usize) -> bool {
+        let replica = &self.replica;
+        let replicas = replica.topology.replicas(slot);
+        let reachable = || replicas.iter().filter(|&&node| node == replica.number || replica.is_linked(node));
+        let can_log = |&&node: &&NodeNumber| match node == replica.number {
+            true => replica.is_disk_well(),
+            false => !self.peers[node.as_usize()].is_unwell.load(Ordering::Relaxed),
+        };
+        reachable().filter(can_log).count() < needed && reachable().count() >= needed
+    }
+
+    pub(super) fn set_peer_unwell(&self, peer: NodeNumber, is_unwell: bool) {
+        match (self.peers[peer.as_usize()].is_unwell.swap(is_unwell, Ordering::Relaxed), is_unwell) {
+            (false, true) => _ = self.unwell_peers.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.unwell_peers.fetch_sub(1, Ordering::Relaxed),
+            (false, false) | (true, true) => {}
+        }
     }
 
     /// Notices a disk that hangs. Call once in each `interval`.

@@ -124,13 +124,13 @@ impl TestCluster {
         }
     }
 
-    /// Ends all faults of disks, and waits until the running nodes count for writes.
+    /// Ends all faults of disks, and waits until the running nodes count for writes, and know that of each other.
     pub(crate) async fn repair_disks(&self) {
         for node in self.indices() {
             self.set_disk_hangs(node, false);
             self.directory(node).fail_after(None);
         }
-        let is_well = |node| self.node(node).replica().is_disk_well();
+        let is_well = |node| !self.node(node).local().persistence.is_any_disk_unwell();
         self.wait_until("all disks are well", |cluster| cluster.running().into_iter().all(is_well)).await;
     }
 }
