@@ -13,7 +13,7 @@ use crate::config::{ClusterConfig, NodeConfig, Secret, ServerConfig};
 use crate::coordinator::Outcomes;
 use crate::node::Node;
 use crate::peer::{Exchange, LinkState, LinkStatus, NodeCommunicator, PeerMessage};
-use crate::replica::Replica;
+use crate::replica::{FastPaths, Replica};
 use crate::ring::{NodeId, NodeNumber, Slot};
 use crate::time::{UnixMs, WallClock};
 use crate::version::Incarnation;
@@ -100,7 +100,10 @@ impl TestBench {
 
     fn new(cluster: ClusterConfig) -> Self {
         let peers = Arc::new(Links(cluster.nodes.iter().map(|_| AtomicBool::new(false)).collect()));
-        let server = server_of(Replica::new(cluster, NodeNumber(0), WallClock::System), Arc::<Links>::clone(&peers));
+        // Otherwise a script or a transaction would have to leave the thread whenever the machine is slow.
+        let fast_paths = FastPaths { quick_run_max: Duration::from_mins(1), ..FastPaths::ALL };
+        let replica = Replica::new(cluster, NodeNumber(0), WallClock::System).with_fast_paths(fast_paths);
+        let server = server_of(replica, Arc::<Links>::clone(&peers));
         let client = connect(&server);
         let state = SessionState::new(&server);
         Self { server, peers, client, state, now: NOW }

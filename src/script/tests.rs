@@ -2,14 +2,16 @@
 //!
 //! That replies and errors are those of Redis is tested by `tests/scripts.rs`, beside a real one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
 
 use super::*;
 
 /// Long enough for any honest script here, in a slow build on a busy machine.
 const PATIENT: TimeLimit = TimeLimit(Duration::from_mins(1));
 const SHORT: TimeLimit = TimeLimit(Duration::from_millis(50));
-/// A script that has to end after [`SHORT`] ends within this time.
+/// A script that has to end after [`SHORT`] uses less processor time than this, however busy the machine is.
 const SOON: Duration = Duration::from_secs(10);
 
 /// Returns its arguments' count, and stops the script at the command `stop`.
@@ -59,9 +61,11 @@ fn assert_works() {
 
 #[track_caller]
 fn assert_times_out(source: &str) {
-    let started = Instant::now();
+    let processor_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let before = processor_time();
     assert_eq!(run_for(source, SHORT, &mut TestHost::default()), (ScriptOutcome::TimedOut, String::new()), "{source}");
-    assert!(started.elapsed() < SOON, "{source}: {:?}", started.elapsed());
+    let used = processor_time().saturating_sub(before);
+    assert!(used < SOON, "{source}: {used:?}");
     assert_works();
 }
 

@@ -1,4 +1,6 @@
 //! Peers that hang: they are stopped, so their kernel accepts bytes, but there are no replies.
+//!
+//! Over TCP these tests judge the order of states and faults. `transport/pipeline_tests.rs` bounds its times.
 
 use tokio::time::Instant;
 
@@ -20,7 +22,7 @@ pub(super) async fn a_hung_peer_is_suspect_before_it_is_down<H: Harness>() {
     assert!(status().oldest_request_age >= Some(timeout / 4), "{:?}", status());
     harness.until_down().await;
 
-    assert!(begun.elapsed() <= 2 * timeout + H::SLACK, "{:?}", begun.elapsed());
+    assert!(!H::HAS_SIMULATED_TIME || begun.elapsed() <= 2 * timeout, "{:?}", begun.elapsed());
     assert_eq!((harness.communicator().health(B), status().health), (Health::Down, Health::Down));
     assert!(status().last_reply_age >= Some(timeout / 2), "{:?}", status());
     harness.set_peer_frozen(false);
@@ -38,7 +40,7 @@ pub(super) async fn a_hung_peer_costs_one_timeout_in_all<H: Harness>() {
         let fault = exchange.await.fault;
         assert_eq!(fault, Some(LinkFault::TimedOut));
     }
-    assert!(begun.elapsed() <= SHORT_TIMEOUT + H::SLACK, "{:?}", begun.elapsed());
+    assert!(!H::HAS_SIMULATED_TIME || begun.elapsed() <= SHORT_TIMEOUT, "{:?}", begun.elapsed());
     assert_eq!(harness.request(&[echo(b"k")]).await.fault, Some(LinkFault::Down));
     assert_eq!(harness.communicator().link_state(B), LinkState::Down);
 }
@@ -48,7 +50,7 @@ pub(super) async fn a_hung_peer_is_noticed_without_requests<H: Harness>() {
     harness.set_peer_frozen(true);
     let begun = Instant::now();
     harness.until_down().await;
-    assert!(begun.elapsed() <= 2 * SHORT_TIMEOUT + H::SLACK, "{:?}", begun.elapsed());
+    assert!(!H::HAS_SIMULATED_TIME || begun.elapsed() <= 2 * SHORT_TIMEOUT, "{:?}", begun.elapsed());
 }
 
 pub(super) async fn a_peer_that_never_replies_to_the_hello_stays_down<H: Harness>() {

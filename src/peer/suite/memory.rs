@@ -25,7 +25,7 @@ pub(super) struct MemoryHarness {
 }
 
 impl Harness for MemoryHarness {
-    const SLACK: Duration = Duration::ZERO;
+    const HAS_SIMULATED_TIME: bool = true;
 
     fn new(options: LinkOptions) -> Self {
         let network = InMemoryNetwork::new(SEED);

@@ -35,8 +35,8 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An environment in which `a` has a communicator and `b` can be run.
 trait Harness: Sized {
-    /// How late the timers of this environment may be.
-    const SLACK: Duration;
+    /// Whether its time is simulated, and so has bounds on any machine.
+    const HAS_SIMULATED_TIME: bool;
 
     /// `a` tries to connect, but `b` does not run.
     fn new(options: LinkOptions) -> Self;

@@ -3,7 +3,6 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -42,7 +41,7 @@ struct Server {
 }
 
 impl Harness for TcpHarness {
-    const SLACK: Duration = Duration::from_secs(5);
+    const HAS_SIMULATED_TIME: bool = false;
 
     fn new(options: LinkOptions) -> Self {
         let reservation = bound(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));

@@ -161,9 +161,10 @@ mod tests {
         let (found, is_peer) = candidates.next().await;
         assert_eq!((found.remote_addr, is_peer), (left, false));
 
+        tokio::time::pause();
         let began = Instant::now();
         let (found, is_peer) = candidates.next().await;
         assert_eq!((found.remote_addr, is_peer), (silent.local_addr().unwrap(), false));
-        assert!(began.elapsed() <= HELLO_TIMEOUT * 5);
+        assert!(began.elapsed() <= HELLO_TIMEOUT * 2);
     }
 }
