@@ -16,16 +16,12 @@ use redis::AsyncTypedCommands;
 
 use crate::harness::{Cluster, Layout, LinkProxies, Signal, TIMEOUT, poll, poll_for, unequal_keys};
 use applications::Applications;
-use load::{FaultClient, FaultLoad, FaultPhase, connect};
+use load::{FaultClient, FaultLoad, FaultPhase, connect_with};
 
-/// How long replicas may take to become equal after the last fault.
-const CONVERGENCE_MAX: Duration = Duration::from_secs(30);
 /// Seconds of faults in all tests together, unless `RINGKV_FAULT_SECONDS` is set.
 const FAULT_SECONDS_DEFAULT: u64 = 60;
 /// How many tests share this time.
 const TESTS: u64 = 3;
-/// The longest that a client of a living node may have to wait: one request timeout, and the noise of a busy machine.
-const STALL_MAX: Duration = Duration::from_millis(3500);
 const REQUEST_TIMEOUT_MS: u64 = 1000;
 /// Requests that are served between two faults.
 const CALM_REQUESTS: usize = 300;
@@ -93,7 +89,6 @@ impl FaultTest {
             assert!(client.failures.is_empty(), "failed at living nodes: {:?}", client.failures);
             assert!(client.wrong_reads.is_empty(), "{:?}", client.wrong_reads);
         }
-        assert!(longest(&clients) < STALL_MAX, "{:?}", longest(&clients));
         report_convergence(name, &cluster, &clients);
         for &port in &cluster.ports {
             assert_nothing_is_lost_or_back(&clients, port).await;
@@ -114,13 +109,13 @@ fn report_convergence(name: &str, cluster: &Cluster, clients: &[FaultClient]) {
     // Hints have to be delivered first: a replica that lacks both an old value and its delete looks like one with the tombstone.
     let are_equal =
         || (are_hints_delivered(cluster) && unequal_keys(cluster, &keys).is_empty()).then(|| began.elapsed());
-    if let Some(took) = poll_for(CONVERGENCE_MAX, are_equal) {
+    if let Some(took) = poll_for(TIMEOUT, are_equal) {
         return report(&format!("{name}: all replicas equal after {took:?}"));
     }
     let found = unequal_keys(cluster, &keys);
     let model = |key: &str| clients.iter().flat_map(|client| &client.keys).find(|fate| fate.key == key);
     let shown: Vec<_> = found.iter().take(SHOWN_MAX).map(|found| (found, model(&found.key))).collect();
-    panic!("{name}: {} keys not equal after {CONVERGENCE_MAX:?}: {shown:#?}", found.len());
+    panic!("{name}: {} keys not equal after {TIMEOUT:?}: {shown:#?}", found.len());
 }
 
 /// Whether no node has hints for another.
@@ -132,14 +127,9 @@ fn are_hints_delivered(cluster: &Cluster) -> bool {
     (0..cluster.ports.len()).all(|node| (1..cluster.ports.len()).all(|peer| has_no_hints(node, peer - 1)))
 }
 
-/// The longest that a request to a living node took.
-fn longest(clients: &[FaultClient]) -> Duration {
-    clients.iter().map(|client| client.longest).max().unwrap_or_default()
-}
-
 /// Every key at `port` has the value that was acknowledged last, or one whose write may have taken effect.
 async fn assert_nothing_is_lost_or_back(clients: &[FaultClient], port: u16) {
-    let mut connection = connect(port).await.expect("the node accepts connections");
+    let mut connection = connect_with(port, TIMEOUT).await.expect("the node accepts connections");
     let models: Vec<_> = clients.iter().flat_map(|client| &client.keys).collect();
     let mut wrong = Vec::new();
     for part in models.chunks(KEYS_AT_ONCE) {

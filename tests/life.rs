@@ -67,7 +67,8 @@ fn a_node_that_leaves_serves_its_clients_for_the_time_of_the_drain() {
     assert_eq!(staying.reply(), Reply::Array(["queue", "job"].map(Reply::bulk).into()));
     assert_eq!(staying.ask(&["PUBLISH", "news", "last"]), Reply::Integer(1));
     assert_eq!(blocked.replies_until_end().unwrap(), [Reply::Null]);
-    assert!((3..10).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+    assert!(began.elapsed().as_secs() >= 3, "{:?}", began.elapsed());
+    wait_until("the log names the time", || leaving.log().contains("time to go seconds=3\n"));
     assert_eq!(subscriber.replies_until_end().unwrap().len(), 1);
     assert!(plain.is_closed() && leaving.wait_for_exit(TIMEOUT).success());
     assert!(run(cluster.ports[0], "leave node-4").unwrap().contains("nodes = 3"));

@@ -36,13 +36,6 @@ use std::time::{Duration, Instant};
 
 use crate::harness::{Cluster, Layout, RawClient, Reply, Signal, TIMEOUT, command, poll, wait_until};
 
-/// The longest that a client of a living node may have to wait while another node dies or hangs: one request timeout,
-/// and the noise of a busy machine.
-const STALL_MAX: Duration = Duration::from_secs(4);
-
-/// The longest that a node may take to stop: more than it waits for its clients, its peers and its tasks at most.
-const STOP_MAX: Duration = Duration::from_secs(10);
-
 /// Sends a command whose words are separated by spaces, and returns the reply.
 fn ask(client: &mut RawClient, line: &str) -> Reply {
     client.ask(&line.split(' ').collect::<Vec<_>>())

@@ -58,6 +58,8 @@ mod rolling_restarts;
 mod scans;
 #[path = "quorum/slow_nodes.rs"]
 mod slow_nodes;
+#[path = "quorum/stalls.rs"]
+mod stalls;
 #[path = "quorum/strict.rs"]
 mod strict;
 mod support;

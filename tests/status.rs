@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use crate::harness::members::{run, spawn, wait_until_stable};
 use crate::harness::{Cluster, Layout, Ports, Reply, Signal, TIMEOUT, poll, poll_for, ringkv_command, wait_until};
@@ -16,7 +15,6 @@ const SHORT_TIMEOUT: [&str; 2] = ["--timeout", "1000"];
 struct StatusOutput {
     text: String,
     exit_code: Option<i32>,
-    began: Instant,
 }
 
 impl StatusOutput {
@@ -33,10 +31,9 @@ impl StatusOutput {
 }
 
 fn status(arguments: &[&str]) -> StatusOutput {
-    let began = Instant::now();
     let output = status_command(arguments).output().expect("the binary under test starts");
     let text = String::from_utf8(output.stdout).unwrap() + &String::from_utf8(output.stderr).unwrap();
-    StatusOutput { text, exit_code: output.status.code(), began }
+    StatusOutput { text, exit_code: output.status.code() }
 }
 
 fn status_command(arguments: &[&str]) -> Command {
@@ -102,21 +99,19 @@ fn a_cluster_is_converged_then_degraded_then_unavailable_as_nodes_die() {
     assert!((0..3).all(|index| shown.text.contains(&address(&cluster, index))), "{shown:?}");
 }
 
+/// `tests/quorum/health.rs` bounds how long that takes.
 #[test]
-fn a_node_that_hangs_is_shown_as_down_within_two_timeouts_and_alive_when_it_goes_on() {
+fn a_node_that_hangs_is_shown_as_down_and_alive_when_it_goes_on() {
     let layout = Layout { request_timeout_ms: 4000, ..Layout::of(3) };
     let cluster = Cluster::start(&layout);
     wait_for_output(&cluster, 0, &[], |shown| shown.exit_code == Some(0));
-    let stopped = Instant::now();
     cluster.node(2).signal(Signal::Stop);
 
     let verdict = "degraded: node-3 is down, writes and reads go on (2 of 3 nodes, W=2)";
     let shown = wait_for_output(&cluster, 0, &SHORT_TIMEOUT, |shown| shown.verdict() == verdict);
 
-    let two_timeouts = 2 * Duration::from_millis(layout.request_timeout_ms);
-    assert!(shown.began - stopped <= two_timeouts, "after {:?}", shown.began - stopped);
     assert_eq!(shown.state_of("node-3"), Some("down"), "{shown:?}");
-    // The table needs only one node that has noticed. Every node's own view follows within the same two timeouts.
+    // The table needs only one node that has noticed. Every node's own view follows.
     let mut client = cluster.node(0).client();
     let nodes = poll("its view", TIMEOUT, || {
         let nodes = client.ask(&["CLUSTER", "NODES"]).text();
@@ -124,7 +119,6 @@ fn a_node_that_hangs_is_shown_as_down_within_two_timeouts_and_alive_when_it_goes
         let is_down = line.contains(" master,fail - 0 ") && line.ends_with(" disconnected");
         is_down.then_some(nodes)
     });
-    assert!(stopped.elapsed() <= two_timeouts, "after {:?}", stopped.elapsed());
     let living = nodes.lines().find(|line| line.contains(&address(&cluster, 1))).unwrap();
     let heard: u64 = living.split(' ').nth(5).unwrap().parse().unwrap();
     assert!(heard > 1_600_000_000_000, "a time in Unix milliseconds: {nodes}");

@@ -1,5 +1,4 @@
-//! The tests that keep clusters of real nodes under load. They take all processors and bound how long clients wait, so they run
-//! apart from the others.
+//! The tests that keep clusters of real nodes under load. They take all processors, so they run apart from the others.
 //!
 //! `cargo test --test under_load faults::` runs those of `tests/faults.rs`.
 

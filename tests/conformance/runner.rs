@@ -2,15 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
 
 use super::case::{CaseStep, Difference, ReplyMatch, TestCase};
 use super::frame::{Frame, RawConnection, RawReply};
 use super::reference_server::ReferenceServer;
-use crate::harness::{Cluster, Layout, RawClient, command, poll, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, TIMEOUT, command, poll, wait_until};
 
-/// How long nodes may take to agree on the number of keys, and a key to expire.
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// Sent after raw bytes: a command with an unmistakable reply.
 const END: &[u8] = b"*2\r\n$4\r\nECHO\r\n$14\r\nthe-end-of-raw\r\n";
 const END_REPLY: &[u8] = b"$14\r\nthe-end-of-raw\r\n";

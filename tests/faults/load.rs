@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::harness::{TIMEOUT, poll};
 
-/// How long a client waits for a reply before it asks another node.
+/// How long a client waits for the reply of a node with a fault before it asks another one.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Keys of a generation.
 const KEYS: usize = 20;
@@ -103,9 +103,7 @@ pub(crate) struct FaultClient {
     preferred_node: usize,
     written: usize,
     pub(crate) keys: Vec<KeyModel>,
-    /// The longest that a request to a living node took, failed or not.
-    pub(crate) longest: Duration,
-    /// Microseconds that these requests took, by phase.
+    /// Microseconds that the requests to living nodes took, failed or not, by phase.
     pub(crate) latencies: [Vec<u32>; 3],
     /// Failures at nodes that were dead, hung or cut off.
     pub(crate) allowed_failures: usize,
@@ -180,15 +178,20 @@ struct NodeConnection {
 
 impl NodeConnection {
     async fn open(ports: &[u16], node: usize) -> RedisResult<Self> {
-        Ok(Self { node, connection: connect(ports[node]).await? })
+        Ok(Self { node, connection: connect_with(ports[node], TIMEOUT).await? })
     }
 }
 
 /// A connection that gives up on a reply after [`REPLY_TIMEOUT`].
 pub(crate) async fn connect(port: u16) -> RedisResult<MultiplexedConnection> {
+    connect_with(port, REPLY_TIMEOUT).await
+}
+
+/// A connection that gives up on a reply after this time.
+pub(crate) async fn connect_with(port: u16, reply_timeout: Duration) -> RedisResult<MultiplexedConnection> {
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(REPLY_TIMEOUT))
-        .set_response_timeout(Some(REPLY_TIMEOUT));
+        .set_response_timeout(Some(reply_timeout));
     let client = Client::open(format!("redis://127.0.0.1:{port}"))?;
     client.get_multiplexed_async_connection_with_config(&config).await
 }
@@ -200,7 +203,6 @@ impl FaultClient {
             preferred_node,
             written: 0,
             keys: Vec::new(),
-            longest: Duration::ZERO,
             latencies: Default::default(),
             allowed_failures: 0,
             failures: Vec::new(),
@@ -301,7 +303,16 @@ impl FaultClient {
         let (was_allowed, faults_before) = (control.may_fail(node), control.fault_count(node));
         let phase = control.phase();
         let began = Instant::now();
-        let result = ask(connection).await;
+        let give_up = async {
+            tokio::time::sleep(REPLY_TIMEOUT).await;
+            while !control.may_fail(node) {
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        let result = tokio::select! {
+            result = ask(connection) => result,
+            () = give_up => Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()),
+        };
         let took = began.elapsed();
         if was_allowed || control.may_fail(node) || control.fault_count(node) > faults_before {
             if result.is_err() {
@@ -321,7 +332,6 @@ impl FaultClient {
 
     /// Records a request to a node that is alive and can reach a write quorum, so it must not fail.
     fn record_healthy<T>(&mut self, result: &RedisResult<T>, node: usize, phase: usize, took: Duration) {
-        self.longest = self.longest.max(took);
         self.latencies[phase].push(u32::try_from(took.as_micros()).unwrap_or(u32::MAX));
         if let Err(error) = result {
             self.failures.push(format!("node-{} after {took:?}: {error}", node + 1));

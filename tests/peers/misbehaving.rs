@@ -9,6 +9,7 @@ use ringkv::peer::{HelloReply, SyncState};
 use ringkv::time::WallClock;
 
 use super::*;
+use crate::harness::members::run;
 
 /// The reply of a node called `name` to the `Hello` of `caller`, if both had the same clock.
 fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
@@ -77,24 +78,59 @@ fn accept(stream: TcpStream) -> Option<RawClient> {
     accept_with(stream, |caller| hello_reply("node-3", caller))
 }
 
-/// A fake in the place of node-3 costs no more than this many request timeouts in all. Afterwards the real one comes back and
-/// serves everything.
-fn assert_harmless(
+/// Two nodes of three whose request timeout is longer than a test waits for a reply. So no request may wait for that timeout.
+fn two_with_endless_timeout() -> Cluster {
+    // With such a timeout from the start, the nodes would learn only late that the others are in sync.
+    let mut cluster = Cluster::start(&Layout::of(3));
+    run(cluster.ports[0], "set request_timeout_ms=120000").unwrap();
+    cluster.kill(2);
+    cluster
+}
+
+/// Waits until both nodes have closed their links to a fake that accepts no second one. No request waits for it from then on.
+fn wait_until_given_up(cluster: &Cluster) {
+    let is_unlinked = |index: usize| cluster.node(index).info("peers_up").as_deref() == Some("1");
+    wait_until("both nodes have given up the fake", || is_unlinked(0) && is_unlinked(1));
+}
+
+/// Puts a fake in the place of node-3, and asserts that clients are served beside it.
+fn serve_beside(
+    cluster: &Cluster,
     name: &str,
     sees_link: bool,
-    timeouts: u32,
     behave: impl Fn(TcpStream, usize) + Send + Sync + 'static,
-) {
-    let mut cluster = two_of_three();
+) -> FakePeer {
     let fake = FakePeer::listen(cluster.ports[2], behave);
     wait_until("both nodes have dialled", || fake.connections() >= 2);
     if sees_link {
         let up = |index: usize| cluster.node(index).info("peers_up").as_deref() == Some("2");
         wait_until("a node takes the fake for node-3", || up(0) || up(1));
     }
-    assert_served_in_time(&cluster, name, timeouts);
+    assert_served(cluster, name);
+    fake
+}
 
+fn assert_costs_no_timeout(
+    name: &str,
+    sees_link: bool,
+    behave: impl Fn(TcpStream, usize) + Clone + Send + Sync + 'static,
+) {
+    drop(serve_beside(&two_with_endless_timeout(), name, sees_link, behave.clone()));
+    let cluster = two_of_three();
+    drop(serve_beside(&cluster, name, sees_link, behave));
+    assert_real_node_returns(cluster, name);
+}
+
+fn assert_costs_one_timeout(name: &str, behave: impl Fn(TcpStream, usize) + Send + Sync + 'static) {
+    let cluster = two_of_three();
+    let fake = serve_beside(&cluster, name, true, behave);
+    wait_until_given_up(&cluster);
     drop(fake);
+    assert_real_node_returns(cluster, name);
+}
+
+/// The real node-3 comes back, and serves everything.
+fn assert_real_node_returns(mut cluster: Cluster, name: &str) {
     cluster.spawn(2);
     cluster.wait_all_ready();
     let mut client = cluster.node(2).client();
@@ -105,16 +141,15 @@ fn assert_harmless(
 
 #[test]
 fn a_peer_that_refuses_connections_costs_nothing() {
-    let mut cluster = two_of_three();
-    assert_served_in_time(&cluster, "refusing", 0);
-    cluster.spawn(2);
-    cluster.wait_all_ready();
-    assert_eq!(cluster.node(2).client().ask(&["GET", "refusing 1 1"]), Reply::bulk("value"));
+    assert_served(&two_with_endless_timeout(), "refusing");
+    let cluster = two_of_three();
+    assert_served(&cluster, "refusing");
+    assert_real_node_returns(cluster, "refusing");
 }
 
 #[test]
 fn a_peer_that_never_answers_the_hello_costs_nothing() {
-    assert_harmless("mute", false, 0, |stream, _| {
+    assert_costs_no_timeout("mute", false, |stream, _| {
         if let Ok(connection) = RawClient::from_stream(stream) {
             stay_silent(&connection);
         }
@@ -124,12 +159,12 @@ fn a_peer_that_never_answers_the_hello_costs_nothing() {
 #[test]
 fn a_peer_that_falls_silent_costs_one_request_timeout_in_all() {
     let once = AcceptOnce::default();
-    assert_harmless("silent", true, 1, move |stream, _| once.accept(stream).iter().for_each(stay_silent));
+    assert_costs_one_timeout("silent", move |stream, _| once.accept(stream).iter().for_each(stay_silent));
 }
 
 #[test]
 fn a_peer_that_dies_within_a_reply_costs_no_timeout() {
-    assert_harmless("dying", true, 0, |stream, _| {
+    assert_costs_no_timeout("dying", true, |stream, _| {
         let Some(mut connection) = accept(stream) else { return };
         if connection.try_reply().is_ok() {
             // The other side may be gone already.
@@ -141,7 +176,7 @@ fn a_peer_that_dies_within_a_reply_costs_no_timeout() {
 #[test]
 fn a_peer_that_trickles_a_huge_reply_costs_one_request_timeout_in_all() {
     let once = AcceptOnce::default();
-    assert_harmless("trickling", true, 1, move |stream, _| {
+    assert_costs_one_timeout("trickling", move |stream, _| {
         let Some(mut connection) = once.accept(stream) else { return };
         if connection.try_reply().is_err() || connection.try_send(b"$500000000\r\n").is_err() {
             return;
@@ -155,7 +190,7 @@ fn a_peer_that_trickles_a_huge_reply_costs_one_request_timeout_in_all() {
 #[test]
 fn a_peer_that_promises_an_endless_reply_costs_one_request_timeout_in_all() {
     let once = AcceptOnce::default();
-    assert_harmless("endless", true, 1, move |stream, _| {
+    assert_costs_one_timeout("endless", move |stream, _| {
         let Some(mut connection) = once.accept(stream) else { return };
         if connection.try_reply().is_ok() && connection.try_send(b"*1000000000\r\n").is_ok() {
             stay_silent(&connection);
@@ -167,7 +202,7 @@ fn a_peer_that_promises_an_endless_reply_costs_one_request_timeout_in_all() {
 fn rubbish_instead_of_a_hello_reply_costs_nothing() {
     for rubbish in ["*1\r\n".repeat(10_000), "\0\u{1}rubbish\r\n".repeat(1000), "$999999999999\r\n".to_owned()] {
         let name = format!("rubbish {}", rubbish.len());
-        assert_harmless(&name, false, 0, move |stream, _| {
+        assert_costs_no_timeout(&name, false, move |stream, _| {
             if let Ok(mut connection) = RawClient::from_stream(stream) {
                 // The other side may be gone already.
                 let _ = connection.try_send(rubbish.as_bytes());
@@ -181,7 +216,7 @@ fn rubbish_instead_of_a_hello_reply_costs_nothing() {
 fn rubbish_instead_of_replies_costs_no_timeout() {
     for rubbish in ["*1\r\n".repeat(10_000), "+OK\r\n".repeat(1000), "\0\0\0".to_owned()] {
         let name = format!("nonsense {}", rubbish.len());
-        assert_harmless(&name, false, 0, move |stream, _| {
+        assert_costs_no_timeout(&name, false, move |stream, _| {
             let Some(mut connection) = accept(stream) else { return };
             if connection.try_reply().is_ok() {
                 // The other side may be gone already.
@@ -206,7 +241,8 @@ fn a_peer_whose_clock_is_an_hour_ahead_does_not_move_the_time_of_the_others() {
         [0, 1].iter().all(|&index| cluster.node(index).log().contains("the peer's clock is off"))
     });
     // Its clock is ignored, and it falls silent besides.
-    assert_served_in_time(&cluster, "ahead", 1);
+    assert_served(&cluster, "ahead");
+    wait_until_given_up(&cluster);
     for index in [0, 1] {
         let micros: u64 = cluster.node(index).info("server_time_usec").unwrap().parse().unwrap();
         assert!(micros.abs_diff(WallClock::System.now_micros()) < 60_000_000, "the time was carried to {micros}");
@@ -216,7 +252,7 @@ fn a_peer_whose_clock_is_an_hour_ahead_does_not_move_the_time_of_the_others() {
 
 #[test]
 fn a_node_that_answers_at_the_address_of_another_gets_no_data() {
-    let cluster = two_of_three();
+    let cluster = two_with_endless_timeout();
     let _fake = FakePeer::listen(cluster.ports[2], |stream, _| {
         let misplaced =
             |caller: &Hello| HelloReply { incarnation: caller.incarnation, ..hello_reply("node-2", caller) };
@@ -227,5 +263,5 @@ fn a_node_that_answers_at_the_address_of_another_gets_no_data() {
     wait_until("both logs tell", || {
         [0, 1].iter().all(|&index| cluster.node(index).log().contains("'node-3' was expected at this address"))
     });
-    assert_served_in_time(&cluster, "misplaced", 0);
+    assert_served(&cluster, "misplaced");
 }

@@ -1,5 +1,6 @@
 //! Any node serves any key, also one of which it is no replica.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use redis::AsyncTypedCommands;
@@ -233,18 +234,17 @@ fn a_million_arguments_find_their_replicas_and_let_others_through() {
     let request = command(&words);
     let mut client = cluster.node(0).client();
     let began = Instant::now();
-    let sender = std::thread::spawn(move || {
-        client.send(request);
-        client.reply()
-    });
+    client.send(request);
+    let sender = std::thread::spawn(move || client.reply());
+    // A node writes the keys part by part, and their number shows how far it has come.
+    let mut stages = BTreeSet::new();
     while !sender.is_finished() {
-        let (reply, took) = cluster.node(0).client().time(&["SET", "other", "value"]);
-        assert_eq!(reply, Reply::ok());
-        assert!(took < STALL_MAX, "another client waited for {took:?}");
+        assert_eq!(cluster.node(0).client().ask(&["SET", "other", "value"]), Reply::ok());
+        stages.insert(cluster.node(0).info("keys_held"));
     }
+    assert!(stages.len() >= 10, "another client was served only at {stages:?}");
     assert_eq!(sender.join().unwrap(), Reply::ok());
     report(&format!("half a million pairs on three nodes: {:?}", began.elapsed()));
-    assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
     for index in 0..3 {
         let held = || cluster.node(index).info("keys_held").and_then(|held| held.parse::<usize>().ok());
         wait_until("every replica has all", || held() == Some(PAIRS + 1));

@@ -9,9 +9,6 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// How long a client waits for a reply: longer than any stall that these tests allow.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Clients that write, overwrite and read until they are told to stop, or their connection breaks.
 pub(crate) struct ClientLoad {
     stop: Arc<AtomicBool>,
@@ -106,9 +103,7 @@ impl LoadClient {
 }
 
 async fn connect(port: u16) -> MultiplexedConnection {
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(REPLY_TIMEOUT))
-        .set_response_timeout(Some(REPLY_TIMEOUT));
+    let config = AsyncConnectionConfig::new().set_connection_timeout(Some(TIMEOUT)).set_response_timeout(Some(TIMEOUT));
     let client = Client::open(format!("redis://127.0.0.1:{port}")).expect("a good address");
     client.get_multiplexed_async_connection_with_config(&config).await.expect("the node accepts connections")
 }

@@ -103,14 +103,20 @@ fn others_are_served_while_a_script_never_ends_and_nothing_of_it_is_done() {
         let cluster = start(nodes, nodes);
         let [mut slow, mut other, mut subscriber] = [(); 3].map(|()| cluster.node(0).client());
         ask(&mut subscriber, "SUBSCRIBE c");
-        configure(&cluster, nodes, "lua-time-limit 1000");
+        configure(&cluster, nodes, "lua-time-limit 3600000");
         let script = "redis.call('SET', KEYS[1], 1) redis.call('PUBLISH', 'c', 'lost') while true do end";
-        let running = std::thread::spawn(move || slow.ask(&["EVAL", script, "1", "{a}1"]));
-        while !running.is_finished() {
-            let (reply, took) = other.time(&["INCR", "{a}2"]);
-            assert!(matches!(reply, Reply::Integer(_)) && took < Duration::from_millis(950), "{reply:?} {took:?}");
-        }
-        assert!(running.join().unwrap().is_error("ERR the script was ended"));
+        let endless = ["EVAL", script, "1", "{a}1"];
+        slow.send(command(&endless));
+        // Only the other client can end the script, and it does so after it has been served.
+        wait_until("the script is killed", || {
+            for _ in 0..100 {
+                assert!(matches!(ask(&mut other, "INCR {a}2"), Reply::Integer(_)));
+            }
+            ask(&mut other, "SCRIPT KILL") == Reply::ok()
+        });
+        assert!(slow.reply().is_error("ERR"));
+        configure(&cluster, nodes, "lua-time-limit 200");
+        assert!(slow.ask(&endless).is_error("ERR the script was ended"));
         assert_eq!(ask(&mut other, "GET {a}1"), Reply::Null);
         ask(&mut other, "PUBLISH c first");
         assert_eq!(subscriber.reply(), Reply::Array(["message", "c", "first"].map(Reply::bulk).into()));

@@ -55,7 +55,7 @@ fn restart_in_turn(nodes: usize) {
         clients.iter().for_each(Client::wait_for_progress);
         let mut node = cluster.detach(index);
         node.signal(Signal::Terminate);
-        assert_eq!(node.wait_for_exit(STOP_MAX).code(), Some(0));
+        assert_eq!(node.wait_for_exit(TIMEOUT).code(), Some(0));
         cluster.spawn(index);
         cluster.wait_all_ready();
         clients.extend(connect(&cluster.ports[index]));
