@@ -6,7 +6,7 @@ use ringkv::config::ClusterConfig;
 use tempfile::TempDir;
 
 use crate::harness::members::{run, spawn, wait_until_stable};
-use crate::harness::{Cluster, Layout, NodeProcess, Ports, Reply, ringkv_command, wait_until};
+use crate::harness::{Cluster, Layout, NodeProcess, Ports, Reply, TIMEOUT, poll, ringkv_command, wait_until};
 
 /// Nodes with directories, whose file sets `timeout` to 700.
 fn start(nodes: usize) -> (TempDir, Cluster) {
@@ -159,6 +159,30 @@ fn a_reset_to_a_value_that_costs_most_keys_needs_a_flag() {
     assert!(run(cluster.ports[0], "set --reset maxmemory").unwrap_err().contains("--anyway"));
     run(cluster.ports[0], "set --reset maxmemory --anyway").unwrap();
     assert_eq!(value(cluster.node(0), "maxmemory"), "102400");
+}
+
+#[test]
+fn links_between_nodes_take_no_place_of_a_client() {
+    let (_data, mut cluster) = start(3);
+    run(cluster.ports[0], "set max_clients=2 --anyway").unwrap();
+    let admitted = |cluster: &Cluster| {
+        let mut client = cluster.node(0).client();
+        matches!(client.ask(&["PING"]), Reply::Simple(_)).then_some(client)
+    };
+    let mut held = [(); 2].map(|()| poll("a place", TIMEOUT, || admitted(&cluster)));
+    let mut expect_full = |cluster: &Cluster, links: usize| {
+        let field = format!("cluster_connections:{links}");
+        wait_until(&field, || held[0].ask(&["INFO", "clients"]).text().contains(&field));
+        assert!(admitted(cluster).is_none());
+    };
+    expect_full(&cluster, 2);
+    cluster.kill(2);
+    expect_full(&cluster, 1);
+    cluster.spawn(2);
+    expect_full(&cluster, 2);
+    drop(held);
+    wait_until("the operator gets in", || run(cluster.ports[0], "set --reset max_clients").is_ok());
+    assert_eq!(value(cluster.node(0), "maxclients"), value(cluster.node(1), "maxclients"));
 }
 
 #[test]

@@ -80,6 +80,11 @@ impl Acceptor {
         self.server.coordinator.replica.topology.members().len() - 1
     }
 
+    /// How many connections the limit of open files allows beside the present links from other nodes.
+    fn files_beside_links(&self) -> usize {
+        RuntimeConfig::connections_max(self.peers()).saturating_sub(self.server.clients.link_count())
+    }
+
     async fn run(&mut self, mut listeners: Listeners, stop: &KillToken) {
         let mut shortage = Incident::default();
         let unix_socket = listeners.unix_socket.take();
@@ -91,7 +96,7 @@ impl Acceptor {
                 () = stop.killed() => return,
                 (connection, is_peer) = self.peer_candidates.next() => {
                     match connection.refusal {
-                        refusal if is_peer => self.serve(connection, RuntimeConfig::connections_max(self.peers()), Admission::PeersOnly(refusal)),
+                        refusal if is_peer => self.serve(connection, self.files_beside_links(), Admission::PeersOnly(refusal)),
                         _ => self.reject(connection),
                     }
                     continue;
@@ -131,7 +136,7 @@ impl Acceptor {
         let refusal = if is_denied { PROTECTED_MODE_REPLY } else { MAX_CLIENTS_REPLY };
         let tls = self.server.tls.clone().filter(|_| self.server.settings.tls_port == Some(local_addr.port()));
         let connection = NewConnection { socket, remote_addr, local_addr, tls, refusal };
-        if !is_denied && clients.count() < runtime_config.max_clients() {
+        if !is_denied && clients.count() < runtime_config.max_clients() + clients.link_count() {
             return self.serve(connection, runtime_config.max_clients(), Admission::Open);
         }
         // Without a secret any client could claim to be a node, so a protected node does not wait for an `RHELLO`.

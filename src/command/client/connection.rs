@@ -136,13 +136,13 @@ pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     pubsub::reset(context);
     set_protocol(context, Protocol::default());
     context.state.peer = None;
+    context.server.clients.set_peer(context.client, None);
     acl::log_out(context);
     context.state.transaction = None;
     context.set_database(Database::DEFAULT);
     monitor::stop(context.server, context.client, context.state);
     context.client.update_info(|client_info| {
         client_info.name.clear();
-        client_info.peer = None;
         client_info.no_evict = false;
         client_info.no_touch = false;
     });

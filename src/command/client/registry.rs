@@ -1,6 +1,6 @@
 //! The registry of connected clients, for the clients themselves and for CLIENT LIST and KILL.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -235,6 +235,8 @@ pub struct Clients {
     /// The memory that the node holds for them.
     pub(crate) memory: Arc<ClientMemory>,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
+    /// The ids of the links from other nodes, so that a full node need not visit all clients. Locked after `connected`.
+    links: Mutex<BTreeSet<u64>>,
     id_base: u64,
     /// How many ids have been drawn.
     drawn_ids: AtomicU64,
@@ -248,7 +250,8 @@ impl Clients {
         Self { memory, id_base: u64::from(node.0) << ID_COUNTER_BITS, ..Self::default() }
     }
 
-    /// Registers a client that has just connected; `None` if there are `max` already. `stop` ends its session too.
+    /// Registers a client that has just connected; `None` if there are `max` already, beside the links from other nodes.
+    /// `stop` ends its session too.
     pub fn connect(
         &self,
         address: String,
@@ -258,7 +261,7 @@ impl Clients {
         stop: &KillToken,
     ) -> Option<Arc<Client>> {
         let mut connected = self.connected.lock();
-        if connected.len() >= max {
+        if connected.len() - self.link_count() >= max {
             return None;
         }
         let draw = || self.id_base + 1 + self.drawn_ids.fetch_add(1, Ordering::Relaxed) % ((1 << ID_COUNTER_BITS) - 1);
@@ -272,7 +275,25 @@ impl Clients {
 
     /// Removes a client whose session has ended.
     pub fn disconnect(&self, client: &Client) {
-        self.connected.lock().remove(&client.id);
+        let mut connected = self.connected.lock();
+        connected.remove(&client.id);
+        self.links.lock().remove(&client.id);
+    }
+
+    /// Makes the connection of `client` the link from `peer`, or an ordinary one again.
+    pub(crate) fn set_peer(&self, client: &Client, peer: Option<NodeNumber>) {
+        client.update_info(|client_info| client_info.peer = peer);
+        let connected = self.connected.lock();
+        if peer.is_some() && connected.contains_key(&client.id) {
+            self.links.lock().insert(client.id);
+        } else {
+            self.links.lock().remove(&client.id);
+        }
+    }
+
+    /// How many of the connections are links from other nodes.
+    pub(crate) fn link_count(&self) -> usize {
+        self.links.lock().len()
     }
 
     /// Ends the sessions of clients that have been idle for longer than `timeout`.

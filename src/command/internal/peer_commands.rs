@@ -147,7 +147,7 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     }
     let peer = result.ok().flatten();
     context.state.peer = peer;
-    context.client.update_info(|client_info| client_info.peer = peer);
+    context.server.clients.set_peer(context.client, peer);
     Flow::Next
 }
 
