@@ -137,6 +137,9 @@ fn a_value_that_costs_any_node_most_keys_or_clients_needs_a_flag() {
         assert!(refusal(port, "databases=5").contains("12 of 12 keys"));
         assert!(refusal(port, "max_clients=4").contains("at node-2, max_clients"));
     }
+    let is_long_idle = |line: &&str| !line.contains(" idle=0 ") && !line.contains(" idle=1 ");
+    wait_until("idle clients", || clients[0].ask(&["CLIENT", "LIST"]).text().lines().filter(is_long_idle).count() > 10);
+    assert!(refusal(port, "timeout=1").contains("at node-2, timeout"));
     assert!(refusal(port, "maxmemory_clients=4").contains("maxmemory_clients"));
     assert!(
         clients[0].ask(&["CLUSTER", "SET", "client_output_buffer_limit", "normal 4 0 0"]).is_error("ERR at node-2")

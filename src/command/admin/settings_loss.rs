@@ -3,6 +3,7 @@
 //! Only what a change makes worse counts, so a node that is in trouble already takes every other setting.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
@@ -59,7 +60,8 @@ fn of_databases(server: &Server, old: &ServerConfig, new: &ServerConfig) -> Opti
 /// Whether these settings close a client, or refuse it when it connects again.
 type ClientRule = fn(&Server, &ServerConfig, &Client) -> bool;
 
-const CLIENT_RULES: [(&str, ClientRule); 4] = [
+const CLIENT_RULES: [(&str, ClientRule); 5] = [
+    ("timeout", is_timed_out),
     ("protected_mode", is_denied),
     ("tls_auth_clients", needs_certificate),
     ("client_output_buffer_limit", lacks_output_buffer),
@@ -77,6 +79,11 @@ fn of_clients(server: &Server, old: &ServerConfig, new: &ServerConfig) -> Option
     let mut losses = std::iter::once(("max_clients", beyond_limit)).chain(CLIENT_RULES.map(lost_by));
     let (key, lost) = losses.find(|&(_, lost)| is_most(lost, all))?;
     Some(format!("{key} could close or refuse {lost} of {all} clients"))
+}
+
+fn is_timed_out(Server { replica, .. }: &Server, settings: &ServerConfig, client: &Client) -> bool {
+    let timeout = Duration::from_secs(settings.timeout);
+    !timeout.is_zero() && client.is_idle(timeout, replica.wall.now(), replica.last_clock_step())
 }
 
 fn is_denied(server: &Server, settings: &ServerConfig, client: &Client) -> bool {

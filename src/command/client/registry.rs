@@ -180,7 +180,7 @@ impl Client {
 
     /// Whether the client has sent nothing for longer than `timeout` while no request of it was being served. Peers
     /// and subscribers are never idle.
-    fn is_idle(&self, timeout: Duration, now: UnixMs, last_clock_step: &LastClockStep) -> bool {
+    pub(in crate::command) fn is_idle(&self, timeout: Duration, now: UnixMs, last_clock_step: &LastClockStep) -> bool {
         let silent =
             Duration::from_millis(last_clock_step.age_ms(UnixMs(self.last_active.load(Ordering::Relaxed)), now));
         let may_be_silent = || {
