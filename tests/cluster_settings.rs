@@ -189,6 +189,30 @@ fn links_between_nodes_take_no_place_of_a_client() {
 }
 
 #[test]
+fn a_start_can_ignore_the_values_in_its_directory_and_those_of_the_other_nodes() {
+    let (data, mut cluster) = start(2);
+    let port = cluster.ports[1];
+    run(port, "set timeout=900 appendfsync=always databases=4").unwrap();
+    cluster.kill(1);
+    let restart = |names: &str| {
+        let mut command = ringkv_command(None);
+        command.args(["--ignore-cluster-settings", names]);
+        NodeProcess::spawn_with(command, &cluster.config, "node-2", port)
+    };
+    let values = |node: &NodeProcess| ["timeout", "appendfsync", "databases"].map(|name| value(node, name));
+    assert_eq!(values(&restart("all")), ["700", "everysec", "16"]);
+
+    fs::remove_file(data.path().join("node-2/settings")).unwrap();
+    let node = restart("Timeout,appendfsync");
+    wait_until("the node has learned the values", || value(&node, "databases") == "4");
+    assert_eq!(values(&node), ["700", "everysec", "4"]);
+    wait_until("the warning", || status(port).contains("--ignore-cluster-settings"));
+    run(port, "set timeout=800 --reset appendfsync").unwrap();
+    assert_eq!(values(&node), ["800", "everysec", "4"]);
+    wait_until("the other node follows", || values(cluster.node(0)) == values(&node));
+}
+
+#[test]
 fn the_log_level_changes_at_once() {
     let (_data, cluster) = start(1);
     for pair in ["loglevel=warning", "timeout=7777", "--reset loglevel", "timeout=8888"] {

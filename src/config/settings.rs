@@ -32,6 +32,8 @@ const SERVING: &str = "Serving";
 const STORAGE: &str = "Disk and memory";
 const SENTINEL: &str = "Sentinel";
 const TLS: &str = "TLS";
+/// Stands for every setting in `ignore_cluster_settings`.
+const ALL_SETTINGS: &str = "all";
 
 /// The content of one file: the cluster, which is the same on every node, and the server.
 #[derive(Clone, Debug)]
@@ -186,6 +188,10 @@ server_settings! {
         flag("log"), effect(Live), heading(SERVING), by_default("what `RUST_LOG` says, else info");
     /// Whether the start, the readiness and the stop are reported to systemd; `auto` does so if `NOTIFY_SOCKET` is set.
     supervised: Supervised = Supervised::No, Kind::Choice(Supervised::WORDS), of_machine(), heading(SERVING);
+    /// The settings for which the node ignores what `ringkv set` has set before its start.
+    ignore_cluster_settings: Option<String> = None,
+        Text::new("NAMES", "all, or settings with commas between them").checked_by(parse_setting_names),
+        of_machine(), heading(SERVING), page("cluster-settings.md#starting-without-a-saved-value");
     /// The address of the dashboard, metrics, health checks and the JSON interface.
     http: Option<String> = None, Text::new("ADDR", "host:port").checked_by(parse_http_address),
         of_machine(), heading(SERVING), page("http.md");
@@ -314,7 +320,23 @@ fn size() -> Number {
     Number::at_least(0).with_units()
 }
 
+/// Replaces each name in a list by the key of its setting.
+fn parse_setting_names(text: &str) -> Result<String, String> {
+    let key = |name: &str| match Setting::of_any_name(name) {
+        Some(setting) if setting.is_mutable() => Ok(setting.key),
+        _ if name.eq_ignore_ascii_case(ALL_SETTINGS) => Ok(ALL_SETTINGS),
+        _ => Err("write all, or settings that CONFIG SET can change, such as max_clients,timeout"),
+    };
+    Ok(text.split(',').map(str::trim).map(key).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
 impl ServerConfig {
+    /// Whether [`Self::ignore_cluster_settings`] covers `setting`.
+    pub(crate) fn ignores_cluster_value(&self, setting: &Setting) -> bool {
+        let mut keys = self.ignore_cluster_settings.iter().flat_map(|list| list.split(','));
+        keys.any(|key| key == ALL_SETTINGS || key == setting.key)
+    }
+
     /// [`Self::anti_entropy_interval_ms`] as a duration; `None` if it is switched off.
     #[must_use]
     pub fn anti_entropy_interval(&self) -> Option<Duration> {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::error::ServeError;
 use crate::command::disk_settings;
-use crate::config::{ClusterConfig, DiskConfig};
+use crate::config::{ClusterConfig, DiskConfig, ServerConfig};
 use crate::disk::{Directory, LockedDirectory, OpenError, Writer};
 use crate::fsync::SmallFiles;
 use crate::node::Node;
@@ -53,6 +53,7 @@ pub(super) fn restore(
     replica: Replica,
     joined: Option<TopologyFile>,
     directory: Option<NodeDirectory>,
+    settings: &ServerConfig,
 ) -> Result<(Node, Option<Writer>), ServeError> {
     let began = Instant::now();
     let topology = match (joined, &directory) {
@@ -61,7 +62,9 @@ pub(super) fn restore(
     };
     let dir = directory.as_ref().map(|directory| directory.config.dir.clone()).unwrap_or_default();
     let data = match directory {
-        Some(NodeDirectory { data, small_files, config }) => Some((data, disk_settings(small_files, config)?)),
+        Some(NodeDirectory { data, small_files, config }) => {
+            Some((data, disk_settings(small_files, config, settings)?))
+        }
         None => None,
     };
     let (node, writer) = Node::restore(replica, topology, data).map_err(|error| unusable(&dir, error))?;

@@ -95,7 +95,7 @@ impl Instance {
             .with_release(release)
             .with_fast_paths(fast_paths)
             .with_hint_bytes_max(settings.hint_bytes_max);
-        let (node, writer) = restore(replica, joined, directory)?;
+        let (node, writer) = restore(replica, joined, directory, settings)?;
         let node = Arc::new(node);
         node.memory.set_limit(settings.maxmemory);
         node.memory.set_tombstone_bytes_max(settings.tombstone_bytes_max);

@@ -63,6 +63,7 @@ impl Machine {
             "unixsocketperm" => "770",
             "notify_keyspace_events" => "AKE",
             "loglevel" => "warning",
+            "ignore_cluster_settings" => "timeout,save",
             "supervised" => "auto",
             "client_view" => "single",
             "quorum_errors" => "close",

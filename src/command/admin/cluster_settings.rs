@@ -17,13 +17,14 @@ use crate::command::context::Flow;
 use crate::command::errors::CommandError;
 use crate::command::notifications;
 use crate::command::server::Server;
-use crate::config::{Assignment, DiskConfig, Effect, LoadedConfig, Setting, Source};
+use crate::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerConfig, Setting, Source};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::fsync::SmallFiles;
 use crate::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, VALUE_PREFIX};
 use crate::node::shared_table::{SharedTable, Sharing};
 
 const OK: Bytes = Bytes::from_static(b"+OK\r\n");
+const IGNORED: &str = "it was started with --ignore-cluster-settings";
 
 /// Checks that this node can use `assignments`. The future gives them to all nodes, and ends with the reply once the linked
 /// ones have them.
@@ -83,6 +84,7 @@ pub(in crate::command) fn serve_peer(server: &Server, json: &[u8]) -> Result<Flo
 pub(crate) fn disk_settings(
     directory: Arc<dyn SmallFiles>,
     configured: DiskConfig,
+    own: &ServerConfig,
 ) -> Result<DiskConfig, SettingsFileError> {
     let table = SettingsTable::default();
     table.load(directory)?;
@@ -92,7 +94,9 @@ pub(crate) fn disk_settings(
     config.server.appendonly = Some(configured.appendonly);
     config.server.appendfsync = configured.appendfsync;
     config.server.save = configured.save;
-    for setting in Setting::all().filter(|setting| setting.effect == Effect::Disk) {
+    for setting in
+        Setting::all().filter(|setting| setting.effect == Effect::Disk && !own.ignores_cluster_value(setting))
+    {
         let Some(Entry { value: Some(value), .. }) = entries.get(setting.key) else { continue };
         let mut next = config.clone();
         // `load_settings` reports a value that cannot be used.
@@ -106,7 +110,7 @@ pub(crate) fn disk_settings(
 /// Puts the settings in the directory of a node in force, before it serves.
 pub(crate) fn load_settings(server: &Server, directory: Arc<dyn SmallFiles>) -> Result<(), SettingsFileError> {
     server.runtime_config.of_cluster.load(directory)?;
-    if let Some(memory) = apply_new_entries(server) {
+    if let Some(memory) = apply_new_entries(server, u64::MAX) {
         memory.run();
     }
     Ok(())
@@ -118,7 +122,7 @@ pub(crate) async fn replicate_settings(server: Arc<Server>) {
     let keep_applying = async {
         let mut generations = table.generations();
         loop {
-            if let Some(memory) = apply_new_entries(&server)
+            if let Some(memory) = apply_new_entries(&server, server.started_at.0)
                 && !memory.run_aside().await
             {
                 tracing::error!("the memory settings were not changed; restart this node");
@@ -147,16 +151,24 @@ fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, table: &'a Arc<Setting
 }
 
 /// Puts the entries in force that have changed since the last call. One that the node cannot use holds up no other.
-fn apply_new_entries(server: &Server) -> Option<MemoryChange> {
+/// Changes up to `earlier_ms` count as made before the node's start.
+fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
     let table = &server.runtime_config.of_cluster;
     let (generation, entries) = table.snapshot();
     let before = table.applied.borrow().entries.clone();
     let mut refusals = table.applied.borrow().refusals.clone();
     let known = Setting::all().filter(|setting| setting.is_mutable() && setting.effect != Effect::Password);
-    let (of_tls, others): (Vec<_>, Vec<_>) = known
+    let (ignored, used): (Vec<_>, Vec<_>) = known
         .filter_map(|setting| Some((setting, entries.get(setting.key)?)))
         .filter(|(setting, entry)| before.get(setting.key) != Some(entry))
-        .partition(|(setting, _)| setting.effect == Effect::Tls);
+        .partition(|(setting, entry)| {
+            server.settings.ignores_cluster_value(setting) && entry.value.is_some() && entry.changed_at <= earlier_ms
+        });
+    for (Setting { key, .. }, _) in ignored {
+        tracing::warn!(key, reason = IGNORED, "this node ignores a setting of the cluster");
+        refusals.insert((*key).to_owned(), IGNORED.to_owned());
+    }
+    let (of_tls, others): (Vec<_>, Vec<_>) = used.into_iter().partition(|(setting, _)| setting.effect == Effect::Tls);
     let mut memory = None;
     for group in [of_tls, others].iter().filter(|group| !group.is_empty()) {
         memory = apply_group(server, group, &mut refusals).or(memory);
@@ -164,7 +176,11 @@ fn apply_new_entries(server: &Server) -> Option<MemoryChange> {
             match (refusals.get(*key), value) {
                 (Some(reason), _) => tracing::warn!(key, reason, "this node cannot use a setting of the cluster"),
                 (None, Some(value)) => {
-                    tracing::info!(key, value, "a setting of the cluster overrides the configured one");
+                    tracing::info!(
+                        key,
+                        value,
+                        "a setting of the cluster overrides the configured one, unless the node starts with --ignore-cluster-settings"
+                    );
                 }
                 (None, None) => {}
             }
