@@ -83,7 +83,7 @@ struct Session {
     resume_at: Option<usize>,
     batch: RequestBatch,
     speculative_retry: SpeculativeRetry,
-    /// When a killed session ends even in the middle of a command. Set once the session finds that it was killed.
+    /// When a killed session ends even in the middle of a command or a pipeline. Set once the session finds that it was killed.
     kill_deadline: Option<Instant>,
     /// The thread that serves the session, and whether it should move to another one.
     current_worker: CurrentWorker,
@@ -179,7 +179,12 @@ impl Session {
                 }
             };
             self.client.set_busy();
-            let Received::Bytes(count) = received else { return Ok(None) };
+            let count = match received {
+                Received::Bytes(count) => count,
+                // It has just been sent replies, which it must not lose.
+                Received::Killed if self.kill_deadline.is_some() => return self.close().await.map(|()| None),
+                Received::Killed | Received::End => return Ok(None),
+            };
             Statistics::add(&self.server.statistics.input_bytes, count);
             if self.serve_batches(killed).await? == BatchEnd::Close {
                 return self.close().await.map(|()| None);
@@ -237,7 +242,7 @@ impl Session {
             let end = self.serve_batch(killed).await?;
             // Without this, a client that never stops sending would not notice the kill, and its unread bytes would
             // cost it replies.
-            if killed.is_killed() && !self.may_finish_command() {
+            if killed.is_killed() && !self.may_go_on() {
                 return Ok(BatchEnd::Close);
             }
             match end {
@@ -260,10 +265,15 @@ impl Session {
         }
     }
 
-    /// Whether a killed session is in the middle of a command and has time left to finish it.
-    fn may_finish_command(&mut self) -> bool {
+    /// Whether a killed session has something to finish, and time left for it: a command that has begun, or, when the node stops,
+    /// all that has arrived. Libraries send a pipeline again if none of it was answered, but fail if a part was.
+    #[cold]
+    fn may_go_on(&mut self) -> bool {
         let is_begun = self.resume_at.is_some_and(|from| from > 0);
-        is_begun && Instant::now() < *self.kill_deadline.get_or_insert_with(|| Instant::now() + LINGER)
+        let is_draining = self.server.shutdown.is_cancelled() && self.state.peer.is_none();
+        (is_begun || is_draining)
+            && !self.client.account.is_evicted()
+            && Instant::now() < *self.kill_deadline.get_or_insert_with(|| Instant::now() + LINGER)
     }
 
     /// Dispatches what has arrived, waits for the operations that this starts, and sends the replies.
@@ -271,12 +281,12 @@ impl Session {
         let is_alone = self.requests.refill(self.connection.input(), &self.server.replica.store) == 1;
         if turns::must_queue() && !self.is_urgent(is_alone) {
             Box::pin(turns::wait()).await;
-            if killed.is_killed() && !self.may_finish_command() {
+            if killed.is_killed() && !self.may_go_on() {
                 return Ok(BatchEnd::Close);
             }
         } else if is_alone && self.is_likely_served_here() {
             self.prefetch_single().await;
-            if killed.is_killed() {
+            if killed.is_killed() && !self.may_go_on() {
                 return Ok(BatchEnd::Close);
             }
         }
