@@ -1,6 +1,6 @@
 // A BullMQ queue that finds a live node through the Sentinel ports. Nothing in it is special to ringkv.
 //
-// Run `scripts/start_cluster.sh`, then the following, and kill node-1 while the jobs run. Arguments name other Sentinels, as host:port.
+// Run `scripts/start_cluster.sh`, then the following, and kill or restart nodes while the jobs run. Arguments name other Sentinels, as host:port.
 //
 //     npm install --no-save --prefix examples bullmq ioredis && node examples/bullmq.mjs
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -17,7 +17,8 @@ const report = error => console.error(`going on after: ${error.message}`)
 // When a node dies, a request may have taken effect although it has failed. With an id, a job that is sent twice is added once.
 // With several attempts, a job runs again if its result was lost. So a job must be safe to repeat.
 const queue = new Queue(`mail-${process.pid}`, { connection, defaultJobOptions: { attempts: 3 } }).on('error', report)
-await queue.addBulk(Array.from({ length: JOBS }, (_, index) => ({ name: 'send', data: index + 1, opts: { jobId: `mail-${index}` } })))
+const jobs = Array.from({ length: JOBS }, (_, index) => ({ name: 'send', data: index + 1, opts: { jobId: `mail-${index}` } }))
+while (!await queue.addBulk(jobs).catch(report)) await sleep(200)
 
 const worker = new Worker(queue.name, async job => {
   console.log(`sending mail ${job.data} of ${JOBS}`)

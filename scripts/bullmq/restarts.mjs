@@ -35,6 +35,8 @@ const ran = []
 const completed = new Set()
 const errors = new Set()
 const noteError = error => errors.add(error.message)
+// ioredis prints a stack for each connection to a Sentinel that is down. Each kind is shown once, at the end.
+console.error = (...words) => errors.add(words.join(' ').split('\n')[0])
 let lastId = 0
 let isRestarting = true
 
