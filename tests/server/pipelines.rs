@@ -107,6 +107,23 @@ fn the_requests_behind_a_command_that_blocks_end_with_their_client() {
 }
 
 #[test]
+fn a_pipeline_that_has_arrived_is_served_before_the_node_stops() {
+    const READS: usize = 8;
+    let mut cluster = single();
+    let mut client = cluster.node(0).client();
+    let mut idle = cluster.node(0).client();
+    assert_eq!(idle.ask(&["SET", "large", &"v".repeat(MEGABYTE)]), Reply::ok());
+    // The replies do not fit into the socket, so the pipeline is still being served when the clients are closed.
+    client.send("GET large\r\nCLIENT REPLY ON\r\n".repeat(READS));
+    assert_eq!(client.stream().peek(&mut [0]).unwrap(), 1);
+    let mut node = cluster.detach(0);
+    node.signal(Signal::Terminate);
+    assert!(idle.is_closed());
+    assert_eq!(client.replies_until_end().unwrap().len(), 2 * READS);
+    assert_eq!(node.wait_for_exit(TIMEOUT).code(), Some(0));
+}
+
+#[test]
 fn a_client_beyond_its_limit_is_closed_wherever_its_requests_wait() {
     let cluster = with_settings("client_query_buffer_limit = \"2mb\"");
     for (first, closed) in ["", "MULTI\r\n", "BLPOP list 0\r\n", "*1\r\n$100000000\r\n"].into_iter().zip(1..) {
