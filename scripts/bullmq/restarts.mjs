@@ -17,7 +17,7 @@ import { Queue, Worker } from 'bullmq'
 import { Redis } from 'ioredis'
 
 const WORKERS = 6
-const EXAMPLE_JOB_MS = 100
+const BUSY_JOB_MS = 1000
 const RETRY_MS = 50
 const WAIT_MS_MAX = 90_000
 
@@ -32,7 +32,6 @@ const nodes = () => readFileSync(`${directory}/nodes`, 'utf8').trim().split('\n'
   .map(([id, pid, host, port], index) => ({ id, pid: Number(pid), host, port: Number(port), sentinel: sentinels[index] }))
 
 const ran = []
-const completed = new Set()
 const errors = new Set()
 const noteError = error => errors.add(error.message)
 // ioredis prints a stack for each connection to a Sentinel that is down. Each kind is shown once, at the end.
@@ -49,15 +48,19 @@ async function waitUntil(what, condition) {
 }
 
 function startQueue(name) {
-  new Worker(name, async job => ran.push(job.id), { connection })
-    .on('completed', job => completed.add(job.id))
-    .on('error', noteError)
+  const work = async job => {
+    ran.push(job.id)
+    await sleep(job.data.ms)
+  }
+  new Worker(name, work, { connection, concurrency: 2 }).on('error', noteError)
   return new Queue(name, { connection }).on('error', noteError)
 }
 
-async function completeJob(queue) {
+// The server says whether a job is completed. Its worker does not learn that if the reply takes longer than a stopping node waits.
+async function completeJob(queue, ms) {
   const jobId = `job-${++lastId}`
-  await Promise.all([queue.add('send', {}, { jobId }), waitUntil(`${jobId} of ${queue.name} is completed`, () => completed.has(jobId))])
+  const isCompleted = async () => ran.includes(jobId) && await queue.getJobState(jobId) === 'completed'
+  await Promise.all([queue.add('send', { ms }, { jobId }), waitUntil(`${jobId} of ${queue.name} is completed`, isCompleted)])
 }
 
 async function masterPortAt({ sentinel }) {
@@ -107,17 +110,18 @@ async function repeatMeanwhile(work) {
 
 const queues = Array.from({ length: WORKERS }, (_, index) => startQueue(`restarts-${index}`))
 const background = Promise.all([
-  repeatMeanwhile(() => run(process.execPath, [example, ...addresses], { env: { ...process.env, JOB_MS: EXAMPLE_JOB_MS } })),
-  ...queues.slice(WORKERS / 2).map(queue => repeatMeanwhile(() => completeJob(queue))),
+  repeatMeanwhile(() => run(process.execPath, [example, ...addresses])),
+  ...queues.slice(WORKERS / 2).map(queue => repeatMeanwhile(() => completeJob(queue, Math.random() * BUSY_JOB_MS))),
 ])
+const completeJobInEachQueue = () => Promise.all(queues.map(queue => completeJob(queue, 0)))
 const restarted = new Set()
-await Promise.all(queues.map(completeJob))
+await completeJobInEachQueue()
 for (let restart = 0; restart < Number(restarts); restart++) {
   const master = await agreedMaster()
   await stop(master)
-  await Promise.all(queues.map(completeJob))
+  await completeJobInEachQueue()
   await run(startCluster, ['--restart', master.id, '--dir', directory], { timeout: WAIT_MS_MAX })
-  await Promise.all(queues.map(completeJob))
+  await completeJobInEachQueue()
   restarted.add(master.id)
 }
 isRestarting = false
