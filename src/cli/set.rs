@@ -105,9 +105,6 @@ fn outcome(survey: &Survey, keys: &[&str]) -> Result<String, Failure> {
                 lines
                     .push(format!("{id} does not answer here; it takes the change as soon as it reaches another node"));
             }
-            Some(settings) if !settings.follows_cluster => {
-                lines.push(format!("{id} runs an earlier release; it takes the change when it is upgraded"));
-            }
             Some(settings) => {
                 for (key, reason) in settings.refusals.iter().filter(|(key, _)| keys.contains(&key.as_str())) {
                     lines.push(refusal(id, key, reason));
@@ -130,7 +127,7 @@ mod tests {
         let reports = infos.into_iter().map(|info| (info.to_owned(), NodeReport::parse(info).unwrap())).collect();
         let survey = Survey { reports, ..Survey::default() };
         let text = outcome(&survey, &["timeout"]).unwrap();
-        assert!(text.contains("\nb runs an earlier release") && text.contains("\nc does not answer"), "{text}");
+        assert!(!text.contains("\nb ") && text.contains("\nc does not answer"), "{text}");
         let failure = outcome(&survey, &["timeout", "save"]).unwrap_err();
         assert!(failure.exit_code == FAILURE && failure.message.contains("a cannot use the save"), "{failure:?}");
     }

@@ -11,14 +11,12 @@ pub(crate) const OF_CLUSTER_FIELD: &str = "cluster_settings";
 pub(crate) const VALUE_PREFIX: &str = "setting_";
 /// Begins the field with the reason why a node cannot use the value for all nodes.
 pub(crate) const REFUSAL_PREFIX: &str = "refused_setting_";
-/// The only settings that a node of 0.2.0 is compared in.
-const OF_EVERY_RELEASE: [&str; 2] = ["maxmemory_policy", "read_quorum"];
+/// The settings that INFO also shows to users without CONFIG GET.
+const SHOWN_TO_ALL: [&str; 2] = ["maxmemory_policy", "read_quorum"];
 
 /// The settings of one node, by their keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ReportedSettings {
-    /// Whether its release takes values for all nodes.
-    pub(crate) follows_cluster: bool,
     values: BTreeMap<String, String>,
     pub(crate) refusals: BTreeMap<String, String>,
 }
@@ -33,10 +31,10 @@ impl ReportedSettings {
                 .collect()
         };
         let mut values = with_prefix(VALUE_PREFIX);
-        for key in OF_EVERY_RELEASE {
+        for key in SHOWN_TO_ALL {
             values.extend(fields.get(key).map(|value| (key.to_owned(), sanitize(value))));
         }
-        Self { follows_cluster: fields.contains_key(OF_CLUSTER_FIELD), values, refusals: with_prefix(REFUSAL_PREFIX) }
+        Self { values, refusals: with_prefix(REFUSAL_PREFIX) }
     }
 }
 
@@ -75,11 +73,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_read_quorum_of_an_earlier_release_is_compared() {
-        let earlier = ReportedSettings::of(&[("read_quorum", "1")].into(), str::to_owned);
-        let later = ReportedSettings::of(&[("setting_read_quorum", "2")].into(), str::to_owned);
+    fn the_read_quorum_is_compared_without_the_section_of_settings() {
+        let without = ReportedSettings::of(&[("read_quorum", "1")].into(), str::to_owned);
+        let with = ReportedSettings::of(&[("setting_read_quorum", "2")].into(), str::to_owned);
         assert_eq!(
-            warnings(&[("a", &earlier), ("b", &later)]),
+            warnings(&[("a", &without), ("b", &with)]),
             ["read_quorum differs (1 at a; 2 at b); set the same at all nodes with `ringkv set`"]
         );
     }

@@ -45,7 +45,6 @@ impl Instance {
 
         self.stop_sessions.kill();
         wait_for("sessions", STEP_TIMEOUT, join(&self.sessions)).await;
-        self.left_intents().drop_ended_before_stop().await;
         wait_for("requests to peers", STEP_TIMEOUT, self.drain_links()).await;
         self.stop_tasks.cancel();
         wait_for("tasks", LONG_STEP_TIMEOUT, join(&self.tasks)).await;

@@ -450,24 +450,6 @@ async fn a_transaction_that_has_ended_while_a_node_was_down_is_not_settled() {
     assert_eq!(cluster.version_at(0, "a"), before);
 }
 
-/// 0.2.0 would have it settled.
-#[tokio::test(start_paused = true)]
-async fn a_transaction_that_ends_while_a_node_shuts_down_leaves_no_intent_on_its_disk() {
-    let (cluster, ballot) = cluster_with_intent(&[0, 1, 2]).await;
-    tokio::join!(cluster.shut_down(2), async {
-        cluster.sleep_ms(50).await;
-        for node in [0, 1] {
-            cluster.deliver(
-                0,
-                node,
-                PeerRequest::Transaction(TransactionRequest::Resolve { ballot, has_settled: false }),
-            );
-        }
-    });
-    cluster.start(2);
-    assert_eq!(ballots(&cluster), [].into());
-}
-
 /// If the other node then loses its memory, this is the only intent that is left.
 #[tokio::test(start_paused = true)]
 async fn a_restart_keeps_an_intent_that_another_node_has() {

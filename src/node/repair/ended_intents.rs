@@ -1,7 +1,6 @@
 //! Drops the intents of transactions that have ended without this node, because it has stopped.
 //!
-//! Otherwise it would have them settled after its next start, which interrupts the updates that use their keys by then. Beside a
-//! node of 0.2.0, these may end `INDETERMINATE`.
+//! Otherwise it would have them settled after its next start, which interrupts the updates that use their keys by then.
 //!
 //! A replica gets a write of a transaction only when another node has the intent, too. That keeps it until the transaction is
 //! resolved or settled, or fetches it again before it is in sync. So if all others are in sync and none has the intent, this node
@@ -22,8 +21,6 @@ use crate::version::Version;
 const TIME_DIVISOR: u32 = 2;
 /// The first pause before they are asked again. Each further one is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
-/// A node that stops asks for no longer than this.
-const STOP_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The intents that a node has while no peer can reach it.
 pub(crate) struct LeftIntents {
@@ -33,7 +30,7 @@ pub(crate) struct LeftIntents {
 }
 
 impl LeftIntents {
-    /// Call it before the first request of a peer, or after the last.
+    /// Call it before the first request of a peer.
     pub(crate) fn new(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) -> Self {
         let mut ballots = replica.store.intent_ballots();
         ballots.retain(|ballot| (ballot.node(), ballot.incarnation()) != (replica.number, replica.incarnation()));
@@ -45,19 +42,8 @@ impl LeftIntents {
     }
 
     /// Drops those that no other node has. Those of which that is not known in time stay, and are settled.
-    pub(crate) async fn drop_ended(self) {
-        self.drop_within(Duration::MAX).await;
-    }
-
-    /// The same for a node that stops, since 0.2.0 may open its directory next. It does not wait for absent nodes.
-    pub(crate) async fn drop_ended_before_stop(self) {
-        if self.others().all(|node| self.is_in_sync(node)) {
-            self.drop_within(STOP_TIME_MAX).await;
-        }
-    }
-
-    async fn drop_within(mut self, time_max: Duration) {
-        let time = time_max.min(self.replica.config.request_timeout() / TIME_DIVISOR);
+    pub(crate) async fn drop_ended(mut self) {
+        let time = self.replica.config.request_timeout() / TIME_DIVISOR;
         if timeout(time, self.keep_asking()).await.is_err() {
             tracing::debug!(count = self.ballots.len(), "intents are left to be settled");
         }
