@@ -105,9 +105,6 @@ pub enum CommandError {
          script-time-limit-ms at all nodes"
     )]
     ScriptTimedOut(String),
-    /// A script that SCRIPT KILL has ended.
-    #[error("ERR Script killed by user with SCRIPT KILL...")]
-    ScriptKilled,
     /// EXEC with arguments.
     #[error("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")]
     ExecWithArguments,

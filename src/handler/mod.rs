@@ -151,4 +151,6 @@ pub enum Interruption {
     TooSlow,
     /// It needs the whole store, which it cannot use while it holds the locks of slots, or follows changes of its group.
     NeedsStore,
+    /// SCRIPT KILL has ended it. Its update must not be run again.
+    Killed,
 }

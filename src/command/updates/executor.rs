@@ -13,7 +13,7 @@ use crate::command::transaction::context::{NodeCommands, TransactionContext};
 use crate::command::{scripting, transaction};
 use crate::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
 use crate::database::Database;
-use crate::handler::{Change, UpdateContext};
+use crate::handler::{Change, Interruption, UpdateContext};
 use crate::ring::Slot;
 use crate::value::Value;
 use crate::value::limits::COLLECTION_BYTES_MAX;
@@ -56,7 +56,19 @@ impl Executor for Commands {
 
     fn run(&self, action: Option<&Action>, update: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
         let reply_at = update.out.len();
-        let begin = || TransactionContext::new(update, scope, self.node.as_ref());
+        let killable = match (&scope, action) {
+            (Some(scope), Some(action)) if scope.may_block && action.has_script() => {
+                Some(scope.replica.limits.begin_run())
+            }
+            _ => None,
+        };
+        let begin = || {
+            let mut context = TransactionContext::new(update, scope, self.node.as_ref());
+            if let Some(run) = &killable {
+                context.set_kill_switch(run.switch());
+            }
+            context
+        };
         let result = match action {
             Some(Action::Script(call)) => scripting::apply(call, begin(), update),
             Some(Action::Transaction(steps)) => transaction::apply(steps, begin(), update),
@@ -73,6 +85,9 @@ impl Executor for Commands {
             if update.interruption.is_none() {
                 reply::error(update.out, &error.to_string());
             }
+        }
+        if killable.is_some_and(|run| !run.finish()) {
+            update.interruption = Some(Interruption::Killed);
         }
     }
 }

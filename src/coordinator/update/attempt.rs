@@ -11,7 +11,7 @@ use super::decision::Decision;
 use super::forwarding::{Forwarding, Target};
 use super::queued_update::{QueuedUpdate, REPLY_TIMEOUTS, ReplyTo};
 use super::request::{RequestId, Traits, Update};
-use super::result::fenced;
+use super::result::{KILLED, fenced, refused_with};
 use super::{UpdateEngine, recovery, words};
 use crate::codec::{LARGE_BULK_BYTES, Protocol};
 use crate::coordinator::silence::Silence;
@@ -72,6 +72,7 @@ pub(super) async fn run(
     targets: Vec<(usize, Target)>,
     forwarding: &mut Forwarding<'_>,
 ) {
+    let kills = engine.replica.limits.kills();
     let (sent, mut proposers) = send(engine, updates, targets).await;
     let mut in_doubt = Vec::new();
     let node_of = |sent: &Sent<'_>, proposers: &[Proposer<'_>]| {
@@ -108,8 +109,11 @@ pub(super) async fn run(
     let doubts = in_doubt.iter().map(|(sent, id, _)| id.doubt(&updates[sent.position])).collect();
     for (decision, (mut sent, id, result)) in recovery::decide(engine, doubts).await.into_iter().zip(in_doubt) {
         let node = node_of(&sent, &proposers);
+        let may_be_killed = engine.replica.limits.kills() != kills && updates[sent.position].action.has_script();
         let result = match (decision, result, &sent.peer) {
             (Decision::TookEffect(result), ..) => Some(result),
+            // The result that was lost may have said that it was killed.
+            (Decision::NoEffect, None, _) if may_be_killed => Some(refused_with(KILLED)),
             (Decision::NoEffect, ..) => Some(fenced(id.version.hlc())),
             (Decision::Unknown, None, Some((proposer, _, pending))) => {
                 proposers[*proposer].wait(pending.id, &mut sent.result, WaitUntil::Overdue).await
@@ -217,7 +221,7 @@ impl<'a> Proposer<'a> {
         if update.traits.contains(Traits::REWRITE) {
             words::mark_rewrite(words.to_mut(), replica.clock.last());
         }
-        if update.members().iter().any(Update::has_script) {
+        if update.action.has_script() {
             self.script_time = replica.limits.script_time();
         }
         push_update(&mut self.message, number, update.protocol, &words);

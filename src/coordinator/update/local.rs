@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::UpdateRef;
 use super::executor::{KeyListings, RunScope};
-use super::result::{CONTENDED, failed, refused_with};
+use super::result::{CONTENDED, KILLED, failed, refused_with};
 use super::run::RunResult;
 use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, UpdateContext};
@@ -145,6 +145,9 @@ impl UpdateEngine {
                 Run::Dropped(dropped) => dropped,
             };
             out.truncate(reply_at);
+            if dropped.is_killed() {
+                return LocalResult::Failed(Box::new(refused_with(KILLED)));
+            }
             if dropped.is_too_slow() || !self.replica.topology.is_unreplicated() {
                 return LocalResult::NotHere;
             }

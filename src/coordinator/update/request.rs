@@ -211,6 +211,17 @@ pub struct WatchedKey {
     pub version: Option<Version>,
 }
 
+impl Action {
+    /// Whether it is a script, or a transaction or a series with one.
+    pub(crate) fn has_script(&self) -> bool {
+        match self {
+            Self::Transaction(transaction) => !transaction.scripts.is_empty(),
+            Self::Series(members) => members.iter().any(|member| member.action.has_script()),
+            action => matches!(action, Self::Script(_)),
+        }
+    }
+}
+
 impl ScriptCall {
     /// The keys that the client has declared.
     #[must_use]
@@ -336,14 +347,6 @@ impl Update {
     /// Whether it is a script or a transaction.
     pub(super) fn is_program(&self) -> bool {
         matches!(self.action, Action::Script(_) | Action::Transaction(_))
-    }
-
-    /// Whether it is a script, or a transaction with one.
-    pub(super) fn has_script(&self) -> bool {
-        match &self.action {
-            Action::Transaction(transaction) => !transaction.scripts.is_empty(),
-            action => matches!(action, Action::Script(_)),
-        }
     }
 
     /// Whether it names one key, if perhaps several times.

@@ -15,6 +15,9 @@ pub(super) const CONTENDED: &str = "other writes of the key were in the way all 
 pub(super) const INTERRUPTED: &str =
     "NOQUORUM the request was interrupted and could not be repeated; it has had no effect";
 
+/// The error of an update that SCRIPT KILL has ended.
+pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+
 /// The result of an update that has met this error, for this reason unless its outcome is unknown.
 pub(super) fn failed(error: &QuorumError, reason: Reason) -> UpdateResult {
     let message = error.to_string().into();

@@ -75,6 +75,10 @@ impl RunResult {
         self.interruption.is_none() && self.peeked.len() == self.more_keys.len()
     }
 
+    pub(super) fn is_killed(&self) -> bool {
+        self.interruption == Some(Interruption::Killed)
+    }
+
     pub(super) fn is_too_slow(&self) -> bool {
         self.interruption == Some(Interruption::TooSlow)
     }

@@ -8,9 +8,11 @@ use tokio::sync::oneshot;
 
 use super::executor::KeyListings;
 use super::proposal::Proposal;
+use super::result::KILLED;
 use super::round::Retries;
 use super::run::RunResult;
 use super::{LocalResult, Update};
+use crate::codec::reply;
 use crate::coordinator::UpdateEngine;
 use crate::task::{block_on, off_thread};
 
@@ -44,6 +46,9 @@ impl UpdateEngine {
         if result.is_too_slow() {
             let (engine, command) = (Arc::clone(self), command.clone());
             (result, out) = off_thread(move || engine.run_without_keys(&command, true)).await;
+        }
+        if result.is_killed() {
+            return Ok(reply::encoded_error(&KILLED));
         }
         if !result.more_keys.is_empty() {
             return Err(result.more_keys);

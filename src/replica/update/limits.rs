@@ -34,6 +34,7 @@ pub struct UpdateLimits {
     pub databases: AtomicU16,
     /// The switches of the runs that are under way on threads which serve no clients.
     running: Mutex<Vec<Weak<AtomicBool>>>,
+    kills: AtomicU64,
 }
 
 impl Default for UpdateLimits {
@@ -47,6 +48,7 @@ impl Default for UpdateLimits {
             script_bytes: SCRIPT_MEMORY_BYTES_DEFAULT.into(),
             databases: Database::BASIC_COUNT.into(),
             running: Mutex::default(),
+            kills: AtomicU64::new(0),
         }
     }
 }
@@ -66,20 +68,39 @@ impl UpdateLimits {
         })
     }
 
-    /// The switch by which a run learns that it is to end. The run counts as under way until that is dropped.
-    pub(crate) fn begin_run(&self) -> Arc<AtomicBool> {
+    /// Notes that a run begins which SCRIPT KILL can end.
+    pub(crate) fn begin_run(&self) -> KillableRun {
         let (switch, mut running) = (Arc::default(), self.running.lock());
         running.retain(|run| run.strong_count() > 0);
         running.push(Arc::downgrade(&switch));
-        switch
+        KillableRun(switch)
     }
 
     /// Ends all runs that are under way, and returns how many these were.
     pub(crate) fn kill_runs(&self) -> usize {
-        let running: Vec<_> = self.running.lock().drain(..).filter_map(|run| run.upgrade()).collect();
-        for switch in &running {
-            switch.store(true, Ordering::Relaxed);
-        }
-        running.len()
+        self.kills.fetch_add(1, Ordering::Relaxed);
+        let running = std::mem::take(&mut *self.running.lock());
+        running.iter().filter_map(Weak::upgrade).filter(|switch| !switch.swap(true, Ordering::Relaxed)).count()
+    }
+
+    /// How often SCRIPT KILL has reached this node, from its own clients or from those of others.
+    pub(crate) fn kills(&self) -> u64 {
+        self.kills.load(Ordering::Relaxed)
+    }
+}
+
+/// A run that SCRIPT KILL can end. Both the kill and the end of the run set its switch, and the first one counts. So a kill that
+/// has replied OK never comes too late.
+pub(crate) struct KillableRun(Arc<AtomicBool>);
+
+impl KillableRun {
+    /// The switch by which its scripts learn that they are to stop.
+    pub(crate) fn switch(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.0)
+    }
+
+    /// Ends the run. False if it was killed, so that its result must not be used.
+    pub(crate) fn finish(self) -> bool {
+        !self.0.swap(true, Ordering::Relaxed)
     }
 }

@@ -48,10 +48,7 @@ impl TransactionContext<'_> {
 
     /// The error of a run that was stopped so on a thread that serves no clients.
     pub(super) fn time_out_error(&self) -> CommandError {
-        match self.kill_switch.as_ref().is_some_and(|switch| switch.load(Ordering::Relaxed)) {
-            true => CommandError::ScriptKilled,
-            false => CommandError::ScriptTimedOut(self.script_time().as_secs_f64().to_string()),
-        }
+        CommandError::ScriptTimedOut(self.script_time().as_secs_f64().to_string())
     }
 
     /// Whether this thread may do so much work. If not, the run is stopped, to be repeated on another one.
@@ -75,8 +72,11 @@ impl TransactionContext<'_> {
     }
 
     /// The switch by which SCRIPT KILL ends its scripts. A quick run has none.
-    pub(in crate::command) fn kill_switch(&mut self) -> Option<Arc<AtomicBool>> {
-        let scope = self.scope.filter(|scope| scope.may_block)?;
-        Some(Arc::clone(self.kill_switch.get_or_insert_with(|| scope.replica.limits.begin_run())))
+    pub(in crate::command) fn kill_switch(&self) -> Option<Arc<AtomicBool>> {
+        self.kill_switch.clone()
+    }
+
+    pub(in crate::command) fn set_kill_switch(&mut self, switch: Arc<AtomicBool>) {
+        self.kill_switch = Some(switch);
     }
 }

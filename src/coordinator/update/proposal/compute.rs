@@ -16,7 +16,7 @@ use crate::coordinator::Action;
 use crate::coordinator::update::key_limit::has_open;
 use crate::coordinator::update::prepare::PrepareFlags;
 use crate::coordinator::update::queued_update::Company;
-use crate::coordinator::update::result::too_much_at_once;
+use crate::coordinator::update::result::{KILLED, refused_with, too_much_at_once};
 use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::handler::Interruption;
@@ -142,6 +142,11 @@ impl Proposal {
         let is_series = matches!(self.updates[place].command.action, Action::Series(_));
         let company = match stop {
             Stop::GroupIsFull => Company::Any,
+            // The error rests on no value, so no replica has to confirm it.
+            Stop::Interrupted(Interruption::Killed) => {
+                context.effects.push(Effect::Refuse(self.updates.remove(place).into(), refused_with(KILLED)));
+                return self.put_back_from(context, place);
+            }
             _ if is_series && place == 0 => {
                 context.effects.push(Effect::Refuse(self.updates.remove(0).into(), too_much_at_once()));
                 return self.put_back_from(context, 0);
