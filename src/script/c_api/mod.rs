@@ -20,6 +20,7 @@ mod control;
 mod elements;
 mod frame;
 mod standard_functions;
+mod string_hash;
 
 pub(super) use builder::{Builder, build};
 pub(super) use command_arguments::{ArgumentsError, CommandArguments};

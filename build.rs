@@ -1,0 +1,27 @@
+//! Compiles Lua 5.1 from the crate `lua-src`, with the string lookup of `src/script/c_api/string_lookup.h`.
+//!
+//! mlua's feature `vendored` compiles the same source, but takes no flags from the package that depends on it.
+
+use std::env;
+
+/// The path is relative to the package, since `CFLAGS` cannot hold one with spaces.
+const HEADER_DIRECTORY: &str = "src/script/c_api";
+const HEADER: &str = "string_lookup.h";
+
+fn main() {
+    println!("cargo::rerun-if-changed={HEADER_DIRECTORY}/{HEADER}");
+    println!("cargo::rerun-if-env-changed=CFLAGS");
+    let mut flags = env::var_os("CFLAGS").unwrap_or_default();
+    flags.push(format!(" -I{HEADER_DIRECTORY} -DLUA_USER_H=<{HEADER}>"));
+    #[expect(unsafe_code, reason = "lua-src takes flags only from the environment")]
+    // SAFETY: This process has no other thread.
+    unsafe {
+        env::set_var("CFLAGS", flags);
+    }
+    let lua = lua_src::Build::new().opt_level("2").build(lua_src::Lua51);
+    println!("cargo::rustc-link-search=native={}", lua.lib_dir().display());
+    for library in lua.libs() {
+        // The linker reads this crate before mlua, and would leave out the parts of Lua that only mlua calls.
+        println!("cargo::rustc-link-lib=static:+whole-archive={library}");
+    }
+}
