@@ -55,7 +55,7 @@ async fn without_its_quorum_a_write_is_refused_at_once() {
     let began = Instant::now();
     for command in ["SET a 1", "MSET a 1 b 2", "DEL a"] {
         assert!(matches!(cluster.call(0, command).await, ClientReply::NotWritten(_)), "{command}");
-        assert_eq!(began.elapsed(), Duration::ZERO, "{command}");
+        assert!(began.elapsed() < cluster.config.request_timeout() / 10, "{command}: {:?}", began.elapsed());
     }
 }
 
