@@ -252,10 +252,10 @@ server_settings! {
     stream_node_max_bytes: i64 = limits::STREAM_BLOCK_BYTES.default, size(), effect(Live);
     /// The most bytes of a value of PFADD in the sparse encoding.
     hll_sparse_max_bytes: i64 = limits::SPARSE_HYPERLOGLOG_BYTES.default, size(), effect(Live);
-    /// It is accepted as in Redis, and has no effect.
-    set_max_listpack_entries: i64 = 128, size(), effect(Live);
-    /// It is accepted as in Redis, and has no effect.
-    set_max_listpack_value: i64 = 64, size(), effect(Live);
+    /// The most members of a set of strings that SSCAN always returns in one page.
+    set_max_listpack_entries: i64 = limits::SET_ENTRIES.default, size(), effect(Live);
+    /// The longest member of a set that SSCAN always returns in one page.
+    set_max_listpack_value: i64 = limits::SET_STRING.default, size(), effect(Live);
     /// It is accepted as in Redis, and has no effect.
     list_max_listpack_size: i64 = -2, Number::at_least(i32::MIN.into()).with_units(),
         alias("list-max-ziplist-size"), effect(Live);
