@@ -194,6 +194,11 @@ target_directory() {
     printf '%s' "${target:-$ROOT/target}"
 }
 
+# Has cargo build the tests as the gate does, which is the quickest way to build all of them once; see docs/building.md.
+share_test_build() {
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
+}
+
 # Prints the path of the release binary.
 release_binary() {
     printf '%s/release/ringkv' "$(target_directory)"

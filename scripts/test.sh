@@ -31,8 +31,7 @@ STAGE_SECONDS_MAX=3000
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
 
-# These settings shorten one build of everything; see docs/building.md.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
+share_test_build
 # The unit tests compile the whole library a second time. Optimising that takes much longer than it saves.
 UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-level=0)
 

@@ -51,6 +51,8 @@ mod round_scenarios;
 mod runner;
 #[path = "simulation/scenario.rs"]
 mod scenario;
+#[path = "simulation/schedules/mod.rs"]
+mod schedules;
 #[path = "simulation/sessions/mod.rs"]
 mod sessions;
 #[path = "simulation/settling_scenarios.rs"]
@@ -76,7 +78,7 @@ use std::sync::LazyLock;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
-use runner::SeedResult;
+use runner::{Search, SeedResult};
 
 /// The allocator of the product, with which seeds take less time.
 #[global_allocator]
@@ -90,11 +92,18 @@ const SEEDS_PER_SHARED_KEYS_SEED: u64 = 4;
 const SEEDS_PER_SESSIONS_SEED: u64 = 8;
 /// The same for the themes of the model.
 const SEEDS_PER_MODEL_SEED: u64 = 4;
+/// The seeds of the search of schedules, unless `RINGKV_SCHEDULE_SEEDS` gives their number.
+const SCHEDULE_SEEDS: u64 = 60;
 /// The seeds of each family of themes that run twice, unless `RINGKV_SIM_REPEATS` asks for more.
 const REPEATED_SEEDS: u64 = 8;
 
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+/// The first seed of the search of schedules, and how many it runs.
+fn schedule_seeds() -> (u64, u64) {
+    (env_number("RINGKV_SIM_FIRST").unwrap_or(0), env_number("RINGKV_SCHEDULE_SEEDS").unwrap_or(SCHEDULE_SEEDS))
 }
 
 fn requested_themes() -> &'static [&'static str] {
@@ -114,12 +123,14 @@ fn prepare(themes: &'static [&'static str]) {
 #[test]
 fn promises_hold_under_random_faults() {
     if let Some(seed) = env_number("RINGKV_SIM_SEED") {
-        return replay(seed);
+        return replay(Search::Faults, seed);
     }
     let (first, requested) = (env_number("RINGKV_SIM_FIRST").unwrap_or(0), env_number("RINGKV_SIM_SEEDS"));
     let run_seeds = |themes: &'static [&'static str], count| {
         let (progress, prepare) = (runner::print_progress(count), || prepare(themes));
-        let failure = runner::first_failure(first, count, prepare, |done| requested.map_or((), |_| progress(done)));
+        let failure = runner::first_failure(Search::Faults, first, count, prepare, |done| {
+            requested.map_or((), |_| progress(done))
+        });
         if let Some(SeedResult { seed, history, verdict }) = failure {
             let variables = format!("RINGKV_SIM_THEMES='{}' RINGKV_SIM_SEED={seed}", themes.join(","));
             let (violation, replay) =
@@ -138,13 +149,27 @@ fn promises_hold_under_random_faults() {
     }
 }
 
+#[test]
+fn small_histories_hold_under_random_schedules() {
+    if let Some(seed) = env_number("RINGKV_SIM_SEED") {
+        return replay(Search::Schedules, seed);
+    }
+    let (first, count) = schedule_seeds();
+    let progress = runner::print_progress(count);
+    let failure = runner::first_failure(Search::Schedules, first, count, mutations::set_from_environment, progress);
+    if let Some(SeedResult { seed, history, verdict }) = failure {
+        let replay = format!("RINGKV_SIM_SEED={seed} cargo test --test simulation small_histories");
+        panic!("seed {seed}: {}\nits cluster:\n{history}\nreplay it: {replay}", verdict.unwrap_err());
+    }
+}
+
 /// Prints the whole history of one seed, whether or not it fails, and what `RUST_LOG` asks for of the nodes' logs.
-fn replay(seed: u64) {
+fn replay(search: Search, seed: u64) {
     let filter: Targets =
         std::env::var("RUST_LOG").as_deref().unwrap_or("error").parse().expect("a filter in RUST_LOG");
     tracing_subscriber::registry().with(tracing_subscriber::fmt::layer().without_time()).with(filter).init();
     prepare(requested_themes());
-    let result = runner::run(seed);
+    let result = runner::run(search, seed);
     runner::print(&result.history);
     if let Err(violation) = result.verdict {
         panic!("seed {seed}: {violation}");
@@ -156,7 +181,7 @@ fn a_seed_is_reproducible() {
     for themes in [&[][..], &[theme::SHARED_KEYS], &[theme::SESSIONS], &[theme::MODEL]] {
         theme::select_themes(themes);
         for seed in 0..env_number("RINGKV_SIM_REPEATS").unwrap_or(REPEATED_SEEDS) {
-            let [once, again] = [seed; 2].map(|seed| runner::run(seed).history);
+            let [once, again] = [seed; 2].map(|seed| runner::run(Search::Faults, seed).history);
             let difference = once.lines().zip(again.lines()).find(|(once, again)| once != again);
             assert!(once == again, "seed {seed} of {themes:?}: {difference:#?}");
         }

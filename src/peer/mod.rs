@@ -63,7 +63,7 @@ pub use greeting::history::History;
 pub use greeting::horizons::Horizons;
 pub(crate) use greeting::probe::check_members;
 pub use greeting::secret_proof::HandshakeResponder;
-pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork, MemorySocket};
+pub use in_memory::{Arrival, Channel, FaultRates, InMemoryCommunicator, InMemoryNetwork, MemorySocket};
 pub use local_node::{LocalNode, ReplyHold, UserDirectory};
 pub use messages::backlog_request::{BacklogRequest, RecordAccess};
 pub(crate) use messages::backlog_request::{SnapshotHeader, ValueChanges, VersionDelta};

@@ -6,8 +6,8 @@
 
 use ringkv::mutation::{self, Mutation};
 
-use crate::runner::{first_failure, print, run};
-use crate::{env_number, fixed_scenarios, theme};
+use crate::runner::{Search, first_failure, print, run};
+use crate::{env_number, fixed_scenarios, schedule_seeds, theme};
 
 /// Seeds after which a mutation counts as not caught.
 const SEEDS: u64 = 1_000;
@@ -188,8 +188,23 @@ fn requested_mutation() -> Option<Mutation> {
     Some(mutation.expect("the name of a mutation"))
 }
 
+/// A change of the messages between nodes can leave a scenario passing for another reason than its rule.
 #[test]
-#[ignore = "needs the feature for mutations: run scripts/mutations.sh"]
+fn each_fixed_scenario_fails_under_its_mutation() {
+    let survives = |&mutation: &Mutation| {
+        // A scenario that fails may leave state on its thread.
+        let scenario = std::thread::spawn(move || {
+            break_rule(mutation);
+            fixed_scenarios::run(mutation)
+        });
+        scenario.join().unwrap() == Some(Ok(()))
+    };
+    let survivors: Vec<_> = Mutation::ALL.iter().copied().filter(survives).collect();
+    assert!(survivors.is_empty(), "their scenarios pass although these rules are broken: {survivors:?}");
+}
+
+#[test]
+#[ignore = "takes long: run scripts/mutations.sh"]
 fn every_mutation_is_caught_and_nothing_else() {
     let seeds = env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS);
     let mutations = requested_mutation().map_or(Mutation::ALL.to_vec(), |mutation| vec![mutation]);
@@ -200,7 +215,7 @@ fn every_mutation_is_caught_and_nothing_else() {
             print(&format!("{:<24} fixed       {failed_check}", format!("{mutation:?}")));
             continue;
         }
-        let Some(failure) = first_failure(0, seeds, || break_rule(mutation), |_| {}) else {
+        let Some(failure) = first_failure(Search::Faults, 0, seeds, || break_rule(mutation), |_| {}) else {
             print(&format!("{:<24} not caught by {seeds} seeds", format!("{mutation:?}")));
             survivors.push(mutation);
             continue;
@@ -212,8 +227,45 @@ fn every_mutation_is_caught_and_nothing_else() {
             theme::select_themes(themes_of(mutation));
         };
         unbroken();
-        assert_eq!(run(failure.seed).verdict, Ok(()), "seed {} fails without any mutation", failure.seed);
+        assert_eq!(
+            run(Search::Faults, failure.seed).verdict,
+            Ok(()),
+            "seed {} fails without any mutation",
+            failure.seed
+        );
     }
     theme::select_themes(&[]);
     assert!(survivors.is_empty(), "not caught: {survivors:?}");
+}
+
+/// Shows how much the search of schedules finds without any scenario. Most rules are about things that its trials do not use.
+#[test]
+#[ignore = "takes long: run scripts/schedules.sh --mutations"]
+fn schedules_catch_mutations() {
+    let (first, count) = schedule_seeds();
+    let unbroken = first_failure(Search::Schedules, first, count, || {}, |_| {});
+    assert_eq!(unbroken.map(|failure| failure.seed), None, "this seed fails without any mutation");
+    let mutations = requested_mutation().map_or(Mutation::ALL.to_vec(), |mutation| vec![mutation]);
+    let mut caught = 0;
+    for &mutation in &mutations {
+        let name = format!("{mutation:?}");
+        match first_failure(Search::Schedules, first, count, || break_rule(mutation), |_| {}) {
+            Some(failure) => {
+                caught += 1;
+                print(&format!("{name:<28} seed {:>5}  {}", failure.seed, failure.failed_check()));
+            }
+            None => print(&format!("{name:<28} not caught")),
+        }
+    }
+    print(&format!("{count} seeds catch {caught} of {} mutations", mutations.len()));
+    assert!(caught > 0, "the search has caught nothing");
+}
+
+/// Thousands of seeds of random faults miss this rule. If the search of schedules does, too, it has become blind.
+#[test]
+#[ignore = "takes long: run scripts/mutations.sh"]
+fn schedules_find_a_reverted_base() {
+    let failure = first_failure(Search::Schedules, 0, SEEDS, || break_rule(Mutation::ReservedBaseIsReverted), |_| {});
+    let seed = failure.expect("no seed notices the mutation").seed;
+    assert_eq!(run(Search::Schedules, seed).verdict, Ok(()), "seed {seed} fails without any mutation");
 }

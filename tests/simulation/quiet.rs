@@ -15,7 +15,7 @@ const QUIET_MS: u64 = 1100;
 /// How many such spans may pass until then.
 const SPANS_MAX: usize = 20;
 
-fn is_periodic(request: &PeerRequest<'_>) -> bool {
+pub(crate) fn is_periodic(request: &PeerRequest<'_>) -> bool {
     if let PeerRequest::Membership(json) = request {
         return serde_json::from_slice::<serde_json::Value>(json)
             .is_ok_and(|request| request["step"]["step"] == "report");

@@ -15,7 +15,7 @@ use crate::checker::Violation;
 use crate::simulation::Simulation;
 use crate::support::cluster::transfers::with_names_of_scripts;
 use crate::support::history::History;
-use crate::theme;
+use crate::{schedules, theme};
 
 /// After how many seeds a long run prints a line.
 const SEEDS_PER_LINE: u64 = 500;
@@ -25,6 +25,15 @@ const SEED_TIME_USUAL_MAX: Duration = Duration::from_mins(1);
 thread_local! {
     /// The panics of the seed that runs on this thread; `None` while none runs.
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+/// What a seed runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Search {
+    /// A long history under the random faults of a theme.
+    Faults,
+    /// Very small histories under random schedules.
+    Schedules,
 }
 
 /// The result of one seed.
@@ -44,12 +53,16 @@ impl SeedResult {
 }
 
 /// Runs one seed on this thread.
-fn run_here(seed: u64, history: &Arc<History>) -> SeedResult {
+fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
     capture_panics();
     PANICS.set(Some(Vec::new()));
     let ended = panic::catch_unwind(AssertUnwindSafe(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        runtime.expect("a runtime without I/O").block_on(Simulation::run(seed, Arc::clone(history)))
+        let runtime = runtime.expect("a runtime without I/O");
+        match search {
+            Search::Faults => runtime.block_on(Simulation::run(seed, Arc::clone(history))),
+            Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
+        }
     }));
     // This includes the panics of tasks that are not joined.
     let panics = PANICS.take().unwrap_or_default();
@@ -63,7 +76,7 @@ fn run_here(seed: u64, history: &Arc<History>) -> SeedResult {
 }
 
 /// Runs one seed with the themes and the mutation of this thread, and names it if it takes so long that it may never end.
-pub(crate) fn run(seed: u64) -> SeedResult {
+pub(crate) fn run(search: Search, seed: u64) -> SeedResult {
     let themes = theme::selection();
     let broken_rule = mutation::get();
     let (sender, result) = mpsc::sync_channel(1);
@@ -73,7 +86,7 @@ pub(crate) fn run(seed: u64) -> SeedResult {
     thread::spawn(move || {
         theme::select_themes(themes);
         mutation::set(broken_rule);
-        sender.send(run_here(seed, &growing))
+        sender.send(run_here(search, seed, &growing))
     });
     result.recv_timeout(SEED_TIME_USUAL_MAX).unwrap_or_else(|_| {
         print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}:\n{}", history.render()));
@@ -98,6 +111,7 @@ fn capture_panics() {
 
 /// The first of these seeds that fails, if one does. `prepare` is called on each thread.
 pub(crate) fn first_failure(
+    search: Search,
     first: u64,
     count: u64,
     prepare: impl Fn() + Sync,
@@ -115,7 +129,7 @@ pub(crate) fn first_failure(
             {
                 return;
             }
-            let result = run(seed);
+            let result = run(search, seed);
             progress(seed + 1 - first);
             if result.verdict.is_err() {
                 let mut found = found.lock().expect("no holder panics");

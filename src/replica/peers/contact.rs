@@ -156,7 +156,8 @@ impl Replica {
         }
     }
 
-    pub(crate) fn is_peer_syncing(&self, peer: NodeNumber) -> bool {
+    /// Whether a peer has last said that it is catching up.
+    pub fn is_peer_syncing(&self, peer: NodeNumber) -> bool {
         self.peers[peer.as_usize()].syncing.load(Ordering::Acquire)
     }
 
