@@ -89,7 +89,7 @@ pub enum Mutation {
     ReadKeyIsNotCompared,
     /// Such a key then still takes plain writes that are older than the transaction.
     ReadKeyIsNotPromised,
-    /// Its proposer still reverts the record that such a key has held.
+    /// The proposer of an update in one round still reverts a base that it has reserved.
     ReservedBaseIsReverted,
     /// The ledger does not learn that such a transaction has relied on an open write.
     ReadKeyIsNotInEntry,
@@ -215,6 +215,8 @@ pub enum Mutation {
     FloorIsNotPassedOn,
     /// A node that has to raise its incarnation goes on with ids of forwarded updates that an earlier process has used.
     ForwardIdsAreReused,
+    /// A proposer that reaches no quorum keeps an update that meets a conflict at its own replica.
+    ProposerWithoutQuorumRetries,
     /// A tombstone is dropped while the ledger has entries of its time.
     TombstoneGoesBeforeLedger,
     /// The messages of a request that is decided are not published.
@@ -430,6 +432,7 @@ impl Mutation {
         Self::FloorsAreIgnored,
         Self::FloorIsNotPassedOn,
         Self::ForwardIdsAreReused,
+        Self::ProposerWithoutQuorumRetries,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,
         Self::MessagesAreDeliveredTwice,

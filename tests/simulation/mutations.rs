@@ -141,6 +141,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::FloorsAreIgnored
         | Mutation::FloorIsNotPassedOn
         | Mutation::ForwardIdsAreReused
+        | Mutation::ProposerWithoutQuorumRetries
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer
         | Mutation::MessagesAreDeliveredTwice

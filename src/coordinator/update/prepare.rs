@@ -8,6 +8,7 @@
 
 use smallvec::SmallVec;
 
+use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadRecord;
 use crate::topology::Quorum;
 use crate::version::{Hlc, Version};
@@ -273,6 +274,11 @@ impl PrepareProgress {
         let reachable = replies + count(|state| *state == ReplicaState::Awaited);
         if !may_force && reachable >= self.needed {
             return None;
+        }
+        // No retry here can succeed, whatever else is in the way. Another proposer may reach a quorum.
+        let sent = count(|state| *state != ReplicaState::Unsent);
+        if sent < self.needed && !is_on(Mutation::ProposerWithoutQuorumRetries) {
+            return Some(PrepareOutcome::TooFew { reachable, needed: self.needed });
         }
         Some(match self.conflicting_ballot > Version::default() {
             true => PrepareOutcome::Conflict(self.conflicting_ballot),

@@ -41,6 +41,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::FloorsAreIgnored => dropping::an_entry_stays_while_its_client_waits,
         Mutation::TombstoneGoesBeforeLedger => dropping::an_update_whose_key_was_deleted_and_made_again_is_not_repeated,
         Mutation::SettlingHasNoVerdict => transactions::a_transaction_that_was_settled_as_lost_is_repeated,
+        Mutation::ProposerWithoutQuorumRetries => {
+            transactions::a_transaction_whose_proposer_loses_its_quorum_goes_to_another
+        }
         Mutation::EntryStaysWithRecord => transactions::a_distributed_transaction_whose_result_is_lost_counts_once,
         Mutation::MessagesDieWithProposer | Mutation::MessagesAreDeliveredTwice | Mutation::ReplyOvertakesMessages => {
             transactions::each_subscriber_gets_the_message_of_a_dead_proposer_once

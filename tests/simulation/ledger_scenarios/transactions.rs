@@ -1,8 +1,8 @@
 //! Transactions in doubt, and their messages.
 
 use super::steps::{attempt, crash, majorities, mute, reply, resume, send, start, without};
-use crate::support::cluster::ClientReply;
 use crate::support::cluster::transfers::TRANSFER;
+use crate::support::cluster::{ClientReply, index};
 
 /// The settling misses the transfer. The decision finds it, right below a SET of its first key.
 #[tokio::test(start_paused = true)]
@@ -60,4 +60,20 @@ pub(super) async fn each_subscriber_gets_the_message_of_a_dead_proposer_once() {
             assert_eq!(subscriber.push().await.unwrap().lines().next_back(), Some(payload));
         }
     }
+}
+
+/// The origin still reaches the proposer, where the intent is in the way of the decision.
+#[tokio::test(start_paused = true)]
+pub(super) async fn a_transaction_whose_proposer_loses_its_quorum_goes_to_another() {
+    const SCRIPT: &str = r#"EVAL "redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])" 2 k {k}a"#;
+    let (cluster, [proposer, second, third, origin]) = start(majorities(4, 3)).await;
+    for replica in [second, third] {
+        cluster.network.block_link(index(proposer), index(replica));
+    }
+    let client = send(&cluster, origin, SCRIPT).await;
+    for replica in [second, third] {
+        cluster.network.reset_link(index(proposer), index(replica));
+    }
+    assert_eq!(reply(client).await, ClientReply::value(":1"));
+    assert_eq!(cluster.get(origin, "k").await, ClientReply::value("1"));
 }
