@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::steps::{attempt, crash, increment_across, majorities, resume, start};
+use ringkv::mutation::{self, Mutation};
+
+use super::steps::{attempt, crash, increment_across, majorities, mute, reply, resume, send, start};
 use crate::support::cluster::members::join;
-use crate::support::cluster::{ClientReply, Setup};
+use crate::support::cluster::{ClientReply, Setup, index};
 
 #[tokio::test(start_paused = true)]
 pub(super) async fn an_attempt_that_an_update_has_built_on_is_not_repeated() {
@@ -65,4 +67,29 @@ async fn an_update_is_decided_after_its_proposer_was_replaced() {
     };
     assert_eq!(increment_across(&cluster, [origin, proposer, holder], Box::pin(change)).await, ":1");
     assert_eq!(cluster.get(third, "k").await, ClientReply::value("1"));
+}
+
+/// Two increments in one round, of which the second builds on the first. Then the first one's proposer tries to revert it.
+async fn count_after_a_late_revert() -> ClientReply {
+    let (cluster, [first, second, third]) = start(majorities(3, 3)).await;
+    mute(&cluster, second, &[first]);
+    mute(&cluster, third, &[first]);
+    let client = send(&cluster, first, "INCR k").await;
+    assert_eq!(cluster.call(second, "INCR k").await, ClientReply::value(":2"));
+    cluster.delay(second, &[first], 0);
+    cluster.network.reset_link(index(first), index(second));
+    cluster.network.reset_link(index(second), index(first));
+    cluster.sleep_ms(1).await;
+    cluster.until_linked().await;
+    cluster.crash(third);
+    reply(client).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_that_an_update_in_one_round_has_built_on_is_not_reverted() {
+    assert_eq!(count_after_a_late_revert().await, ClientReply::value(":1"));
+    mutation::set(Some(Mutation::ReservedBaseIsReverted));
+    let repeated = count_after_a_late_revert().await;
+    mutation::set(None);
+    assert_eq!(repeated, ClientReply::value(":3"), "the scenario depends on its rule");
 }
