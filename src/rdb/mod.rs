@@ -19,6 +19,8 @@ mod payload;
 mod reader;
 mod skip;
 mod stream;
+mod stream_detection;
+mod stream_format;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -28,5 +30,5 @@ pub use error::{RdbError, Unsupported};
 pub use format::{FIELD_EXPIRY_MAX, RdbVersion};
 pub use payload::{Payload, dump, dump_as, dump_libraries, libraries_in};
 pub use reader::{Entry, Item, Reader};
-pub use stream::StreamFormat;
+pub use stream_format::StreamFormat;
 pub use writer::Writer;

@@ -3,18 +3,16 @@
 //! A record has the entries in nodes, then the stream's counters, then its groups. A group lists its pending entries,
 //! and then its consumers, each with the IDs of those that it owns.
 
-mod format;
 mod node;
 
 use std::collections::BTreeMap;
 
 use bytes::BufMut;
 
-pub use self::format::StreamFormat;
 use super::format::RdbVersion;
 use super::format::value_type::{STREAM_1, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 use super::input::Input;
-use super::{Decoded, RdbError, Unsupported, output, skip};
+use super::{Decoded, RdbError, StreamFormat, Unsupported, output, skip};
 use crate::time::UnixMs;
 use crate::value::Stream;
 use crate::value::stream::{ConsumerTimes, Group, Metadata, Pending, Progress, StreamId};
