@@ -67,61 +67,58 @@ impl<'a> Block<'a> {
     }
 }
 
-impl Stream<'_> {
-    /// About how many blocks the stream has, as if all entries had the size of the oldest one.
-    #[must_use]
-    pub fn blocks(&self) -> usize {
-        let Some(first) = self.first() else { return 0 };
-        let limits = Limits::current();
-        let size = (limits.bytes / entry_bytes(first, Some(first))).clamp(1, limits.entries);
-        (self.removed_from_first_block(size) + self.len()).div_ceil(size)
-    }
+/// About how many blocks the stream has, as if all entries had the size of the oldest one.
+pub(super) fn count(stream: &Stream<'_>) -> usize {
+    let Some(first) = stream.first() else { return 0 };
+    let limits = Limits::current();
+    let size = (limits.bytes / entry_bytes(first, Some(first))).clamp(1, limits.entries);
+    (removed_from_first_block(stream, size) + stream.len()).div_ceil(size)
+}
 
-    /// The block of the entry at `position`, if there is such an entry and its block can be found.
-    pub(super) fn block_at(&self, position: usize) -> Option<Block<'_>> {
-        if position >= self.len() || !self.is_aligned() {
-            return None;
+/// The block of the entry at `position`, if there is such an entry and its block can be found.
+pub(super) fn block_at<'a>(stream: &'a Stream<'_>, position: usize) -> Option<Block<'a>> {
+    if position >= stream.len() || !is_aligned(stream) {
+        return None;
+    }
+    let limits = Limits::current();
+    let removed = removed_from_first_block(stream, limits.entries);
+    let bytes = (removed + 1) * limits.share();
+    let mut block = Block { start: 0, follows_full_blocks: true, first: None, entries: removed, bytes };
+    let mut budget = SEARCHED_BYTES_MAX;
+    for (at, entry) in (0..=position).zip(stream.range(StreamId::ALL)) {
+        budget = budget.checked_sub(ID_BYTES_MAX + entry.byte_len())?;
+        if block.entries == 0 || block.entries == limits.entries {
+            block = Block::new(at, entry, block.follows_full_blocks);
+        } else if !block.has_room_for(entry, limits) {
+            block = block.first.is_some().then(|| Block::new(at, entry, false))?;
         }
-        let limits = Limits::current();
-        let removed = self.removed_from_first_block(limits.entries);
-        let bytes = (removed + 1) * limits.share();
-        let mut block = Block { start: 0, follows_full_blocks: true, first: None, entries: removed, bytes };
-        let mut budget = SEARCHED_BYTES_MAX;
-        for (at, entry) in (0..=position).zip(self.range(StreamId::ALL)) {
-            budget = budget.checked_sub(ID_BYTES_MAX + entry.byte_len())?;
-            if block.entries == 0 || block.entries == limits.entries {
-                block = Block::new(at, entry, block.follows_full_blocks);
-            } else if !block.has_room_for(entry, limits) {
-                block = block.first.is_some().then(|| Block::new(at, entry, false))?;
-            }
-            block.entries += 1;
-            block.bytes += entry_bytes(entry, block.first);
-        }
-        Some(block)
+        block.entries += 1;
+        block.bytes += entry_bytes(entry, block.first);
     }
+    Some(block)
+}
 
-    /// Whether the stream is still aligned without the entries before `position`, which is in `block`.
-    pub(super) fn stays_aligned(&self, block: &Block<'_>, position: usize) -> bool {
-        let share = Limits::current().share();
-        let mut removed = self.range(StreamId::ALL).take(position).skip(block.start);
-        block.follows_full_blocks && removed.all(|entry| entry_bytes(entry, None) <= share)
-    }
+/// Whether the stream is still aligned without the entries before `position`, which is in `block`.
+pub(super) fn stays_aligned(stream: &Stream<'_>, block: &Block<'_>, position: usize) -> bool {
+    let share = Limits::current().share();
+    let mut removed = stream.range(StreamId::ALL).take(position).skip(block.start);
+    block.follows_full_blocks && removed.all(|entry| entry_bytes(entry, None) <= share)
+}
 
-    /// Notes for good that the blocks cannot be found any more.
-    pub fn forget_blocks(&mut self) {
-        if self.is_aligned() {
-            self.put(DIRECTORY, &encode(&[NEXT_NUMBER]), &encode(&[self.next_number() | UNALIGNED]));
-        }
+/// Notes for good that the blocks cannot be found any more.
+pub(super) fn forget(stream: &mut Stream<'_>) {
+    if is_aligned(stream) {
+        stream.put(DIRECTORY, &encode(&[NEXT_NUMBER]), &encode(&[stream.next_number() | UNALIGNED]));
     }
+}
 
-    fn is_aligned(&self) -> bool {
-        self.next_number() & UNALIGNED == 0 && self.metadata().max_deleted_id == StreamId::MIN
-    }
+fn is_aligned(stream: &Stream<'_>) -> bool {
+    stream.next_number() & UNALIGNED == 0 && stream.metadata().max_deleted_id == StreamId::MIN
+}
 
-    #[expect(clippy::cast_possible_truncation, reason = "the remainder is below the size of a block")]
-    fn removed_from_first_block(&self, block_entries: usize) -> usize {
-        (self.metadata().entries_added.saturating_sub(self.len() as u64) % block_entries as u64) as usize
-    }
+#[expect(clippy::cast_possible_truncation, reason = "the remainder is below the size of a block")]
+fn removed_from_first_block(stream: &Stream<'_>, block_entries: usize) -> usize {
+    (stream.metadata().entries_added.saturating_sub(stream.len() as u64) % block_entries as u64) as usize
 }
 
 /// The bytes of an entry in the block that begins with `first`, or the most that it takes in any block.

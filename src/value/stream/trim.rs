@@ -4,7 +4,7 @@
 //! those blocks can be found (`blocks.rs`), and is exact elsewhere. So it keeps no more than Redis.
 
 use super::layout::ENTRIES;
-use super::{Stream, StreamId};
+use super::{Stream, StreamId, blocks};
 
 /// Which entries are to be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +33,23 @@ impl Stream<'_> {
         if excess == 0 {
             return 0;
         }
-        let block = self.block_at(excess);
+        let block = blocks::block_at(self, excess);
         let count = block.as_ref().filter(|_| trim.is_approximate).map_or(excess, |block| block.start);
-        if !block.is_some_and(|block| self.stays_aligned(&block, count)) {
+        if !block.is_some_and(|block| blocks::stays_aligned(self, &block, count)) {
             self.forget_blocks();
         }
         self.remove_range(ENTRIES, 0..count)
+    }
+
+    /// About how many blocks the stream would have in Redis.
+    #[must_use]
+    pub fn blocks(&self) -> usize {
+        blocks::count(self)
+    }
+
+    /// Makes all further trimming exact, because the blocks cannot be found any more.
+    pub fn forget_blocks(&mut self) {
+        blocks::forget(self);
     }
 
     /// The number of entries that exact trimming removes.
