@@ -491,7 +491,7 @@ impl Mutation {
 }
 
 /// Whether this build can break rules. Otherwise the compiler removes every check, but the lints still see the code.
-const ARE_BUILT: bool = cfg!(any(debug_assertions, feature = "mutations"));
+const ARE_BUILT: bool = cfg!(debug_assertions) || cfg!(feature = "mutations");
 
 thread_local! {
     static PRESENT: Cell<Option<Mutation>> = const { Cell::new(None) };

@@ -25,10 +25,9 @@ enum DataAccess {
 impl DataAccess {
     fn of(runtime_config: &RuntimeConfig) -> Self {
         match runtime_config.has_password() {
-            true => Self::Password,
             false if runtime_config.is_protected() => Self::Closed,
             false if runtime_config.users.verify(b"default", b"") == Some(true) => Self::Open,
-            false => Self::Password,
+            true | false => Self::Password,
         }
     }
 }

@@ -638,5 +638,6 @@ fn the_scan_of_one_database_keeps_its_bytes() {
     let mut bytes = Vec::new();
     request.encode(&mut bytes);
     assert_eq!(bytes, bytes_of(lines(DATABASE_SCANS)["request:scan"]));
-    assert_eq!(PeerRequest::parse(&decode_requests(&bytes).first()), Ok(request));
+    let decoded = decode_requests(&bytes);
+    assert_eq!(PeerRequest::parse(&decoded.first()), Ok(request));
 }

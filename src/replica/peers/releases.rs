@@ -23,6 +23,7 @@ const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
 /// Ways that save time or errors, but are not always possible. Tests switch them off to reach the general ways that remain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct FastPaths {
     /// Whether updates are tried in one round.
     pub one_round_updates: bool,
