@@ -71,7 +71,9 @@ impl Clients {
         let (sender, mut pipelines) = mpsc::channel::<Vec<Command>>(PIPELINES_MAX);
         self.tasks.spawn(async move {
             if let Some(request) = own_quorum {
-                assert_eq!(client.pipeline(&[request]).await, [Some("+OK".to_owned())]);
+                // The node may crash before it replies. Then the commands get no reply either.
+                let reply = client.pipeline(&[request]).await.remove(0);
+                assert!(matches!(reply.as_deref(), None | Some("+OK")), "{reply:?}");
             }
             while let Some(commands) = pipelines.recv().await {
                 let texts: Vec<_> = commands.iter().map(Command::to_string).collect();
