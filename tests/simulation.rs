@@ -89,7 +89,7 @@ const SEEDS: u64 = 400;
 /// The themes of shared keys get one further seed for so many of these.
 const SEEDS_PER_SHARED_KEYS_SEED: u64 = 4;
 /// The same for the themes of sessions.
-const SEEDS_PER_SESSIONS_SEED: u64 = 8;
+const SEEDS_PER_SESSIONS_SEED: u64 = 4;
 /// The same for the themes of the model.
 const SEEDS_PER_MODEL_SEED: u64 = 4;
 /// The seeds of the search of schedules, unless `RINGKV_SCHEDULE_SEEDS` gives their number.
