@@ -134,7 +134,7 @@ impl Session {
 
     /// Runs the only operation of a batch, and makes its only reply.
     pub(super) async fn await_single(&mut self, operation: Operation, quorum: Quorum, began: Instant, now: UnixMs) {
-        let Self { server, batch, speculative_retry, .. } = self;
+        let Self { server, state, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
         let (_ticket, began, now) = if operation.value_bytes() < THROTTLED_BYTES_MIN {
             (None, began, now)
@@ -150,7 +150,10 @@ impl Session {
             reads.read(false, now).await.swap_remove(0)
         } else {
             speculative_retry.set_start(began);
-            coordinator.start_with(quorum, smallvec![operation], now).wait_one(speculative_retry).await
+            coordinator
+                .start_for(state.client_quorum(quorum), smallvec![operation], now)
+                .wait_one(speculative_retry)
+                .await
         };
         batch.finish_single(&outcome);
     }

@@ -20,7 +20,7 @@ use crate::topology::Quorum;
 impl Session {
     /// Runs the operations and updates of the batch, and completes its replies.
     pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) {
-        let Self { server, batch, speculative_retry, .. } = self;
+        let Self { server, state, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
         // Such a command begins only in a batch that waits for nothing else, and ends that batch.
         if batch.long_command.is_due() {
@@ -36,7 +36,7 @@ impl Session {
         let is_strict = batch.is_strict;
         let (strict_reads, pending) = match operations.first() {
             Some(first) if is_strict && first.is_read() => (Some(operations), None),
-            Some(_) => (None, Some(coordinator.start_with(quorum, operations, now))),
+            Some(_) => (None, Some(coordinator.start_for(state.client_quorum(quorum), operations, now))),
             None => (None, None),
         };
         speculative_retry.set_start(began);

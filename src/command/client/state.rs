@@ -14,7 +14,7 @@ use crate::config::{ClientView, QuorumErrors};
 use crate::database::Database;
 use crate::peer::{ConnectionValues, HandshakeResponder};
 use crate::ring::NodeNumber;
-use crate::topology::Quorum;
+use crate::topology::{ClientQuorum, Quorum};
 
 /// The state that a session keeps between commands. What other clients may see is in `ClientInfo`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,16 +123,18 @@ impl SessionState {
 }
 
 impl SessionState {
+    /// A quorum of the current batch, in the form that stays right if the cluster's changes while the batch waits.
+    #[inline]
+    pub(crate) fn client_quorum(&self, chosen: Quorum) -> ClientQuorum {
+        ClientQuorum { chosen, configured: self.configured_quorum }
+    }
+
     /// Follows a change of the cluster's quorums, except where the client has chosen its own.
     #[cold]
     pub(crate) fn follow_quorum(&mut self, configured: Quorum) {
         let (before, chosen) = (std::mem::replace(&mut self.configured_quorum, configured), self.chosen_quorum());
         if before != configured {
-            let follow = |of: fn(Quorum) -> u16| {
-                if of(chosen) == of(before) { of(configured) } else { of(chosen).min(configured.replicas) }
-            };
-            let (write, read) = (follow(|quorum| quorum.write), follow(|quorum| quorum.read));
-            self.choose_quorum(Quorum { write, read, ..configured }, configured);
+            self.choose_quorum(ClientQuorum { chosen, configured: before }.after_change_to(configured), configured);
         }
     }
 }
