@@ -634,10 +634,9 @@ fn the_scan_of_one_database_keeps_its_bytes() {
     let database = crate::database::Database::new(7);
     let scan =
         PeerScanRequest { from: ScanPosition::FIRST, end_slot: 16384, count: 10, nodes: vec![NodeNumber(2)], database };
-    let request = PeerRequest::Scan(scan);
     let mut bytes = Vec::new();
-    request.encode(&mut bytes);
+    PeerRequest::Scan(scan.clone()).encode(&mut bytes);
     assert_eq!(bytes, bytes_of(lines(DATABASE_SCANS)["request:scan"]));
     let decoded = decode_requests(&bytes);
-    assert_eq!(PeerRequest::parse(&decoded.first()), Ok(request));
+    assert_eq!(PeerRequest::parse(&decoded.first()), Ok(PeerRequest::Scan(scan)));
 }
