@@ -175,35 +175,6 @@ fn iterators_of_gmatch_are_not_limited() {
     assert_eq!(reply(source), "$5\r\n10000\r\n");
 }
 
-/// Finalizers and the deepest recursion of each library run where Lua's stacks are full, on a thread with a stack of 2 MB.
-#[test]
-fn libraries_work_at_any_depth() {
-    const WORK: &str = "
-        local nested = {} for i = 1, 999 do nested = {key = nested} end
-        local function work()
-            for i = 1, 200 do pcall(string.rep) table.concat({i, 'x'}) end
-            cjson.decode(cjson.encode(nested))
-            cmsgpack.unpack(('\\145'):rep(999) .. '\\1')
-            string.find(('a'):rep(199), ('a?'):rep(199))
-            redis.call('a')
-        end
-        local left = 4
-        local function deeper(call)
-            pcall(call, function() deeper(call) end)
-            if left > 0 then left = left - 1 pcall(work) end
-        end";
-    for call in [
-        "function(f) f() end",
-        "function(f) coroutine.wrap(f)() end",
-        "function(f) string.gsub('a', 'a', f) end",
-        "function(f) table.sort({1, 2}, f) end",
-        "function(f) assert(load(f)) end",
-    ] {
-        assert_eq!(reply(&format!("{WORK} deeper({call}) work() return left")), ":0\r\n", "{call}");
-        assert_works();
-    }
-}
-
 #[test]
 fn a_stopped_script_does_nothing_more() {
     for source in [
@@ -260,28 +231,6 @@ fn keys_that_lua_refuses_are_errors_that_a_script_can_catch() {
     ] {
         let source = format!("local text for i = 1, 3000 do text = select(2, pcall({work})) end return text");
         assert_eq!(reply(&source), format!("${}\r\n{error}\r\n", error.len()), "{work}");
-    }
-}
-
-#[test]
-fn recursion_is_an_error() {
-    for source in [
-        "local function f() return 1 + f() end return f()",
-        "local function f() return (pcall(f)) end f() error('end')",
-        "local function f(s) return s:gsub('a', f) end return f('a')",
-        "local function f() return coroutine.wrap(f)() end return f()",
-        "local t = {} setmetatable(t, {__index = function(t, k) return t[k] end}) return t.x",
-        "return ('a'):rep(1e5):find(('a?'):rep(1e5))",
-        "return loadstring(('('):rep(1e5))()",
-        "return cjson.decode(('['):rep(1e6))",
-        "return cmsgpack.unpack(('\\145'):rep(1e6))",
-    ] {
-        let reply = reply(source);
-        assert!(reply.starts_with("-ERR "), "{source}: {reply:.200}");
-        assert_works();
-    }
-    for source in ["local t = {} t[1] = t return t", "local t = {} t.map = {t} return t"] {
-        assert!(reply(source).ends_with("-ERR reached lua stack limit\r\n"), "{source}");
     }
 }
 

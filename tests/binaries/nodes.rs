@@ -41,6 +41,8 @@ mod process_environment;
 mod quorum_errors;
 #[path = "../scan_and_wait.rs"]
 mod scan_and_wait;
+#[path = "../script_depth.rs"]
+mod script_depth;
 #[path = "../script_kill.rs"]
 mod script_kill;
 #[path = "../scripts.rs"]
