@@ -129,7 +129,9 @@ fn promises_hold_under_random_faults() {
     let run_seeds = |themes: &'static [&'static str], count| {
         let (progress, prepare) = (runner::print_progress(count), || prepare(themes));
         let failure = runner::first_failure(Search::Faults, first, count, prepare, |done| {
-            requested.map_or((), |_| progress(done));
+            if requested.is_some() {
+                progress(done);
+            }
         });
         if let Some(SeedResult { seed, history, verdict }) = failure {
             let variables = format!("RINGKV_SIM_THEMES='{}' RINGKV_SIM_SEED={seed}", themes.join(","));
