@@ -277,8 +277,9 @@ impl PrepareProgress {
         }
         // No retry here can succeed, whatever else is in the way. Another proposer may reach a quorum.
         let sent = count(|state| *state != ReplicaState::Unsent);
-        if sent < self.needed && !is_on(Mutation::ProposerWithoutQuorumRetries) {
-            return Some(PrepareOutcome::TooFew { reachable, needed: self.needed });
+        let would_retry = withheld > 0 || self.conflicting_ballot > Version::default();
+        if would_retry && sent < self.needed && !is_on(Mutation::ProposerWithoutQuorumRetries) {
+            return Some(PrepareOutcome::TooFew { reachable: sent, needed: self.needed });
         }
         Some(match self.conflicting_ballot > Version::default() {
             true => PrepareOutcome::Conflict(self.conflicting_ballot),
