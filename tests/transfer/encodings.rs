@@ -90,14 +90,14 @@ fn real_servers_and_ringkv_read_each_other_at_every_boundary() {
 }
 
 #[test]
-fn a_file_gets_a_stream_on_which_servers_disagree_only_in_a_named_format() {
+fn a_file_gets_a_stream_on_which_servers_disagree_in_a_named_format_or_with_a_warning() {
     let cluster = Cluster::start(&Layout::of(1));
     let port = cluster.ports[0];
     let directory = tempfile::tempdir().unwrap();
     ask(port, &format!("XADD events 1-1 f {} g {}", "x".repeat(16_377), "x".repeat(16_379)));
     Transfer::start("export", port).expect(0, "Exported 1 key");
     ask(port, &format!("XADD events 2-1 f {} g {}", "y".repeat(16_378), "z".repeat(2_097_146)));
-    Transfer::start("export", port).expect(1, "Add --stream-format new");
+    Transfer::start("export", port).expect_warning("--stream-format new");
     Transfer::start(&format!("backup --to {}", directory.path().display()), port).expect_warning("--stream-format new");
 
     let expected = ask(port, "XRANGE events - +");

@@ -116,7 +116,9 @@ fn export_around(layout: &Layout, meanwhile: impl FnOnce(&mut Cluster)) -> Strin
     ask(redis.port, "DEBUG POPULATE 100 key 100000");
     Transfer::start(&format!("import {}", redis.save().display()), cluster.ports[0]).expect(0, "Imported");
     let mut command = ringkv_command(None);
-    command.arg("export").args(cluster.ports.iter().map(|port| format!("--addr=127.0.0.1:{port}")));
+    command
+        .args(["export", "--stream-format=old"])
+        .args(cluster.ports.iter().map(|port| format!("--addr=127.0.0.1:{port}")));
     let mut export = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut file = vec![0; 1000];
     export.stdout.as_mut().unwrap().read_exact(&mut file).unwrap();

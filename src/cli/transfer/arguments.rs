@@ -156,7 +156,7 @@ pub struct ExportArguments {
     #[arg(long, value_name = "9|10|12|80", value_parser = rdb_version)]
     pub(super) rdb_version: Option<RdbVersion>,
     /// A stream with a field or value of 16,378, 2,097,146 or 268,435,450 bytes needs `new` for Redis 8.8, Valkey 9.1 and
-    /// later, and `old` for earlier servers [default: that of the server of --follow]
+    /// later, and `old` for earlier servers [default: that of the server of --follow, or old with a warning]
     #[arg(long, value_name = "old|new", value_parser = stream_format)]
     pub(super) stream_format: Option<StreamFormat>,
     /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments

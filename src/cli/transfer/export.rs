@@ -202,7 +202,10 @@ fn write_file(
         };
         let value = value.as_ref();
         if stream_format.is_none() && StreamFormat::matters_for(value) {
-            check_stream_without_format(target, &describe_key(database, &key), &warnings)?;
+            warnings.add(
+                "ringkv and earlier servers read this file, but it has a stream at which Redis 8.8, Valkey 9.1 and later \
+                 would abort; for these, use `ringkv export --stream-format new`",
+            );
         }
         match value.kind() {
             _ if version.holds(value) => {}
@@ -236,21 +239,6 @@ fn check_for_redis(name: &str, source: &[u8], warnings: &Warnings) {
         )),
         Err(error) => warnings.add(format!("cannot tell whether Redis can load the function library {name}: {error}")),
     }
-}
-
-/// Refuses to guess the format of a stream on which servers disagree. A backup goes on, since ringkv reads both formats.
-fn check_stream_without_format(target: Target, key: &str, warnings: &Warnings) -> Result<(), Failure> {
-    if target != Target::Backup {
-        return Err(failure(format!(
-            "{key} is a stream with a string of a length that servers store differently, and the wrong format makes them \
-             abort. Add --stream-format new for Redis 8.8, Valkey 9.1 and later, or --stream-format old for earlier ones."
-        )));
-    }
-    warnings.add(
-        "ringkv can restore this backup, but it has a stream at which Redis 8.8, Valkey 9.1 and later would abort; for \
-         these, use `ringkv export --stream-format new`",
-    );
-    Ok(())
 }
 
 fn needs_version(database: u64, key: &[u8]) -> Failure {
