@@ -71,8 +71,9 @@ FILL_BATCH = 1000
 TOLERANCE = 0.05
 # Timeout of every wait. A node under valgrind is some 50 times slower than without it.
 SECONDS_MAX = 60
-# A node learns the state of the others from heartbeats, which it sends every half of this time.
-REQUEST_TIMEOUT_MS = 20_000
+# The longest that a node accepts. It trims its ledger ten times in this time, which costs the updates after it up to a tenth more
+# in the allocator. With a shorter one, the speed of the machine would decide how many of the counted windows that strikes.
+REQUEST_TIMEOUT_MS = 600_000
 ANTI_ENTROPY_MS = 3_600_000
 START_TRIES = 5
 
@@ -80,6 +81,7 @@ START_TRIES = 5
 BACKGROUND = tuple(
     f"ringkv::{task}"
     for task in (
+        "coordinator::ledger::floors::run",
         "node::janitor::run",
         "node::pace::probe::run",
         "node::repair::anti_entropy::run",
