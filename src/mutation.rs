@@ -217,6 +217,8 @@ pub enum Mutation {
     ForwardIdsAreReused,
     /// A proposer that reaches no quorum keeps an update that meets a conflict at its own replica.
     ProposerWithoutQuorumRetries,
+    /// Nodes that are down count toward one limit for the whole cluster, whichever keys they keep.
+    AllDeadNodesCount,
     /// A tombstone is dropped while the ledger has entries of its time.
     TombstoneGoesBeforeLedger,
     /// The messages of a request that is decided are not published.
@@ -433,6 +435,7 @@ impl Mutation {
         Self::FloorIsNotPassedOn,
         Self::ForwardIdsAreReused,
         Self::ProposerWithoutQuorumRetries,
+        Self::AllDeadNodesCount,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,
         Self::MessagesAreDeliveredTwice,

@@ -13,7 +13,6 @@ mod field_expiry;
 mod ledger;
 mod operation;
 mod reads;
-mod silence;
 mod throttle;
 mod update;
 mod writes;
@@ -28,7 +27,7 @@ use crate::codec::LARGE_BULK_BYTES;
 use crate::node::Node;
 use crate::peer::NodeCommunicator;
 use crate::record::Record;
-use crate::replica::{HintStatus, Replica};
+use crate::replica::{HintStatus, Patience, Replica, Silence};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
@@ -141,6 +140,17 @@ impl ConsistentHashingKvStore {
     #[must_use]
     pub fn quorum(&self) -> Quorum {
         self.replica.topology.quorum
+    }
+
+    /// The silent nodes as this one sees them.
+    #[inline]
+    pub(crate) fn silence(&self) -> Silence<'_> {
+        Silence { replica: &self.replica, peers: &*self.peers }
+    }
+
+    /// The patience of a request that can do without a silent node.
+    pub(crate) fn until_suspect(&self) -> Patience<'_> {
+        Patience::UntilSuspect(self.silence())
     }
 
     /// Operations so far on keys of which this node is no replica.

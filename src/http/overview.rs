@@ -20,6 +20,7 @@ use crate::health::settings::VALUE_PREFIX;
 use crate::health::verdict::{Assessment, Row, assess};
 use crate::node::membership::Proposer;
 use crate::peer::{PeerMessage, PeerReply, ServerRequest};
+use crate::replica::{FanOut, Patience};
 use crate::task;
 use crate::vec_map::VecMap;
 
@@ -95,22 +96,17 @@ async fn ask_peers(server: &Server, own_info: &str, shows_settings: bool) -> Vec
     let is_shown = |line: &&str| shows_settings || !line.starts_with(VALUE_PREFIX);
     let replica = &server.replica;
     let message = PeerMessage::from(ServerRequest::Info(SECTIONS.map(str::as_bytes).into()));
-    let ask = |node| (node != replica.number).then(|| server.coordinator.peers.exchange(node, message.clone()));
-    let exchanges: Vec<_> = replica.topology.numbers().map(ask).collect();
-    let mut infos = Vec::new();
-    for exchange in exchanges {
-        infos.push(match exchange {
-            None => Ok(own_info.to_owned()),
-            Some(exchange) => match exchange.await.replies.into_iter().next() {
-                Some(PeerReply::Text(text)) => {
-                    Ok(String::from_utf8_lossy(&text).split_inclusive('\n').filter(is_shown).collect())
-                }
-                Some(PeerReply::Refused(reason)) => Err(reason),
-                _ => Err("it does not answer".to_owned()),
-            },
-        });
-    }
-    infos
+    let others = replica.topology.numbers().filter(|&node| node != replica.number);
+    let mut replies = FanOut::to_all(&*server.coordinator.peers, others, &message).replies(Patience::UntilDown).await;
+    let info_of = |node| match replies.remove(&node).flatten() {
+        _ if node == replica.number => Ok(own_info.to_owned()),
+        Some(PeerReply::Text(text)) => {
+            Ok(String::from_utf8_lossy(&text).split_inclusive('\n').filter(is_shown).collect())
+        }
+        Some(PeerReply::Refused(reason)) => Err(reason),
+        _ => Err("it does not answer".to_owned()),
+    };
+    replica.topology.numbers().map(info_of).collect()
 }
 
 fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, HttpError> {

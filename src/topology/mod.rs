@@ -17,7 +17,13 @@ mod settings;
 mod state;
 mod versioned;
 
+use std::sync::OnceLock;
+
+use fnv::FnvHashSet;
+use smallvec::SmallVec;
+
 use crate::config::{ClusterConfig, NodeConfig};
+use crate::mutation::{Mutation, is_on};
 use crate::ring::{HashRing, NodeId, NodeNumber, PreferenceList, Slot};
 
 pub use addresses::{AddressBook, AddressFile, MemberAddress, MemberKey};
@@ -66,6 +72,8 @@ pub struct Topology {
     members: Versioned<Box<[Member]>>,
     /// For each number, where its member stands; `None` for a number whose member has left.
     places: Box<[Option<u16>]>,
+    /// One slot of each set of replicas.
+    distinct_slots: OnceLock<Box<[Slot]>>,
 }
 
 impl Topology {
@@ -80,6 +88,28 @@ impl Topology {
     #[must_use]
     pub fn replicas(&self, slot: Slot) -> PreferenceList<'_> {
         self.ring.preference_list(slot)
+    }
+
+    /// Whether each slot has at least so many replicas that are not missing. More nodes may be missing than one slot can spare,
+    /// such as those of a whole zone.
+    pub(crate) fn every_slot_keeps(&self, replicas: u16, is_missing: &dyn Fn(NodeNumber) -> bool) -> bool {
+        let missing: SmallVec<[NodeNumber; 4]> = self.numbers().filter(|&node| is_missing(node)).collect();
+        let spare = usize::from(self.quorum.replicas.saturating_sub(replicas));
+        let keeps_enough =
+            |&slot: &Slot| self.replicas(slot).iter().filter(|node| missing.contains(node)).count() <= spare;
+        missing.len() <= spare || self.distinct_slots().iter().all(keeps_enough) && !is_on(Mutation::AllDeadNodesCount)
+    }
+
+    fn distinct_slots(&self) -> &[Slot] {
+        self.distinct_slots.get_or_init(|| {
+            let mut seen = FnvHashSet::default();
+            let is_new = |&slot: &Slot| {
+                let mut nodes = self.replicas(slot).as_slice().to_vec();
+                nodes.sort_unstable();
+                seen.insert(nodes)
+            };
+            Slot::all().filter(is_new).collect()
+        })
     }
 
     /// All members, sorted by number.

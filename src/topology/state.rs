@@ -2,6 +2,8 @@
 //!
 //! It is small, because the ring follows from it. So it always travels whole, as JSON, whose names never change.
 
+use std::sync::OnceLock;
+
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -342,6 +344,7 @@ impl ClusterState {
             numbers: self.members.iter().map(MemberState::number).collect(),
             members: Versioned::new(self.members.iter().map(member).collect()),
             places: places.into(),
+            distinct_slots: OnceLock::new(),
         }
     }
 }

@@ -142,6 +142,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::FloorIsNotPassedOn
         | Mutation::ForwardIdsAreReused
         | Mutation::ProposerWithoutQuorumRetries
+        | Mutation::AllDeadNodesCount
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer
         | Mutation::MessagesAreDeliveredTwice

@@ -12,6 +12,7 @@ use super::{live_settings, settings_loss};
 use crate::command::server::Server;
 use crate::config::{Assignment, Setting};
 use crate::peer::{PeerMessage, PeerReply, ServerRequest};
+use crate::replica::{FanOut, Patience};
 
 /// The keys of settings with their values, or `None` for a reset. In `RSETTINGS` it is an array, whereas a table is an object.
 #[derive(Serialize, Deserialize)]
@@ -49,10 +50,9 @@ impl Trial {
             }
             let json = serde_json::to_vec(&self).expect("it consists of strings");
             let message = PeerMessage::from(ServerRequest::Settings(&json));
-            let exchanges: Vec<_> =
-                coordinator.linked_nodes().map(|node| coordinator.peers.exchange(node, message.clone())).collect();
-            for exchange in exchanges {
-                if let Some(PeerReply::Text(loss)) = exchange.await.replies.into_iter().next() {
+            let asked = FanOut::to_all(&*coordinator.peers, coordinator.linked_nodes(), &message);
+            for (_, reply) in asked.replies(Patience::UntilDown).await {
+                if let Some(PeerReply::Text(loss)) = reply {
                     return refuse(&String::from_utf8_lossy(&loss));
                 }
             }

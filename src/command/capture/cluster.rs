@@ -6,7 +6,8 @@ use super::member::{CAPTURES_MAX, LEASE};
 use super::messages::{Answer, Request, Step};
 use crate::command::server::Server;
 use crate::peer::{PeerMessage, PeerReply, ServerRequest};
-use crate::ring::{NodeNumber, Slot};
+use crate::replica::{FanOut, Patience};
+use crate::ring::NodeNumber;
 use crate::topology::Topology;
 use crate::version::Version;
 
@@ -62,20 +63,20 @@ impl<'a> Cluster<'a> {
     pub(super) fn ask_each(self, steps: Vec<(NodeNumber, Step)>) -> impl Future<Output = Answers> + use<> {
         let Server { replica, coordinator, captures, pause, .. } = self.server;
         let mut answers = Answers::new();
-        let mut exchanges = Vec::new();
+        let mut asked = FanOut::default();
         for (node, step) in steps {
             let request = Request { id: self.id, epoch: self.topology.epoch, step };
             if node == replica.number {
                 answers.push((node, captures.serve(replica, pause, &request)));
             } else {
                 let message = PeerMessage::from(ServerRequest::Capture(&request.encode()));
-                exchanges.push((node, coordinator.peers.exchange(node, message)));
+                asked.send(&*coordinator.peers, node, message);
             }
         }
         async move {
-            for (node, exchange) in exchanges {
-                if let [PeerReply::Text(bytes)] = &exchange.await.replies[..] {
-                    answers.extend(Answer::decode(bytes).map(|answer| (node, answer)));
+            for (node, reply) in asked.replies(Patience::UntilDown).await {
+                if let Some(PeerReply::Text(bytes)) = reply {
+                    answers.extend(Answer::decode(&bytes).map(|answer| (node, answer)));
                 }
             }
             // If this node asks only itself, no other task would get a turn.
@@ -90,10 +91,7 @@ impl<'a> Cluster<'a> {
 
     /// Whether these nodes include N - W + 1 replicas of every slot, of which one has each acknowledged write.
     pub(super) fn is_covered_by(self, nodes: &[NodeNumber]) -> bool {
-        let write_quorum = usize::from(self.topology.quorum.write);
-        let absent: Vec<_> = self.topology.numbers().filter(|node| !nodes.contains(node)).collect();
-        let absent_in = |slot| absent.iter().filter(|&&node| self.topology.replicas(slot).contains(node)).count();
-        absent.len() < write_quorum || Slot::all().all(|slot| absent_in(slot) < write_quorum)
+        self.topology.every_slot_keeps(self.topology.quorum.stale_limit(), &|node| !nodes.contains(&node))
     }
 
     /// Fails unless the nodes that `count` cover every slot. The capture is lost if a new one would find enough nodes.

@@ -8,7 +8,8 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::config::ClientView;
-use crate::peer::{ClientsRequest, Exchange, PeerMessage, PeerReply, ServerRequest};
+use crate::peer::{ClientsRequest, PeerReply, ServerRequest};
+use crate::replica::{FanOut, Patience};
 use crate::ring::NodeNumber;
 
 use super::registry::node_of;
@@ -35,7 +36,7 @@ pub(super) fn remote_node(context: &Context<'_>, id: u64) -> Option<NodeNumber> 
 }
 
 /// A subcommand of CLIENT that was sent to other nodes.
-pub(super) struct Forwarded(Vec<Exchange>);
+pub(super) struct Forwarded(FanOut);
 
 impl Forwarded {
     pub(super) fn send(server: &Server, request: ClientsRequest<'_>) -> Self {
@@ -47,8 +48,7 @@ impl Forwarded {
         nodes: impl Iterator<Item = NodeNumber>,
         request: ClientsRequest<'_>,
     ) -> Self {
-        let message = PeerMessage::from(ServerRequest::Clients(request));
-        Self(nodes.map(|node| server.coordinator.peers.exchange(node, message.clone())).collect())
+        Self(FanOut::to_all(&*server.coordinator.peers, nodes, &ServerRequest::Clients(request).into()))
     }
 
     /// The other nodes' lines.
@@ -64,10 +64,6 @@ impl Forwarded {
     }
 
     async fn replies(self) -> impl Iterator<Item = PeerReply> {
-        let mut replies = Vec::new();
-        for exchange in self.0 {
-            replies.extend(exchange.await.replies);
-        }
-        replies.into_iter()
+        self.0.replies(Patience::UntilDown).await.into_values().flatten()
     }
 }

@@ -14,7 +14,8 @@ use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::QuorumError;
-use crate::peer::{Exchange, PeerReply, ServerRequest};
+use crate::peer::{PeerReply, ServerRequest};
+use crate::replica::FanOut;
 use crate::ring::Slot;
 use crate::store::combined_frequency;
 use crate::topology::Quorum;
@@ -34,8 +35,7 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
     let own = replica.store.frequency(slot, &key, context.now);
     let replicas = replica.topology.replicas(slot);
     let peers = coordinator.linked_nodes().filter(|&peer| replicas.contains(peer));
-    let asked: Vec<_> =
-        peers.map(|peer| coordinator.peers.exchange(peer, ServerRequest::Frequency(&key).into())).collect();
+    let asked = FanOut::to_all(&*coordinator.peers, peers, &ServerRequest::Frequency(&key).into());
     if let Some(counter) = own
         && asked.is_empty()
     {
@@ -43,7 +43,7 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
     }
     Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
         Box::pin(async move {
-            let counters = counters(own, asked).await;
+            let counters = counters(server, own, asked).await;
             // The replicas that have not told may have the key.
             match !counters.is_empty() || exists(server, quorum, key).await? {
                 true => reply::integer(&mut batch.out, combined_frequency(&counters).into()),
@@ -54,10 +54,10 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
     }))
 }
 
-async fn counters(own: Option<u8>, asked: Vec<Exchange>) -> Vec<u8> {
+async fn counters(server: &Server, own: Option<u8>, asked: FanOut) -> Vec<u8> {
     let mut counters = Vec::from_iter(own);
-    for exchange in asked {
-        if let [PeerReply::Integer(counter)] = exchange.await.replies[..] {
+    for (_, reply) in asked.replies(server.coordinator.until_suspect()).await {
+        if let Some(PeerReply::Integer(counter)) = reply {
             counters.push(counter.try_into().unwrap_or(u8::MAX));
         }
     }

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{BarrierRequest, PeerMessage, PeerRequest, ServerRequest};
+use crate::replica::FanOut;
 use crate::ring::{NodeNumber, Slot};
 use crate::task;
 use crate::vec_map::VecMap;
@@ -124,10 +125,7 @@ async fn wait_for_own_writes(coordinator: &ConsistentHashingKvStore) {
     let alive = || peers::alive(coordinator);
     let mut message = PeerMessage::new();
     message.push(&PeerRequest::Heartbeat);
-    let exchanges: Vec<_> = alive().map(|node| coordinator.peers.exchange(node, message.clone())).collect();
-    for exchange in exchanges {
-        exchange.await;
-    }
+    FanOut::to_all(&*coordinator.peers, alive(), &message).replies(coordinator.until_suspect()).await;
     let is_owed_a_hint = replica.watch_present_hints();
     while alive().any(&is_owed_a_hint) && !is_on(Mutation::BarrierIgnoresHints) {
         sleep(replica.config.request_timeout() / HINT_CHECK_DIVISOR).await;

@@ -26,8 +26,8 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update};
 use crate::database::Database;
-use crate::peer::{Exchange, PeerReply, ScriptRequest, ServerRequest};
-use crate::ring::NodeNumber;
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, ScriptRequest, ServerRequest};
+use crate::replica::{FanOut, Patience};
 use crate::script::{self, Library, ScriptDigest};
 use crate::task::off_thread;
 
@@ -163,15 +163,14 @@ impl Context<'_> {
     /// SCRIPT KILL: ends the slow scripts of all nodes. Nothing of them is done, so those that have written can be ended, too.
     pub(super) fn script_kill(&mut self) -> Result<Flow, CommandError> {
         let server = self.server;
-        let exchanges: Vec<_> =
-            server.coordinator.linked_nodes().map(|node| send(server, node, ScriptRequest::Kill)).collect();
+        let asked = send_to_all(server, ScriptRequest::Kill);
         let mut has_killed = server.replica.limits.kill_runs() > 0;
-        if exchanges.is_empty() {
+        if asked.is_empty() {
             return has_killed.then(|| self.ok()).ok_or(CommandError::NoScriptRuns);
         }
         Ok(Flow::task(async move {
-            for exchange in exchanges {
-                has_killed |= matches!(exchange.await.replies[..], [PeerReply::Integer(1..)]);
+            for (_, reply) in asked.replies(Patience::UntilDown).await {
+                has_killed |= matches!(reply, Some(PeerReply::Integer(1..)));
             }
             if has_killed { Bytes::from_static(b"+OK\r\n") } else { reply::encoded_error(&CommandError::NoScriptRuns) }
         }))
@@ -293,13 +292,23 @@ pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &
 
 /// Copies scripts from the first nodes that have them.
 pub(super) async fn fetch(server: &Server, digests: BTreeSet<ScriptDigest>) {
-    for digest in digests {
-        let nodes: Vec<_> = peers::alive(&server.coordinator).collect();
-        for node in nodes {
-            let exchange = send(server, node, ScriptRequest::Get(digest.to_string().as_bytes()));
-            if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {
-                server.scripts.insert(source);
-                break;
+    /// The replies to so many digests fit into one exchange, also if the scripts are long.
+    const DIGESTS_AT_ONCE: usize = 256;
+    let coordinator = &*server.coordinator;
+    for digests in Vec::from_iter(digests).chunks(DIGESTS_AT_ONCE) {
+        let mut message = PeerMessage::new();
+        for digest in digests {
+            message
+                .push(&PeerRequest::Server(ServerRequest::Script(ScriptRequest::Get(digest.to_string().as_bytes()))));
+        }
+        let mut asked = FanOut::to_all(&*coordinator.peers, peers::alive(coordinator), &message);
+        while !digests.iter().all(|&digest| server.scripts.contains(digest))
+            && let Some((_, response)) = asked.next(coordinator.until_suspect()).await
+        {
+            for reply in response.replies {
+                if let PeerReply::Text(source) = reply {
+                    server.scripts.insert(&source);
+                }
             }
         }
     }
@@ -319,8 +328,10 @@ fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
     }
 }
 
-fn send(server: &Server, to: NodeNumber, request: ScriptRequest<'_>) -> Exchange {
-    server.coordinator.peers.exchange(to, ServerRequest::Script(request).into())
+/// Sends a request to all other nodes that can be reached.
+fn send_to_all(server: &Server, request: ScriptRequest<'_>) -> FanOut {
+    let coordinator = &server.coordinator;
+    FanOut::to_all(&*coordinator.peers, coordinator.linked_nodes(), &ServerRequest::Script(request).into())
 }
 
 /// The description of a function that this node is running, or else one that another node is.
@@ -328,10 +339,9 @@ async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> 
     if let Some(own) = server.libraries.running.describe(protocol) {
         return Some(own);
     }
-    let exchanges: Vec<_> =
-        server.coordinator.linked_nodes().map(|node| send(server, node, ScriptRequest::Running(protocol))).collect();
-    for exchange in exchanges {
-        if let Some(PeerReply::Text(description)) = exchange.await.replies.pop() {
+    let mut asked = send_to_all(server, ScriptRequest::Running(protocol));
+    while let Some((_, mut response)) = asked.next(server.coordinator.until_suspect()).await {
+        if let Some(PeerReply::Text(description)) = response.replies.pop() {
             return Some(description);
         }
     }
@@ -345,10 +355,8 @@ pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mu
         CacheChange::Add(source) => ScriptRequest::Add(source),
         CacheChange::Clear => ScriptRequest::Clear,
     };
-    let exchanges: Vec<_> = server.coordinator.linked_nodes().map(|node| (node, send(server, node, request))).collect();
-    for (node, exchange) in exchanges {
-        let replies = exchange.await.replies;
-        if replies.first() != Some(&PeerReply::Ok) {
+    for (node, reply) in send_to_all(server, request).replies(server.coordinator.until_suspect()).await {
+        if reply != Some(PeerReply::Ok) {
             tracing::debug!(peer = %replica.topology.name(node), "a node has not confirmed a change of its scripts");
         }
     }

@@ -7,7 +7,6 @@ use super::Batch;
 use super::message_builder::MessageBuilder;
 use super::write_backs::WriteBacks;
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
-use crate::coordinator::silence::Silence;
 use crate::peer::{LinkFault, PeerResponse};
 use crate::time::UnixMs;
 use tokio::time::sleep;
@@ -69,7 +68,7 @@ impl<'a> Batch<'a> {
 
     /// From time to time, takes the messages to silent peers for lost. Ready if there was one.
     pub(super) fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let silence = Silence(self.coordinator);
+        let silence = self.coordinator.silence();
         while !self.is_patient {
             let timer = self.silence_check.get_or_insert_with(|| Box::pin(sleep(silence.check_interval())));
             ready!(timer.as_mut().poll(context));

@@ -1,16 +1,14 @@
 //! Operations on the whole cluster instead of one key: counting all keys and flushing them.
 
+use super::listing_attempts::ListingAttempts;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::database::Database;
 use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{LinkState, PeerMessage, PeerReply, PeerRequest};
+use crate::replica::{FanOut, Patience};
 use crate::ring::{NodeNumber, Slot};
-use crate::vec_map::VecMap;
 use crate::version::{Hlc, Version};
-
-/// How often a count is tried, because nodes may fail in the middle of it.
-const COUNT_ATTEMPTS_MAX: usize = 3;
 
 /// The nodes' replies to a flush marker.
 #[derive(Default)]
@@ -41,30 +39,32 @@ impl ConsistentHashingKvStore {
     /// [`QuorumError::TooFewForRead`] if some slot has no such replica.
     pub async fn count_keys(&self, database: Database) -> Result<u64, QuorumError> {
         let _permit = self.permit().await?;
-        let mut failed = Vec::new();
-        for _ in 0..COUNT_ATTEMPTS_MAX {
-            let alive = self.in_sync_nodes(&failed);
+        let mut attempts = ListingAttempts::new(self);
+        let mut unanswered = None;
+        while let Some((alive, patience)) = attempts.next() {
             if let Some(reason) = self.uncovered_reason(&alive) {
                 return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
             }
             let request = PeerRequest::CountIn { alive: alive.clone(), database };
-            let replies = self.request_all(&request, &alive).await;
+            let replies = self.ask_others(&request, &alive).replies(patience).await;
             let mut keys = match alive.contains(&self.replica.number) {
                 true => self.replica.count_keys_in(&alive, database),
                 false => 0,
             };
-            failed.clear();
+            unanswered = None;
             for (node, reply) in replies {
-                match reply {
-                    Some(PeerReply::Integer(count)) => keys += count,
-                    _ => failed.push(node),
+                if let Some(PeerReply::Integer(count)) = reply {
+                    keys += count;
+                } else {
+                    attempts.note_failure(node);
+                    unanswered = Some(node);
                 }
             }
-            if failed.is_empty() {
+            if unanswered.is_none() {
                 return Ok(keys);
             }
         }
-        let reason = failed.first().map(|&node| format!("{} does not answer", self.name(node)));
+        let reason = unanswered.map(|node| format!("{} does not answer", self.name(node)));
         Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason })
     }
 
@@ -89,7 +89,7 @@ impl ConsistentHashingKvStore {
 
     /// Whether a flush `marker` might drop keys of other databases than 0.
     async fn uses_databases(&self, marker: Version, others: &[NodeNumber]) -> bool {
-        let replies = self.request_all(&PeerRequest::UsesDatabases(marker), others).await;
+        let replies = self.ask_others(&PeerRequest::UsesDatabases(marker), others).replies(Patience::UntilDown).await;
         replies.values().any(|reply| *reply != Some(PeerReply::Integer(0)))
             || self.replica.uses_databases(marker, self.replica.wall.now())
     }
@@ -127,12 +127,12 @@ impl ConsistentHashingKvStore {
     /// Sends a flush marker to all nodes; acks of those in `below` count, even after a restart since their
     /// clocks were read: a node gets the marker in its next handshake, before it counts for anything else.
     async fn broadcast_flush(&self, marker: FlushMarker, others: &[NodeNumber], below: &[NodeNumber]) -> FlushReplies {
-        let exchanges = self.send_to_each(&PeerRequest::flush(marker, false), others);
+        let asked = self.ask_others(&PeerRequest::flush(marker, false), others);
         let here = self.replica.flush(self.replica.number, marker, self.replica.wall.now());
         let mut replies = FlushReplies::default();
         replies.add(here, self.name(self.replica.number), below.contains(&self.replica.number));
-        for (node, exchange) in exchanges {
-            match exchange.await.replies.into_iter().next() {
+        for (node, reply) in asked.replies(Patience::UntilDown).await {
+            match reply {
                 Some(reply) => replies.add(reply, self.name(node), below.contains(&node)),
                 None => replies.reason = Some(format!("{} does not answer", self.name(node))),
             }
@@ -143,7 +143,7 @@ impl ConsistentHashingKvStore {
     /// Tells all nodes that the flush is committed. A node that this does not reach learns it from the others.
     fn commit_flush(&self, marker: FlushMarker, others: &[NodeNumber]) {
         drop(self.replica.flush_committed(marker, self.replica.wall.now()));
-        drop(self.send_to_each(&PeerRequest::flush(marker, true), others));
+        drop(self.ask_others(&PeerRequest::flush(marker, true), others));
     }
 
     /// Reads the clocks of `others` and of this node. Returns the nodes whose clocks are below a version drawn now.
@@ -157,7 +157,7 @@ impl ConsistentHashingKvStore {
             below.extend_from_slice(others);
             return below;
         }
-        for (node, reply) in self.request_all(&PeerRequest::PausePromises, others).await {
+        for (node, reply) in self.ask_others(&PeerRequest::PausePromises, others).replies(Patience::UntilDown).await {
             if let Some(PeerReply::Integer(reading)) = reply
                 && self.replica.clock.observe(Hlc(reading), self.replica.wall.now()).is_ok()
             {
@@ -178,28 +178,11 @@ impl ConsistentHashingKvStore {
         Version::new(hlc, self.replica.number, self.replica.incarnation())
     }
 
-    /// Sends the same request to all `nodes` but this one, and waits for the replies; `None` where there is none.
-    pub(super) async fn request_all(
-        &self,
-        request: &PeerRequest<'_>,
-        nodes: &[NodeNumber],
-    ) -> VecMap<NodeNumber, Option<PeerReply>> {
-        let mut replies = VecMap::new();
-        for (node, exchange) in self.send_to_each(request, nodes) {
-            replies.insert(node, exchange.await.replies.into_iter().next());
-        }
-        replies
-    }
-
     /// Sends the same request to all `nodes` but this one.
-    fn send_to_each(&self, request: &PeerRequest<'_>, nodes: &[NodeNumber]) -> Vec<(NodeNumber, Exchange)> {
-        let others = nodes.iter().filter(|&&node| node != self.replica.number);
-        let send = |&node: &NodeNumber| {
-            let mut message = PeerMessage::default();
-            message.push(request);
-            (node, self.peers.exchange(node, message))
-        };
-        others.map(send).collect()
+    pub(super) fn ask_others(&self, request: &PeerRequest<'_>, nodes: &[NodeNumber]) -> FanOut {
+        let mut message = PeerMessage::new();
+        message.push(request);
+        FanOut::to_all(&*self.peers, nodes.iter().copied().filter(|&node| node != self.replica.number), &message)
     }
 
     /// The nodes that are reachable and in sync on all their slots, as far as known here, less those in `failed`.

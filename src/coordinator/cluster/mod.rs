@@ -2,6 +2,7 @@
 
 mod cluster_wide;
 pub(super) mod idle_nodes;
+mod listing_attempts;
 pub(super) mod publish;
 mod random_key;
 mod scan;

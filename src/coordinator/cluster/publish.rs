@@ -15,10 +15,10 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::silence::Silence;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
 use crate::peer::{Exchange, Health, PeerMessage, PeerReply, PeerRequest};
 use crate::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
+use crate::replica::FanOut;
 use crate::ring::{NodeNumber, Slot};
 
 /// How long to wait for other nodes' subscribers to be counted, as a fraction of `request_timeout`.
@@ -114,13 +114,8 @@ impl ConsistentHashingKvStore {
         let mut marker = PeerMessage::new();
         marker.push(&PeerRequest::Heartbeat);
         marker.keep_publish_order();
-        let exchanges: Vec<_> =
-            self.linked_nodes().map(|node| (node, self.peers.exchange(node, marker.clone()))).collect();
-        async move {
-            for (node, exchange) in exchanges {
-                Silence(self).wait_for(node, exchange).await;
-            }
-        }
+        let asked = FanOut::to_all(&*self.peers, self.linked_nodes(), &marker);
+        async move { drop(asked.replies(self.until_suspect()).await) }
     }
 
     /// Publishes the events of expired and evicted keys, and then `messages`, which may tell of new values of these.

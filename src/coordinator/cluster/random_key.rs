@@ -8,6 +8,7 @@
 
 use bytes::Bytes;
 
+use super::listing_attempts::ListingAttempts;
 use super::scan_pages::ScanRange;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
 use crate::database::Database;
@@ -27,14 +28,16 @@ impl ConsistentHashingKvStore {
         database: Database,
         mut draw: impl FnMut() -> u64 + Send,
     ) -> Result<Option<Bytes>, QuorumError> {
-        let mut failed = Vec::new();
+        let mut attempts = ListingAttempts::new(self);
         for _ in 0..ATTEMPTS_MAX {
-            let nodes = self.in_sync_nodes(&failed);
+            let nodes = attempts.nodes();
             if let Some(reason) = self.uncovered_reason(&nodes) {
                 return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
             }
             let counts = self.counts_by_node(&nodes).await;
-            failed.extend(counts.iter().filter(|(_, count)| count.is_none()).map(|(node, _)| *node));
+            for (node, _) in counts.iter().filter(|(_, count)| count.is_none()) {
+                attempts.note_failure(*node);
+            }
             let counts: Vec<_> = counts.into_iter().filter_map(|(node, count)| Some((node, count?))).collect();
             let Some(node) = weighted(&counts, draw()) else { break };
             if let Some(key) = self.pick_at(node, [draw(), draw()], nodes).await
@@ -53,7 +56,8 @@ impl ConsistentHashingKvStore {
 
     /// How many keys each of `nodes` counts; `None` if it does not reply.
     async fn counts_by_node(&self, nodes: &[NodeNumber]) -> Vec<(NodeNumber, Option<u64>)> {
-        let replies = self.request_all(&PeerRequest::Count { alive: nodes.to_vec() }, nodes).await;
+        let replies =
+            self.ask_others(&PeerRequest::Count { alive: nodes.to_vec() }, nodes).replies(self.until_suspect()).await;
         let own = (self.replica.number, Some(self.replica.count_keys(nodes)));
         let own = nodes.contains(&self.replica.number).then_some(own);
         let theirs = replies.into_iter().map(|(node, reply)| match reply {
@@ -68,8 +72,8 @@ impl ConsistentHashingKvStore {
         if node == self.replica.number {
             return self.replica.random_key(draws, &nodes, self.replica.wall.now());
         }
-        let reply = self.request_all(&PeerRequest::RandomKey { random: draws, nodes }, &[node]).await.remove(&node)?;
-        match reply {
+        let asked = self.ask_others(&PeerRequest::RandomKey { random: draws, nodes }, &[node]);
+        match asked.replies(self.until_suspect()).await.remove(&node)? {
             Some(PeerReply::Scan(PeerScanReply { keys, .. })) => keys.into_iter().next().map(|found| found.key),
             _ => None,
         }

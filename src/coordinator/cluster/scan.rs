@@ -5,16 +5,16 @@
 //! each node goes as far as its share of the keys (`replica/requests/scan.rs`), and the replies are merged as far as all nodes
 //! have come (`scan_pages.rs`). A node that does not reply is left out of the next attempt.
 
+use super::listing_attempts::ListingAttempts;
 use super::scan_pages::{
     ScanPart, ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered,
 };
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::database::Database;
-use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, Release};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, Release};
+use crate::replica::{FanOut, Patience};
 use crate::ring::{NodeNumber, ScanPosition, Slot};
 
-/// How often a page is requested, because nodes may not reply.
-const ATTEMPTS_MAX: usize = 3;
 /// The most pages of a SCAN call that has made progress: where most records are tombstones, it returns few keys or
 /// none.
 const PAGES_MAX: usize = 16;
@@ -78,23 +78,22 @@ impl ConsistentHashingKvStore {
 
     /// The keys from the beginning of a range on, as far as one page of each node goes.
     pub(crate) async fn scan_page(&self, range: ScanRange, count: usize) -> Result<ScannedVersions, QuorumError> {
-        let (mut failed, mut reason) = (Vec::new(), None);
+        let (mut attempts, mut reason) = (ListingAttempts::new(self), None);
         if range.is_over() {
             return Ok(ScannedVersions::default());
         }
         let _permit = self.permit().await?;
-        for _ in 0..ATTEMPTS_MAX {
-            let nodes = self.in_sync_nodes(&failed);
+        while let Some((nodes, patience)) = attempts.next() {
             self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
             let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
             let request_to = |nodes: &[NodeNumber]| {
                 let ScanRange { from, until, database } = range;
                 PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), database }
             };
-            match self.collect(&nodes, &request_to(&nodes)).await {
+            match self.collect(&nodes, &request_to(&nodes), patience).await {
                 Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
                 Err((node, why)) => {
-                    failed.push(node);
+                    attempts.note_failure(node);
                     reason = Some(format!("{}: {why}", self.name(node)));
                 }
             }
@@ -136,29 +135,22 @@ impl ConsistentHashingKvStore {
         &self,
         nodes: &[NodeNumber],
         request: &PeerScanRequest,
+        patience: Patience<'_>,
     ) -> Result<Vec<ScanPart>, (NodeNumber, String)> {
-        let exchanges: Vec<Option<Exchange>> = nodes.iter().map(|&node| self.request_page(node, request)).collect();
-        let mut parts = Vec::with_capacity(nodes.len());
-        for (&node, exchange) in nodes.iter().zip(exchanges) {
-            let reply = match exchange {
-                None => Some(self.replica.scan(request, self.replica.wall.now())),
-                Some(exchange) => exchange.await.replies.into_iter().next(),
-            };
-            parts.push(part_in(reply).map_err(|why| (node, why))?);
+        let own = self.replica.number;
+        let mut asked = FanOut::default();
+        for &node in nodes.iter().filter(|&&node| node != own) {
+            let database = request.database.filter(|_| self.replica.peer_has(node, Release::Fifth));
+            let mut message = PeerMessage::new();
+            message.push(&PeerRequest::Scan(PeerScanRequest { database, ..request.clone() }));
+            asked.send(&*self.peers, node, message);
         }
+        let own_reply = nodes.contains(&own).then(|| (own, Some(self.replica.scan(request, self.replica.wall.now()))));
+        let mut replies = asked.replies(patience).await;
+        replies.extend(own_reply);
         // If this node asks only itself, no other task would get a turn.
         tokio::task::yield_now().await;
-        Ok(parts)
-    }
-
-    /// Sends a node the request; `None` if the node is this one.
-    fn request_page(&self, node: NodeNumber, request: &PeerScanRequest) -> Option<Exchange> {
-        (node != self.replica.number).then(|| {
-            let database = request.database.filter(|_| self.replica.peer_has(node, Release::Fifth));
-            let mut message = PeerMessage::default();
-            message.push(&PeerRequest::Scan(PeerScanRequest { database, ..request.clone() }));
-            self.peers.exchange(node, message)
-        })
+        replies.into_iter().map(|(node, reply)| part_in(reply).map_err(|why| (node, why))).collect()
     }
 }
 

@@ -10,9 +10,6 @@
 //! The result is the minimum over the slots, less one: the other replicas. Writes of other connections may make
 //! replicas differ for a moment; then they are asked again.
 
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
-use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -20,7 +17,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::written_slots::WrittenSlots;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::LogReports;
-use crate::peer::{DigestState, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
+use crate::peer::{DigestState, PeerMessage, PeerReply, PeerRequest};
+use crate::replica::{FanOut, Patience};
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
 use crate::version::{DigestKind, Version};
@@ -160,11 +158,13 @@ impl ConsistentHashingKvStore {
         deadline: Option<Instant>,
         is_enough: impl Fn(&[Vec<ReplicaDigest>]) -> bool,
     ) -> Vec<Vec<ReplicaDigest>> {
-        let mut exchanges = Vec::with_capacity(nodes.len());
+        let kept_by = |node| -> Vec<usize> {
+            (0..slots.len()).filter(|&index| self.replica.topology.replicas(slots[index]).contains(node)).collect()
+        };
+        let mut asked = FanOut::default();
         let mut digests = vec![Vec::with_capacity(nodes.len()); slots.len()];
         for &node in nodes {
-            let keeps = |&index: &usize| self.replica.topology.replicas(slots[index]).contains(node);
-            let kept: Vec<usize> = (0..slots.len()).filter(keeps).collect();
+            let kept = kept_by(node);
             let slots: Vec<Slot> = kept.iter().map(|&index| slots[index]).collect();
             if node == self.replica.number {
                 add_digests(
@@ -173,12 +173,13 @@ impl ConsistentHashingKvStore {
                     self.replica.slot_digests(&slots, DigestKind::Keyed, self.replica.wall.now()),
                 );
             } else if !kept.is_empty() {
-                exchanges.push((kept, self.peers.exchange(node, digest_request(&slots))));
+                asked.send(&*self.peers, node, digest_request(&slots));
             }
         }
-        while !exchanges.is_empty() && !is_enough(&digests) {
-            let Some((kept, response)) = with_deadline(next_response(&mut exchanges), deadline).await else { break };
-            for (part, reply) in kept.chunks(SLOTS_PER_REQUEST).zip(response.replies) {
+        while !is_enough(&digests)
+            && let Some(Some((node, response))) = with_deadline(asked.next(Patience::UntilDown), deadline).await
+        {
+            for (part, reply) in kept_by(node).chunks(SLOTS_PER_REQUEST).zip(response.replies) {
                 add_digests(&mut digests, part, reply);
             }
         }
@@ -202,19 +203,6 @@ fn digest_request(slots: &[Slot]) -> PeerMessage {
         message.push(&PeerRequest::SlotDigests { slots: part.to_vec(), kind: DigestKind::Keyed });
     }
     message
-}
-
-/// Waits for the next response. Also returns which slots it is about.
-async fn next_response(exchanges: &mut Vec<(Vec<usize>, Exchange)>) -> (Vec<usize>, PeerResponse) {
-    poll_fn(|context| {
-        for position in 0..exchanges.len() {
-            if let Poll::Ready(response) = Pin::new(&mut exchanges[position].1).poll(context) {
-                return Poll::Ready((exchanges.swap_remove(position).0, response));
-            }
-        }
-        Poll::Pending
-    })
-    .await
 }
 
 async fn with_deadline<T>(future: impl Future<Output = T>, deadline: Option<Instant>) -> Option<T> {

@@ -1,17 +1,12 @@
 //! Sends requests to the ledgers of several nodes, and takes their replies as they come.
 
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
-
 use bytes::Bytes;
-use tokio::time::timeout;
 
 use super::serve::serve;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::coordinator::silence::Silence;
 use crate::ledger::{Excerpt, LedgerQuery, Standing};
-use crate::peer::{Exchange, LedgerRequest, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest};
+use crate::replica::FanOut;
 use crate::ring::{NodeNumber, Slot};
 use crate::version::{Hlc, Version};
 
@@ -21,8 +16,8 @@ const MESSAGE_BYTES: usize = 128 << 10;
 /// Requests whose answers were not taken yet.
 pub(super) struct Questions<'a> {
     coordinator: &'a ConsistentHashingKvStore,
-    answered: Vec<(NodeNumber, PeerReply)>,
-    in_flight: Vec<(NodeNumber, Exchange)>,
+    own_answer: Option<PeerReply>,
+    others: FanOut,
 }
 
 impl<'a> Questions<'a> {
@@ -32,10 +27,10 @@ impl<'a> Questions<'a> {
         nodes: impl IntoIterator<Item = NodeNumber>,
         request_for: impl Fn(NodeNumber) -> LedgerRequest<'r>,
     ) -> Self {
-        let mut questions = Self { coordinator, answered: Vec::new(), in_flight: Vec::new() };
+        let mut questions = Self { coordinator, own_answer: None, others: FanOut::default() };
         for node in nodes.into_iter().filter(|&node| coordinator.incarnation_of(node).is_some()) {
             if node == coordinator.replica.number {
-                questions.answered.push((node, serve(coordinator, node, &request_for(node))));
+                questions.own_answer = Some(serve(coordinator, node, &request_for(node)));
             } else {
                 let mut message = PeerMessage::new();
                 let request = request_for(node);
@@ -43,7 +38,7 @@ impl<'a> Questions<'a> {
                     message.keep_publish_order();
                 }
                 message.push(&PeerRequest::Ledger(request));
-                questions.in_flight.push((node, coordinator.peers.exchange(node, message)));
+                questions.others.send(&*coordinator.peers, node, message);
             }
         }
         questions
@@ -51,27 +46,15 @@ impl<'a> Questions<'a> {
 
     /// The next answer; `None` once the nodes that are left have failed or are silent.
     pub(super) async fn next(&mut self) -> Option<(NodeNumber, PeerReply)> {
-        let silence = Silence(self.coordinator);
-        while self.answered.is_empty() && !self.in_flight.is_empty() {
-            match timeout(silence.check_interval(), self.receive()).await {
-                Ok(()) => {}
-                Err(_) => self.in_flight.retain(|&(node, _)| !silence.may_give_up(node)),
+        if let Some(answer) = self.own_answer.take() {
+            return Some((self.coordinator.replica.number, answer));
+        }
+        loop {
+            let (node, mut response) = self.others.next(self.coordinator.until_suspect()).await?;
+            if let Some(answer) = response.replies.pop() {
+                return Some((node, answer));
             }
         }
-        self.answered.pop()
-    }
-
-    /// Waits until an exchange has ended.
-    fn receive(&mut self) -> impl Future<Output = ()> {
-        poll_fn(|context| {
-            let before = self.in_flight.len();
-            self.in_flight.retain_mut(|(node, exchange)| {
-                let Poll::Ready(mut response) = Pin::new(exchange).poll(context) else { return true };
-                self.answered.extend(response.replies.pop().map(|reply| (*node, reply)));
-                false
-            });
-            if self.in_flight.len() < before { Poll::Ready(()) } else { Poll::Pending }
-        })
     }
 }
 

@@ -7,7 +7,6 @@ use tokio::sync::oneshot;
 
 use super::check_groups::Group;
 use crate::coordinator::batch::message_builder::SHARED_BYTES_MAX;
-use crate::coordinator::silence::Silence;
 use crate::coordinator::writes::write_coalescer::gather;
 use crate::coordinator::{ConsistentHashingKvStore, Operation};
 use crate::peer::{CheckedKey, Difference, PeerMessage, PeerReply, PeerRequest};
@@ -90,7 +89,7 @@ async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
     message.push(&PeerRequest::Check(&entries));
     let exchange = coordinator.peers.exchange(to, message);
     coordinator.peers.send_now();
-    if let Some(response) = Silence(&coordinator).wait_for(to, exchange).await
+    if let Some(response) = coordinator.silence().wait_for(to, exchange).await
         && let [PeerReply::Text(reply)] = &response.replies[..]
         && let Some(differences) = Difference::decode_all(reply)
     {

@@ -9,7 +9,6 @@ use tokio::time::Instant;
 use super::request::Update;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::coordinator::silence::Silence;
 use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
 use crate::replica::{Replica, Upkeep};
 use crate::ring::{NodeNumber, Slot};
@@ -85,7 +84,7 @@ impl<'a> Assigner<'a> {
             replica.topology.member(node).is_some()
                 && self.coordinator.incarnation_of(node).is_some_and(|run| !replica.forwarded.is_stopping(node, run))
                 && !replica.is_peer_syncing(node)
-                && !Silence(self.coordinator).may_give_up(node)
+                && !self.coordinator.silence().may_give_up(node)
         };
         is_well && !replica.slow_nodes.contains(node) && !self.is_behind(node, keys)
     }

@@ -14,7 +14,6 @@ use super::request::{RequestId, Traits, Update};
 use super::result::{KILLED, fenced, refused_with};
 use super::{UpdateEngine, recovery, words};
 use crate::codec::{LARGE_BULK_BYTES, Protocol};
-use crate::coordinator::silence::Silence;
 use crate::peer::{
     Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateRequest,
     UpdateResult,
@@ -161,7 +160,7 @@ async fn send<'a>(
         |proposer: &mut Proposer<'_>| engine.send_to_proposer(proposer.node, std::mem::take(&mut proposer.message));
     let exchanges: Vec<Exchange> = proposers.iter_mut().map(send).collect();
     for (proposer, exchange) in proposers.iter_mut().zip(exchanges) {
-        proposer.response = Silence(&engine.coordinator).wait_for(proposer.node, exchange).await;
+        proposer.response = engine.coordinator.silence().wait_for(proposer.node, exchange).await;
         proposer.active_at = Instant::now();
     }
     (sent, proposers)
@@ -244,7 +243,7 @@ impl<'a> Proposer<'a> {
         result: &mut oneshot::Receiver<UpdateResult>,
         until: WaitUntil,
     ) -> Option<UpdateResult> {
-        let interval = Silence(&self.engine.coordinator).check_interval();
+        let interval = self.engine.coordinator.silence().check_interval();
         loop {
             if self.is_given_up(number, until) {
                 return result.try_recv().ok();
@@ -276,7 +275,7 @@ impl<'a> Proposer<'a> {
         let is_at_work = renewed_at.is_some_and(|at| now - at < request_timeout);
         match until {
             WaitUntil::Silent => {
-                !is_reachable || may_be_lost || !is_at_work && Silence(coordinator).may_give_up(self.node)
+                !is_reachable || may_be_lost || !is_at_work && coordinator.silence().may_give_up(self.node)
             }
             WaitUntil::Lost => is_gone || may_be_lost,
             WaitUntil::Overdue => is_gone,

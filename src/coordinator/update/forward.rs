@@ -12,7 +12,6 @@ use super::forwarding::{Forwarding, Proposers};
 use super::result::{failed, refused};
 use super::{Update, UpdateEngine, attempt};
 use crate::coordinator::QuorumError;
-use crate::coordinator::silence::Silence;
 use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
@@ -156,7 +155,7 @@ impl UpdateEngine {
         let eligible = replicas.filter(|node| self.coordinator.is_eligible(*node, slot) && !refused_by.contains(node));
         eligible.min_by_key(|node| {
             (
-                Silence(&self.coordinator).may_give_up(*node),
+                self.coordinator.silence().may_give_up(*node),
                 is_behind(*node),
                 slow.contains(node),
                 is_shared.then_some(*node),
@@ -174,7 +173,7 @@ impl UpdateEngine {
         node == self.replica.number
             || self.replica.topology.member(node).is_some()
                 && self.coordinator.peers.link_state(node) == LinkState::Up
-                && !Silence(&self.coordinator).may_give_up(node)
+                && !self.coordinator.silence().may_give_up(node)
     }
 
     /// The result of an update whose proposer does not reply any more.

@@ -128,14 +128,16 @@ fn may_repeat(engine: &UpdateEngine, update: &Update, result: &UpdateResult) -> 
     if !result.is_done() && refusal_for_disks(engine, update).is_some() {
         return false;
     }
-    let is_safe = match result {
+    let may_succeed = match result {
         UpdateResult::Done { .. } => false,
+        // The keys that it does not name may be those without a quorum.
+        UpdateResult::NotDone { reason: Reason::Unavailable, .. } if update.is_open() => {
+            engine.coordinator.blocked_by_dead_nodes().is_none()
+        }
         UpdateResult::NotDone { reason, .. } => is_passing(*reason),
         UpdateResult::Unknown { .. } => !update.has_effect(),
     };
-    is_safe && engine.replica.reaches_quorums(update.keys.iter().map(|key| &key[..]))
-        // The keys that it does not name may be those without a quorum.
-        && !(update.is_open() && engine.coordinator.blocked_by_dead_nodes().is_some())
+    may_succeed && engine.replica.reaches_quorums(update.keys.iter().map(|key| &key[..]))
 }
 
 /// Decides requests, each of which comes with its first key.

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use super::cluster_view::ClusterView;
 use crate::coordinator::UpdateEngine;
-use crate::coordinator::silence::Silence;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::replica::SettleCause;
@@ -35,7 +34,7 @@ impl UpdateEngine {
                 let keys = keys.iter().map(|key| &**key).collect();
                 message.push(&PeerRequest::Transaction(TransactionRequest::Settle { keys }));
                 let response =
-                    Silence(&self.coordinator).wait_for(node, self.coordinator.peers.exchange(node, message)).await;
+                    self.coordinator.silence().wait_for(node, self.coordinator.peers.exchange(node, message)).await;
                 if response.is_some_and(|response| response.replies == [PeerReply::Ok]) {
                     return true;
                 }

@@ -76,12 +76,11 @@ impl ConsistentHashingKvStore {
         Some((response.replies.pop()?, response.incarnation))
     }
 
-    /// Why a transaction stays undecided, if so many nodes are down that some keys may have no quorum.
+    /// Why a transaction stays undecided, if the nodes that are down leave some keys without a quorum.
     pub(in crate::coordinator) fn blocked_by_dead_nodes(&self) -> Option<String> {
-        let (quorum, down) = (self.quorum(), self.replica.topology.numbers());
-        let down: Vec<&str> =
-            down.filter(|&node| self.incarnation_of(node).is_none()).map(|node| self.name(node)).collect();
-        (down.len() > usize::from(quorum.replicas - quorum.update_quorum())).then(|| {
+        let (topology, is_down) = (&self.replica.topology, |node| self.incarnation_of(node).is_none());
+        (!topology.every_slot_keeps(self.quorum().update_quorum(), &is_down)).then(|| {
+            let down: Vec<&str> = topology.numbers().filter(|&node| is_down(node)).map(|node| self.name(node)).collect();
             let names = down.join(",");
             format!("{UNDECIDED}, and it needs nodes that are down; start {names}, or if they are lost run: ringkv recover --dead {names}")
         })

@@ -12,6 +12,7 @@ use super::Proposer;
 use super::messages::Step;
 use super::progress::{Statuses, laggards, last_stage, obstacles};
 use super::stage::Stage;
+use crate::replica::Patience;
 use crate::topology::{ClusterState, MemberState, Role};
 
 /// How long to wait before paused members are asked again.
@@ -68,8 +69,9 @@ impl Proposer<'_> {
                 self.is_up(node)
                     && (in_turn == Some(node) || known.get(&node).is_none_or(|peer| peer.epoch != state.epoch))
             });
-            for (node, exchange) in self.send(&state, Step::Report, due) {
-                self.receive(node, exchange.await);
+            let mut asked = self.send(&state, Step::Report, due);
+            while let Some((node, response)) = asked.next(Patience::UntilDown).await {
+                self.receive(node, response);
             }
         }
     }

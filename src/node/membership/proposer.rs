@@ -1,9 +1,6 @@
 //! Asks all members for a step, and has them decide the next epoch.
 
 use std::cell::LazyCell;
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -12,7 +9,8 @@ use super::messages::{Request, Status, Step, take_step};
 use super::progress::Statuses;
 use crate::config::REQUEST_TIMEOUT_MS;
 use crate::node::Node;
-use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerReply, PeerResponse};
+use crate::peer::{LinkState, NodeCommunicator, PeerReply, PeerResponse};
+use crate::replica::{FanOut, Patience};
 use crate::ring::NodeNumber;
 use crate::topology::{Attempt, ClusterState, MemberState, Role, Votes};
 
@@ -152,9 +150,10 @@ impl Proposer<'_> {
     ) -> Statuses {
         let own = Some(take_step(self.node, state.epoch, &step)).filter(|own| own.state.epoch == state.epoch);
         let mut statuses: Statuses = own.map(|own| (self.node.replica.number, own)).into_iter().collect();
-        let mut exchanges = self.send(state, step, nodes.into_iter());
-        while !exchanges.is_empty() && !is_enough(&statuses) {
-            let Ok((node, response)) = timeout_at(deadline, next_response(&mut exchanges)).await else { break };
+        let mut asked = self.send(state, step, nodes.into_iter());
+        while !is_enough(&statuses)
+            && let Ok(Some((node, response))) = timeout_at(deadline, asked.next(Patience::UntilDown)).await
+        {
             let status = self.receive(node, response).filter(|status| status.state.epoch == state.epoch);
             statuses.extend(status.map(|status| (node, status)));
         }
@@ -162,16 +161,14 @@ impl Proposer<'_> {
     }
 
     /// Sends a step to those of `nodes` that this node has met.
-    pub(super) fn send(
-        self,
-        state: &ClusterState,
-        step: Step,
-        nodes: impl Iterator<Item = NodeNumber>,
-    ) -> Vec<(NodeNumber, Exchange)> {
+    pub(super) fn send(self, state: &ClusterState, step: Step, nodes: impl Iterator<Item = NodeNumber>) -> FanOut {
         let incarnation = self.node.replica.incarnation().get();
         let message = LazyCell::new(|| Request::Step { incarnation, state: Box::new(state.clone()), step }.message());
-        let nodes = nodes.filter(|&node| self.node.replica.has_met(node));
-        nodes.map(|node| (node, self.peers.exchange(node, message.clone()))).collect()
+        let mut asked = FanOut::default();
+        for node in nodes.filter(|&node| self.node.replica.has_met(node)) {
+            asked.send(self.peers, node, message.clone());
+        }
+        asked
     }
 
     /// Learns from the reply to a step; `None` if there is no valid one.
@@ -189,16 +186,4 @@ impl Proposer<'_> {
 
 fn votes(statuses: &Statuses) -> Votes<'_> {
     statuses.iter().map(|(&node, status)| (node, (status.incarnation, &status.vote))).collect()
-}
-
-async fn next_response(exchanges: &mut Vec<(NodeNumber, Exchange)>) -> (NodeNumber, PeerResponse) {
-    poll_fn(|context| {
-        for position in 0..exchanges.len() {
-            if let Poll::Ready(response) = Pin::new(&mut exchanges[position].1).poll(context) {
-                return Poll::Ready((exchanges.swap_remove(position).0, response));
-            }
-        }
-        Poll::Pending
-    })
-    .await
 }

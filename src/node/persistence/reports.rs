@@ -11,7 +11,7 @@ use crate::peer::{
     DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, SlotContent,
     SlotOverview,
 };
-use crate::replica::listed;
+use crate::replica::{FanOut, Patience, listed};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
@@ -141,22 +141,16 @@ impl LogReports<'_> {
 
     /// The reports of those of `nodes` that reply.
     async fn ask(self, nodes: &[NodeNumber], request: DiskRequest) -> Vec<(NodeNumber, DiskReport)> {
-        let (mut reports, mut exchanges) = (Vec::new(), Vec::new());
-        for &node in nodes {
-            if node != self.node.replica.number {
-                let mut message = PeerMessage::new();
-                message.push(&PeerRequest::Disk(request));
-                exchanges.push((node, self.peers.exchange(node, message)));
-            } else if let PeerReply::Disk(report) = serve(self.node, node, request, self.node.replica.wall.now()) {
-                reports.push((node, *report));
-            }
-        }
-        for (node, exchange) in exchanges {
-            if let Some(PeerReply::Disk(report)) = exchange.await.replies.pop() {
-                reports.push((node, *report));
-            }
-        }
-        reports
+        let replica = &self.node.replica;
+        let mut message = PeerMessage::new();
+        message.push(&PeerRequest::Disk(request));
+        let asked = FanOut::to_all(self.peers, nodes.iter().copied().filter(|&node| node != replica.number), &message);
+        let own = nodes
+            .contains(&replica.number)
+            .then(|| (replica.number, Some(serve(self.node, replica.number, request, replica.wall.now()))));
+        let report =
+            |(node, reply)| if let Some(PeerReply::Disk(report)) = reply { Some((node, *report)) } else { None };
+        own.into_iter().chain(asked.replies(Patience::UntilDown).await).filter_map(report).collect()
     }
 }
 

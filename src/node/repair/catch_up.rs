@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use crate::node::{LogReports, Node};
 use crate::peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest, SlotContent};
-use crate::replica::{Replica, SourceState, SyncingSpan, is_in_sync};
+use crate::replica::{FanOut, Patience, Replica, SourceState, SyncingSpan, is_in_sync};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::version::Incarnation;
 
@@ -59,17 +59,10 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
 /// Tells the peers at once that this node is in sync. Any request does, since the watermark ahead of it says so.
 async fn notify_peers(replica: &Replica, peers: &dyn NodeCommunicator) {
     let up = replica.topology.numbers().filter(|&node| peers.link_state(node) == LinkState::Up);
-    let exchanges: Vec<_> = up
-        .map(|node| {
-            let mut batch = PeerMessage::new();
-            batch.push(&PeerRequest::Clock);
-            peers.exchange(node, batch)
-        })
-        .collect();
-    for exchange in exchanges {
-        // A peer that does not reply learns it from the next watermark or handshake.
-        exchange.await;
-    }
+    let mut message = PeerMessage::new();
+    message.push(&PeerRequest::Clock);
+    // A peer that does not reply learns it from the next watermark or handshake.
+    FanOut::to_all(peers, up, &message).replies(Patience::UntilDown).await;
 }
 
 /// What is known about each slot at each node so far.

@@ -13,7 +13,6 @@ use super::missed_keys::MissedKeys;
 use super::votes::Vote;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
-use crate::coordinator::silence::Silence;
 use crate::coordinator::update::key_write::add_hint;
 use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
 use crate::record::Record;
@@ -184,7 +183,7 @@ impl<'a> Peers<'a> {
     pub(super) fn give_up_silent(&self, groups: &mut [Group]) {
         for InFlight { peer, request, .. } in &self.in_flight {
             let peer = &self.all[*peer];
-            if Silence(self.coordinator).may_give_up(peer.node) {
+            if self.coordinator.silence().may_give_up(peer.node) {
                 request.places(peer).iter().for_each(|&(place, vote)| groups[place].votes[vote] = Vote::Kept);
             }
         }

@@ -16,7 +16,6 @@ use super::group::{Computed, Group, Messages};
 use super::peers::{KEY_BYTES, Peers};
 use super::votes::{Decision, Vote};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
-use crate::coordinator::silence::Silence;
 use crate::coordinator::update::assigner::{Assigner, allows_one_round};
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::key_limit::{Turn, has_open};
@@ -118,7 +117,7 @@ async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<
             if timeout_at(ask_at, round.receive()).await.is_err() {
                 round.peers.ask_others(&mut round.groups, &round.computed);
             }
-        } else if timeout(Silence(&engine.coordinator).check_interval(), round.receive()).await.is_err() {
+        } else if timeout(engine.coordinator.silence().check_interval(), round.receive()).await.is_err() {
             round.peers.give_up_silent(&mut round.groups);
         }
         round.advance(engine.replica.wall.now());
