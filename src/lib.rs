@@ -56,6 +56,7 @@ mod sort;
 pub mod store;
 pub mod task;
 pub mod time;
+mod timeouts;
 pub mod tls;
 pub mod topology;
 pub mod value;

@@ -36,7 +36,19 @@ const LAYERS: &[&[&str]] = &[
     &["binary"],
     &["version", "value", "database", "record"],
     &["ring"],
-    &["time", "prefetch", "glob", "fsync", "checksum", "task", "sort", "vec_map", "name_index", "allocator"],
+    &[
+        "time",
+        "timeouts",
+        "prefetch",
+        "glob",
+        "fsync",
+        "checksum",
+        "task",
+        "sort",
+        "vec_map",
+        "name_index",
+        "allocator",
+    ],
     &["mutation"],
 ];
 

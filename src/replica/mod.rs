@@ -27,6 +27,7 @@ use crate::peer::{Capabilities, Release, Watermark};
 use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::store::{LocalKvStore, StoreOptions, ValueCache};
 use crate::time::{UnixMs, WallClock};
+use crate::timeouts::COMMIT_TIMEOUTS;
 use crate::topology::{CurrentTopology, Topology, Versioned};
 use crate::version::{Hlc, Incarnation, Version};
 
@@ -65,8 +66,6 @@ use update::sent_results::SentResults;
 /// Bytes of bookkeeping for uncommitted records above which the oldest are committed early: about half a million small
 /// writes.
 const UNCOMMITTED_BYTES_MAX: usize = 256 << 20;
-/// After so many `request_timeout`s a replica commits a record on its own.
-const COMMIT_TIMEOUTS: u64 = 2;
 
 /// This node as a replica: its store, clocks and ring, and what it knows about its peers.
 pub struct Replica {
@@ -147,7 +146,7 @@ impl Replica {
         let store = LocalKvStore::new(StoreOptions {
             nodes: numbers,
             replicated,
-            commit_timeout_ms: COMMIT_TIMEOUTS * config.request_timeout_ms,
+            commit_timeout_ms: u64::from(COMMIT_TIMEOUTS) * config.request_timeout_ms,
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
         })
         .with_clock(clocks.last_step().clone());
@@ -257,7 +256,7 @@ impl Replica {
 
     /// Puts other times, or another secret, in force. Calls must not overlap.
     pub fn reconfigure(&self, config: ClusterConfig) {
-        self.store.set_commit_timeout_ms(COMMIT_TIMEOUTS * config.request_timeout_ms);
+        self.store.set_commit_timeout_ms(u64::from(COMMIT_TIMEOUTS) * config.request_timeout_ms);
         self.promise_pauses.set_timeout(&config);
         self.clocks.set_limit_ms(config.max_clock_drift_ms);
         self.config.replace(config);

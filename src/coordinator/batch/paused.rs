@@ -5,11 +5,8 @@ use tokio::time::Instant;
 use crate::coordinator::{
     ConsistentHashingKvStore, Operations, Outcome, Outcomes, PendingBatch, QuorumError, SpeculativeRetry,
 };
+use crate::timeouts::PAUSE_WAIT_TIMEOUTS;
 use crate::topology::{ClientQuorum, Permit};
-
-/// How long they wait, in `request_timeout`s: enough for another node to end a pause whose driver has vanished, and less
-/// than a node waits for an update that it has forwarded.
-const WAITING_TIMEOUTS: u32 = 3;
 
 /// A batch of which nothing was stamped or sent.
 pub(super) struct PausedBatch<'a> {
@@ -38,7 +35,7 @@ impl ConsistentHashingKvStore {
         if let Some(permit) = self.replica.topology.try_permit() {
             return Ok(permit);
         }
-        let limit = self.replica.config.request_timeout() * WAITING_TIMEOUTS;
+        let limit = self.replica.config.request_timeout() * PAUSE_WAIT_TIMEOUTS;
         Box::pin(self.replica.topology.permit(limit)).await.ok_or(QuorumError::Paused)
     }
 }

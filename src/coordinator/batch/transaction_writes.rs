@@ -24,16 +24,13 @@ use crate::record::Record;
 use crate::ring::NodeNumber;
 use crate::store::{IntentPart, UpdateWrite};
 use crate::time::UnixMs;
+use crate::timeouts::{PAUSED_REREAD_TIMEOUTS, REREAD_TIMEOUTS};
 use crate::version::Version;
 
 /// How long a read waits for the decision of a transaction before it starts again for the second time.
 const DECISION_PAUSE: Duration = Duration::from_millis(1);
 /// Later pauses are this fraction of the time that it has waited.
 const PAUSE_DIVISOR: u32 = 16;
-/// For how many `request_timeout`s a read is repeated. Settling may take as long.
-const REREAD_TIMEOUTS: u32 = 6;
-/// The same while the node gives no permits. Then all other requests wait until the read has returned its own.
-const PAUSED_REREAD_TIMEOUTS: u32 = 2;
 
 /// Has all replicas note the keys of a transaction, in the message in which they are prepared. Returns the ballot.
 pub(super) fn begin_transaction(

@@ -17,12 +17,11 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{LedgerRequest, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
+use crate::timeouts::LEDGER_ABSENCE_TIMEOUTS;
 use crate::version::Hlc;
 
 /// How often the floors are asked for in each `request_timeout`.
 const ROUNDS_PER_TIMEOUT: u32 = 10;
-/// Entries are kept for a node that answers neither this one nor its peers for so many `request_timeout`s.
-const ABSENCE_TIMEOUTS: u32 = 4;
 
 /// Keeps this node's floor below the ids that are drawn from now on, until it is dropped.
 pub(in crate::coordinator) struct FloorGuard<'a> {
@@ -83,7 +82,7 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
             known.insert(node, KnownFloor { floor, asked_at: None });
         }
         let counts =
-            |peer: &&KnownFloor| peer.asked_at.is_none_or(|at| began - at < request_timeout * ABSENCE_TIMEOUTS);
+            |peer: &&KnownFloor| peer.asked_at.is_none_or(|at| began - at < request_timeout * LEDGER_ABSENCE_TIMEOUTS);
         replica.store.ledger.drop_below(known.values().filter(counts).map(|peer| peer.floor).fold(own, Ord::min));
     }
 }

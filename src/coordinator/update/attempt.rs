@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use super::cluster_view::ClusterView;
 use super::decision::Decision;
 use super::forwarding::{Forwarding, Target};
-use super::queued_update::{QueuedUpdate, REPLY_TIMEOUTS, ReplyTo};
+use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::request::{RequestId, Traits, Update};
 use super::result::{KILLED, fenced, refused_with};
 use super::{UpdateEngine, recovery, words};
@@ -20,6 +20,7 @@ use crate::peer::{
 };
 use crate::replica::PendingForward;
 use crate::ring::NodeNumber;
+use crate::timeouts::REPLY_TIMEOUTS;
 use crate::version::Incarnation;
 
 /// How long an update waits for an unreachable proposer at most, as a fraction of `request_timeout`: its result may still come on the other link.

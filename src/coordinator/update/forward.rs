@@ -15,10 +15,7 @@ use crate::coordinator::QuorumError;
 use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
-
-/// An update without effect goes to another proposer if it began less than so many `request_timeout`s ago. A proposer
-/// that is cut off needs one to notice.
-const RETRY_TIMEOUTS: u32 = 2;
+use crate::timeouts::FORWARD_TIMEOUTS;
 
 /// A message waits for no update that is older than this fraction of `request_timeout`.
 const RECENT_DIVISOR: u32 = 10;
@@ -93,7 +90,7 @@ impl UpdateEngine {
 
     /// Makes the attempts that are left for these updates.
     pub(super) async fn make_attempts(&self, updates: &[Update], mut forwarding: Forwarding<'_>) -> Vec<UpdateResult> {
-        let deadline = Instant::now() + self.replica.config.request_timeout() * RETRY_TIMEOUTS;
+        let deadline = Instant::now() + self.replica.config.request_timeout() * FORWARD_TIMEOUTS;
         while !forwarding.has_ended() {
             let targets = forwarding.next_attempt(&self.view(updates));
             attempt::run(self, updates, targets, &mut forwarding).await;

@@ -12,7 +12,7 @@ use super::assigner::allows_one_round;
 use super::cluster_view::ClusterView;
 use super::proposal::{Host, Proposal};
 use super::queue::UpdateGroup;
-use super::queued_update::{QueuedUpdate, REPLY_TIMEOUTS, ReplyTo};
+use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::replies::{PeerReplies, UpdateReply};
 use super::request::RequestId;
 use super::result::{failed, refused, refused_with, too_much_at_once};
@@ -26,6 +26,7 @@ use crate::peer::{Reason, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::task;
+use crate::timeouts::REPLY_TIMEOUTS;
 use crate::version::Version;
 
 /// The most keys that the updates of a group name.

@@ -11,9 +11,6 @@ use super::{KeyListings, Update};
 use crate::peer::UpdateResult;
 use crate::ring::NodeNumber;
 
-/// How long an update may take at its proposer, in `request_timeout`s: to wait for others, to be tried, and to be reverted.
-pub(super) const REPLY_TIMEOUTS: u32 = 4;
-
 /// An update at its proposer.
 pub(super) struct QueuedUpdate {
     pub(super) command: Update,

@@ -25,11 +25,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 use crate::task::{self, BoxedFuture};
+use crate::timeouts::{OVERLOAD_TIMEOUTS, REPEAT_TIMEOUTS};
 
-/// For how many `request_timeout`s after its first failure an update is sent again.
-const REPEAT_TIMEOUTS: u32 = 4;
-/// The same if clients are throttled meanwhile, so that all work is late.
-const OVERLOAD_TIMEOUTS: u32 = 30;
 /// The pauses between the repetitions begin with this one of those of a deferred ack, which is a millisecond by default.
 const FIRST_PAUSE: u32 = 3;
 

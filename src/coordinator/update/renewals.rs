@@ -10,10 +10,8 @@ use tokio::time::sleep;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::TransactionRequest;
 use crate::ring::NodeNumber;
+use crate::timeouts::RENEWALS_PER_TIMEOUT;
 use crate::version::Version;
-
-/// How many renewals are sent in each `request_timeout`.
-const RENEWALS_PER_TIMEOUT: u32 = 8;
 
 /// Renews the large transaction under `ballot`, until the future is dropped.
 pub(super) async fn keep_renewing(coordinator: Arc<ConsistentHashingKvStore>, ballot: Version) {

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::attempt::push_update;
-use super::queued_update::REPLY_TIMEOUTS;
 use super::{Update, UpdateEngine};
 use crate::peer::{PeerMessage, PeerReply};
 use crate::replica::Repair;
 use crate::ring::Slot;
+use crate::timeouts::REPLY_TIMEOUTS;
 
 /// Repairs a key, by the node that has last proposed it or else by its preferred proposer. If that fails, the next delta or
 /// anti-entropy starts another repair.

@@ -18,6 +18,7 @@ use crate::codec::Protocol;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
+use crate::timeouts::RENEWED_TIMEOUTS_MAX;
 use crate::vec_map::VecMap;
 use crate::version::{Incarnation, Version};
 
@@ -159,7 +160,6 @@ impl ForwardedUpdates {
 
     /// How much of its time a request has used that has been kept from its keys since `began`. That time begins anew with each renewal, up to a limit.
     pub(crate) fn time_used(&self, began: Instant, request_timeout: Duration) -> Duration {
-        const RENEWED_TIMEOUTS_MAX: u32 = 120;
         let renewed_at = self.renewals.lock().values().copied().fold(began, Instant::max);
         renewed_at.min(began + request_timeout * RENEWED_TIMEOUTS_MAX).elapsed()
     }

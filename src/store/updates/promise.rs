@@ -63,6 +63,7 @@ use crate::store::records::slot_table::{HashedKey, SlotTable};
 use crate::store::writes::copy::CopyOrigin;
 use crate::store::{LocalKvStore, SlotContext};
 use crate::time::UnixMs;
+use crate::timeouts::{COMMIT_TIMEOUTS, SETTLING_TIMEOUTS};
 use crate::version::{Hlc, Incarnation, Version};
 
 /// How many locks the promises are spread over, a power of two.
@@ -75,8 +76,6 @@ const EVICTION_BATCH: usize = SHARD_PROMISES_MAX / 8;
 const RECENT_DIVISOR: u64 = 200;
 /// After this fraction of its timeout, a promise is taken for that of an update that writes nothing.
 const UNUSED_DIVISOR: u64 = 25;
-/// A promise to a transaction that settles others lasts so many times longer. Its write comes four round trips later.
-const SETTLING_FACTOR: u64 = 3;
 
 impl Promise {
     fn is_active(&self, now: UnixMs) -> bool {
@@ -407,7 +406,8 @@ impl LocalKvStore {
         let newest = table.version_of(key);
         let is_held = self.intents.is_large(ballot);
         let lasts_longer = force && !is_held && self.intents.settles(ballot);
-        let timeout_ms = self.commit_rules.commit_timeout_ms() * if lasts_longer { SETTLING_FACTOR } else { 1 };
+        let factor = if lasts_longer { SETTLING_TIMEOUTS / COMMIT_TIMEOUTS } else { 1 };
+        let timeout_ms = self.commit_rules.commit_timeout_ms() * u64::from(factor);
         let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms, is_held, is_fulfilled: false };
         self.promises.insert(key.hash, promise, now);
         // The record is about to change, so it is withheld. The promise lets this replica accept what the others decide.

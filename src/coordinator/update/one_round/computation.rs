@@ -13,7 +13,7 @@ use crate::coordinator::update::key_write::{delta_of, fits_in_hint};
 use crate::coordinator::update::message_order::may_overtake;
 use crate::coordinator::update::prepare::LONG_BYTES;
 use crate::coordinator::update::queue::UpdateGroup;
-use crate::coordinator::update::queued_update::{Company, QueuedUpdate, REPLY_TIMEOUTS};
+use crate::coordinator::update::queued_update::{Company, QueuedUpdate};
 use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::coordinator::{Action, GroupKeys, Traits, UpdateEngine};
@@ -21,6 +21,7 @@ use crate::handler::Interruption;
 use crate::peer::Payload;
 use crate::replica::Replica;
 use crate::ring::Slot;
+use crate::timeouts::REPLY_TIMEOUTS;
 use crate::value::Value;
 use crate::version::{Base, Version};
 
