@@ -217,6 +217,8 @@ pub enum Mutation {
     ForwardIdsAreReused,
     /// A proposer that reaches no quorum keeps an update that meets a conflict at its own replica.
     ProposerWithoutQuorumRetries,
+    /// A client of a node that catches up is shown records that depend on an undecided transaction.
+    SyncingNodeReadsUndecided,
     /// Nodes that are down count toward one limit for the whole cluster, whichever keys they keep.
     AllDeadNodesCount,
     /// A tombstone is dropped while the ledger has entries of its time.
@@ -435,6 +437,7 @@ impl Mutation {
         Self::FloorIsNotPassedOn,
         Self::ForwardIdsAreReused,
         Self::ProposerWithoutQuorumRetries,
+        Self::SyncingNodeReadsUndecided,
         Self::AllDeadNodesCount,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,

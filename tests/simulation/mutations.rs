@@ -101,6 +101,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::NewProposerOvertakesMessages => &["shared keys"],
         Mutation::AckIsNotDeferred
         | Mutation::DeferredWriteIsRead
+        | Mutation::SyncingNodeReadsUndecided
         | Mutation::ReadKeyMayBeNewer
         | Mutation::AdoptedWriteIsRepeated
         | Mutation::AdoptedWriteIsStale

@@ -14,6 +14,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::AckIsNotDeferred | Mutation::DeferredWriteIsRead => {
             Some(a_write_is_neither_acknowledged_nor_read_before_the_transaction_that_it_follows)
         }
+        Mutation::SyncingNodeReadsUndecided => Some(a_node_that_catches_up_does_not_read_such_a_write_either),
         Mutation::ReadKeyMayBeNewer => Some(a_slow_transaction_shows_no_later_write_without_an_earlier_one),
         Mutation::AdoptedWriteIsRepeated => Some(a_write_that_an_update_has_adopted_is_acknowledged),
 
@@ -46,6 +47,31 @@ async fn a_write_is_neither_acknowledged_nor_read_before_the_transaction_that_it
     };
     let replies: [ClientReply; 4] = tokio::join!(cluster.call(0, &transaction), set, read(1), read(2)).into();
     assert_eq!(replies, ["- -", "1", "1", "1"].map(ClientReply::value));
+}
+
+/// The same, but the reader's node has just restarted. For its catch-up it is sent records that others are not.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_catches_up_does_not_read_such_a_write_either() {
+    let setup = Setup::new(4, (3, 2, 2)).with(|config| config.request_timeout_ms = 1000).with_two_rounds();
+    let cluster = setup.start().await;
+    let (stop, count) = (cluster.key_on(&[1, 2, 0]), cluster.key_on(&[2, 1, 0]));
+    assert!(cluster.set(3, &cluster.key_kept_by(&[1, 2, 3]), "kept").await.is_done());
+    cluster.start(3);
+    cluster.until_linked().await;
+    cluster.delay(0, &[1, 2], 15);
+    let transaction = read_and_write(2, "1", &format!("{stop} {count}!"));
+    let set = async {
+        cluster.sleep_ms(18).await;
+        assert!(cluster.set(1, &stop, "1").await.is_done());
+    };
+    let read = async {
+        cluster.sleep_ms(20).await;
+        assert!(cluster.is_syncing(3));
+        assert_eq!(cluster.get(3, &stop).await, ClientReply::value("1"));
+        cluster.get(1, &count).await
+    };
+    let (found, (), counted) = tokio::join!(cluster.call(0, &transaction), set, read);
+    assert_eq!([found, counted], ["- -", "1"].map(ClientReply::value));
 }
 
 /// A transaction has read one key, and is settled while it waits for the other. Then both are set, in that order.

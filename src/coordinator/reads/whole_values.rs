@@ -69,8 +69,10 @@ impl ConsistentHashingKvStore {
         for node in self.reading_order(Slot::of_key(key)).into_iter().filter(|&node| node != self.replica.number) {
             let mut message = PeerMessage::new();
             message.push(&PeerRequest::ReadWhole { key });
+            // A node that catches up is also sent what depends on an undecided transaction.
+            let may_be_newer = self.replica.syncing.count() == 0;
             if let Some(PeerReply::Record(record)) = self.peers.exchange(node, message).await.replies.pop()
-                && record.version >= version
+                && (record.version == version || record.version > version && may_be_newer)
                 && !matches!(record.value, Some(ReadValue::Summary(_)))
             {
                 return Ok(record);

@@ -13,8 +13,8 @@ impl Replica {
     /// Appends the reply to a read of one key by the peer `from` ([`PeerRequest::Read`](crate::peer::PeerRequest::Read)).
     /// A large record is returned instead, for the caller to send.
     ///
-    /// A record that depends on a transaction that may not be decided is withheld, unless the peer catches up and so gets all keys of
-    /// the transaction before it counts.
+    /// A record that depends on a transaction that may not be decided is withheld, unless the peer asks for it in order to catch
+    /// up, and so gets all keys of the transaction before it counts. The reads of that peer's clients never ask for whole trees.
     #[must_use = "the answer lacks it"]
     pub fn read(
         &self,
@@ -28,7 +28,7 @@ impl Replica {
             PeerReply::Syncing.encode(out);
             return None;
         }
-        if self.is_peer_syncing(from) {
+        if self.is_peer_syncing(from) && (trees == Trees::Whole || is_on(Mutation::SyncingNodeReadsUndecided)) {
             return self.store.read(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
         }
         let read = self.store.read_decided(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
