@@ -219,6 +219,12 @@ pub enum Mutation {
     ProposerWithoutQuorumRetries,
     /// A client of a node that catches up is shown records that depend on an undecided transaction.
     SyncingNodeReadsUndecided,
+    /// A request that has lost to others does not claim its keys.
+    KeysAreNotClaimed,
+    /// The same for a read that meets one undecided transaction after the other.
+    ReadDoesNotClaim,
+    /// A claim does not reach a node to which its own has no link.
+    ClaimIsNotPassedOn,
     /// Nodes that are down count toward one limit for the whole cluster, whichever keys they keep.
     AllDeadNodesCount,
     /// A tombstone is dropped while the ledger has entries of its time.
@@ -438,6 +444,9 @@ impl Mutation {
         Self::ForwardIdsAreReused,
         Self::ProposerWithoutQuorumRetries,
         Self::SyncingNodeReadsUndecided,
+        Self::KeysAreNotClaimed,
+        Self::ReadDoesNotClaim,
+        Self::ClaimIsNotPassedOn,
         Self::AllDeadNodesCount,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,

@@ -49,8 +49,8 @@ pub(crate) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Sen
     }
 }
 
-/// Blocks a thread of [`spawn_blocking`] until `future` ends. Unlike with tokio's function, the future may call it again.
-pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+/// Blocks a thread of `spawn_blocking` until `future` ends. Unlike with tokio's function, the future may call it again.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let wakeup =
         Arc::new(Wakeup { is_due: AtomicBool::new(false), thread: thread::current(), driver: lockstep::driver() });
     let waker = Waker::from(Arc::clone(&wakeup));

@@ -26,8 +26,10 @@ pub(crate) const OVERLOAD_TIMEOUTS: u32 = 30;
 /// Rereads and repetitions begin their time anew with each renewal of a proposer, but for no longer than this.
 pub(crate) const RENEWED_TIMEOUTS_MAX: u32 = 120;
 
-/// How often in each timeout a proposer renews a large transaction.
+/// How often in each timeout a proposer renews a large transaction or a claim.
 pub(crate) const RENEWALS_PER_TIMEOUT: u32 = 8;
+/// A claim expires when so many renewals are missing.
+pub(crate) const CLAIM_RENEWALS: u32 = 3;
 
 /// The ledger keeps its entries for a node that answers nobody for so long.
 pub(crate) const LEDGER_ABSENCE_TIMEOUTS: u32 = REPLY_TIMEOUTS;
@@ -40,5 +42,9 @@ const _: () = {
     assert!(
         REPEAT_TIMEOUTS <= OVERLOAD_TIMEOUTS && OVERLOAD_TIMEOUTS <= RENEWED_TIMEOUTS_MAX,
         "more work gets more time"
+    );
+    assert!(
+        1 < CLAIM_RENEWALS && CLAIM_RENEWALS < RENEWALS_PER_TIMEOUT,
+        "a claim outlasts a late renewal, but no timeout"
     );
 };

@@ -72,6 +72,8 @@ mod theme;
 mod tombstone_scenarios;
 #[path = "simulation/update_scenarios.rs"]
 mod update_scenarios;
+#[path = "simulation/waits/mod.rs"]
+mod waits;
 
 use std::sync::LazyLock;
 
@@ -92,6 +94,8 @@ const SEEDS_PER_SHARED_KEYS_SEED: u64 = 4;
 const SEEDS_PER_SESSIONS_SEED: u64 = 4;
 /// The same for the themes of the model.
 const SEEDS_PER_MODEL_SEED: u64 = 4;
+/// The same for the contests, in which waits are judged.
+const SEEDS_PER_WAITS_SEED: u64 = 4;
 /// The seeds of the search of schedules, unless `RINGKV_SCHEDULE_SEEDS` gives their number.
 const SCHEDULE_SEEDS: u64 = 60;
 /// The seeds of each family of themes that run twice, unless `RINGKV_SIM_REPEATS` asks for more.
@@ -162,6 +166,21 @@ fn small_histories_hold_under_random_schedules() {
     if let Some(SeedResult { seed, history, verdict }) = failure {
         let replay = format!("RINGKV_SIM_SEED={seed} cargo test --test simulation small_histories");
         panic!("seed {seed}: {}\nits cluster:\n{history}\nreplay it: {replay}", verdict.unwrap_err());
+    }
+}
+
+#[test]
+fn waits_hold_under_random_rivals() {
+    if let Some(seed) = env_number("RINGKV_SIM_SEED") {
+        return replay(Search::Waits, seed);
+    }
+    let first = env_number("RINGKV_SIM_FIRST").unwrap_or(0);
+    let count = env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS) / SEEDS_PER_WAITS_SEED;
+    let progress = runner::print_progress(count);
+    let failure = runner::first_failure(Search::Waits, first, count, mutations::set_from_environment, progress);
+    if let Some(SeedResult { seed, history, verdict }) = failure {
+        let replay = format!("RINGKV_SIM_SEED={seed} cargo test --test simulation waits_hold");
+        panic!("seed {seed}: {}\nits contest:\n{history}\nreplay it: {replay}", verdict.unwrap_err());
     }
 }
 

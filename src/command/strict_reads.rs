@@ -3,6 +3,7 @@
 //! The first *run* of a batch, which is the same command for one key each, goes side by side. With any other command, all reads
 //! have to be of one moment. They are carried out in the same way, and then it is verified that no key has changed meanwhile.
 //! If one has, the commands from there on are repeated as updates. These wait for their turn, so busy writers cannot starve them.
+//! Many keys are first read once more under a claim, which is much cheaper.
 
 use super::batch::{ReplyKind, RequestBatch};
 use super::context::{Context, Flow};
@@ -49,12 +50,17 @@ pub(crate) async fn read_strictly(
 ) -> Outcomes {
     let wants_one_moment = batch.has_repeatable();
     let mut reads = StrictReads::new(&server.coordinator, quorum, reads);
-    let outcomes = batch.merge_own_reads(reads.read(wants_one_moment, now).await, Outcomes::new());
-    if batch.has_queries() {
+    let mut outcomes = batch.merge_own_reads(reads.read(wants_one_moment, now).await, Outcomes::new());
+    let has_queries = batch.has_queries();
+    if has_queries {
         Box::pin(batch.answer_queries(&server.updates, quorum, &outcomes)).await;
     }
     if wants_one_moment {
-        let repeated = batch.take_repeated(Box::pin(reads.first_change(&outcomes)).await);
+        let mut changed = Box::pin(reads.first_change(&outcomes)).await;
+        if changed.is_some() && reads.are_many() && !has_queries {
+            (outcomes, changed) = Box::pin(reads.read_claimed()).await;
+        }
+        let repeated = batch.take_repeated(changed);
         if !repeated.is_empty() {
             batch.add_query_replies(Box::pin(run_batch(server, repeated, true)).await);
         }

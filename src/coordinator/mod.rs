@@ -6,6 +6,7 @@
 //! this far: [`ConsistentHashingKvStore::read_local`] and [`ConsistentHashingKvStore::write_local`] serve it at once.
 
 mod batch;
+mod claims;
 mod cluster;
 mod error;
 mod eviction;
@@ -47,6 +48,7 @@ use writes::unfinished::WriteFinisher;
 use writes::write_group::WriteGroup;
 
 pub use batch::PendingBatch;
+pub(crate) use claims::serve as serve_claim;
 pub use cluster::publish::PendingPublish;
 pub use cluster::scan_pages::{ScanRange, ScannedKeys};
 pub use error::QuorumError;
@@ -84,6 +86,7 @@ pub struct ConsistentHashingKvStore {
     /// The next group of single writes, which leave as one batch.
     next_group: Mutex<WriteGroup>,
     checks: Checks,
+    pub(crate) claims: claims::Claims,
     /// Operations on keys of which this node is no replica.
     forwarded: AtomicU64,
     /// Keys that were read from one replica and are to be compared on all.
@@ -114,6 +117,7 @@ impl ConsistentHashingKvStore {
             stamp_lock: Mutex::default(),
             next_group: Mutex::default(),
             checks: Checks::default(),
+            claims: claims::Claims::default(),
             forwarded: AtomicU64::new(0),
             idle_nodes: IdleNodes::new(config.nodes.len()),
             indeterminate_keys: IndeterminateKeys::default(),

@@ -11,6 +11,9 @@
 //!
 //! Each use of [`Release::Fifth`] is a place where a node of 0.3.0 is treated differently.
 //!
+//! It knows no claims. The lead of a ballot (`proposal/attempts.rs`) and the order of contended keys (`proposal/large.rs`) are
+//! left only for its writes.
+//!
 //! # How a release extends the protocol between nodes
 //!
 //! 1. No message that an earlier release knows changes its bytes: `tests/golden/` holds them.

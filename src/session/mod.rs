@@ -97,6 +97,7 @@ impl Drop for Session {
         command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
         if let Some(peer) = self.state.peer {
             self.server.replica.note_disconnection(peer);
+            self.server.coordinator.claims.end_all_of(peer);
         }
         self.server.clients.disconnect(&self.client);
     }

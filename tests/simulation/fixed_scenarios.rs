@@ -20,7 +20,7 @@ use crate::support::cluster::{ClientReply, Setup, index, slot};
 use crate::{
     disk_scenarios, exclusion_scenarios, large_transaction_scenarios, ledger_scenarios, member_scenarios,
     quorum_scenarios, recorded_delta_scenarios, round_scenarios, settling_scenarios, shared_key_scenarios,
-    strict_scenarios, tombstone_scenarios, update_scenarios,
+    strict_scenarios, tombstone_scenarios, update_scenarios, waits,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -39,6 +39,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         shared_key_scenarios::scenario_of,
         recorded_delta_scenarios::scenario_of,
         large_transaction_scenarios::scenario_of,
+        waits::scenario_of,
     ];
     if let Some(scenario) = finders.iter().find_map(|scenario_of| scenario_of(rule)) {
         return Some(std::panic::catch_unwind(scenario).map_err(|_| "an assertion of its scenario".to_owned()));

@@ -143,6 +143,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::FloorIsNotPassedOn
         | Mutation::ForwardIdsAreReused
         | Mutation::ProposerWithoutQuorumRetries
+        | Mutation::KeysAreNotClaimed
+        | Mutation::ReadDoesNotClaim
+        | Mutation::ClaimIsNotPassedOn
         | Mutation::AllDeadNodesCount
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer

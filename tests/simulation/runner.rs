@@ -15,7 +15,7 @@ use crate::checker::Violation;
 use crate::simulation::Simulation;
 use crate::support::cluster::transfers::with_names_of_scripts;
 use crate::support::history::History;
-use crate::{schedules, theme};
+use crate::{schedules, theme, waits};
 
 /// After how many seeds a long run prints a line.
 const SEEDS_PER_LINE: u64 = 500;
@@ -34,6 +34,8 @@ pub(crate) enum Search {
     Faults,
     /// Very small histories under random schedules.
     Schedules,
+    /// Clients that never stop, and how long they wait.
+    Waits,
 }
 
 /// The result of one seed.
@@ -61,6 +63,7 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
         let runtime = runtime.expect("a runtime without I/O");
         match search {
             Search::Faults => runtime.block_on(Simulation::run(seed, Arc::clone(history))),
+            Search::Waits => runtime.block_on(waits::run(seed, Arc::clone(history))),
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }
     }));

@@ -13,6 +13,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::key::objects;
 use crate::command::{acl, blocking, capture, client, notifications, scripting};
+use crate::coordinator::serve_claim;
 use crate::coordinator::serve_ledger;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Unanswered;
@@ -102,6 +103,10 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::Settings(json) => return cluster_settings::serve_peer(server, json),
         ServerRequest::Functions(offer) => return scripting::functions::replication::serve_peer(server, offer),
         ServerRequest::Sentinel(report) => return sentinel::serve_peer(context, peer, report),
+        ServerRequest::Claim(request) => {
+            serve_claim(&server.coordinator, peer, &request).encode(&mut context.batch.out);
+            return Ok(Flow::Next);
+        }
         ServerRequest::Pace(report) => {
             server.node.pace.serve(peer, report).encode(&mut context.batch.out);
             return Ok(Flow::Next);

@@ -157,6 +157,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RBarrier, "rbarrier", 3, "Asks for or confirms the arrival of all that a node has sent.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::integer("number")]),
+    command(CommandId::RClaim, "rclaim", -3, "Makes later requests for some keys wait, or ends that.")
+        .flags(INTERNAL)
+        .arguments(&[
+            Argument::string("id"),
+            Argument::string("filter"),
+            Argument::integer("node").optional().multiple(),
+        ]),
     command(CommandId::RFollow, "rfollow", -2, "Asks for or reports the numbers of a node's subscribers.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::string("argument").optional().multiple()]),

@@ -1,9 +1,10 @@
-//! Operations that arrive while this node is paused for a switch of the topology. They begin when it is over.
+//! Operations that arrive while this node is paused for a switch of the topology, or while a key that they write is claimed.
+//! They begin when that is over.
 
 use tokio::time::Instant;
 
 use crate::coordinator::{
-    ConsistentHashingKvStore, Operations, Outcome, Outcomes, PendingBatch, QuorumError, SpeculativeRetry,
+    ConsistentHashingKvStore, Operation, Operations, Outcome, Outcomes, PendingBatch, QuorumError, SpeculativeRetry,
 };
 use crate::timeouts::PAUSE_WAIT_TIMEOUTS;
 use crate::topology::{ClientQuorum, Permit};
@@ -18,6 +19,11 @@ pub(super) struct PausedBatch<'a> {
 impl PausedBatch<'_> {
     pub(in crate::coordinator) async fn wait(self, timer: &mut SpeculativeRetry) -> Outcomes {
         let Self { coordinator, quorum, operations } = self;
+        let age = coordinator.replica.next_id();
+        loop {
+            let Some(change) = coordinator.claims.next_change(&mut written_keys(&operations), age) else { break };
+            change.await;
+        }
         match coordinator.permit().await {
             Ok(permit) => {
                 timer.set_start(Instant::now());
@@ -27,6 +33,12 @@ impl PausedBatch<'_> {
             Err(error) => operations.iter().map(|_| Outcome::Failed(error.clone())).collect(),
         }
     }
+}
+
+/// The keys that these operations write.
+#[inline]
+pub(super) fn written_keys(operations: &[Operation]) -> impl Iterator<Item = &[u8]> {
+    operations.iter().filter(|operation| !operation.is_read()).map(|operation| &operation.key[..])
 }
 
 impl ConsistentHashingKvStore {

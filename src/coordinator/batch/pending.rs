@@ -6,7 +6,7 @@ use super::Batch;
 use super::large_values::LargeValueBatch;
 use super::single_read::SingleRead;
 use crate::coordinator::batch::operation_state::OperationState;
-use crate::coordinator::batch::paused::PausedBatch;
+use crate::coordinator::batch::paused::{PausedBatch, written_keys};
 use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::writes::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, Operations, Outcome, Outcomes};
@@ -24,8 +24,9 @@ pub(super) enum BatchKind<'a> {
 }
 
 impl<'a> PendingBatch<'a> {
-    /// Starts the operations of a client with this quorum.
-    fn new(
+    /// Starts the operations of a client with this quorum, whatever is claimed.
+    #[inline]
+    pub(in crate::coordinator) fn new(
         coordinator: &'a ConsistentHashingKvStore,
         quorum: ClientQuorum,
         operations: Operations,
@@ -33,8 +34,13 @@ impl<'a> PendingBatch<'a> {
     ) -> Self {
         match coordinator.replica.topology.try_permit() {
             Some(permit) => Self::with_permit(coordinator, permit, quorum, operations, now),
-            None => Self(BatchKind::Paused(Box::new(PausedBatch { coordinator, quorum, operations })), None),
+            None => Self::paused(coordinator, quorum, operations),
         }
+    }
+
+    #[cold]
+    fn paused(coordinator: &'a ConsistentHashingKvStore, quorum: ClientQuorum, operations: Operations) -> Self {
+        Self(BatchKind::Paused(Box::new(PausedBatch { coordinator, quorum, operations })), None)
     }
 
     #[inline]
@@ -136,7 +142,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// Starts a client's batch. Before this returns, its writes are stamped and stored here where this node is a
-    /// replica, and all requests are queued on the links; with a large value, only [`PendingBatch::wait`] does that.
+    /// replica, and all requests are queued on the links; with a large value or a claimed key, only [`PendingBatch::wait`] does that.
     #[must_use]
     pub fn start(&self, operations: impl Into<Operations>, now: UnixMs) -> PendingBatch<'_> {
         let configured = self.quorum();
@@ -151,6 +157,9 @@ impl ConsistentHashingKvStore {
 
     /// The same for a client that may have waited since its quorum was looked up.
     pub(crate) fn start_for(&self, quorum: ClientQuorum, operations: Operations, now: UnixMs) -> PendingBatch<'_> {
-        PendingBatch::new(self, quorum, operations, now)
+        match self.claims.hold_up(written_keys(&operations), None) {
+            true => PendingBatch::paused(self, quorum, operations),
+            false => PendingBatch::new(self, quorum, operations, now),
+        }
     }
 }

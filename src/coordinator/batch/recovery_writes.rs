@@ -101,6 +101,15 @@ impl Batch<'_> {
         }
     }
 
+    /// Whether a write of this key that misses its quorum can be finished as an update.
+    fn may_finish_as_update(&self, key: &[u8]) -> bool {
+        let replica = &self.coordinator.replica;
+        self.permit.is_some()
+            && self.quorum.write == self.coordinator.quorum().write
+            && replica.decides_doubts()
+            && replica.reaches_quorums([key].into_iter())
+    }
+
     /// Ends a write that has missed its quorum. That of a client is finished later, if a quorum can still be reached.
     #[cold]
     fn fail_write(&mut self, operation: usize, error: QuorumError, now: UnixMs) {
@@ -115,12 +124,7 @@ impl Batch<'_> {
         if in_doubt.is_some() && replica.fast_paths.contended_writes_as_updates {
             coordinator.contended_slots.insert(*slot, UnixMs(now.0 + replica.config.request_timeout_ms));
         }
-        let may_finish = self.permit.is_some()
-            && !progress.is_given_up
-            && self.quorum.write == coordinator.quorum().write
-            && replica.decides_doubts()
-            && replica.reaches_quorums([&key[..]].into_iter());
-        if !may_finish {
+        if progress.is_given_up || !self.may_finish_as_update(key) {
             if in_doubt.is_some() {
                 coordinator.indeterminate_keys.insert(key);
             }
@@ -184,7 +188,9 @@ impl Batch<'_> {
     /// place: then this one took effect just before that.
     pub(super) fn restamp(&mut self, operation: usize, above: Version, now: UnixMs) {
         let (coordinator, by) = (self.coordinator, self.later_write(operation));
+        let may_become_update = self.may_finish_as_update(&self.operations[operation].key);
         let Progress::Write { progress, .. } = &mut self.operations[operation].progress else { return };
+        progress.set_may_become_update(may_become_update);
         if let Some(by) = by {
             self.operations[operation].progress = Progress::Superseded { by, needed: progress.needed() };
             self.pending -= 1;

@@ -13,6 +13,7 @@ use crate::coordinator::batch::convert::write_reply;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::claims::{Claim, QUICK_LOSSES_MAX};
 use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::update::key_write::{KeyWrite, split};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
@@ -133,28 +134,32 @@ impl Batch<'_> {
         }
     }
 
+    fn error_of(&self, operation: usize) -> Option<&QuorumError> {
+        match &self.operations[operation].progress {
+            Progress::Done(Completion::Outcome(Outcome::Failed(error))) => Some(error),
+            _ => None,
+        }
+    }
+
     /// Whether an operation is a read that has failed for a reason that passes.
     fn may_reread(&self, operation: usize) -> bool {
-        let OperationState { slot, progress: Progress::Done(Completion::Outcome(Outcome::Failed(error))), .. } =
-            &self.operations[operation]
-        else {
-            return false;
-        };
-        match error {
-            QuorumError::UndecidedTransaction => true,
-            QuorumError::NotWrittenBack { needed, .. } | QuorumError::TooFewForRead { needed, .. } => {
-                ReplicaPlan::new(self.coordinator).eligible_count(*slot) >= *needed
+        match self.error_of(operation) {
+            Some(QuorumError::UndecidedTransaction) => true,
+            Some(QuorumError::NotWrittenBack { needed, .. } | QuorumError::TooFewForRead { needed, .. }) => {
+                ReplicaPlan::new(self.coordinator).eligible_count(self.operations[operation].slot) >= *needed
             }
             _ => false,
         }
     }
 
-    /// Repeats such reads. Mostly a transaction of the key was not decided, and nearly always it is by then.
+    /// Repeats such reads. Mostly a transaction of the key was not decided, and nearly always it is by then. If not,
+    /// one transaction may follow the other without a gap, so the keys are claimed.
     pub(super) async fn reread(&mut self) {
         let coordinator = self.coordinator;
         let request_timeout = coordinator.replica.config.request_timeout();
         let began = Instant::now();
         let mut attempts = 0;
+        let mut claim = None;
         loop {
             let undecided: Vec<usize> = (0..self.operations.len()).filter(|&at| self.may_reread(at)).collect();
             if undecided.is_empty() || self.earlier_attempts > 0 {
@@ -177,6 +182,15 @@ impl Batch<'_> {
             // An intent mostly ends within the round trip that the last attempt has taken.
             if attempts > 0 {
                 tokio::time::sleep(DECISION_PAUSE.max(began.elapsed() / PAUSE_DIVISOR)).await;
+            }
+            // Such a read has started over several times within its attempt.
+            let was_overtaken = |&at: &usize| matches!(self.error_of(at), Some(QuorumError::NotWrittenBack { .. }));
+            if (attempts >= QUICK_LOSSES_MAX || undecided.iter().any(was_overtaken))
+                && !is_on(Mutation::ReadDoesNotClaim)
+            {
+                let claim = claim.get_or_insert_with(|| Claim::new(coordinator, coordinator.replica.next_id()));
+                claim.set_keys(&mut undecided.iter().map(|&at| &self.operations[at].key[..]));
+                claim.announce();
             }
             let read = |&at: &usize| {
                 let OperationState { slot, key, .. } = &self.operations[at];

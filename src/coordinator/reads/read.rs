@@ -14,8 +14,9 @@ use crate::peer::ReadRecord;
 use crate::topology::Quorum;
 use crate::version::Version;
 
-/// How often a read starts over because a replica has a newer record than was written back.
-const RESTARTS_MAX: u8 = 8;
+/// How often a read starts over because a replica has a newer record than was written back. Then it fails, and is repeated
+/// under a claim.
+const RESTARTS_MAX: u8 = 3;
 /// How often a read asks for the version of a long string before it writes that back.
 const CHECKS_MAX: u8 = 3;
 

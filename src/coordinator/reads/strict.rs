@@ -12,6 +12,7 @@ use foldhash::HashMap;
 
 use super::checks::{check, choose_peer};
 use crate::coordinator::batch::convert::copy_record;
+use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{CheckedKey, Difference, ReadRecord, ReadValue};
@@ -78,6 +79,23 @@ impl<'a> StrictReads<'a> {
             state_of(first)
                 .is_some_and(|state| state_of(second) != Some(state) || !state.is_live && may_lack_tombstones)
         })
+    }
+
+    /// Whether they are so many that a transaction of their keys would take much longer than reading them again.
+    pub(crate) fn are_many(&self) -> bool {
+        self.coordinator.is_large_transaction(self.reads.len())
+    }
+
+    /// Reads the keys again while they are claimed. Returns the outcomes, and what [`Self::first_change`] says of them.
+    pub(crate) async fn read_claimed(&self) -> (Outcomes, Option<usize>) {
+        let replica = &self.coordinator.replica;
+        let renewed = RenewedClaim::new(self.coordinator, replica.next_id());
+        renewed.claim.set_keys(&mut self.reads.iter().map(|read| &read.key[..]));
+        renewed.claim.confirm(false).await;
+        let mut again = Self::new(self.coordinator, self.quorum, self.reads);
+        let outcomes = again.read(true, replica.wall.now()).await;
+        let changed = again.first_change(&outcomes).await;
+        (outcomes, changed)
     }
 
     /// Adds the own copies to `outcomes`, and returns those that are not confirmed; `None` if there was no check.

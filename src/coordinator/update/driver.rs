@@ -13,7 +13,7 @@ use super::workspace::{Stop, Workspace};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::operation_state::OperationState;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::ReadValue;
+use crate::peer::{ReadValue, Release};
 use crate::record::Record;
 use crate::replica::{Repair, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -140,6 +140,10 @@ impl Host for UpdateEngine {
         self.replica.store.is_transaction(ballot)
     }
 
+    fn is_large_intent(&self, ballot: Version) -> bool {
+        self.replica.store.large_intents().contains(ballot)
+    }
+
     fn was_in_transaction(&self, slot: Slot, now: UnixMs) -> bool {
         self.replica.store.was_in_transaction(slot, now)
     }
@@ -160,6 +164,10 @@ impl Host for UpdateEngine {
 
     fn is_slow(&self, node: NodeNumber) -> bool {
         self.replica.slow_nodes.contains(node)
+    }
+
+    fn has_node_without_claims(&self) -> bool {
+        !self.replica.all_have(Release::Fifth)
     }
 
     fn is_open_write(&self, key: &[u8], version: Version) -> bool {

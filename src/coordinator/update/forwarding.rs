@@ -91,8 +91,19 @@ impl<'a> Forwarding<'a> {
     /// `named` are the proposers in whose hands the keys of some slots were.
     fn target_of(&self, update: &Update, named: &[(Slot, NodeNumber)], proposers: &impl Proposers) -> Option<Target> {
         let other = named.iter().find(|(slot, _)| *slot == update.slot).map(|(_, other)| *other);
-        if let Some(other) = other.filter(|&other| proposers.is_linked(other) && !self.refused_by.contains(&other)) {
-            return Some(Target::Proposer(other));
+        match other {
+            Some(other) if proposers.is_linked(other) && !self.refused_by.contains(&other) => {
+                return Some(Target::Proposer(other));
+            }
+            // Any proposer that reaches it would send the update there again. This node claims the keys instead.
+            Some(other)
+                if !proposers.is_linked(other)
+                    && !self.refused_by.contains(&proposers.own())
+                    && proposers.may_stand_in(update.slot) =>
+            {
+                return Some(Target::StandIn { may_forward: false });
+            }
+            _ => {}
         }
         let preferred = proposers.preferred(update, &self.refused_by);
         let stands_in = update.traits.contains(Traits::PROPOSE_LOCALLY)
@@ -228,7 +239,7 @@ mod tests {
             (Some(not_done(Reason::Unavailable)), false, Some(to(1))),
             (Some(not_done(Reason::Unavailable)), true, None),
             (Some(not_done(Reason::InUseAt(NodeNumber(2)))), false, Some(to(2))),
-            (Some(not_done(Reason::InUseAt(NodeNumber(7)))), false, Some(to(0))),
+            (Some(not_done(Reason::InUseAt(NodeNumber(7)))), false, Some(Target::StandIn { may_forward: false })),
             (None, false, Some(to(1))),
             (None, true, Some(to(1))),
         ] {

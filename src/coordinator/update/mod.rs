@@ -36,6 +36,7 @@ mod decision;
 mod distributed;
 mod driver;
 mod executor;
+mod fairness;
 mod forward;
 mod forwarding;
 mod key_limit;

@@ -18,7 +18,7 @@ use super::request::RequestId;
 use super::result::{failed, refused, refused_with, too_much_at_once};
 use super::round::Retries;
 use super::words::{take_id, take_rewrite_mark};
-use super::{Action, LocalResult, Traits, Update, UpdateEngine, driver, one_round, repair, replies, slow};
+use super::{Action, LocalResult, Traits, Update, UpdateEngine, driver, fairness, one_round, repair, replies, slow};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::mutation::{Mutation, is_on};
@@ -62,8 +62,18 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
                 tasks.spawn(task::boxed(async move { engine.settle(keys, cause, &retries).await }));
             }
         }
-        let started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
+        let mut started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
         let mut queued = retries.take();
+        for proposals in [&mut started, &mut queued] {
+            let proposals: &mut Vec<Proposal> = proposals;
+            for mut proposal in proposals.extract_if(.., |proposal| fairness::must_await_turn(&engine, proposal)) {
+                let (engine, retries) = (Arc::clone(&engine), retries.clone());
+                tasks.spawn(task::boxed(async move {
+                    fairness::await_turn(&engine, &mut proposal).await;
+                    retries.push(&engine, proposal);
+                }));
+            }
+        }
         for mut proposal in
             queued.extract_if(.., |proposal| proposal.needs_admission() && !engine.open_keys.admits(None))
         {

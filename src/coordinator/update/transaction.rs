@@ -94,6 +94,11 @@ impl ConsistentHashingKvStore {
             && bytes + keys * WRITE_OVERHEAD_BYTES <= self.replica.limits.bytes_max.load(Ordering::Relaxed)
     }
 
+    /// Whether a transaction of so many keys travels in parts.
+    pub(in crate::coordinator) fn is_large_transaction(&self, keys: usize) -> bool {
+        ClusterView::of(&self.replica).is_large_alone(keys)
+    }
+
     /// Whether the same nodes keep all these slots.
     pub(crate) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
         ClusterView::of(&self.replica).have_same_replicas(slots)

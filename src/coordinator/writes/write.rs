@@ -14,6 +14,8 @@ use crate::version::{Incarnation, Version};
 /// How often one write is stamped at most. Each time, a quorum of replicas must have got a yet newer version, and an
 /// update or a delete must be in the way.
 pub(crate) const STAMPS_MAX: usize = 32;
+/// The same for one that updates keep refusing, if it can go on as an update itself. That has a place in their queue, and can claim.
+const STAMPS_BEFORE_UPDATE: usize = 3;
 
 /// The record that a replica had before a write, to count deleted keys correctly.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -126,6 +128,8 @@ pub(crate) struct WriteProgress {
     conflicting_ballot: Version,
     /// The coordinator itself gave it up: it is not stamped again.
     pub(crate) is_given_up: bool,
+    /// How often it is stamped at most while promises are in its way.
+    contended_stamps_max: usize,
     /// Acks when the write was given up.
     acks_reached: u16,
     /// Replicas whose reply is awaited even if the others make a quorum.
@@ -153,6 +157,7 @@ impl WriteProgress {
             is_update: false,
             conflicting_ballot: Version::default(),
             is_given_up: false,
+            contended_stamps_max: STAMPS_MAX,
             acks_reached: 0,
             required_replies: SmallVec::new(),
             unconfirmed: 0,
@@ -307,9 +312,16 @@ impl WriteProgress {
         self.unconfirmed == 0 && !self.is_update && self.may_repeat()
     }
 
+    /// Notes whether its caller repeats it as an update if it fails.
+    pub(crate) fn set_may_become_update(&mut self, may_become_update: bool) {
+        self.contended_stamps_max = if may_become_update { STAMPS_BEFORE_UPDATE } else { STAMPS_MAX };
+    }
+
     /// Whether another attempt could succeed: a promise or a newer version was in the way of this one.
     fn may_repeat(&self) -> bool {
-        self.stale.max(self.conflicting_ballot) > Version::default() && self.attempt() < STAMPS_MAX && !self.is_given_up
+        let stamps_max =
+            if self.conflicting_ballot > Version::default() { self.contended_stamps_max } else { STAMPS_MAX };
+        self.stale.max(self.conflicting_ballot) > Version::default() && self.attempt() < stamps_max && !self.is_given_up
     }
 
     /// Gives the write up for a reason of the coordinator's own.

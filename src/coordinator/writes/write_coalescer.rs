@@ -14,18 +14,22 @@ use tokio::sync::oneshot;
 
 use super::write_group::WriteGroup;
 use crate::coordinator::batch::message_builder::{SHARED_BYTES_MAX, SHARING_VALUE_BYTES_MAX, message_bytes};
-use crate::coordinator::{ConsistentHashingKvStore, Operation, Outcome, QuorumError, SpeculativeRetry};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, Outcome, PendingBatch, QuorumError, SpeculativeRetry};
+use crate::topology::ClientQuorum;
 
 /// How often a growing group waits for more writes.
 const GATHERING_ROUNDS_MAX: usize = 3;
 
 impl ConsistentHashingKvStore {
     /// Whether a client's only operation may join a group: a write that other nodes have to store, with the same
-    /// replicas as all others, and so short that these do not wait for it.
+    /// replicas as all others, and neither so long nor claimed that these would wait for it.
     #[must_use]
     pub fn may_coalesce(&self, operation: &Operation) -> bool {
         let is_short = || operation.value().is_some_and(|value| value.len() <= SHARING_VALUE_BYTES_MAX);
-        self.replica.topology.is_fully_replicated() && self.quorum().write > 1 && is_short()
+        self.replica.topology.is_fully_replicated()
+            && self.quorum().write > 1
+            && is_short()
+            && !self.claims.hold_up(std::iter::once(&operation.key[..]), None)
     }
 
     /// Adds a write that [may join a group](Self::may_coalesce) to the next one, and waits for its outcome. For clients
@@ -74,7 +78,9 @@ async fn flush(coordinator: Arc<ConsistentHashingKvStore>) {
 }
 
 async fn run_group(coordinator: Arc<ConsistentHashingKvStore>, WriteGroup { operations, mut waiters, .. }: WriteGroup) {
-    let pending = coordinator.start(operations, coordinator.replica.wall.now());
+    // A claim that has come since a write joined must not hold up the others.
+    let quorum = ClientQuorum { chosen: coordinator.quorum(), configured: coordinator.quorum() };
+    let pending = PendingBatch::new(&coordinator, quorum, operations, coordinator.replica.wall.now());
     coordinator.peers.send_now();
     pending.wait_notifying(&mut SpeculativeRetry::default(), &mut waiters).await;
 }

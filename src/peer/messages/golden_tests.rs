@@ -22,7 +22,7 @@ use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    BACKLOG, CHECKS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS,
+    BACKLOG, CHECKS, CLAIMS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS,
     KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of,
     lines,
 };
@@ -532,7 +532,8 @@ fn every_command_is_in_a_golden_file() {
                 SERVER,
                 LEDGER,
                 BACKLOG,
-                CHECKS
+                CHECKS,
+                CLAIMS
             ]
             .into_iter()
             .any(is_in),

@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 52] = [
+pub(super) const NAMES: [&str; 53] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -52,6 +52,7 @@ pub(super) const NAMES: [&str; 52] = [
     "RFREQ",
     "RSCRIPT",
     "RBARRIER",
+    "RCLAIM",
     "RFOLLOW",
     "RUSERS",
     "RFUNCTIONS",

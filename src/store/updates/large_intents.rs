@@ -178,6 +178,11 @@ impl LargeIntents<'_> {
         self.0.intents.large_count.load(Ordering::Acquire) > 0
     }
 
+    /// Whether one has this ballot.
+    pub(crate) fn contains(self, ballot: Version) -> bool {
+        self.0.intents.is_large(ballot)
+    }
+
     /// How many keys all transactions have, whether they are large or not.
     pub(crate) fn total_keys(self) -> usize {
         self.0.intents.key_count.load(Ordering::Relaxed)

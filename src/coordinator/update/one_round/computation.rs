@@ -140,11 +140,17 @@ impl<'a> Computation<'a> {
         let slot = group.updates[0].command.slot;
         !self.engine.missed_keys.take(&group.keys, self.began)
             && group.updates.iter().all(is_ordinary)
+            && !self.is_claimed(&group.keys)
             && group.updates[0].command.argument_bytes() <= BYTES_MAX
             && self.engine.coordinator.is_replica(slot)
             && self.engine.replica.may_serve_reads(slot)
             && (group.updates.len() > 1 || group.keys.len() == 1 || !self.cluster.is_large_alone(group.keys.len()))
             && self.go_together(group.keys.iter().map(|key| Slot::of_key(key)))
+    }
+
+    #[inline]
+    fn is_claimed(&self, keys: &[Bytes]) -> bool {
+        self.engine.coordinator.claims.hold_up(keys.iter().map(|key| &key[..]), None)
     }
 
     /// Whether each replica can accept keys of these slots in one step.
@@ -222,7 +228,9 @@ impl<'a> Computation<'a> {
         let further: Vec<Bytes> = keys[group.keys.len()..].iter().map(|key| key.name.clone()).collect();
         keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         let last_arrival = group.updates.iter().map(|update| update.arrived_at).max().unwrap_or(self.began);
-        self.go_together(keys.iter().map(|key| key.slot)) && self.engine.queues.try_acquire(&further, last_arrival)
+        self.go_together(keys.iter().map(|key| key.slot))
+            && !self.is_claimed(&further)
+            && self.engine.queues.try_acquire(&further, last_arrival)
     }
 }
 

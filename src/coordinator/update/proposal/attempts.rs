@@ -1,10 +1,11 @@
-//! The timing of a proposal's attempts: how long they have taken, the pauses between them, and the lead of their ballots.
+//! The timing of a proposal's attempts: how long they have taken, the pauses between them, and how often they have lost.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::context::StepContext;
+use crate::coordinator::claims::RenewedClaim;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
@@ -19,6 +20,16 @@ const LEAD_READINGS: u64 = 1024;
 /// How far it is ahead at most after they have overtaken several, as a fraction of `request_timeout`.
 const LEAD_DIVISOR: u32 = 10;
 
+/// The place of a proposal among the requests that compete for its keys.
+#[derive(Default)]
+pub(in crate::coordinator::update) struct Priority {
+    /// When it first waited for a claim, or made one.
+    pub age: Option<Version>,
+    pub claim: Option<RenewedClaim>,
+    /// How often keys had been added when it last claimed them.
+    pub(super) claimed_extensions: Option<usize>,
+}
+
 /// What a proposal remembers of its attempts so far.
 pub(super) struct Attempts {
     pub(super) count: usize,
@@ -30,6 +41,10 @@ pub(super) struct Attempts {
     pub(super) pause: Duration,
     /// The longest pause after the next conflict.
     pub(super) next_pause: Duration,
+    /// How many attempts have failed because another request was in the way.
+    pub(super) losses: u32,
+    /// Whether the last of these was out of reach: see `conclusion.rs`.
+    pub(super) is_rival_out_of_reach: bool,
     /// How many attempts have found a plain write above their ballot.
     pub(super) overtaken: u32,
     is_last_overtaken: bool,
@@ -45,6 +60,8 @@ impl Attempts {
             last_conflict: None,
             pause: Duration::ZERO,
             next_pause: request_timeout / PAUSE_DIVISOR_FIRST,
+            losses: 0,
+            is_rival_out_of_reach: false,
             overtaken: 0,
             is_last_overtaken: false,
             last_lead_at: now,
@@ -59,7 +76,7 @@ impl Attempts {
     /// Counts an attempt whose ballot is about to be drawn.
     pub(super) fn begin(&mut self, context: &StepContext<'_>) {
         self.count += 1;
-        if std::mem::take(&mut self.is_last_overtaken) {
+        if std::mem::take(&mut self.is_last_overtaken) && context.host.has_node_without_claims() {
             self.get_ahead_of_writes(context);
         }
     }
@@ -72,6 +89,7 @@ impl Attempts {
 
     /// Plans the next attempt: at once, or after a pause and above the version that was in the way.
     pub(super) fn plan_retry(&mut self, conflict: Option<Version>, context: &StepContext<'_>) {
+        self.losses += u32::from(conflict.is_some());
         self.last_conflict = conflict;
         self.pause = Duration::ZERO;
         if let Some(above) = conflict {
@@ -82,7 +100,8 @@ impl Attempts {
         }
     }
 
-    /// Sets the clock ahead. A key that is written more often than a prepare travels would always be above the ballot.
+    /// Sets the clock ahead, since a node of 0.3.0 goes on writing claimed keys. A key that it writes more often than a prepare
+    /// travels would always be above the ballot.
     fn get_ahead_of_writes(&mut self, context: &StepContext<'_>) {
         let now = context.now;
         let took = now.instant.saturating_duration_since(self.last_lead_at);

@@ -23,11 +23,11 @@ use crate::handler::Interruption;
 use crate::mutation::{Mutation, is_on};
 use crate::name_index::NameIndex;
 use crate::ring::Slot;
-use crate::store::ascending_slots;
+use crate::store::{StoredRecord, ascending_slots};
 use crate::time::UnixMs;
 use crate::version::Version;
 
-/// How often a slow update is computed again without promises. After that, this node's own copy is taken to stay behind.
+/// How often a slow update is computed again without promises. After that, it is computed under them.
 const SLOW_REREADS_MAX: u8 = 2;
 
 /// The values on which a group is computed.
@@ -61,20 +61,26 @@ impl Proposal {
     /// because an update is slow or needs more keys.
     pub(super) fn apply_updates(&mut self, context: &mut StepContext<'_>) -> bool {
         let was_predicted = has_open(&self.updates) || self.is_slow() && !self.settles();
-        let confirmed = match self.computation.latest.take() {
-            Some(workspace) if was_predicted && self.confirms(&workspace, context.now.wall) => Some(workspace),
-            _ => None,
-        };
-        // The value cache has its values now, so it is computed before the next attempt. The promises of a large one last.
+        let predicted = self.computation.latest.take().filter(|_| was_predicted);
+        let is_confirmed = predicted.as_ref().is_some_and(|workspace| self.confirms(workspace, context.now.wall));
+        // A slow one is computed before the next attempt. The promises of a large one last.
         if let Pace::Slow { rereads } = self.pace
             && rereads < SLOW_REREADS_MAX
-            && confirmed.is_none()
+            && !is_confirmed
             && !self.settles()
             && !self.is_large()
         {
-            self.pace = Pace::Slow { rereads: rereads + 1 };
+            if predicted.is_some() && self.attempts.losses == 0 {
+                // It claims its keys and reads them again first, so that the next run is the last.
+                self.attempts.losses = 1;
+                self.computation.latest = predicted;
+            } else {
+                self.pace = Pace::Slow { rereads: rereads + 1 };
+                self.keys.iter_mut().for_each(ProposalKey::keep_for_prediction);
+            }
             return self.end_attempt();
         }
+        let confirmed = predicted.filter(|_| is_confirmed);
         let workspace = confirmed.or_else(|| {
             let now = self.computation.repeated_time.unwrap_or(context.now.wall);
             self.compute(context, Values::Prepared, now)
@@ -119,7 +125,7 @@ impl Proposal {
                 KeyState::Seen { content, .. } if values == Values::Prepared => {
                     WorkingCopy::of_content(content.clone(), key.shown)
                 }
-                _ => WorkingCopy::of_record(context.host.likely_record(key.slot, &key.name, now)),
+                _ => key.likely_copy(context.host.likely_record(key.slot, &key.name, now)),
             };
             let mut workspace =
                 Workspace::new(self.keys.iter().map(|key| (key.name.clone(), key.slot, copy(key))), now);
@@ -250,6 +256,24 @@ impl Proposal {
 }
 
 impl ProposalKey {
+    /// Keeps what the replicas have shown until the next attempt. This node's copy may lack it, as it has refused that write for
+    /// the sake of its promise.
+    fn keep_for_prediction(&mut self) {
+        if let KeyState::Seen { content, .. } = &self.state {
+            self.extras.get_or_insert_default().last_seen = Some(content.clone());
+        }
+    }
+
+    /// The newer of this node's `own` record and what the last attempt has seen.
+    fn likely_copy(&self, own: Option<StoredRecord>) -> WorkingCopy {
+        match self.extra(|extras| extras.last_seen.as_ref()) {
+            Some(seen) if own.as_ref().is_none_or(|own| own.version() < self.shown) => {
+                WorkingCopy::of_content(seen.clone(), self.shown)
+            }
+            _ => WorkingCopy::of_record(own),
+        }
+    }
+
     /// The version of the value that the replicas have shown, if it is live.
     fn live_version(&self, now: UnixMs) -> Option<Version> {
         let KeyState::Seen { content, .. } = &self.state else { return None };

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, Purpose, StepContext};
+use super::{Effect, KeyState, KeyVersions, Next, PeerState, Phase, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::QuorumError;
+use crate::coordinator::claims::{QUICK_LOSSES_MAX, RenewedClaim};
 use crate::coordinator::cluster::publish::are_large;
 use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::assigner::ASSIGNED_KEYS_MAX;
@@ -18,6 +19,10 @@ use crate::version::Version;
 
 /// A large transaction gets so many attempts, however long they take.
 const LARGE_ATTEMPTS_MIN: usize = 8;
+
+/// Quick updates that meet go to one proposer, where they share their rounds. Claims would only make them take turns, so they are
+/// the last resort.
+const LOSSES_MAX: u32 = 12;
 
 /// The error of updates that gave way, because another node is their preferred proposer.
 const NOT_PROPOSER: &str = "other updates of the key were in the way, which its proposer would have put in order";
@@ -54,18 +59,57 @@ impl Proposal {
             }
             self.end_attempt();
         }
+        self.attempts.is_rival_out_of_reach =
+            self.conflicting_ballot().is_some_and(|rival| is_out_of_reach(rival, context));
         if let Some((error, reason)) = self.failure(context)
             && !self.has_more_to_settle(context)
         {
             return self.fail(context, &error, reason);
         }
-        if self.conflicting_ballot().is_some() && self.may_move() {
+        if self.conflicting_ballot().is_some() && self.may_move() && !self.stays(context) {
             context.effects.push(Effect::Assign(self.keys_to_assign()));
         }
         // Without its keys, the next attempt could not confirm it.
         self.computation.latest.take_if(|computed| !computed.has_keys());
         self.attempts.plan_retry(self.conflicting_ballot(), context);
         Next::Retry
+    }
+
+    /// Whether it has to claim its keys before the next attempt.
+    pub(in crate::coordinator::update) fn needs_claim(&self) -> bool {
+        let losses_max = match self.attempts.is_rival_out_of_reach {
+            _ if self.is_slow() || self.is_large() => 0,
+            true => QUICK_LOSSES_MAX,
+            false => LOSSES_MAX,
+        };
+        // Updates wait for settling in any case.
+        let has_lost_to_updates = self.attempts.losses > losses_max && !self.settles();
+        (self.attempts.overtaken > 0 || has_lost_to_updates)
+            && self.priority.claimed_extensions != Some(self.computation.extensions)
+            && !self.updates.is_empty()
+            && !is_on(Mutation::KeysAreNotClaimed)
+    }
+
+    /// Notes that it has claimed its present keys. From now on its prepares give way to nobody.
+    pub(in crate::coordinator::update) fn note_claim(&mut self, claim: RenewedClaim) {
+        self.priority.claim = Some(claim);
+        self.priority.claimed_extensions = Some(self.computation.extensions);
+        self.keys.iter_mut().for_each(|key| key.flags.force = true);
+    }
+
+    /// The id of the oldest request that it decides.
+    pub(in crate::coordinator::update) fn oldest_doubt(&self) -> Option<Version> {
+        let doubt = |update: &QueuedUpdate| match update.command.action {
+            Action::Decide(doubt) => Some(doubt.id),
+            _ => None,
+        };
+        self.updates.iter().filter_map(doubt).min()
+    }
+
+    /// Whether it waits for older claims. Work that finishes earlier requests does not, since a claim's request may depend on it.
+    pub(in crate::coordinator::update) fn heeds_claims(&self) -> bool {
+        let finishes_others = |action: &Action| matches!(action, Action::Decide(_) | Action::Refresh | Action::Repair);
+        !self.updates.iter().all(|update| finishes_others(&update.command.action))
     }
 
     /// Whether replicas have asked for further keys to be settled with its own. Their intents may be why the attempt has failed,
@@ -194,7 +238,7 @@ impl Proposal {
             let reason = above.filter(is_intent).and_then(|_| context.host.blocked_by_dead_nodes());
             return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended));
         }
-        let other = above?.node();
+        let other = above.filter(|_| !self.stays(context))?.node();
         if self.updates.iter().all(|update| update.may_forward) {
             return Some((reverted(NOT_PROPOSER), Reason::Unavailable));
         }
@@ -210,9 +254,17 @@ impl Proposal {
         Some((reverted(CONTENDED), Reason::InUseAt(proposer)))
     }
 
-    /// Whether its updates could go to another proposer, and might fare better there. Plain writes would be in the way at any.
+    /// Whether it stays at this proposer, and relies on a claim. At another one it would be a new request.
+    fn stays(&self, context: &StepContext<'_>) -> bool {
+        (self.attempts.is_rival_out_of_reach || self.priority.claim.is_some() && self.is_slow())
+            && !context.host.has_node_without_claims()
+    }
+
+    /// Whether its updates could go to another proposer, and might fare better there. Plain writes would be in the way at any,
+    /// and a slow update would run once more.
     fn may_move(&self) -> bool {
         self.attempts.overtaken == 0
+            && !self.is_slow()
             && !self.is_large()
             && self.updates.iter().all(|update| !matches!(update.reply_to, ReplyTo::Discard))
     }
@@ -234,4 +286,9 @@ impl Proposal {
         });
         conflicts.max()
     }
+}
+
+/// Whether an update cannot share its rounds with the one under this ballot, because that is large or its proposer has no link.
+fn is_out_of_reach(rival: Version, context: &StepContext<'_>) -> bool {
+    context.host.is_large_intent(rival) || context.host.peer_state(rival.node()) == PeerState::Unreachable
 }

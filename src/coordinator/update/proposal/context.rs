@@ -71,6 +71,9 @@ pub(in crate::coordinator::update) trait Host {
     /// Whether this node has an intent with this ballot.
     fn has_intent(&self, ballot: Version) -> bool;
 
+    /// Whether it has one of a large transaction.
+    fn is_large_intent(&self, ballot: Version) -> bool;
+
     /// Whether a key of this slot was in a transaction lately.
     fn was_in_transaction(&self, slot: Slot, now: UnixMs) -> bool;
 
@@ -82,6 +85,9 @@ pub(in crate::coordinator::update) trait Host {
 
     /// Whether a node, which may be this one, is often late.
     fn is_slow(&self, node: NodeNumber) -> bool;
+
+    /// Whether some node has a release that knows no claims.
+    fn has_node_without_claims(&self) -> bool;
 
     /// Whether a reply may rely on this version of a key only after W replicas have marked it.
     fn is_open_write(&self, key: &[u8], version: Version) -> bool;

@@ -57,6 +57,8 @@ pub(super) struct Extras {
     pub(super) verdict: Box<[u8]>,
     /// What the cache gets if this attempt succeeds.
     pub(super) to_cache: Option<SharedContent>,
+    /// What the last attempt has read, for the next computation of a slow update.
+    pub(super) last_seen: Option<SharedContent>,
     /// How many attempts have found a long value that this node does not have.
     pub(super) misses: u8,
     /// Whether its base is fetched before the next attempt.

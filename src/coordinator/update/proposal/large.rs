@@ -66,7 +66,7 @@ impl Parts {
     pub(in crate::coordinator::update) fn new(proposal: &Proposal, ballot: Version, cluster: &ClusterView<'_>) -> Self {
         let settles = proposal.settles();
         let total = proposal.keys.len();
-        // The keys that others write are prepared first, before the ballot has grown old.
+        // A node of 0.3.0 goes on writing claimed keys. So these are prepared first, before the ballot has grown old.
         let is_urgent = |key: &ProposalKey| key.is_commit_record() || key.is_contended && !settles;
         Self {
             stage: if settles { Stage::Note } else { Stage::NoteAndPrepare },
@@ -100,7 +100,8 @@ impl Parts {
         None
     }
 
-    /// Takes the results of a part's prepares. A key without a quorum ends the attempt.
+    /// Takes the results of a part's prepares. A key without a quorum ends the attempt. So does one that other requests are
+    /// using, unless it settles: the next attempt claims all keys, so it need not know which others are contended.
     pub(in crate::coordinator::update) fn prepared(
         &mut self,
         proposal: &mut Proposal,
@@ -118,9 +119,19 @@ impl Parts {
             {
                 self.share(prepared);
             }
-            if let KeyState::Failed(_) | KeyState::Fenced(_) = key.state {
-                self.stage = Stage::Failed;
+            let is_overtaken = key.is_above_ballot(needed, true);
+            match key.state {
+                KeyState::Failed(_) | KeyState::Fenced(_) => {}
+                _ if self.intent.settles => continue,
+                KeyState::Conflict(_) => {}
+                KeyState::Unstable | KeyState::Contested(_) => proposal.attempts.note_overtaken(),
+                _ if is_overtaken => {
+                    key.state = KeyState::Conflict(key.shown);
+                    proposal.attempts.note_overtaken();
+                }
+                KeyState::Unknown | KeyState::Seen { .. } | KeyState::Done => continue,
             }
+            self.stage = Stage::Failed;
         }
         pool_values(&mut proposal.keys, &part.positions, ProposalKey::compact_content);
     }

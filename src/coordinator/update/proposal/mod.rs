@@ -65,7 +65,7 @@ pub(super) use key::KeyVersions;
 pub(super) use large::Parts;
 use proof::{Proof, receipts};
 
-use attempts::Attempts;
+use attempts::{Attempts, Priority};
 use key::{KeyResult, KeyState, ProposalKey, Rewrite};
 use kind::{Kind, Pace, Phase, Purpose, Settlement};
 
@@ -84,6 +84,7 @@ pub(super) struct Proposal {
     began_alone: bool,
     computation: Computation,
     attempts: Attempts,
+    pub(super) priority: Priority,
     proof: Proof,
     /// How many operations of the current phase are not done.
     awaited: usize,
@@ -165,6 +166,7 @@ impl Proposal {
             updates,
             computation: Computation::default(),
             attempts: Attempts::new(request_timeout, now),
+            priority: Priority::default(),
             proof: Proof::default(),
             awaited: 0,
             next_written: 0,
@@ -208,6 +210,10 @@ impl Proposal {
 
     pub(super) fn key_count(&self) -> usize {
         self.keys.len()
+    }
+
+    pub(super) fn key_names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.keys.iter().map(|key| &key.name[..])
     }
 
     /// The other nodes that have forwarded these updates.
@@ -256,6 +262,13 @@ impl Proposal {
     pub(super) fn charge_keys(&mut self, limit: &Arc<KeyLimit>) {
         if self.counts_open_keys() {
             self.charge = Some(limit.charge(uncovered_keys(self.keys.len(), &self.updates)));
+        }
+    }
+
+    /// Stops counting toward that limit while it waits. The update that it waits for may need the room.
+    pub(super) fn leave_open_keys(&mut self) {
+        if self.counts_open_keys() {
+            self.charge = None;
         }
     }
 

@@ -300,6 +300,10 @@ impl Host for TestNode {
         false
     }
 
+    fn is_large_intent(&self, _: Version) -> bool {
+        false
+    }
+
     fn was_in_transaction(&self, _: Slot, _: UnixMs) -> bool {
         false
     }
@@ -314,6 +318,10 @@ impl Host for TestNode {
 
     fn is_slow(&self, _: NodeNumber) -> bool {
         false
+    }
+
+    fn has_node_without_claims(&self) -> bool {
+        true
     }
 
     fn is_open_write(&self, _: &[u8], version: Version) -> bool {

@@ -1,6 +1,7 @@
 //! The requests that are not about records: they concern the receiver's clients, its scripts, its delays, or the tables
 //! that all nodes share. They are served whatever epochs the two nodes are in.
 
+mod claims;
 mod clients;
 mod pace;
 mod scripts;
@@ -12,6 +13,7 @@ use super::wire::{ParseError, begin_request, bulk_number, encode_words, number_o
 use crate::codec::reply;
 use crate::config::EventClasses;
 
+pub use claims::ClaimRequest;
 pub use clients::{ClientsRequest, TrackingRequest};
 pub use pace::{PaceReport, SlowCause};
 pub use scripts::{BarrierRequest, FollowRequest, ScriptRequest};
@@ -34,6 +36,8 @@ pub enum ServerRequest<'a> {
     Script(ScriptRequest<'a>),
     /// A step of a wait for the writes in flight: `RBARRIER`.
     Barrier(BarrierRequest),
+    /// Later requests are to wait for one that has lost: `RCLAIM`.
+    Claim(ClaimRequest<'a>),
     /// About the numbers of a node's subscribers: `RFOLLOW`.
     Follow(FollowRequest),
     /// Changes of users, as in `command/acl/change.rs`: `RUSERS lines`. The reply is `OK` once they are saved.
@@ -70,6 +74,7 @@ impl<'a> ServerRequest<'a> {
             Self::Frequency(key) => encode_words(&[b"RFREQ"], &[key], out),
             Self::Script(request) => request.encode(out),
             Self::Barrier(request) => request.encode(out),
+            Self::Claim(request) => request.encode(out),
             Self::Follow(request) => request.encode(out),
             Self::Users(lines) => encode_words(&[b"RUSERS"], &[lines], out),
             Self::Functions(offer) => encode_words(&[b"RFUNCTIONS"], &[offer], out),
@@ -95,6 +100,7 @@ impl<'a> ServerRequest<'a> {
             ("RFREQ", [key]) => Ok(Self::Frequency(key)),
             ("RSCRIPT", _) => ScriptRequest::parse(args).map(Self::Script),
             ("RBARRIER", _) => BarrierRequest::parse(args).map(Self::Barrier),
+            ("RCLAIM", [id, filter, nodes @ ..]) => ClaimRequest::parse(id, filter, nodes).map(Self::Claim),
             ("RFOLLOW", _) => FollowRequest::parse(args).map(Self::Follow),
             ("RUSERS", [lines]) => Ok(Self::Users(lines)),
             ("RFUNCTIONS", [offer]) => Ok(Self::Functions(offer)),

@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::*;
 use crate::codec::Protocol;
 use crate::peer::PeerRequest;
-use crate::peer::messages::golden::SERVER;
-use crate::peer::messages::golden_tests::assert_golden_requests;
+use crate::peer::messages::golden::{CLAIMS, SERVER};
+use crate::peer::messages::golden_tests::{assert_golden_requests, version};
 use crate::pubsub::{KeyState, SubscriptionKind};
+use crate::ring::NodeNumber;
 use crate::version::{Hlc, Version};
 
 const KEY: &[u8] = b"k\r\n\x00";
@@ -33,6 +34,16 @@ fn requests_about_wait_queues_keep_their_golden_bytes() {
         ("lost", WaitQueueRequest::Lost(entry)),
     ];
     assert_golden("block:", ServerRequest::WaitQueue, requests);
+}
+
+#[test]
+fn claims_keep_their_golden_bytes() {
+    let claim = |filter, unreached| {
+        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { id: version(9), filter, unreached }))
+    };
+    let requests =
+        vec![("make", claim(b"\x00\xff", vec![NodeNumber(0), NodeNumber(3)])), ("end", claim(b"", Vec::new()))];
+    assert_golden_requests(CLAIMS, "claim:", requests);
 }
 
 #[test]

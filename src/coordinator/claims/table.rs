@@ -1,0 +1,143 @@
+//! The claims that one node knows: a plain state machine.
+
+use tokio::time::Instant;
+
+use super::filter::{KeyFilter, KeyHash};
+use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
+use crate::version::{Hlc, Version};
+
+/// Each write looks at all claims, so further ones are ignored. They count from the first renewal that finds room.
+const CLAIMS_MAX: usize = 1024;
+
+/// The claims by their ids.
+#[derive(Default)]
+pub(super) struct ClaimTable(VecMap<Version, Entry>);
+
+struct Entry {
+    /// Empty if the claim has ended.
+    keys: KeyFilter,
+    expires_at: Instant,
+    /// This node's clock when the claim arrived.
+    noted: Hlc,
+}
+
+impl ClaimTable {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes a claim or its renewal, unless it has ended. Returns what `clock` was when it first arrived.
+    pub(super) fn note(&mut self, id: Version, keys: KeyFilter, expires_at: Instant, clock: Hlc) -> Hlc {
+        if let Some(known) = self.0.get_mut(&id) {
+            if !known.keys.is_empty() {
+                (known.keys, known.expires_at) = (keys, expires_at);
+            }
+            return known.noted;
+        }
+        if self.0.len() < CLAIMS_MAX {
+            self.0.insert(id, Entry { keys, expires_at, noted: clock });
+        }
+        clock
+    }
+
+    /// Ends a claim. If copies of it may still arrive on other links, they are ignored until `remembered_until`.
+    pub(super) fn end(&mut self, id: Version, remembered_until: Option<Instant>) {
+        self.0.remove(&id);
+        if let Some(expires_at) = remembered_until {
+            self.note(id, KeyFilter::default(), expires_at, Hlc::default());
+        }
+    }
+
+    /// Ends all claims of a node. If it is alive, its renewals bring them back.
+    pub(super) fn end_all_of(&mut self, node: NodeNumber) {
+        self.0.retain(|id, _| id.node() != node);
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.0.retain(|_, entry| now < entry.expires_at);
+    }
+
+    /// The claims that are older than a request of this `age`, or all for a new one, each with its expiry.
+    pub(super) fn older_than(&self, age: Option<Version>) -> OlderClaims {
+        let older = self.0.iter().filter(|(id, entry)| age.is_none_or(|age| **id < age) && !entry.keys.is_empty());
+        OlderClaims(older.map(|(_, entry)| (entry.keys.clone(), entry.expires_at)).collect())
+    }
+}
+
+/// A copy of some claims, so that many keys can be looked up without the lock of the table.
+pub(super) struct OlderClaims(Vec<(KeyFilter, Instant)>);
+
+impl OlderClaims {
+    /// The expiry of a claim that has one of these keys.
+    pub(super) fn find(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> Option<Instant> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let claim_of = |key| self.0.iter().find(|(keys, _)| keys.may_contain(key));
+        keys.map(KeyHash::of).find_map(claim_of).map(|(_, expires_at)| *expires_at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::version::Incarnation;
+
+    fn id(time: u64, node: u16) -> Version {
+        Version::new(Hlc(time), NodeNumber(node), Incarnation::FIRST)
+    }
+
+    fn filter(key: &str) -> KeyFilter {
+        KeyFilter::of(&mut [key.as_bytes()].into_iter())
+    }
+
+    fn waits(table: &ClaimTable, key: &str, age: Option<Version>) -> bool {
+        table.older_than(age).find(&mut [key.as_bytes()].into_iter()).is_some()
+    }
+
+    #[test]
+    fn a_request_waits_only_for_older_claims_of_its_keys() {
+        let mut table = ClaimTable::default();
+        table.note(id(5, 1), filter("a"), Instant::now(), Hlc(9));
+        assert!(waits(&table, "a", None) && waits(&table, "a", Some(id(6, 0))));
+        assert!(!waits(&table, "a", Some(id(5, 1))) && !waits(&table, "a", Some(id(4, 2))));
+        assert!(!waits(&table, "b", None));
+    }
+
+    #[test]
+    fn a_claim_lasts_while_it_is_renewed_and_its_node_is_there() {
+        let (mut table, start) = (ClaimTable::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (node, key) in [(1, "a"), (2, "b"), (3, "c")] {
+            table.note(id(5, node), filter(key), at(1), Hlc(9));
+        }
+        assert_eq!(table.note(id(5, 1), filter("a"), at(2), Hlc(20)), Hlc(9));
+        table.note(id(5, 2), filter("b"), at(2), Hlc(20));
+        table.expire(at(1));
+        table.end_all_of(NodeNumber(2));
+        assert_eq!(["a", "b", "c"].map(|key| waits(&table, key, None)), [true, false, false]);
+    }
+
+    #[test]
+    fn a_late_copy_does_not_bring_back_a_claim_that_has_ended() {
+        let (mut table, later) = (ClaimTable::default(), Instant::now() + Duration::from_secs(1));
+        table.end(id(5, 1), Some(later));
+        table.note(id(5, 1), filter("a"), later, Hlc(9));
+        assert!(!waits(&table, "a", None));
+        table.expire(later);
+        assert!(table.is_empty());
+    }
+
+    #[test]
+    fn claims_beyond_the_limit_are_ignored() {
+        let mut table = ClaimTable::default();
+        for time in 0..CLAIMS_MAX as u64 {
+            table.note(id(time, 1), filter("a"), Instant::now(), Hlc(0));
+        }
+        table.note(id(0, 2), filter("b"), Instant::now(), Hlc(0));
+        assert!(!waits(&table, "b", None));
+    }
+}

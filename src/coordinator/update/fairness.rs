@@ -1,0 +1,45 @@
+//! Lets a proposal claim its keys, and wait for older claims, between two attempts (`coordinator/claims`).
+
+use tokio::time::Instant;
+
+use super::UpdateEngine;
+use super::proposal::Proposal;
+use super::renewals::report_progress;
+use crate::coordinator::claims::RenewedClaim;
+use crate::version::Version;
+
+/// Whether the next attempt of a proposal has to be preceded by [`await_turn`].
+pub(super) fn must_await_turn(engine: &UpdateEngine, proposal: &Proposal) -> bool {
+    needs_claim(engine, proposal)
+        || engine.coordinator.claims.hold_up(proposal.key_names(), proposal.priority.age) && proposal.heeds_claims()
+}
+
+/// A decision does not wait for the claims of its key. It makes an older one, since its request has lost already.
+fn needs_claim(engine: &UpdateEngine, proposal: &Proposal) -> bool {
+    proposal.needs_claim()
+        || proposal.priority.claim.is_none()
+            && proposal.oldest_doubt().is_some()
+            && engine.coordinator.claims.hold_up(proposal.key_names(), None)
+}
+
+/// Claims its keys if it has lost, and waits until no older claim has one of them. That time does not count toward its deadline.
+pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
+    let (UpdateEngine { coordinator, replica, .. }, began) = (engine, Instant::now());
+    let of_doubt = proposal.oldest_doubt().map(|id| Version::new(id.hlc(), replica.number, replica.incarnation()));
+    let age = *proposal.priority.age.get_or_insert_with(|| of_doubt.unwrap_or_else(|| replica.next_id()));
+    proposal.leave_open_keys();
+    if needs_claim(engine, proposal) {
+        tracing::debug!(keys = proposal.key_count(), "an update claims its keys");
+        let renewed = proposal.priority.claim.take().unwrap_or_else(|| RenewedClaim::new(coordinator, age));
+        renewed.claim.set_keys(&mut proposal.key_names());
+        // A write that arrives late would cost a slow update a whole run.
+        renewed.claim.confirm(proposal.is_slow()).await;
+        proposal.note_claim(renewed);
+    }
+    while proposal.heeds_claims() {
+        let Some(change) = coordinator.claims.next_change(&mut proposal.key_names(), age) else { break };
+        change.await;
+        report_progress(coordinator, began.elapsed());
+    }
+    proposal.extend_deadline(began.elapsed());
+}
