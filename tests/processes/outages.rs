@@ -1,8 +1,5 @@
 //! Nodes that are killed, hang, restart or stop: nothing is lost. `tests/quorum/stalls.rs` bounds how long clients wait.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use super::load::{ClientLoad, assert_nothing_is_lost, assert_nothing_is_lost_on, longest};
 use super::*;
 
@@ -170,17 +167,16 @@ fn sigterm_lets_a_pipeline_end_with_whole_replies_in_a_cluster_too() {
     let mut cluster = Cluster::start(&Layout::of(3));
     let mut client = cluster.node(0).client();
     let mut reader = RawClient::from_stream(client.stream().try_clone().unwrap()).unwrap();
-    let numbers = Arc::new(AtomicUsize::new(0));
-    let sent = Arc::clone(&numbers);
     let sender = std::thread::spawn(move || {
-        loop {
-            let number = sent.fetch_add(1, Ordering::AcqRel).to_string();
-            if client.try_send(&command(&["SET", &format!("key{number}"), &number])).is_err() {
+        for number in 0_u64.. {
+            if client.try_send(&command(&["SET", &format!("key{number}"), &number.to_string()])).is_err() {
                 return;
             }
         }
     });
-    wait_until("the pipeline runs", || numbers.load(Ordering::Acquire) > 2000);
+    // The kernel takes thousands of commands before the node has even accepted the connection.
+    let mut watcher = cluster.node(1).client();
+    wait_until("the pipeline runs", || watcher.ask(&["EXISTS", "key2000"]) == Reply::Integer(1));
 
     let mut node = cluster.detach(0);
     node.signal(Signal::Terminate);
