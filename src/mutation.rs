@@ -225,6 +225,8 @@ pub enum Mutation {
     ReadDoesNotClaim,
     /// A claim does not reach a node to which its own has no link.
     ClaimIsNotPassedOn,
+    /// An update waits for a claim although a decision is queued behind it.
+    DecisionWaitsBehindClaim,
     /// Nodes that are down count toward one limit for the whole cluster, whichever keys they keep.
     AllDeadNodesCount,
     /// A tombstone is dropped while the ledger has entries of its time.
@@ -447,6 +449,7 @@ impl Mutation {
         Self::KeysAreNotClaimed,
         Self::ReadDoesNotClaim,
         Self::ClaimIsNotPassedOn,
+        Self::DecisionWaitsBehindClaim,
         Self::AllDeadNodesCount,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,

@@ -146,6 +146,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::KeysAreNotClaimed
         | Mutation::ReadDoesNotClaim
         | Mutation::ClaimIsNotPassedOn
+        | Mutation::DecisionWaitsBehindClaim
         | Mutation::AllDeadNodesCount
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer

@@ -6,12 +6,20 @@ use super::UpdateEngine;
 use super::proposal::Proposal;
 use super::renewals::report_progress;
 use crate::coordinator::claims::RenewedClaim;
+use crate::mutation::{Mutation, is_on};
 use crate::version::Version;
 
 /// Whether the next attempt of a proposal has to be preceded by [`await_turn`].
 pub(super) fn must_await_turn(engine: &UpdateEngine, proposal: &Proposal) -> bool {
     needs_claim(engine, proposal)
-        || engine.coordinator.claims.hold_up(proposal.key_names(), proposal.priority.age) && proposal.heeds_claims()
+        || engine.coordinator.claims.hold_up(proposal.key_names(), proposal.priority.age)
+            && heeds_claims(engine, proposal)
+}
+
+/// The request of a claim may depend on work that finishes earlier ones. So neither that waits, nor what it is queued behind.
+fn heeds_claims(engine: &UpdateEngine, proposal: &Proposal) -> bool {
+    !proposal.finishes_others()
+        && (!engine.queues.hold_up_finishing(proposal.key_names()) || is_on(Mutation::DecisionWaitsBehindClaim))
 }
 
 /// A decision does not wait for the claims of its key. It makes an older one, since its request has lost already.
@@ -36,9 +44,17 @@ pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
         renewed.claim.confirm(proposal.is_slow()).await;
         proposal.note_claim(renewed);
     }
-    while proposal.heeds_claims() {
+    loop {
+        let finishing_is_queued = engine.queues.finishing_is_queued();
+        if !heeds_claims(engine, proposal) {
+            break;
+        }
         let Some(change) = coordinator.claims.next_change(&mut proposal.key_names(), age) else { break };
-        change.await;
+        tokio::select! {
+            biased;
+            () = change => {}
+            () = finishing_is_queued => {}
+        }
         report_progress(coordinator, began.elapsed());
     }
     proposal.extend_deadline(began.elapsed());

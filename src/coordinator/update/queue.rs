@@ -12,6 +12,8 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 use super::key_limit::KeyCharge;
@@ -39,9 +41,9 @@ pub(super) struct UpdateGroup {
     pub(super) charge: Option<KeyCharge>,
 }
 
-/// The updates that wait for each key.
+/// The updates that wait for each key, and the signal of [`Self::finishing_is_queued`].
 #[derive(Default)]
-pub(super) struct KeyQueues(Mutex<QueueState>);
+pub(super) struct KeyQueues(Mutex<QueueState>, Notify);
 
 /// Orders the updates that have a key in common.
 type Ticket = i64;
@@ -57,6 +59,10 @@ struct QueueState {
     /// Keys of large running groups for which nobody waits.
     unqueued: KeySet,
     waiting: HashMap<Ticket, Waiting>,
+    /// How many of these finish other requests.
+    finishing: usize,
+    /// Whether one of those has come since the last groups.
+    has_new_finishing: bool,
     /// The updates that have come to the front of a queue, or whose key has become free.
     candidates: Vec<Ticket>,
     /// The tickets that were given out so far are `first..next`.
@@ -190,7 +196,13 @@ impl KeyQueues {
 
     /// Queues all new updates, and returns the groups that can start. One of several updates has at most `keys_max` keys.
     pub(super) fn next(&self, keys_max: usize) -> Vec<UpdateGroup> {
-        let mut groups = self.0.lock().form_groups(keys_max);
+        let mut state = self.0.lock();
+        let mut groups = state.form_groups(keys_max);
+        let has_new_finishing = std::mem::take(&mut state.has_new_finishing);
+        drop(state);
+        if has_new_finishing {
+            self.1.notify_waiters();
+        }
         groups.retain_mut(|group| {
             if group.updates.len() > 1 {
                 group.keys.sort_unstable();
@@ -199,6 +211,22 @@ impl KeyQueues {
             !group.updates.is_empty()
         });
         groups
+    }
+
+    /// Whether an update that finishes other requests may be waiting for these keys, itself or behind one with further keys.
+    pub(super) fn hold_up_finishing<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
+        let state = self.0.lock();
+        let may_be_needed = |ticket: &Ticket| {
+            let Waiting { update, keys, .. } = &state.waiting[ticket];
+            keys.len() > 1 || update.command.action.finishes_others()
+        };
+        state.finishing > 0
+            && keys.filter_map(|key| state.keys.get(key)).any(|queue| queue.tickets.iter().any(may_be_needed))
+    }
+
+    /// Ends when a further such update has to wait.
+    pub(super) fn finishing_is_queued(&self) -> Notified<'_> {
+        self.1.notified()
     }
 
     /// Puts members of a running group back, before all that wait. The group has all their keys.
@@ -302,6 +330,10 @@ impl QueueState {
         for key in &keys {
             push(&mut self.keys.entry(key.clone()).or_default().tickets, update.ticket);
         }
+        if update.command.action.finishes_others() {
+            self.finishing += 1;
+            self.has_new_finishing = true;
+        }
         self.waiting.insert(update.ticket, Waiting { update, keys, checked: (0, 0) });
     }
 
@@ -373,6 +405,7 @@ impl QueueState {
             && let Some(place) = pass.find_place(update, keys.iter().map(|key| Some(self.keys[key].user)))
         {
             let Waiting { update, keys, .. } = entry.remove();
+            self.finishing -= usize::from(update.command.action.finishes_others());
             self.join(update, keys, &place, pass);
         }
     }

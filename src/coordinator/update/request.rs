@@ -220,6 +220,11 @@ impl Action {
             action => matches!(action, Self::Script(_)),
         }
     }
+
+    /// Whether it is work on which earlier requests may depend.
+    pub(super) fn finishes_others(&self) -> bool {
+        matches!(self, Self::Decide(_) | Self::Refresh | Self::Repair)
+    }
 }
 
 impl ScriptCall {

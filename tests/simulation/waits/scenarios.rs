@@ -1,4 +1,4 @@
-//! Fixed contests with tighter bounds, and the waits beside nodes that die or hang. Each runs at three and five nodes, with both R.
+//! Fixed contests with tighter bounds, and the waits beside nodes that die or hang. Most run at three and five nodes, with both R.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::KeysAreNotClaimed => Some(many_keys_beside_sets_take_at_most_three_times_as_long_as_alone),
         Mutation::ReadDoesNotClaim => Some(a_read_gets_its_turn_between_transactions),
         Mutation::ClaimIsNotPassedOn => Some(both_ends_of_a_cut_link_get_their_turns),
+        Mutation::DecisionWaitsBehindClaim => Some(a_read_does_not_hold_up_the_decision_that_it_needs),
         Mutation::AllDeadNodesCount => Some(scripts_go_on_while_a_zone_dies_or_hangs),
         _ => None,
     }
@@ -68,6 +69,16 @@ async fn a_strict_read_of_many_keys_beside_sets_takes_at_most_four_times_as_long
             () = writes => unreachable!(),
         };
         assert!(beside <= 4 * alone, "{beside:?}, alone {alone:?}: {contest:?}");
+    }
+}
+
+/// The SET is in doubt, so the GET fails and claims the key. The decision of the SET is queued behind the script.
+#[tokio::test(start_paused = true)]
+async fn a_read_does_not_hold_up_the_decision_that_it_needs() {
+    let clients =
+        [(1, Request::Del), (2, Request::SlowScript), (2, Request::Transaction), (2, Request::Get), (1, Request::Set)];
+    for contest in contests(&clients).filter(|contest| contest.nodes == 3) {
+        Contest { seed: 18_023_234_200_435_517_671, fault: Fault::DeadZone, ..contest }.run().await.unwrap();
     }
 }
 

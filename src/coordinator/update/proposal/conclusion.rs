@@ -106,10 +106,9 @@ impl Proposal {
         self.updates.iter().filter_map(doubt).min()
     }
 
-    /// Whether it waits for older claims. Work that finishes earlier requests does not, since a claim's request may depend on it.
-    pub(in crate::coordinator::update) fn heeds_claims(&self) -> bool {
-        let finishes_others = |action: &Action| matches!(action, Action::Decide(_) | Action::Refresh | Action::Repair);
-        !self.updates.iter().all(|update| finishes_others(&update.command.action))
+    /// Whether all its updates are work on which earlier requests may depend.
+    pub(in crate::coordinator::update) fn finishes_others(&self) -> bool {
+        self.updates.iter().all(|update| update.command.action.finishes_others())
     }
 
     /// Whether replicas have asked for further keys to be settled with its own. Their intents may be why the attempt has failed,
