@@ -227,6 +227,8 @@ pub enum Mutation {
     ClaimIsNotPassedOn,
     /// An update waits for a claim although a decision is queued behind it.
     DecisionWaitsBehindClaim,
+    /// A request gives up although the work that it waits for goes on.
+    DeadlineIgnoresProgress,
     /// Nodes that are down count toward one limit for the whole cluster, whichever keys they keep.
     AllDeadNodesCount,
     /// A tombstone is dropped while the ledger has entries of its time.
@@ -450,6 +452,7 @@ impl Mutation {
         Self::ReadDoesNotClaim,
         Self::ClaimIsNotPassedOn,
         Self::DecisionWaitsBehindClaim,
+        Self::DeadlineIgnoresProgress,
         Self::AllDeadNodesCount,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,

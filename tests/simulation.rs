@@ -39,6 +39,8 @@ mod member_scenarios;
 mod model;
 #[path = "simulation/mutations.rs"]
 mod mutations;
+#[path = "simulation/overlapping_intents.rs"]
+mod overlapping_intents;
 #[path = "simulation/quiet.rs"]
 mod quiet;
 #[path = "simulation/quorum_scenarios.rs"]

@@ -8,6 +8,7 @@
 mod batch;
 mod claims;
 mod cluster;
+mod deadline;
 mod error;
 mod eviction;
 mod field_expiry;

@@ -59,6 +59,7 @@ use repair::shared::SharedSlots;
 use update::assignments::Assignments;
 use update::key_proposers::KeyProposers;
 use update::lagging_keys::LaggingKeys;
+use update::progress::Progress;
 use update::promise_pauses::PromisePauses;
 use update::resolved_ballots::ResolvedBallots;
 use update::sent_results::SentResults;
@@ -99,6 +100,7 @@ pub struct Replica {
     pub(crate) behind: BehindReplicas,
     /// Updates that peers have forwarded here, and those that this node has forwarded.
     pub forwarded: ForwardedUpdates,
+    pub(crate) progress: Progress,
     /// The results that this node has sent to the peers which have forwarded the updates.
     pub(crate) sent_results: SentResults,
     /// The limits of transactions and scripts.
@@ -167,6 +169,7 @@ impl Replica {
             backlog: Backlog::default(),
             behind: BehindReplicas::default(),
             forwarded: ForwardedUpdates::new(incarnation),
+            progress: Progress::default(),
             sent_results: SentResults::default(),
             limits: UpdateLimits::default(),
             working_memory: WorkingMemory::default(),

@@ -147,6 +147,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ReadDoesNotClaim
         | Mutation::ClaimIsNotPassedOn
         | Mutation::DecisionWaitsBehindClaim
+        | Mutation::DeadlineIgnoresProgress
         | Mutation::AllDeadNodesCount
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer

@@ -10,9 +10,7 @@ use ringkv::peer::{OmittedValues, PeerReply, PeerRequest, TransactionRequest, Up
 use ringkv::record::Record;
 use ringkv::ring::Slot;
 use ringkv::version::Version;
-use tokio::task::JoinSet;
 
-use crate::env_number;
 use crate::ledger_scenarios::steps::unlink;
 use crate::support::cluster::{ClientReply, Setup, TestCluster, encoded, index};
 
@@ -41,7 +39,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     }
 }
 
-fn begin<'a>(ballot: Version, keys: &[&'a [u8]]) -> PeerRequest<'a> {
+pub(crate) fn begin<'a>(ballot: Version, keys: &[&'a [u8]]) -> PeerRequest<'a> {
     PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys: keys.into() })
 }
 
@@ -51,18 +49,18 @@ fn prepare(ballot: Version, key: &[u8]) -> PeerRequest<'_> {
 }
 
 /// All keys of a large transaction in one part.
-fn begin_large<'a>(ballot: Version, settles: bool, keys: &[&'a [u8]]) -> PeerRequest<'a> {
+pub(crate) fn begin_large<'a>(ballot: Version, settles: bool, keys: &[&'a [u8]]) -> PeerRequest<'a> {
     let part = TransactionRequest::Part { ballot, settles, before: 0, total: keys.len(), keys: keys.into() };
     PeerRequest::Transaction(part)
 }
 
 /// The ballots of the intents of all running nodes.
-fn ballots(cluster: &TestCluster) -> BTreeSet<Version> {
+pub(crate) fn ballots(cluster: &TestCluster) -> BTreeSet<Version> {
     let intents = |node| cluster.node(node).replica().store.undecided_transactions();
     cluster.running().into_iter().flat_map(intents).map(|(ballot, _, _)| ballot).collect()
 }
 
-async fn until_settled(cluster: &TestCluster) {
+pub(crate) async fn until_settled(cluster: &TestCluster) {
     cluster.wait_until("no intent is left", |cluster| ballots(cluster).is_empty()).await;
 }
 
@@ -321,99 +319,6 @@ async fn an_attempt_whose_writes_are_refused_is_repeated_with_the_keys_in_its_wa
         cluster.deliver(node, node, begin(cluster.next_version(node), keys));
     }
     until_settled(&cluster).await;
-}
-
-/// Leaves the intent of a small or a large transaction of a few keys at one or two nodes.
-fn leave_intent(cluster: &TestCluster, random: &mut fastrand::Rng) {
-    let is_large = random.bool();
-    let name = format!("{}{}", if is_large { "large:" } else { "" }, random.u64(..));
-    let record = Database::INTERNAL.qualify(name.as_bytes());
-    let key_count = random.usize(2..4);
-    let mut keys = random.choose_multiple(b"abcde".chunks(1), key_count);
-    let replicas_of = |key: &[u8]| BTreeSet::from_iter(cluster.replicas_of(str::from_utf8(key).unwrap()));
-    let has_other_replicas = |key: &&[u8]| replicas_of(key) != replicas_of(keys[0]);
-    if is_large || keys.iter().any(has_other_replicas) || random.bool() {
-        keys.push(&record);
-    }
-    let proposer = random.choice(cluster.running()).unwrap();
-    let ballot = cluster.next_version(proposer);
-    let holder_count = random.usize(1..3);
-    for node in random.choose_multiple(cluster.running(), holder_count) {
-        let request = if is_large { begin_large(ballot, false, &keys) } else { begin(ballot, &keys) };
-        cluster.deliver(proposer, node, request);
-    }
-}
-
-/// Starts a few clients, each of which sends one command for these keys again and again.
-fn start_clients(cluster: &Arc<TestCluster>, random: &mut fastrand::Rng) -> JoinSet<()> {
-    let mut clients = JoinSet::new();
-    for _ in 0..random.usize(2..9) {
-        let (key, other) = (random.char('a'..='e'), random.char('a'..='e'));
-        let commands =
-            [format!("INCR {key}"), format!("GET {key}"), format!("SET {key} 1"), format!("MSETNX {key} 1 {other} 1")];
-        let (command, node) = (random.choice(commands).unwrap(), random.choice(cluster.running()).unwrap());
-        let cluster = Arc::clone(cluster);
-        clients.spawn(async move {
-            loop {
-                cluster.call(node, &command).await;
-                cluster.sleep_ms(10).await;
-            }
-        });
-    }
-    clients
-}
-
-/// Lets the clients go on for some timeouts, and returns the errors that they have got.
-async fn stop_clients(cluster: &TestCluster, clients: JoinSet<()>) -> Vec<String> {
-    if !clients.is_empty() {
-        cluster.sleep_ms(5 * cluster.config.request_timeout_ms).await;
-    }
-    cluster.quorum_errors.lock().unwrap().drain(..).map(|error| error.text).collect()
-}
-
-/// Whether each intent is that of a client's transaction and is not among these.
-fn are_settled(cluster: &TestCluster, abandoned: &BTreeSet<Version>) -> bool {
-    let intents = |node| cluster.node(node).replica().store.undecided_transactions();
-    cluster.running().into_iter().flat_map(intents).all(|(ballot, settles, _)| !settles && !abandoned.contains(&ballot))
-}
-
-/// `RINGKV_SIM_SEEDS` sets how often this is tried with each cluster.
-#[tokio::test(start_paused = true)]
-async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
-    let synced = Some(AppendFsync::Always);
-    for (nodes, is_one_dead, disks) in [(5, true, None), (5, false, synced), (3, true, synced), (3, false, None)] {
-        let cluster = Setup { part_keys: &[2], disks, ..Setup::new(nodes, (3, 2, 2)) }.start().await;
-        if is_one_dead {
-            cluster.crash(2);
-        }
-        for seed in 0..env_number("RINGKV_SIM_SEEDS").unwrap_or(30) {
-            let mut random = fastrand::Rng::with_seed(seed);
-            let delay_ms_max = [0, 5, 30, 60][random.usize(..4)];
-            cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), random.u64(..=delay_ms_max)));
-            if !is_one_dead && seed % 2 == 1 {
-                // Each of the two still reaches a quorum of every key.
-                let pair = random.choose_multiple(cluster.indices().map(index), 2);
-                match random.usize(..3) {
-                    0 => cluster.network.block_link(pair[0], pair[1]),
-                    1 => cluster.network.block_link(pair[1], pair[0]),
-                    _ => cluster.network.cut(pair[0], pair[1]),
-                }
-            }
-            for _ in 0..random.usize(2..6) {
-                leave_intent(&cluster, &mut random);
-            }
-            let abandoned = ballots(&cluster);
-            let clients = if seed % 3 == 2 { start_clients(&cluster, &mut random) } else { JoinSet::new() };
-            let case = format!("{nodes} nodes, one dead: {is_one_dead}, seed {seed}");
-            cluster.wait_until(&format!("no intent is left: {case}"), |cluster| are_settled(cluster, &abandoned)).await;
-            let errors = stop_clients(&cluster, clients).await;
-            // Over the slower links, settling may take longer than a request waits.
-            assert!(errors.is_empty() || delay_ms_max > 5, "{case}: {errors:?}");
-            until_settled(&cluster).await;
-            cluster.network.heal_all();
-            cluster.until_linked().await;
-        }
-    }
 }
 
 /// It cannot name all small transactions of these keys yet.

@@ -38,6 +38,7 @@ use super::batch::in_flight_messages::{InFlightMessage, InFlightMessages, ReplyM
 use super::batch::message_builder::{MessageBuilder, OutgoingMessage, ReplyTarget, RequestKind};
 use super::batch::operation_state::{Completion, OperationState, Progress};
 use super::batch::replica_plan::ReplicaPlan;
+use super::deadline::Deadline;
 use super::reads::counted_read::CountedRead;
 use super::reads::speculative_retry::SpeculativeRetry;
 use super::writes::hint_collector::HintCollector;
@@ -275,8 +276,9 @@ impl<'a> Batch<'a> {
             self.mark_open_writes().await;
         }
         if !self.is_counted {
-            self.reread().await;
-            self.finish_writes().await;
+            let mut deadline = Deadline::default();
+            self.reread(&mut deadline).await;
+            self.finish_writes(deadline).await;
             self.complete_superseded();
         }
     }

@@ -10,6 +10,7 @@ use crate::coordinator::batch::convert::{revert_reply, write_outcome};
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::deadline::Deadline;
 use crate::coordinator::writes::unfinished::UnfinishedWrite;
 use crate::coordinator::writes::write::{ReplacedRecord, WriteAction, WriteProgress, WriteReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
@@ -144,7 +145,7 @@ impl Batch<'_> {
     }
 
     /// Has the update engine finish the writes that were left to it.
-    pub(super) async fn finish_writes(&mut self) {
+    pub(super) async fn finish_writes(&mut self, deadline: Deadline) {
         let coordinator = self.coordinator;
         let unfinished = |(position, state): (usize, &OperationState)| match &state.progress {
             Progress::Unfinished(write) => Some((position, (**write).clone())),
@@ -158,7 +159,7 @@ impl Batch<'_> {
         self.permit = None;
 
         let outcomes = match coordinator.write_finisher.get().and_then(Weak::upgrade) {
-            Some(finisher) => finisher.finish_writes(writes).await,
+            Some(finisher) => finisher.finish_writes(writes, deadline).await,
             None => writes.into_iter().map(|write| Outcome::Failed(write.error)).collect(),
         };
         for (position, outcome) in positions.into_iter().zip(outcomes) {

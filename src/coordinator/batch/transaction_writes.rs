@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tokio::time::Instant;
 
 use super::Batch;
 use super::operation_state::Completion;
@@ -14,6 +13,7 @@ use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, Re
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::claims::{Claim, QUICK_LOSSES_MAX};
+use crate::coordinator::deadline::Deadline;
 use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::update::key_write::{KeyWrite, split};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
@@ -25,7 +25,7 @@ use crate::record::Record;
 use crate::ring::NodeNumber;
 use crate::store::{IntentPart, UpdateWrite};
 use crate::time::UnixMs;
-use crate::timeouts::{PAUSED_REREAD_TIMEOUTS, REREAD_TIMEOUTS};
+use crate::timeouts::PAUSED_REREAD_TIMEOUTS;
 use crate::version::Version;
 
 /// How long a read waits for the decision of a transaction before it starts again for the second time.
@@ -46,7 +46,7 @@ pub(super) fn begin_transaction(
     let keys = transaction.keys.iter().map(|key| &**key).collect();
     let request = PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles, keys });
     // Also if this node keeps none of the keys: it may have the intent that is to be settled from a catch-up.
-    replica.store.begin_transaction(ballot, transaction.keys.iter(), settles, now);
+    replica.begin_transaction(ballot, transaction.keys.iter(), settles, now);
     for &node in &transaction.participants {
         if node != replica.number && plan.peer(node).incarnation.is_some() {
             builder.push(node, &request, ReplyTarget { operation, kind: RequestKind::Preliminary });
@@ -154,10 +154,10 @@ impl Batch<'_> {
 
     /// Repeats such reads. Mostly a transaction of the key was not decided, and nearly always it is by then. If not,
     /// one transaction may follow the other without a gap, so the keys are claimed.
-    pub(super) async fn reread(&mut self) {
+    pub(super) async fn reread(&mut self, deadline: &mut Deadline) {
         let coordinator = self.coordinator;
         let request_timeout = coordinator.replica.config.request_timeout();
-        let began = Instant::now();
+        let began = deadline.set();
         let mut attempts = 0;
         let mut claim = None;
         loop {
@@ -165,9 +165,9 @@ impl Batch<'_> {
             if undecided.is_empty() || self.earlier_attempts > 0 {
                 return;
             }
-            let timeouts =
-                if coordinator.replica.topology.gives_permits() { REREAD_TIMEOUTS } else { PAUSED_REREAD_TIMEOUTS };
-            if coordinator.replica.forwarded.time_used(began, request_timeout) >= request_timeout * timeouts {
+            let holds_up_pause = !coordinator.replica.topology.gives_permits()
+                && began.elapsed() >= request_timeout * PAUSED_REREAD_TIMEOUTS;
+            if holds_up_pause || deadline.has_passed(&coordinator.replica) {
                 return;
             }
             if began.elapsed() >= request_timeout

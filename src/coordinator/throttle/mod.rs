@@ -207,6 +207,10 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
             let is_waited_for = !replica.slow_nodes.contains(node) && !replica.is_peer_syncing(node);
             has_lagging_replica |= is_waited_for && lags(&link, *shortest, request_timeout);
         }
+        // All work is late under overload. But without a quorum, more time would not help.
+        if throttle.waiting() > 0 && coordinator.blocked_by_dead_nodes().is_none() {
+            replica.progress.note();
+        }
         let travel = (round_trip * PERIOD_ROUND_TRIPS).min(request_timeout / 2);
         throttle.adjust(request_timeout / PERIOD_DIVISOR + travel, has_lagging_replica);
         sleep(request_timeout / PERIOD_DIVISOR).await;

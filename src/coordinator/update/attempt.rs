@@ -14,6 +14,7 @@ use super::request::{RequestId, Traits, Update};
 use super::result::{KILLED, fenced, refused_with};
 use super::{UpdateEngine, recovery, words};
 use crate::codec::{LARGE_BULK_BYTES, Protocol};
+use crate::coordinator::deadline::Deadline;
 use crate::peer::{
     Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateRequest,
     UpdateResult,
@@ -71,6 +72,7 @@ pub(super) async fn run(
     updates: &[Update],
     targets: Vec<(usize, Target)>,
     forwarding: &mut Forwarding<'_>,
+    deadline: &mut Deadline,
 ) {
     let kills = engine.replica.limits.kills();
     let (sent, mut proposers) = send(engine, updates, targets).await;
@@ -107,7 +109,8 @@ pub(super) async fn run(
         return;
     }
     let doubts = in_doubt.iter().map(|(sent, id, _)| id.doubt(&updates[sent.position])).collect();
-    for (decision, (mut sent, id, result)) in recovery::decide(engine, doubts).await.into_iter().zip(in_doubt) {
+    for (decision, (mut sent, id, result)) in recovery::decide(engine, doubts, deadline).await.into_iter().zip(in_doubt)
+    {
         let node = node_of(&sent, &proposers);
         let may_be_killed = engine.replica.limits.kills() != kills && updates[sent.position].action.has_script();
         let result = match (decision, result, &sent.peer) {
@@ -261,7 +264,7 @@ impl<'a> Proposer<'a> {
         let UpdateEngine { coordinator, replica, .. } = self.engine;
         let request_timeout = replica.config.request_timeout();
         let now = Instant::now();
-        let renewed_at = replica.forwarded.last_renewal(self.node);
+        let renewed_at = replica.progress.last_renewal(self.node);
         let is_reachable = coordinator.incarnation_of(self.node) == Some(self.incarnation);
         self.unreachable_since = if is_reachable { None } else { self.unreachable_since.or(Some(now)) };
         let is_overdue = now

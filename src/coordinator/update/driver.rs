@@ -101,7 +101,7 @@ pub(super) async fn fetch_values(engine: &UpdateEngine, proposal: &mut Proposal)
             engine.replica.value_cache.put(record, found.version, engine.replica.wall.now());
         }
     }
-    proposal.restart_deadline(Instant::now());
+    proposal.restart_time_limit(Instant::now());
 }
 
 impl Host for UpdateEngine {

@@ -30,7 +30,7 @@ fn needs_claim(engine: &UpdateEngine, proposal: &Proposal) -> bool {
             && engine.coordinator.claims.hold_up(proposal.key_names(), None)
 }
 
-/// Claims its keys if it has lost, and waits until no older claim has one of them. That time does not count toward its deadline.
+/// Claims its keys if it has lost, and waits until no older claim has one of them. That time does not count toward its time limit.
 pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
     let (UpdateEngine { coordinator, replica, .. }, began) = (engine, Instant::now());
     let of_doubt = proposal.oldest_doubt().map(|id| Version::new(id.hlc(), replica.number, replica.incarnation()));
@@ -57,5 +57,5 @@ pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
         }
         report_progress(coordinator, began.elapsed());
     }
-    proposal.extend_deadline(began.elapsed());
+    proposal.extend_time_limit(began.elapsed());
 }

@@ -12,10 +12,10 @@ use super::forwarding::{Forwarding, Proposers};
 use super::result::{failed, refused};
 use super::{Update, UpdateEngine, attempt};
 use crate::coordinator::QuorumError;
+use crate::coordinator::deadline::Deadline;
 use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
-use crate::timeouts::FORWARD_TIMEOUTS;
 
 /// A message waits for no update that is older than this fraction of `request_timeout`.
 const RECENT_DIVISOR: u32 = 10;
@@ -81,20 +81,24 @@ impl Proposers for View<'_> {
 
 impl UpdateEngine {
     /// As [`Self::update`], at the keys' preferred proposers.
-    pub(super) async fn forward(&self, updates: &[Update]) -> Vec<UpdateResult> {
+    pub(super) async fn forward(&self, updates: &[Update], deadline: &mut Deadline) -> Vec<UpdateResult> {
         let refusal = |update: &Update| {
             Some(refused(&self.coordinator.check_transaction(&update.slots()).err()?, &update.action))
         };
-        self.make_attempts(updates, Forwarding::new(updates, updates.iter().map(refusal).collect())).await
+        self.make_attempts(updates, Forwarding::new(updates, updates.iter().map(refusal).collect()), deadline).await
     }
 
     /// Makes the attempts that are left for these updates.
-    pub(super) async fn make_attempts(&self, updates: &[Update], mut forwarding: Forwarding<'_>) -> Vec<UpdateResult> {
-        let deadline = Instant::now() + self.replica.config.request_timeout() * FORWARD_TIMEOUTS;
+    pub(super) async fn make_attempts(
+        &self,
+        updates: &[Update],
+        mut forwarding: Forwarding<'_>,
+        deadline: &mut Deadline,
+    ) -> Vec<UpdateResult> {
         while !forwarding.has_ended() {
             let targets = forwarding.next_attempt(&self.view(updates));
-            attempt::run(self, updates, targets, &mut forwarding).await;
-            forwarding.end_attempt(Instant::now() >= deadline);
+            attempt::run(self, updates, targets, &mut forwarding, deadline).await;
+            forwarding.end_attempt(|| deadline.has_passed(&self.replica));
         }
         forwarding.into_results()
     }

@@ -59,7 +59,7 @@ impl<'a> Forwarding<'a> {
     ) -> Self {
         let mut forwarding = Self { left: Vec::new(), ..Self::new(updates, vec![None; updates.len()]) };
         results.enumerate().for_each(|(position, result)| forwarding.answered(position, proposer, result));
-        forwarding.end_attempt(false);
+        forwarding.end_attempt(|| false);
         forwarding
     }
 
@@ -150,10 +150,13 @@ impl<'a> Forwarding<'a> {
     /// Ends an attempt whose updates were all rejected or answered. Those that were not done get another one,
     /// unless it `is_late`, or a later update of their keys has been carried out: they would take effect after it. For
     /// deletions the order makes no difference.
-    pub(super) fn end_attempt(&mut self, is_late: bool) {
+    pub(super) fn end_attempt(&mut self, is_late: impl FnOnce() -> bool) {
+        if self.left.is_empty() && self.returned.is_empty() {
+            return;
+        }
         let mut returned = std::mem::take(&mut self.returned);
         returned.sort_unstable();
-        if is_late {
+        if is_late() {
             return self.left.retain(|&position| self.results[position].is_none());
         }
         if returned.is_empty() {
@@ -225,7 +228,7 @@ mod tests {
                 None => forwarding.rejected(position, NodeNumber(0)),
             }
         }
-        forwarding.end_attempt(is_late);
+        forwarding.end_attempt(|| is_late);
         forwarding.next_attempt(&ThreeNodes)
     }
 
@@ -262,7 +265,7 @@ mod tests {
         for node in 0..3 {
             assert_eq!(forwarding.next_attempt(&ThreeNodes), [(0, to(node))]);
             forwarding.answered(0, NodeNumber(node), not_done(Reason::Unavailable));
-            forwarding.end_attempt(false);
+            forwarding.end_attempt(|| false);
         }
         assert_eq!(forwarding.next_attempt(&ThreeNodes), []);
         assert_eq!(forwarding.into_results(), [not_done(Reason::Unavailable)]);

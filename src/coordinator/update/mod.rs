@@ -78,6 +78,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::deadline::Deadline;
 use super::ledger::floors::FloorGuard;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{ReplyHold, UpdateResult};
@@ -161,13 +162,21 @@ impl UpdateEngine {
     }
 
     /// Carries out updates, each of which names a key, and returns their results in order. Updates of one key take effect in order, unless one of them has to be repeated.
-    pub async fn update(self: &Arc<Self>, mut updates: Vec<Update>) -> Vec<UpdateResult> {
+    pub fn update(self: &Arc<Self>, updates: Vec<Update>) -> impl Future<Output = Vec<UpdateResult>> {
+        self.update_within(updates, Deadline::default())
+    }
+
+    /// The same for updates whose request may have its deadline already.
+    async fn update_within(self: &Arc<Self>, mut updates: Vec<Update>, mut deadline: Deadline) -> Vec<UpdateResult> {
         let rewrites = Rewrites::plan(&self.coordinator, &mut updates);
         let _floor = FloorGuard::new(&self.coordinator);
         let (results, resolved) = BatchResults::new(updates.len());
         let (positions, others) = self.propose_own(updates, &results);
         if !others.is_empty() {
-            for (position, result) in positions.into_iter().zip(Box::pin(forward_until_done(self, &others)).await) {
+            // The first attempts of this node's own updates may end much later.
+            let mut deadline = deadline;
+            let forwarded = Box::pin(forward_until_done(self, &others, &mut deadline)).await;
+            for (position, result) in positions.into_iter().zip(forwarded) {
                 results.set(position, Resolution::Ended(result));
             }
         }
@@ -185,7 +194,8 @@ impl UpdateEngine {
         };
         let mut results: Vec<_> = resolved.await.unwrap_or_default().into_iter().enumerate().map(result).collect();
         if !returned.is_empty() {
-            for (position, result) in positions.into_iter().zip(Box::pin(finish_returned(self, returned)).await) {
+            let finished = Box::pin(finish_returned(self, returned, &mut deadline)).await;
+            for (position, result) in positions.into_iter().zip(finished) {
                 results[position] = result;
             }
         }

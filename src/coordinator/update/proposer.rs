@@ -81,7 +81,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             tasks.spawn(task::boxed(async move {
                 let began = Instant::now();
                 let turn = engine.wait_for_open_keys(None).await;
-                proposal.extend_deadline(began.elapsed());
+                proposal.extend_time_limit(began.elapsed());
                 Box::pin(engine.run_round(vec![proposal], &retries, Some(turn))).await;
             }));
         }
@@ -183,7 +183,7 @@ impl UpdateEngine {
         let is_long_ago = |moment: Instant| moment.elapsed() >= request_timeout * REPLY_TIMEOUTS;
         let is_overdue = |update: &QueuedUpdate| {
             is_long_ago(update.arrived_at)
-                && self.replica.forwarded.last_renewal(self.replica.number).is_none_or(is_long_ago)
+                && self.replica.progress.last_renewal(self.replica.number).is_none_or(is_long_ago)
         };
         let is_alone = self.replica.topology.is_unreplicated();
         if group.updates.iter().any(is_overdue) {

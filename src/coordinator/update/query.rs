@@ -10,9 +10,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::recovery::forward_until_done;
 use super::request::Query;
 use super::result::failed;
 use super::{Action, Executor, Update, UpdateEngine};
+use crate::coordinator::deadline::Deadline;
 use crate::coordinator::{Outcome, QuorumError};
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::peer::{ReadRecord, ReadValue, Reason, UpdateResult};
@@ -20,9 +22,6 @@ use crate::ring::Slot;
 use crate::task::off_thread;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
-
-/// How often a query is forwarded. A proposer that has not replied is known to be down by the second time.
-const FORWARDS_MAX: usize = 2;
 
 /// What a query has computed: its reply, unless it needs these further keys.
 type Evaluation = (Vec<u8>, Vec<Bytes>);
@@ -51,12 +50,10 @@ impl UpdateEngine {
             }
             results.push(result_of(answer));
         }
-        for _ in 0..FORWARDS_MAX {
-            if left.is_empty() {
-                break;
-            }
+        if !left.is_empty() {
             let forwarded: Vec<_> = left.iter().map(|(_, query, outcomes)| with_version(query, outcomes)).collect();
-            for ((place, ..), result) in left.iter().zip(self.forward(&forwarded).await) {
+            let answers = forward_until_done(self, &forwarded, &mut Deadline::default()).await;
+            for ((place, ..), result) in left.iter().zip(answers) {
                 results[*place] = result;
             }
             left.retain(|(place, ..)| !results[*place].is_done());

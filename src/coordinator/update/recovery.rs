@@ -1,14 +1,14 @@
 //! What the client's node does so that a request takes effect exactly once, whichever other node fails.
 //!
 //! A request in doubt is *decided*: an update of its first key reads the ledgers, and returns its stored reply or shuts it out.
-//! A request that has had no effect is sent again under a new id. Both go on for as long as a quorum can be reached, within a limit.
+//! A request that has had no effect is sent again under a new id. Both go on for as long as a quorum can be reached, until the deadline.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::UpdateEngine;
 use super::attempt::conclude;
@@ -17,6 +17,7 @@ use super::forwarding::Forwarding;
 use super::request::{Action, RequestId, Traits, Update};
 use super::result::{INTERRUPTED, fenced};
 use crate::codec::Protocol;
+use crate::coordinator::deadline::Deadline;
 use crate::coordinator::writes::deferral::pause;
 use crate::coordinator::writes::unfinished::{UnfinishedWrite, WriteFinisher};
 use crate::coordinator::{Outcome, QuorumError, ReplacedRecord};
@@ -25,20 +26,25 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 use crate::task::{self, BoxedFuture};
-use crate::timeouts::{OVERLOAD_TIMEOUTS, REPEAT_TIMEOUTS};
 
 /// The pauses between the repetitions begin with this one of those of a deferred ack, which is a millisecond by default.
 const FIRST_PAUSE: u32 = 3;
 
 /// Forwards updates until each is done, is refused, lacks a quorum or has used up its time.
-pub(super) async fn forward_until_done(engine: &UpdateEngine, updates: &[Update]) -> Vec<UpdateResult> {
-    repeat(engine, updates, engine.forward(updates).await).await
+pub(super) async fn forward_until_done(
+    engine: &UpdateEngine,
+    updates: &[Update],
+    deadline: &mut Deadline,
+) -> Vec<UpdateResult> {
+    let results = engine.forward(updates, deadline).await;
+    repeat(engine, updates, results, deadline).await
 }
 
 /// The same for updates that this node has proposed under these ids, with these results.
 pub(super) async fn finish_returned(
     engine: &UpdateEngine,
     returned: Vec<(Update, Option<RequestId>, UpdateResult)>,
+    deadline: &mut Deadline,
 ) -> Vec<UpdateResult> {
     let own = engine.replica.number;
     let (updates, ids, mut results): (Vec<_>, Vec<_>, Vec<_>) = returned.into_iter().collect();
@@ -46,7 +52,7 @@ pub(super) async fn finish_returned(
     let in_doubt: Vec<_> =
         (0..updates.len()).filter(is_in_doubt).filter_map(|position| Some((position, ids[position]?))).collect();
     let doubts = in_doubt.iter().map(|&(position, id)| id.doubt(&updates[position])).collect();
-    for (decision, (position, id)) in decide(engine, doubts).await.into_iter().zip(in_doubt) {
+    for (decision, (position, id)) in decide(engine, doubts, deadline).await.into_iter().zip(in_doubt) {
         match decision {
             Decision::TookEffect(result) => results[position] = result,
             Decision::NoEffect => results[position] = fenced(id.version.hlc()),
@@ -55,31 +61,28 @@ pub(super) async fn finish_returned(
     }
     let results = updates.iter().zip(results).map(|(update, result)| conclude(engine, update, own, Some(result)));
     let forwarding = Forwarding::after(&updates, own, results);
-    repeat(engine, &updates, engine.make_attempts(&updates, forwarding).await).await
+    let results = engine.make_attempts(&updates, forwarding, deadline).await;
+    repeat(engine, &updates, results, deadline).await
 }
 
 /// Sends the updates again whose results allow it.
-async fn repeat(engine: &UpdateEngine, updates: &[Update], mut results: Vec<UpdateResult>) -> Vec<UpdateResult> {
+async fn repeat(
+    engine: &UpdateEngine,
+    updates: &[Update],
+    mut results: Vec<UpdateResult>,
+    deadline: &mut Deadline,
+) -> Vec<UpdateResult> {
     let request_timeout = engine.replica.config.request_timeout();
-    let mut failed_at = None;
-    let mut is_overloaded = false;
     let mut were_fenced = BTreeSet::new();
     for repetition in FIRST_PAUSE.. {
         let left: Vec<usize> =
             (0..updates.len()).filter(|&position| may_repeat(engine, &updates[position], &results[position])).collect();
-        if left.is_empty() {
-            break;
-        }
-        is_overloaded |=
-            engine.coordinator.throttle.waiting() > 0 && engine.coordinator.blocked_by_dead_nodes().is_none();
-        let timeouts = if is_overloaded { OVERLOAD_TIMEOUTS } else { REPEAT_TIMEOUTS };
-        let failed_at = *failed_at.get_or_insert_with(Instant::now);
-        if engine.replica.forwarded.time_used(failed_at, request_timeout) >= request_timeout * timeouts {
+        if left.is_empty() || deadline.has_passed(&engine.replica) {
             break;
         }
         sleep(pause(repetition, request_timeout)).await;
         let repeated: Vec<Update> = left.iter().map(|&position| updates[position].clone()).collect();
-        for (position, result) in left.into_iter().zip(Box::pin(engine.forward(&repeated)).await) {
+        for (position, result) in left.into_iter().zip(Box::pin(engine.forward(&repeated, deadline)).await) {
             if let UpdateResult::NotDone { reason: Reason::Fenced(_), .. } =
                 std::mem::replace(&mut results[position], result)
             {
@@ -138,7 +141,12 @@ fn may_repeat(engine: &UpdateEngine, update: &Update, result: &UpdateResult) -> 
 }
 
 /// Decides requests, each of which comes with its first key.
-pub(super) fn decide(engine: &UpdateEngine, doubts: Vec<(Bytes, Doubt)>) -> BoxedFuture<'_, Vec<Decision>> {
+pub(super) fn decide<'a>(
+    engine: &'a UpdateEngine,
+    doubts: Vec<(Bytes, Doubt)>,
+    deadline: &'a mut Deadline,
+) -> BoxedFuture<'a, Vec<Decision>> {
+    deadline.set();
     task::boxed(async move {
         let replica = &engine.replica;
         let mut decisions = vec![Decision::Unknown; doubts.len()];
@@ -150,7 +158,7 @@ pub(super) fn decide(engine: &UpdateEngine, doubts: Vec<(Bytes, Doubt)>) -> Boxe
         let decidable = doubts.into_iter().enumerate().filter(is_decidable);
         let (positions, updates): (Vec<_>, Vec<_>) =
             decidable.map(|(position, (key, doubt))| (position, Update::decision(key, doubt))).unzip();
-        for (position, result) in positions.into_iter().zip(forward_until_done(engine, &updates).await) {
+        for (position, result) in positions.into_iter().zip(forward_until_done(engine, &updates, deadline).await) {
             decisions[position] = Decision::of(&result);
         }
         for decision in &decisions {
@@ -165,12 +173,17 @@ pub(super) fn decide(engine: &UpdateEngine, doubts: Vec<(Bytes, Doubt)>) -> Boxe
 }
 
 impl WriteFinisher for UpdateEngine {
-    fn finish_writes(self: Arc<Self>, writes: Vec<UnfinishedWrite>) -> BoxedFuture<'static, Vec<Outcome>> {
+    fn finish_writes(
+        self: Arc<Self>,
+        writes: Vec<UnfinishedWrite>,
+        mut deadline: Deadline,
+    ) -> BoxedFuture<'static, Vec<Outcome>> {
         task::boxed(async move {
             let doubt = |write: &UnfinishedWrite| {
                 Some((write.key.clone(), Doubt { id: write.in_doubt?, is_plain_write: true }))
             };
-            let mut decisions = decide(&self, writes.iter().filter_map(doubt).collect()).await.into_iter();
+            let mut decisions =
+                decide(&self, writes.iter().filter_map(doubt).collect(), &mut deadline).await.into_iter();
             let mut outcomes = Vec::with_capacity(writes.len());
             let mut left = Vec::new();
             for (position, write) in writes.iter().enumerate() {
@@ -181,7 +194,8 @@ impl WriteFinisher for UpdateEngine {
                     Some(Decision::Unknown) => {}
                 }
             }
-            let results = self.update(left.iter().map(|&position| update_of(&writes[position])).collect()).await;
+            let updates = left.iter().map(|&position| update_of(&writes[position])).collect();
+            let results = self.update_within(updates, deadline).await;
             if results.iter().any(|result| matches!(result, UpdateResult::Unknown { .. })) {
                 // Such a repetition may take effect late. So the first stamp stays open until the reads that have found it are over.
                 sleep(self.replica.config.request_timeout()).await;

@@ -27,7 +27,7 @@ pub(super) fn report_progress(coordinator: &ConsistentHashingKvStore, waited: Du
     let request_timeout = replica.config.request_timeout();
     let interval = request_timeout / RENEWALS_PER_TIMEOUT;
     if waited >= request_timeout
-        && replica.forwarded.last_renewal(replica.number).is_none_or(|at| at.elapsed() >= interval)
+        && replica.progress.last_renewal(replica.number).is_none_or(|at| at.elapsed() >= interval)
     {
         renew(coordinator, replica.next_id());
     }

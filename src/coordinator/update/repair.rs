@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::attempt::push_update;
 use super::{Update, UpdateEngine};
+use crate::coordinator::deadline::Deadline;
 use crate::peer::{PeerMessage, PeerReply};
 use crate::replica::Repair;
 use crate::ring::Slot;
@@ -38,7 +39,7 @@ pub(super) async fn request(engine: Arc<UpdateEngine>, key: Bytes, Repair { lack
         proposer != replica.number && engine.send_to_proposer(proposer, message).await.replies == [PeerReply::Ok];
     let reply = match is_accepted {
         true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done).await.ok().and_then(Result::ok),
-        false => engine.forward(&[update]).await.pop(),
+        false => engine.forward(&[update], &mut Deadline::default()).await.pop(),
     };
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);

@@ -143,7 +143,7 @@ impl Round<'_> {
         let proposal = self.proposals.first_mut()?.as_mut().filter(|proposal| proposal.slow_keys() > 0)?;
         let began = Instant::now();
         let _turn = self.engine.slow_keys.wait(None).await;
-        proposal.extend_deadline(began.elapsed());
+        proposal.extend_time_limit(began.elapsed());
         Some(self.engine.slow_keys.charge(proposal.slow_keys()))
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::coordinator::deadline::Deadline;
 use crate::coordinator::error::QuorumError;
 use crate::coordinator::operation::Outcome;
 use crate::task::BoxedFuture;
@@ -25,5 +26,9 @@ pub(in crate::coordinator) struct UnfinishedWrite {
 /// The way from a batch up to the update engine.
 pub(in crate::coordinator) trait WriteFinisher: Send + Sync {
     /// Has writes of different keys take effect once, and returns their outcomes in order.
-    fn finish_writes(self: Arc<Self>, writes: Vec<UnfinishedWrite>) -> BoxedFuture<'static, Vec<Outcome>>;
+    fn finish_writes(
+        self: Arc<Self>,
+        writes: Vec<UnfinishedWrite>,
+        deadline: Deadline,
+    ) -> BoxedFuture<'static, Vec<Outcome>>;
 }

@@ -6,19 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
 
 use crate::codec::Protocol;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
-use crate::timeouts::RENEWED_TIMEOUTS_MAX;
 use crate::vec_map::VecMap;
 use crate::version::{Incarnation, Version};
 
@@ -122,8 +119,6 @@ pub struct ForwardedUpdates {
     pending: Mutex<FnvHashMap<u64, (NodeNumber, oneshot::Sender<UpdateResult>)>>,
     next_id: AtomicU64,
     stops: Mutex<VecMap<NodeNumber, AnnouncedStop>>,
-    /// When each proposer has last renewed a large transaction. The updates that wait for one are not overdue meanwhile.
-    renewals: Mutex<FnvHashMap<NodeNumber, Instant>>,
 }
 
 impl ForwardedUpdates {
@@ -138,7 +133,6 @@ impl ForwardedUpdates {
             pending: Mutex::default(),
             next_id,
             stops: Mutex::default(),
-            renewals: Mutex::default(),
         }
     }
 
@@ -147,21 +141,6 @@ impl ForwardedUpdates {
         if !is_on(Mutation::ForwardIdsAreReused) {
             self.next_id.fetch_max(incarnation.get() << IDS_PER_MS_BITS, Ordering::Relaxed);
         }
-    }
-
-    pub(super) fn note_renewal(&self, proposer: NodeNumber) {
-        self.renewals.lock().insert(proposer, Instant::now());
-    }
-
-    /// When a proposer was last known to be at work on a large transaction.
-    pub(crate) fn last_renewal(&self, proposer: NodeNumber) -> Option<Instant> {
-        self.renewals.lock().get(&proposer).copied()
-    }
-
-    /// How much of its time a request has used that has been kept from its keys since `began`. That time begins anew with each renewal, up to a limit.
-    pub(crate) fn time_used(&self, began: Instant, request_timeout: Duration) -> Duration {
-        let renewed_at = self.renewals.lock().values().copied().fold(began, Instant::max);
-        renewed_at.min(began + request_timeout * RENEWED_TIMEOUTS_MAX).elapsed()
     }
 
     /// Queues an update that a peer has forwarded.

@@ -6,6 +6,7 @@ pub(super) mod forwarded;
 pub(super) mod key_proposers;
 pub(super) mod lagging_keys;
 pub(super) mod limits;
+pub(super) mod progress;
 pub(super) mod promise_pauses;
 pub(super) mod resolved_ballots;
 pub(super) mod sent_results;

@@ -39,7 +39,7 @@ impl Replica {
     ) -> PeerReply {
         match request {
             TransactionRequest::Begin { ballot, settles, keys } => {
-                self.store.begin_transaction(ballot, keys.into_iter(), settles, now);
+                self.begin_transaction(ballot, keys.into_iter(), settles, now);
                 PeerReply::Ok
             }
             TransactionRequest::Part { ballot, settles, before, total, keys } => {
@@ -114,6 +114,20 @@ impl Replica {
         }
     }
 
+    /// Notes the keys of a transaction. Requests do not give up while attempts to settle follow each other.
+    pub(crate) fn begin_transaction(
+        &self,
+        ballot: Version,
+        keys: impl Iterator<Item = impl AsRef<[u8]>>,
+        settles: bool,
+        now: UnixMs,
+    ) {
+        if settles {
+            self.progress.note();
+        }
+        self.store.begin_transaction(ballot, keys, settles, now);
+    }
+
     /// Notes the next keys of a large transaction.
     pub(crate) fn note_part<'k>(
         &self,
@@ -125,6 +139,9 @@ impl Replica {
         if part.settles && self.syncing.count() > 0 {
             return PeerReply::Syncing;
         }
+        if part.settles {
+            self.progress.note();
+        }
         match self.store.large_intents().add_part(part, keys, now) {
             PartResult::Noted(others) => list(others),
             PartResult::Conflict(other) => PeerReply::Promised(other),
@@ -135,7 +152,7 @@ impl Replica {
     /// Notes that the proposer of a large transaction is still at work.
     pub(crate) fn renew_transaction(&self, ballot: Version, now: UnixMs) {
         self.store.large_intents().renew(ballot, now);
-        self.forwarded.note_renewal(ballot.node());
+        self.progress.note_renewal(ballot.node());
     }
 
     /// Tells a coordinator whether the ack of its write is still deferred.
@@ -326,7 +343,7 @@ impl Replica {
             let allowed_ms = patience_ms + keys as u64 / KEYS_PER_MS + if is_reachable { sending_ms } else { 0 };
             // A large transaction goes on without this node, as long as it renews its intent.
             let is_gone = !is_reachable
-                && self.forwarded.last_renewal(proposer).is_none_or(|at| at.elapsed() > self.config.request_timeout());
+                && self.progress.last_renewal(proposer).is_none_or(|at| at.elapsed() > self.config.request_timeout());
             is_gone || now.0.abs_diff(begun_at.0) >= allowed_ms || self.check_incarnation(ballot).is_err()
         }
     }

@@ -5,6 +5,7 @@
 //! that all of them take alone.
 
 mod contest;
+mod deadlines;
 mod requests;
 mod scenarios;
 

@@ -17,6 +17,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::ClaimIsNotPassedOn => Some(both_ends_of_a_cut_link_get_their_turns),
         Mutation::DecisionWaitsBehindClaim => Some(a_read_does_not_hold_up_the_decision_that_it_needs),
         Mutation::AllDeadNodesCount => Some(scripts_go_on_while_a_zone_dies_or_hangs),
+        Mutation::DeadlineIgnoresProgress => {
+            Some(super::deadlines::requests_wait_for_as_long_as_a_large_transaction_is_renewed)
+        }
         _ => None,
     }
 }

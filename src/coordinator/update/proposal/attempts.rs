@@ -33,7 +33,7 @@ pub(in crate::coordinator::update) struct Priority {
 /// What a proposal remembers of its attempts so far.
 pub(super) struct Attempts {
     pub(super) count: usize,
-    /// The moment from which its deadline is counted. Work that needs no promise, such as a prediction, moves it.
+    /// The moment from which its time limit is counted. Work that needs no promise, such as a prediction, moves it.
     pub(super) began: Instant,
     /// What was in the way of the last attempt.
     pub(super) last_conflict: Option<Version>,
@@ -68,7 +68,7 @@ impl Attempts {
         }
     }
 
-    /// The time that counts toward the deadline.
+    /// The time that counts toward the time limit.
     pub(super) fn time_used(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.began)
     }

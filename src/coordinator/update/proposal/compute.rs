@@ -52,7 +52,7 @@ impl Proposal {
             return true;
         }
         let Some(workspace) = self.compute(context, Values::OwnCopies, context.now.wall) else { return false };
-        self.restart_deadline(context.now.instant);
+        self.restart_time_limit(context.now.instant);
         self.computation.latest = self.take_further_keys(context, &workspace).then_some(workspace);
         !self.updates.is_empty()
     }

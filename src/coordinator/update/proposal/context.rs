@@ -36,7 +36,7 @@ pub(in crate::coordinator::update) struct StepContext<'a> {
 /// One moment by both clocks of a node.
 #[derive(Clone, Copy)]
 pub(in crate::coordinator::update) struct Moment {
-    /// For deadlines and pauses.
+    /// For time limits and pauses.
     pub instant: Instant,
     /// For expiry and versions.
     pub wall: UnixMs,

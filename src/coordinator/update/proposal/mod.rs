@@ -244,13 +244,13 @@ impl Proposal {
         self.pace != Pace::Quick
     }
 
-    /// Has its further attempts run on such a thread, with a new deadline.
+    /// Has its further attempts run on such a thread, with a new time limit.
     pub(super) fn become_slow(&mut self, now: Instant) {
         if self.pace == Pace::Quick {
             self.pace = Pace::Slow { rereads: 0 };
         }
         self.charge = None;
-        self.restart_deadline(now);
+        self.restart_time_limit(now);
     }
 
     /// Whether the limit of open keys has yet to let it begin.
@@ -285,13 +285,13 @@ impl Proposal {
         !self.is_slow() && has_open(&self.updates)
     }
 
-    /// Counts its deadline from `now`.
-    pub(super) fn restart_deadline(&mut self, now: Instant) {
+    /// Counts its time limit from `now`.
+    pub(super) fn restart_time_limit(&mut self, now: Instant) {
         self.attempts.began = now;
     }
 
-    /// Puts its deadline off.
-    pub(super) fn extend_deadline(&mut self, time: Duration) {
+    /// Puts its time limit off.
+    pub(super) fn extend_time_limit(&mut self, time: Duration) {
         self.attempts.began += time;
     }
 

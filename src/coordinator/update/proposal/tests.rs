@@ -96,7 +96,7 @@ fn a_ballot_that_a_plain_write_has_overtaken_is_followed_by_one_with_a_lead() {
 }
 
 #[test]
-fn conflicts_end_the_update_at_its_deadline() {
+fn conflicts_end_the_update_at_its_time_limit() {
     TestNode::one_of(3).play(
         "
         > incr k
@@ -115,7 +115,7 @@ fn conflicts_end_the_update_at_its_deadline() {
 }
 
 #[test]
-fn a_withheld_record_is_asked_for_with_force_even_after_the_deadline() {
+fn a_withheld_record_is_asked_for_with_force_even_after_the_time_limit() {
     TestNode::one_of(3).play(
         "
         > incr k
@@ -383,7 +383,7 @@ fn a_part_that_is_not_confirmed_ends_the_attempt_and_comes_first_in_the_next() {
           prepare a record, after 0 of 5 keys
         > a is 5@3, record is absent
           prepare b c, after 2 of 5 keys
-        # The deadline does not end its first attempts.
+        # The time limit does not end its first attempts.
         > 5000 ms pass
         > b is absent, c is 1@4; not confirmed
           resolve 12

@@ -1,0 +1,53 @@
+//! The deadline of a request: the one limit for its rereads, its decisions, its further proposers and its repetitions.
+//!
+//! It is set when the first attempt has ended. That attempt may have waited for work that was queued before it, or may have run
+//! a slow script, and most requests need no second one.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::mutation::{Mutation, is_on};
+use crate::replica::Replica;
+use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX};
+
+/// The moment after which a request begins no further attempt.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Deadline {
+    set_at: Option<Instant>,
+}
+
+impl Deadline {
+    /// Sets it, unless it is set. Returns when that was.
+    pub(super) fn set(&mut self) -> Instant {
+        *self.set_at.get_or_insert_with(Instant::now)
+    }
+
+    /// Whether the request has to give up. Sets the deadline, unless it is set.
+    pub(super) fn has_passed(&mut self, replica: &Replica) -> bool {
+        let last_progress = replica.progress.last().filter(|_| !is_on(Mutation::DeadlineIgnoresProgress));
+        let ends_at = ends_at(self.set(), last_progress, replica.config.request_timeout());
+        Instant::now() >= ends_at
+    }
+}
+
+/// The time begins anew with each sign of progress, up to a limit.
+fn ends_at(set_at: Instant, last_progress: Option<Instant>, request_timeout: Duration) -> Instant {
+    let extended = last_progress.map_or(set_at, |at| at.max(set_at)) + request_timeout * DEADLINE_TIMEOUTS;
+    extended.min(set_at + request_timeout * EXTENDED_TIMEOUTS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_later_progress_extends_it_and_not_without_end() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let set_at = start + 5 * second;
+        let seconds = |progress: Option<u32>| {
+            (ends_at(set_at, progress.map(|seconds| start + seconds * second), second) - set_at).as_secs()
+        };
+        assert_eq!([None, Some(0), Some(8), Some(1000)].map(seconds), [10, 10, 13, 120]);
+    }
+}
