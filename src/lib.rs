@@ -19,9 +19,7 @@
 //! If one of them moves, its old path stays and is deprecated. **All other items are internal.** They are public for this package's
 //! binary, tests and benchmarks, and any release may change or remove them.
 
-mod allocator;
 mod binary;
-mod checksum;
 pub mod cli;
 pub mod clock;
 pub mod codec;
@@ -32,17 +30,13 @@ pub mod database;
 mod deprecated;
 pub mod disk;
 pub mod flush;
-pub mod fsync;
-pub mod glob;
 pub mod handler;
 mod health;
 pub mod http;
 pub mod ledger;
 pub mod mutation;
-mod name_index;
 pub mod node;
 pub mod peer;
-mod prefetch;
 pub mod pubsub;
 pub mod rdb;
 pub mod record;
@@ -52,13 +46,13 @@ pub mod script;
 mod sentinel;
 pub mod server;
 pub mod session;
-mod sort;
 pub mod store;
-pub mod task;
 pub mod time;
 mod timeouts;
 pub mod tls;
 pub mod topology;
+mod util;
 pub mod value;
-pub mod vec_map;
 pub mod version;
+
+pub use util::{fsync, glob, task, vec_map};

@@ -36,19 +36,7 @@ const LAYERS: &[&[&str]] = &[
     &["binary"],
     &["version", "value", "database", "record"],
     &["ring"],
-    &[
-        "time",
-        "timeouts",
-        "prefetch",
-        "glob",
-        "fsync",
-        "checksum",
-        "task",
-        "sort",
-        "vec_map",
-        "name_index",
-        "allocator",
-    ],
+    &["time", "timeouts", "util"],
     &["mutation"],
 ];
 

@@ -8,7 +8,7 @@ use clap::Args;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::membership::CANCELLED;
-use crate::sort;
+use crate::util::sort;
 
 use super::connection::{Access, Reply, Request, send_request};
 use super::status::{DEFAULT_ADDRESS, LoginArguments, survey};

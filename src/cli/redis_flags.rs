@@ -14,7 +14,7 @@ use super::Cli;
 use super::arguments::Directives;
 use super::redis_conf::{self, STANDARD_INPUT, bind_address};
 use crate::config::Setting;
-use crate::sort;
+use crate::util::sort;
 
 /// The programs whose name a compose file may have before the arguments.
 const PROGRAMS: [&str; 2] = ["redis-server", "valkey-server"];

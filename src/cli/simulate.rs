@@ -14,7 +14,7 @@ use clap::builder::RangedU64ValueParser;
 use crate::codec::{Protocol, reply};
 use crate::config::{ClusterConfig, NODES_MAX, VIRTUAL_NODES};
 use crate::ring::{HashRing, NodeId, NodeNumber, SLOT_COUNT, Share, Slot};
-use crate::sort;
+use crate::util::sort;
 
 /// The cluster sizes that a range `FROM..TO` goes through, besides its ends.
 const STEPS: [u16; 9] = [3, 5, 10, 20, 50, 100, 200, 500, 1000];

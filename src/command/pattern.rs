@@ -1,6 +1,6 @@
 //! The limits of the patterns that clients send, whose length and shape decide how long matching takes.
 
-use crate::glob::{Case, Glob, LINEAR_RUN_MAX, PATTERN_BYTES_MAX};
+use crate::util::glob::{Case, Glob, LINEAR_RUN_MAX, PATTERN_BYTES_MAX};
 
 use super::errors::CommandError;
 use super::work::Work;

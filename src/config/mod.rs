@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 pub(crate) use assignment::Assignment;
 pub use choices::{

@@ -8,8 +8,8 @@ use super::numeric_setting::{NODES_MAX, SENTINEL_PORT, TLS_PORT};
 use super::raw::{Document, RawNode, Table};
 use super::{ConfigError, NodeConfig, NodePorts, address, parse_http_address};
 use crate::ring::NodeId;
-use crate::sort;
-use crate::vec_map::VecMap;
+use crate::util::sort;
+use crate::util::vec_map::VecMap;
 
 /// The content of the `[[nodes]]` tables.
 pub(super) struct NodeTables {

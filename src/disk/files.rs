@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::OpenError;
-use crate::fsync::{create_directories, sync_directory};
+use crate::util::fsync::{create_directories, sync_directory};
 
 /// The file that is locked while a node uses the directory.
 const LOCK: &str = "ringkv.lock";

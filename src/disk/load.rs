@@ -12,11 +12,11 @@ use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin};
 use super::{Directory, OpenError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
-use crate::sort;
 use crate::store::{DiskFormat, Entry, LocalKvStore, Replay};
 use crate::time::UnixMs;
 use crate::topology::ClusterId;
-use crate::vec_map::VecMap;
+use crate::util::sort;
+use crate::util::vec_map::VecMap;
 use crate::version::{Incarnation, LogPosition, Version};
 
 /// What a directory held besides the contents of the store.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::sort;
+use crate::util::sort;
 
 /// Warns if there are files of Redis in `dir`, the directory of a node without keys. The nodes of a cluster.toml each
 /// have a directory named `node` below the configured one, so that is searched, too.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::{Directory, File};
-use crate::fsync::SmallFiles;
+use crate::util::fsync::SmallFiles;
 
 /// A simulated directory. Its clones are the same directory.
 #[derive(Clone, Debug, Default)]

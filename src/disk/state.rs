@@ -24,7 +24,7 @@ use crate::peer::ReplyHold;
 use crate::ring::NodeNumber;
 use crate::store::{Entry, Journal};
 use crate::time::UnixMs;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::LogPosition;
 
 /// From this much unwritten data on, replies wait for the disk, so that clients write no faster than it does.

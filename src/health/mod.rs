@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node_report::NodeReport;
 
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The exit code of `ringkv status` if some keys have no quorum, or if no node replies.
 pub(crate) const UNAVAILABLE: u8 = 2;

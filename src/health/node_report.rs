@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use super::placement::Placement;
 use super::settings::ReportedSettings;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// State of a node, from good to bad.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -6,7 +6,7 @@ use super::node_report::NodeReport;
 use super::placement::Placement;
 use crate::config::{NODES_MAX, VIRTUAL_NODES};
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The ranges of slots that have the same replicas: how many slots, and the rows of the replicas.
 pub(super) type Ring = Vec<(u16, Vec<usize>)>;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::Setting;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The field with the keys of the settings that have a value for all nodes.
 pub(crate) const OF_CLUSTER_FIELD: &str = "cluster_settings";

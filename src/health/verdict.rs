@@ -14,7 +14,7 @@ use super::order::natural_key;
 use super::ring::{Ring, count_slots, ring};
 use super::{Survey, settings};
 use crate::ring::SLOT_COUNT;
-use crate::sort;
+use crate::util::sort;
 
 /// What is said of a node whose writes must not be merged with those of the cluster.
 pub(crate) const SEPARATE: &str = "has taken writes as a cluster of its own and is kept out (stop its clients, save those \

@@ -15,7 +15,7 @@ use super::response::HttpError;
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service};
 use crate::codec::{DecodeLimits, ProtocolError, ReplyDecoder, ReplyFrame, reply};
 use crate::session;
-use crate::task;
+use crate::util::task;
 
 /// The client's end of a session, which ends when this is dropped.
 pub(super) struct LocalClient {

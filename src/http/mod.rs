@@ -34,7 +34,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::command::{KillToken, Server};
 use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX};
-use crate::task;
+use crate::util::task;
 
 /// The bytes after which a request whose headers have not ended is refused.
 const HEAD_BYTES_MAX: usize = 32 << 10;

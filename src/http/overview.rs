@@ -21,8 +21,8 @@ use crate::health::verdict::{Assessment, Row, assess};
 use crate::node::membership::Proposer;
 use crate::peer::{PeerMessage, PeerReply, ServerRequest};
 use crate::replica::{FanOut, Patience};
-use crate::task;
-use crate::vec_map::VecMap;
+use crate::util::task;
+use crate::util::vec_map::VecMap;
 
 use super::Service;
 use super::info::Fields;

@@ -13,13 +13,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::checksum::{self, Damaged};
 use crate::config::{ClusterConfig, Secret};
-use crate::fsync::SmallFiles;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
-use crate::task;
 use crate::topology::ClusterState;
+use crate::util::checksum::{self, Damaged};
+use crate::util::fsync::SmallFiles;
+use crate::util::task;
 
 const FILE: &str = "secret";
 const LABEL: &[u8] = b"ringkv secret 1 ";

@@ -10,7 +10,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::SubscriptionKind;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The names whose numbers a follower has to be told.
 #[derive(Debug, Default)]

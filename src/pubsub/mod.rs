@@ -37,9 +37,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::glob::{Case, Glob, matches};
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::glob::{Case, Glob, matches};
+use crate::util::vec_map::VecMap;
 
 pub use events::{EventSetting, KeyEvent};
 pub use feed::{MessageFeed, OutputLimitExceeded};

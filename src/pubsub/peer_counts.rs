@@ -6,7 +6,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Message, NameFilter, SubscriberCount, SubscriptionKind, SubscriptionQuery};
-use crate::glob::{Case, matches};
+use crate::util::glob::{Case, matches};
 use crate::version::Incarnation;
 
 /// The numbers of subscribers at one process of another node, by [`Self::key_of`].

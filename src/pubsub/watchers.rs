@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::key_use::KeyState;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// The memory of the keys that wait to be sent. Beyond it, watchers are told that everything has changed.

@@ -4,7 +4,7 @@
 
 use super::layout::Layout;
 use super::{NodeNumber, SLOT_COUNT};
-use crate::sort;
+use crate::util::sort;
 
 /// The zones of a ring, by index. Nodes without one are in the same.
 pub(super) struct Zones {

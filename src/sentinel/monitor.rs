@@ -19,7 +19,7 @@ use crate::command::{ReportExchange, Server, not_ready_reason};
 use crate::peer::{PeerReply, PeerResponse};
 use crate::ring::NodeNumber;
 use crate::topology::{Member, Role};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// How often in each `request_timeout` the peers are asked for their reports.

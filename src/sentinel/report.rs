@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::choice::Opinion;
 use crate::peer::{PeerMessage, ServerRequest};
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// One node's report. Fields that later releases add are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::view::Event;
 use crate::codec::{Protocol, reply};
 use crate::command::errors::CommandError;
-use crate::glob::{Case, matches};
+use crate::util::glob::{Case, matches};
 
 /// How many channels, and how many patterns, a connection may have. Redis Sentinel has about 50 channels.
 const NAMES_MAX: usize = 128;

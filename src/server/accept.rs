@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::command::{KillToken, RuntimeConfig, Server, Statistics};
 use crate::session::{self, Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
-use crate::task;
+use crate::util::task;
 
 use incident::Incident;
 use peer_candidates::{NewConnection, PeerCandidates};

@@ -9,11 +9,11 @@ use super::error::ServeError;
 use crate::command::disk_settings;
 use crate::config::{ClusterConfig, DiskConfig, ServerConfig};
 use crate::disk::{Directory, LockedDirectory, OpenError, Writer};
-use crate::fsync::SmallFiles;
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::topology::TopologyFile;
+use crate::util::fsync::SmallFiles;
 
 /// A directory that no other node uses meanwhile.
 pub struct NodeDirectory {

@@ -19,16 +19,17 @@ use crate::command::{
 use crate::config::{ClusterConfig, Secret};
 use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
 use crate::disk::Writer;
-use crate::fsync::SmallFiles;
 use crate::node::history::cluster_id;
 use crate::node::repair::LeftIntents;
 use crate::node::{Node, janitor, membership, pace};
 use crate::peer::{LinkOptions, MemorySocket, NodeCommunicator, Release};
 use crate::replica::{FastPaths, Replica};
 use crate::ring::NodeNumber;
+use crate::session;
 use crate::time::WallClock;
 use crate::topology::TopologyFile;
-use crate::{session, task};
+use crate::util::fsync::SmallFiles;
+use crate::util::task;
 
 /// What an [`Instance`] is made of, beside its communicator.
 pub struct InstanceOptions {

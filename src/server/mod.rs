@@ -33,9 +33,9 @@ use crate::peer::{LinkOptions, LocalNode, Release, RespCommunicator, check_membe
 use crate::replica::FastPaths;
 use crate::ring::NodeNumber;
 use crate::sentinel::Monitor;
-use crate::task;
 use crate::time::WallClock;
 use crate::tls::Tls;
+use crate::util::task;
 
 use accept::{Listeners, SentinelPort};
 pub use directory::NodeDirectory;

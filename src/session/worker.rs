@@ -17,7 +17,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Session;
 use crate::coordinator::SpeculativeRetry;
-use crate::task;
+use crate::util::task;
 
 thread_local! {
     /// The worker of this thread, if sessions may leave it.

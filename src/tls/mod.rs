@@ -21,7 +21,7 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::rustls::{ConnectionCommon, ServerConfig};
 
 use crate::config::{TlsAuthClients, TlsConfig};
-use crate::task;
+use crate::util::task;
 use trust::ClientVerifier;
 
 pub use connector::{BlockingStream, ClientOptions, ClientStream, Connector};

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::file::{read_file, replace_file};
 use crate::config::check_announced;
-use crate::fsync::SmallFiles;
 use crate::ring::NodeNumber;
+use crate::util::fsync::SmallFiles;
 
 /// The name of the file in a node's directory.
 const FILE: &str = "addresses.json";

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, MemberState, Role};
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// Orders the attempts to decide one epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]

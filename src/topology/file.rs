@@ -8,11 +8,11 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Settings};
-use crate::checksum;
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
-use crate::fsync::SmallFiles;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::checksum;
+use crate::util::fsync::SmallFiles;
+use crate::util::vec_map::VecMap;
 
 /// The name of the file in a node's directory.
 const FILE: &str = "topology.json";

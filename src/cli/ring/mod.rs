@@ -19,7 +19,7 @@ use crate::health::node_report::{NodeReport, sanitize};
 use crate::health::ring::reported_ring;
 use crate::ring::HashRing;
 use crate::topology::TopologyFile;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use text::NamedRing;
 
 /// How long to wait for each node.

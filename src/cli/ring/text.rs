@@ -2,7 +2,7 @@
 
 use crate::config::ClusterConfig;
 use crate::ring::{HashRing, NodeNumber, SLOT_COUNT, Share, Slot};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// A ring, and the names of the members.
 pub(super) struct NamedRing {

@@ -9,7 +9,7 @@ use crate::cli::connection::{Access, Refusal, Reply, Request, send_request};
 use crate::config::NODES_MAX;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, sanitize};
-use crate::sort;
+use crate::util::sort;
 
 const INFO: &[&[u8]] = &[b"INFO", b"ring", b"convergence", b"persistence", b"memory", b"server", b"settings"];
 

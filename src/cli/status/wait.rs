@@ -20,7 +20,7 @@ use crate::cli::connection::Access;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, NodeState};
 use crate::health::verdict::{SEPARATE, UNSUPPORTED_RELEASE};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// Default limit of the wait, in which some gigabytes can be copied.
 const DEFAULT_SECONDS: u64 = 300;

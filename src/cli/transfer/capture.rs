@@ -167,6 +167,6 @@ fn fields<const COUNT: usize>(reply: Reply) -> Option<[Reply; COUNT]> {
 fn entries(reply: Reply) -> Option<Vec<Captured>> {
     let Reply::Array(parts) = reply else { return None };
     let mut entries: Vec<_> = parts.into_iter().map(Captured::parse).collect::<Option<_>>()?;
-    crate::sort::by_key(&mut entries, Captured::database);
+    crate::util::sort::by_key(&mut entries, Captured::database);
     Some(entries)
 }

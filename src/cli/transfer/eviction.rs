@@ -9,7 +9,7 @@ use super::summary::keys;
 use crate::cli::Failure;
 use crate::cli::connection::{Request, send_request};
 use crate::cli::status::survey;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// How long a node may take to reply.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -14,10 +14,10 @@ use super::scan::Scan;
 use super::summary::{Summary, keys, libraries};
 use super::{BackupArguments, ExportArguments, describe_key, failure};
 use crate::cli::{Failure, print};
-use crate::fsync::sync_directory;
 use crate::rdb::{Decoded, Entry, Item, RdbVersion, StreamFormat, Writer};
 use crate::script::{self, Library};
 use crate::time::WallClock;
+use crate::util::fsync::sync_directory;
 use crate::value::Kind;
 
 const BACKUP_FILE: &str = "dump.rdb";

@@ -10,7 +10,7 @@ use super::progress::Warnings;
 use super::{describe_key, failure};
 use crate::cli::Failure;
 use crate::rdb::{Entry, Item, Reader};
-use crate::sort;
+use crate::util::sort;
 
 /// The length of the mark that `redis-cli --rdb -` leaves behind a file.
 const END_MARK_BYTES: usize = 40;

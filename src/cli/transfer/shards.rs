@@ -4,8 +4,8 @@
 //! keys an import could miss at both of their masters.
 
 use crate::cli::connection::Reply;
-use crate::sort;
-use crate::vec_map::VecMap;
+use crate::util::sort;
+use crate::util::vec_map::VecMap;
 
 pub(super) const SLOTS_HAVE_MOVED: &str = "the Redis Cluster has moved slots during the import, so keys may be missing. \
                                            Wait until it has finished, empty the cluster, and import again.";

@@ -8,8 +8,8 @@ use std::io;
 use std::path::PathBuf;
 
 use super::rule::SEPARATOR;
-use crate::checksum;
-use crate::fsync::SmallFiles;
+use crate::util::checksum;
+use crate::util::fsync::SmallFiles;
 
 const NAME: &str = "users";
 /// With the digits of the checksum, this is a version.

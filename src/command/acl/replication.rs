@@ -18,7 +18,7 @@ use crate::command::server::Server;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::shared_table::{SharedTable, Sharing};
 use crate::peer::{LinkState, PeerMessage, ServerRequest, UserDirectory};
-use crate::task::{self, BoxedFuture};
+use crate::util::task::{self, BoxedFuture};
 
 use super::users::Users;
 

@@ -2,8 +2,8 @@
 
 use crate::command::catalog::spec::{Access, CommandId, CommandSpec, Flags, KeySearch};
 use crate::config::AclPubsubDefault;
-use crate::glob::{self, Case};
 use crate::health::stop::STOPPING_CHANNEL_PREFIX;
+use crate::util::glob::{self, Case};
 
 use super::command_rules::CommandRules;
 use super::permissions::Denial;

@@ -19,10 +19,10 @@ use super::user::{Passwords, User};
 use super::{DEFAULT_USER, file};
 use crate::command::errors::CommandError;
 use crate::config::{AclPubsubDefault, ClusterConfig, Secret};
-use crate::fsync::SmallFiles;
 use crate::peer::UserDirectory;
-use crate::task;
 use crate::time::UnixMs;
+use crate::util::fsync::SmallFiles;
+use crate::util::task;
 use crate::version::Version;
 
 /// The size of all changes at which no user may grow any more. They are sent in one piece in every handshake.

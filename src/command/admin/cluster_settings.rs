@@ -19,9 +19,9 @@ use crate::command::notifications;
 use crate::command::server::Server;
 use crate::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerConfig, Setting, Source};
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::fsync::SmallFiles;
 use crate::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, VALUE_PREFIX};
 use crate::node::shared_table::{SharedTable, Sharing};
+use crate::util::fsync::SmallFiles;
 
 const OK: Bytes = Bytes::from_static(b"+OK\r\n");
 const IGNORED: &str = "it was started with --ignore-cluster-settings";

@@ -13,7 +13,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::config::Setting;
-use crate::glob::{Case, Glob};
+use crate::util::glob::{Case, Glob};
 
 use super::live_settings;
 

@@ -9,8 +9,8 @@ use parking_lot::MutexGuard;
 use crate::command::server::Server;
 use crate::config::{ClientView, Effect, LoadedConfig, MaxmemoryPolicy, ServerConfig, Setting, Source, TlsConfig};
 use crate::node::Node;
-use crate::task;
 use crate::tls::Tls;
+use crate::util::task;
 
 use super::live_settings;
 

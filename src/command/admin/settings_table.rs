@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::checksum::{self, Damaged};
 use crate::config::Assignment;
-use crate::fsync::SmallFiles;
 use crate::node::shared_table::SharedTable;
 use crate::peer::{PeerMessage, ServerRequest};
 use crate::ring::NodeNumber;
-use crate::task::{self, BoxedFuture};
+use crate::util::checksum::{self, Damaged};
+use crate::util::fsync::SmallFiles;
+use crate::util::task::{self, BoxedFuture};
 
 const FILE: &str = "settings";
 const LABEL: &[u8] = b"ringkv settings 1 ";

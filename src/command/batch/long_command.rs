@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::codec::{Request, Requests};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::store::{ManyKeys, StoredRecord};
-use crate::task::off_thread;
+use crate::util::task::off_thread;
 
 /// Fewer keys take no longer than the turn of a session, and are not worth two switches of threads.
 pub(in crate::command) const LONG_COMMAND_KEYS: usize = 8192;

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::command::server::Server;
 use crate::peer::{QueueEntry, WaitQueueRequest};
 use crate::ring::{NodeNumber, Slot};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 use super::clients::Wait;
 use super::messages::{entry, send};

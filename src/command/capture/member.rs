@@ -13,13 +13,14 @@ use tokio::time::{Instant, timeout_at};
 use super::messages::{Answer, Batch, Dumped, Listing, Request, Step};
 use crate::command::client::pause::{Pause, PauseScope};
 use crate::flush::MarkerSet;
+use crate::rdb;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::store::{Capture, CaptureReader, Position, RecordMeta, StoredRecord};
 use crate::time::UnixMs;
+use crate::util::task;
 use crate::value::ValueRef;
 use crate::version::{Incarnation, Version};
-use crate::{rdb, task};
 
 /// After a pause, clients are served for this many times as long before the next one.
 const SERVING_FACTOR: u32 = 4;

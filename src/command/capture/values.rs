@@ -10,8 +10,8 @@ use super::member::LEASE;
 use super::merge::{Located, Merged};
 use super::messages::{Answer, Dumped, Step};
 use crate::ring::NodeNumber;
-use crate::sort;
 use crate::store::Position;
+use crate::util::sort;
 
 /// A reply ends with the value that brings it to so many bytes.
 const REPLY_BYTES: usize = 4 << 20;

@@ -8,8 +8,8 @@
 use redis_protocol::resp3::types::BytesFrame;
 
 use crate::command::errors::CommandError;
-use crate::glob::{Case, Glob};
-use crate::vec_map::VecMap;
+use crate::util::glob::{Case, Glob};
+use crate::util::vec_map::VecMap;
 
 use super::frame::{array, bulk, bulk_copy, integer, map, set, simple};
 use super::spec::{Argument, ArgumentKind, CommandSpec, KeySearch, KeySpec};

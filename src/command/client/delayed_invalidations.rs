@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, StrictReads};
 use crate::pubsub::StoredChange;
 use crate::ring::Slot;
-use crate::task;
 use crate::topology::Quorum;
+use crate::util::task;
 
 const CHANGES_AT_ONCE: usize = 256;
 

@@ -28,7 +28,7 @@ pub(super) async fn connect(server: &Server, tracker: u64, receiver: u64, node: 
     let mut response = coordinator.peers.exchange(node, request.into()).await;
     let Some(PeerReply::Text(run_id)) = response.replies.pop() else { return None };
     let (sender, names) = watch::channel(Mutex::default());
-    tokio::spawn(crate::task::boxed(
+    tokio::spawn(crate::util::task::boxed(
         Relay { coordinator, node, run_id: run_id.to_vec(), tracker, receiver }.run(names),
     ));
     Some(Redirect::new(receiver, Receiver::Remote(sender)))

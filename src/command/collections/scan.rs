@@ -5,8 +5,8 @@ use crate::command::errors::CommandError;
 use crate::command::key::cursor::{COUNT_DEFAULT, parse_cursor};
 use crate::command::pattern;
 use crate::command::work::Work;
-use crate::glob::Glob;
 use crate::handler::UpdateContext;
+use crate::util::glob::Glob;
 
 use super::arguments::{integer, is};
 

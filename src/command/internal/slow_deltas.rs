@@ -16,7 +16,7 @@ use crate::command::work::QUICK_PASS_BYTES;
 use crate::peer::{ArrivedValue, Format, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
 use crate::replica::{Derivation, Replica};
 use crate::ring::{NodeNumber, Slot};
-use crate::task;
+use crate::util::task;
 use crate::value::delta;
 use crate::version::Version;
 

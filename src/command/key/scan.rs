@@ -21,10 +21,10 @@ use crate::command::server::Server;
 use crate::command::work::Work;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys};
 use crate::database::{Database, name_of};
-use crate::glob::Glob;
 use crate::ring::Slot;
-use crate::task::off_thread;
 use crate::topology::Quorum;
+use crate::util::glob::Glob;
+use crate::util::task::off_thread;
 use crate::value::Kind;
 
 use super::cursor::{COUNT_DEFAULT, cursor_at, parse_cursor, position_of};

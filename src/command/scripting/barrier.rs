@@ -16,8 +16,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{BarrierRequest, PeerMessage, PeerRequest, ServerRequest};
 use crate::replica::FanOut;
 use crate::ring::{NodeNumber, Slot};
-use crate::task;
-use crate::vec_map::VecMap;
+use crate::util::task;
+use crate::util::vec_map::VecMap;
 
 use super::peers;
 

@@ -29,7 +29,7 @@ use crate::database::Database;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, ScriptRequest, ServerRequest};
 use crate::replica::{FanOut, Patience};
 use crate::script::{self, Library, ScriptDigest};
-use crate::task::off_thread;
+use crate::util::task::off_thread;
 
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};

@@ -13,8 +13,8 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{FollowRequest, PeerReply, ServerRequest};
 use crate::pubsub::{Follower, Message, Outdated, PeerCounts};
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
-use crate::{sort, task};
+use crate::util::vec_map::VecMap;
+use crate::util::{sort, task};
 
 use super::peers;
 

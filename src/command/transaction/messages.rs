@@ -15,8 +15,8 @@ use crate::command::client::monitor;
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::coordinator::{ConsistentHashingKvStore, StepRef};
-use crate::glob::{Case, matches};
 use crate::pubsub::{NameFilter, SubscriptionKind, SubscriptionQuery};
+use crate::util::glob::{Case, matches};
 
 use super::queue::{Part, is_message};
 

@@ -10,7 +10,7 @@ use crate::command::metrics::ScriptTrace;
 use crate::command::scripting;
 use crate::coordinator::{Keys, StepRef, Traits, Transaction, WatchedKey, Word};
 use crate::handler::UpdateContext;
-use crate::name_index::NameIndex;
+use crate::util::name_index::NameIndex;
 
 use super::context::TransactionContext;
 use super::queue::is_message;

@@ -15,8 +15,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{ClaimRequest, Health, PeerMessage, PeerReply, Release, ServerRequest};
 use crate::replica::FanOut;
 use crate::ring::NodeNumber;
-use crate::task;
 use crate::timeouts::{CLAIM_RENEWALS, RENEWALS_PER_TIMEOUT};
+use crate::util::task;
 use crate::version::{Hlc, Version};
 
 /// An update that was under way at another node ends within so many round trips.

@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::filter::{KeyFilter, KeyHash};
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::{Hlc, Version};
 
 /// Each write looks at all claims, so further ones are ignored. They count from the first renewal that finds room.

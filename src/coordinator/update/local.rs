@@ -19,8 +19,8 @@ use crate::peer::{Reason, UpdateResult};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::{FurtherSlots, KeyEditor, NewValue, StoredRecord, ascending_slots};
-use crate::task::block_on;
 use crate::time::UnixMs;
+use crate::util::task::block_on;
 use crate::value::ValueRef;
 use crate::version::Version;
 

@@ -13,7 +13,7 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
-use crate::task;
+use crate::util::task;
 use crate::version::Version;
 
 /// Keeps the watermark below the ballot of a large transaction, and renews its intents, until it is dropped.

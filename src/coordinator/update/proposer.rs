@@ -25,8 +25,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
-use crate::task;
 use crate::timeouts::REPLY_TIMEOUTS;
+use crate::util::task;
 use crate::version::Version;
 
 /// The most keys that the updates of a group name.

@@ -19,9 +19,9 @@ use crate::coordinator::{Outcome, QuorumError};
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::peer::{ReadRecord, ReadValue, Reason, UpdateResult};
 use crate::ring::Slot;
-use crate::task::off_thread;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+use crate::util::task::off_thread;
 
 /// What a query has computed: its reply, unless it needs these further keys.
 type Evaluation = (Vec<u8>, Vec<Bytes>);

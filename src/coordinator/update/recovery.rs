@@ -25,7 +25,7 @@ use crate::ledger::Doubt;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
-use crate::task::{self, BoxedFuture};
+use crate::util::task::{self, BoxedFuture};
 
 /// The pauses between the repetitions begin with this one of those of a deferred ack, which is a millisecond by default.
 const FIRST_PAUSE: u32 = 3;

@@ -29,8 +29,8 @@ use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{Keys, UpdateEngine};
 use crate::ledger::Excerpt;
 use crate::peer::UpdateResult;
-use crate::task::{self, BoxedFuture};
-use crate::vec_map::VecMap;
+use crate::util::task::{self, BoxedFuture};
+use crate::util::vec_map::VecMap;
 use crate::version::Version;
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.

@@ -14,7 +14,7 @@ use super::run::RunResult;
 use super::{LocalResult, Update};
 use crate::codec::reply;
 use crate::coordinator::UpdateEngine;
-use crate::task::{block_on, off_thread};
+use crate::util::task::{block_on, off_thread};
 
 /// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
 pub(super) async fn propose(engine: Arc<UpdateEngine>, proposal: Proposal, retries: Retries) {

@@ -13,7 +13,7 @@ use crate::coordinator::batch::in_flight_messages::InFlightMessage;
 use crate::peer::{Exchange, PeerReply};
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::NodeNumber;
-use crate::task;
+use crate::util::task;
 use crate::version::Version;
 
 /// The writes of one batch that replicas have missed so far.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use crate::coordinator::deadline::Deadline;
 use crate::coordinator::error::QuorumError;
 use crate::coordinator::operation::Outcome;
-use crate::task::BoxedFuture;
 use crate::time::UnixMs;
+use crate::util::task::BoxedFuture;
 use crate::version::Version;
 
 /// One such write.

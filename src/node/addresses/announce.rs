@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::peer::{Announcement, LinkOptions, LinkState, LocalNode, NodeCommunicator, ask_at};
 use crate::ring::NodeNumber;
 use crate::topology::{AddressBook, AddressFile};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// The least time between two rounds. In it, the links of a node that has just started come up.
@@ -222,7 +222,7 @@ impl Announcer {
     async fn save(&mut self) {
         let file = self.local.addresses.file().filter(|file| Some(file) != self.saved.as_ref());
         let Some((file, directory)) = file.zip(self.directory.clone()) else { return };
-        let saved = crate::task::spawn_blocking(move || file.save(&directory).map(|()| file)).await;
+        let saved = crate::util::task::spawn_blocking(move || file.save(&directory).map(|()| file)).await;
         match saved.unwrap_or_else(|panic| Err(panic.into())) {
             Ok(file) => self.saved = Some(file),
             Err(error) => self.warn(format!("cannot save the addresses of the members: {error}")),

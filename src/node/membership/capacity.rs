@@ -6,7 +6,7 @@ use crate::node::Memory;
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot, cached_ring};
 use crate::topology::ClusterState;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// What one node knows of the memory that a change takes, in bytes: what it holds itself, and its part of what others get.
 pub(super) type Forecast = BTreeMap<NodeNumber, u64>;

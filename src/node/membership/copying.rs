@@ -20,7 +20,7 @@ use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::GcPolicy;
 use crate::topology::ClusterState;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::{DigestKind, Incarnation, Version};
 
 /// How often a feed with nothing left is asked again, as a fraction of `request_timeout`.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::peer::Horizons;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Hlc;
 
 /// The horizons that a node knows, and the peers that it refuses.

@@ -13,15 +13,15 @@ use super::progress::aims;
 use super::stage::Stage;
 use super::{Exclusions, Proposer, copying, feeds};
 use crate::config::ClusterConfig;
-use crate::fsync::SmallFiles;
 use crate::node::Node;
 use crate::node::repair::exclusion::{absence, discard};
 use crate::node::repair::tombstone_gc::in_flight_ms;
 use crate::node::repair::{anti_entropy, catch_up};
 use crate::peer::{Horizons, NodeCommunicator};
 use crate::replica::{Replica, hints};
-use crate::task;
 use crate::topology::{ClusterState, MemberState, TopologyFile};
+use crate::util::fsync::SmallFiles;
+use crate::util::task;
 use crate::version::Hlc;
 
 /// Runs catch-up, hints, anti-entropy at this interval, and changes of the cluster, until it is dropped. Epochs are kept

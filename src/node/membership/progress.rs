@@ -7,7 +7,7 @@ use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::topology::{ClusterState, MemberState, Role, Settings, Topology};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The replies of the members that have installed the same epoch.
 pub(super) type Statuses = VecMap<NodeNumber, Status>;

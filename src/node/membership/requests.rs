@@ -12,7 +12,7 @@ use super::proposer::Proposer;
 use super::state::to_json;
 use crate::ring::Overrides;
 use crate::topology::{ChangeOptions, ChangeRequest, ClusterState, Quorum};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// How long a request is tried, in `request_timeout`s.
 const REQUEST_TIMEOUTS: u32 = 3;

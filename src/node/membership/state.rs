@@ -16,7 +16,7 @@ use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::store::Feed;
 use crate::topology::ClusterState;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// A reason for the fence: a later epoch than 0 is known.
 const LATER_EPOCH: u8 = 1;

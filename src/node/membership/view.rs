@@ -13,7 +13,7 @@ use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::topology::{Acceptor, ClusterState};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// A node and its incarnation.
 type Process = (NodeNumber, u64);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::peer::SlowCause;
-use crate::sort;
+use crate::util::sort;
 
 /// How many samples count.
 const WINDOW: usize = 32;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::peer::{PaceReport, PeerReply, SlowCause};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 pub(crate) use detector::Slowness;
 use detector::{Baseline, Detector, Sample};

@@ -13,7 +13,7 @@ use crate::peer::{
     ServerRequest,
 };
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The times between samples. They differ, so that the samples do not keep step with a periodic limit of processor time.
 const PAUSES_MS: [u64; 5] = [211, 283, 229, 257, 271];

@@ -15,7 +15,7 @@ use crate::node::repair::exclusion::absence;
 use crate::peer::{Health, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, RemovalRequest, RemovedKey};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// Keys in one request, and their bytes unless a single key has more.

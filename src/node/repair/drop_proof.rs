@@ -23,7 +23,7 @@ use crate::node::{LogReports, Removals};
 use crate::peer::{DiskRequest, Holding, LogState, PeerReply, RemovalRequest, RemovedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 /// How long a drain may take, in `request_timeout`s.

@@ -1,7 +1,7 @@
 //! Which peers have to be offered which changes of a shared table: a plain state machine without links or clocks.
 
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// What the peers have confirmed.

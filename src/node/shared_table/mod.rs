@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
-use crate::task::{self, BoxedFuture};
+use crate::util::task::{self, BoxedFuture};
 
 use confirmations::Confirmations;
 

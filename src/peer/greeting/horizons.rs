@@ -2,7 +2,7 @@
 
 use crate::peer::messages::wire::parse_number;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Hlc;
 
 /// For each node that was ever excluded, the time up to which it has to discard its records once. Horizons only rise. On

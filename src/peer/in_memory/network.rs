@@ -12,7 +12,7 @@ use super::scheduler::{Arrival, Scheduler};
 use super::socket::MemorySocket;
 use crate::peer::transport::backoff::Rng;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// How unreliable every link is. `drop`, `duplicate` and `reorder` are probabilities from 0 to 1, drawn for each
 /// message and direction.

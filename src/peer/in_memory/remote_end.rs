@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use super::socket::{MemorySocket, WRITES_MAX};
 use crate::peer::transport::dial::Connection;
 use crate::peer::{LinkFault, PeerReply};
-use crate::task;
+use crate::util::task;
 
 /// Identifies an exchange of one link, across all its connections.
 pub(super) type ExchangeId = u64;

@@ -14,9 +14,9 @@ use crate::peer::{
     Exchange, Health, LinkFault, LinkState, LinkStatus, NodeCommunicator, PeerMessage, PeerRequest, PeerResponse,
 };
 use crate::ring::NodeNumber;
-use crate::task;
 use crate::topology::{Member, Versioned};
-use crate::vec_map::VecMap;
+use crate::util::task;
+use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// From this size on, queued bytes attract no further requests: spreading these over the replicas is then worth more

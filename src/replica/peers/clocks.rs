@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::ring::NodeNumber;
 use crate::time::{AgreedClock, LastClockStep, UnixMs, WallClock, majority_time};
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The year 2020, before ringkv existed. A clock that shows less started in 1970 with its machine and was never set.
 const EARLIEST: UnixMs = UnixMs(1_577_836_800_000);

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::silence::Silence;
 use crate::peer::{Exchange, LinkFault, NodeCommunicator, PeerMessage, PeerReply, PeerResponse};
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// How long a node that does not respond is waited for.

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::peer::SlowCause;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The slow nodes, among which this one may be.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ const FREED_INLINE_MAX: usize = 1000;
 /// Frees dropped records; many of them on another thread.
 pub(crate) fn free(dropped: DroppedRecords) {
     if dropped.records() > FREED_INLINE_MAX && tokio::runtime::Handle::try_current().is_ok() {
-        drop(crate::task::spawn_blocking(move || drop(dropped)));
+        drop(crate::util::task::spawn_blocking(move || drop(dropped)));
     }
 }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::Version;
 
 /// An assignment lasts for this fraction of `request_timeout`. It can be renewed after half of that.

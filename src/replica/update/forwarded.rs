@@ -16,7 +16,7 @@ use crate::codec::Protocol;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 use crate::version::{Incarnation, Version};
 
 /// Updates of all peers that can wait for the proposer, and their bytes. Further ones are refused.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::peer::Exchange;
 use crate::ring::NodeNumber;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// The messages with results that this node has sent, by their receivers.
 #[derive(Default)]

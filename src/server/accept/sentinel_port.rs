@@ -13,7 +13,7 @@ use crate::command::{KillToken, RuntimeConfig, Server};
 use crate::sentinel::{self, Monitor};
 use crate::server::ServeError;
 use crate::session::MAX_CLIENTS_REPLY;
-use crate::task;
+use crate::util::task;
 
 /// The Sentinel side of a node. One without the port has it too, since it may be the master.
 pub(in crate::server) struct SentinelPort {

@@ -15,7 +15,7 @@ use std::task::Poll;
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{TcpStream, UnixListener};
 
-use crate::fsync::create_directories;
+use crate::util::fsync::create_directories;
 
 /// The socket of a node, at one path or two.
 pub(super) struct UnixSocket(Vec<SocketFile>);

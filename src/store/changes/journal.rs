@@ -14,8 +14,8 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use super::entry::{Body, DiskFormat, Entry, encode_record};
 use super::entry_buffer::{EntryBuffer, copy_record};
 use crate::database::Database;
-use crate::prefetch::prefetch;
 use crate::store::records::record::StoredRecord;
+use crate::util::prefetch::prefetch;
 use crate::value::{ValueRef, delta};
 use crate::version::Version;
 

@@ -13,7 +13,6 @@ use super::entry::{Body, Entry};
 use super::entry_buffer::EntryBuffer;
 use super::journal::Journal;
 use crate::flush::FlushMarkers;
-use crate::prefetch::prefetch;
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::records::external::{NewRecord, NewValue, build_record};
@@ -23,6 +22,7 @@ use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::DroppedRecords;
 use crate::store::{LocalKvStore, Lookup};
 use crate::time::UnixMs;
+use crate::util::prefetch::prefetch;
 use crate::value::{DecodeError, Value, delta};
 use crate::version::Version;
 

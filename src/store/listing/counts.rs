@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
-use crate::vec_map::VecMap;
+use crate::util::vec_map::VecMap;
 
 /// What a store holds, summed over its slots; slots change while others are counted.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -6,10 +6,10 @@ use super::record::StoredRecord;
 use super::segments::position_of;
 use crate::database::Database;
 use crate::flush::MarkerSet;
-use crate::prefetch::prefetch;
 use crate::store::removal::eviction::SlotUsage;
 use crate::store::removal::frequency::FrequencySketch;
-use crate::vec_map::VecMap;
+use crate::util::prefetch::prefetch;
+use crate::util::vec_map::VecMap;
 use crate::version::Version;
 
 /// Versions up to which a slot refuses records.

@@ -13,9 +13,9 @@ use super::segments::position_of;
 use super::slot_records::SlotRecords;
 use super::slot_table::SlotTable;
 use super::table::TableItem;
-use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
+use crate::util::prefetch::prefetch;
 
 /// How many keys are prefetched at a time: their lines have to stay in the first-level cache until they are used.
 pub const PREFETCH_KEYS_MAX: usize = 32;

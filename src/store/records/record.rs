@@ -27,9 +27,9 @@ use super::header::{
 use super::table::ITEM_BYTES;
 use super::writer_ids::WRITER_IDS;
 use crate::database::has_prefix;
-use crate::prefetch::prefetch;
 use crate::record::Record;
 use crate::time::UnixMs;
+use crate::util::prefetch::prefetch;
 use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
 

@@ -194,7 +194,7 @@ impl LocalKvStore {
         // Records from below uncommitted ones are among them. A snapshot keeps the first of a key, which has to be its newest.
         let mut lost: Vec<_> =
             dropped.iter().filter(|record| table.newest(self.hashed(record.key())).is_none()).collect();
-        crate::sort::by_key(&mut lost, |record| record.version());
+        crate::util::sort::by_key(&mut lost, |record| record.version());
         for record in lost.into_iter().rev() {
             captures.note_removal(record);
         }

@@ -18,7 +18,6 @@ use smallvec::SmallVec;
 use super::edit::{LockedSlot, find_slot};
 use super::held_base::{BaseUse, HeldBase};
 use crate::mutation::{Mutation, is_on};
-use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::store::records::external::build_record;
 use crate::store::records::record::StoredRecord;
@@ -26,6 +25,7 @@ use crate::store::records::slot_table::HashedKey;
 use crate::store::writes::copy::CopyOrigin;
 use crate::store::{Journal, LocalKvStore, NewRecord, PREFETCH_KEYS_MAX, ascending_slots};
 use crate::time::UnixMs;
+use crate::util::prefetch::prefetch;
 use crate::version::{Base, Version};
 
 /// One key of an update in one round.

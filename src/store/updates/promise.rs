@@ -56,7 +56,6 @@ use super::min_ballots::MinBallots;
 use super::promise_table::{Promise, PromiseTable};
 use super::reservations::Reservations;
 use crate::mutation::{Mutation, is_on};
-use crate::prefetch::prefetch;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::outcome::{CopyResult, Lookup, PrepareResult};
 use crate::store::records::slot_table::{HashedKey, SlotTable};
@@ -64,6 +63,7 @@ use crate::store::writes::copy::CopyOrigin;
 use crate::store::{LocalKvStore, SlotContext};
 use crate::time::UnixMs;
 use crate::timeouts::{COMMIT_TIMEOUTS, SETTLING_TIMEOUTS};
+use crate::util::prefetch::prefetch;
 use crate::version::{Hlc, Incarnation, Version};
 
 /// How many locks the promises are spread over, a power of two.

@@ -10,8 +10,8 @@ use super::commit::SlotContext;
 use super::undo::{UndoEntry, UndoLog, UndoPosition};
 use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
-use crate::prefetch::prefetch;
 use crate::store::records::record::StoredRecord;
+use crate::util::prefetch::prefetch;
 use crate::version::Version;
 
 /// The undo log and the abort markers of a slot, if it has any.

@@ -12,7 +12,7 @@ use triomphe::Arc;
 use super::Entry;
 use super::leaf::{self, Leaf};
 use super::reclaim::Reclaimer;
-use crate::prefetch::prefetch;
+use crate::util::prefetch::prefetch;
 use crate::value::allocation::allocated;
 
 const CACHE_LINE: usize = 64;

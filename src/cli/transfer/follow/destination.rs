@@ -151,7 +151,7 @@ impl Destination {
 
     /// Gives the server exactly these libraries, in one step. Returns whether it had others.
     pub(super) fn set_libraries(&mut self, mut sources: Vec<Vec<u8>>) -> Result<bool, Failure> {
-        crate::sort::ascending(&mut sources);
+        crate::util::sort::ascending(&mut sources);
         if sources == self.libraries {
             return Ok(false);
         }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use crate::codec::{Protocol, reply};
 use crate::ring::{NodeNumber, PreferenceList, SLOT_COUNT, Slot};
-use crate::sort;
+use crate::util::sort;
 
 /// State of a node as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -17,8 +17,8 @@ use crate::database::{Database, name_of};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::rdb;
 use crate::ring::Slot;
-use crate::sort;
 use crate::time::UnixMs;
+use crate::util::sort;
 use crate::value::Value;
 use crate::version::Version;
 
@@ -118,7 +118,7 @@ impl RdbStream {
             }
             io::Result::Ok(writer)
         };
-        let writer = if bytes < SLOW_BYTES { encode() } else { crate::task::spawn_blocking(encode).await? }?;
+        let writer = if bytes < SLOW_BYTES { encode() } else { crate::util::task::spawn_blocking(encode).await? }?;
         Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
     }
 

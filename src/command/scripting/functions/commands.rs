@@ -14,10 +14,10 @@ use crate::command::errors::{CommandError, sanitize};
 use crate::command::key::databases::has_flush_mode;
 use crate::command::pattern;
 use crate::command::scripting::running_function;
-use crate::glob::{Case, Glob};
 use crate::rdb::{self, RdbError};
 use crate::script::{self, Library};
-use crate::task::off_thread;
+use crate::util::glob::{Case, Glob};
+use crate::util::task::off_thread;
 
 /// The name of the only engine.
 const ENGINE: &[u8] = b"LUA";

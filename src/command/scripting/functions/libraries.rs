@@ -14,9 +14,9 @@ use super::offer::Offer;
 use super::running::RunningCalls;
 use super::table::{Edit, FoundFunction, LibraryTable};
 use crate::command::errors::CommandError;
-use crate::fsync::SmallFiles;
 use crate::script::Library;
-use crate::task;
+use crate::util::fsync::SmallFiles;
+use crate::util::task;
 use crate::version::Version;
 
 const FILE_NAME: &str = "functions";

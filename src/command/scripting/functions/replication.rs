@@ -22,7 +22,7 @@ use crate::command::server::Server;
 use crate::coordinator::QuorumError;
 use crate::node::shared_table::{Published, SharedTable, Sharing, Unconfirmed};
 use crate::peer::{PeerMessage, PeerReply, ServerRequest};
-use crate::task::{self, BoxedFuture};
+use crate::util::task::{self, BoxedFuture};
 use crate::version::Version;
 
 impl SharedTable for Arc<Libraries> {

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use super::offer::{Change, Content, Offer};
 use crate::command::errors::CommandError;
 use crate::script::{Library, LibraryFunction};
-use crate::sort;
+use crate::util::sort;
 use crate::version::Version;
 
 /// The size of all libraries. A node that lacks them gets them in one message.

@@ -17,7 +17,7 @@ use crate::coordinator::{RunScope, ScriptCall, ScriptCode};
 use crate::database::Database;
 use crate::handler::Interruption;
 use crate::pubsub::Message;
-use crate::task::block_on;
+use crate::util::task::block_on;
 use crate::version::Version;
 
 use super::TransactionContext;

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use crate::codec::reply;
 use crate::coordinator::GroupKey;
 use crate::handler::{Change, CurrentValue};
-use crate::name_index::NameIndex;
 use crate::pubsub::{Accesses, KeyUse};
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
+use crate::util::name_index::NameIndex;
 use crate::value::fingerprint::fingerprint;
 
 /// Up to so many keys are searched one by one, which takes less than hashing them.

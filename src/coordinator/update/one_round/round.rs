@@ -31,8 +31,8 @@ use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::NodeNumber;
 use crate::store::PREFETCH_KEYS_MAX;
-use crate::task::{self, BoxedFuture};
 use crate::time::UnixMs;
+use crate::util::task::{self, BoxedFuture};
 use crate::version::{Hlc, Version};
 
 /// The second peer is asked to check bases after this fraction of `request_timeout`.

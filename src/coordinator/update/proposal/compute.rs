@@ -21,10 +21,10 @@ use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::handler::Interruption;
 use crate::mutation::{Mutation, is_on};
-use crate::name_index::NameIndex;
 use crate::ring::Slot;
 use crate::store::{StoredRecord, ascending_slots};
 use crate::time::UnixMs;
+use crate::util::name_index::NameIndex;
 use crate::version::Version;
 
 /// How often a slow update is computed again without promises. After that, it is computed under them.

@@ -27,8 +27,8 @@ use crate::peer::{
 };
 use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
-use crate::sort;
 use crate::time::UnixMs;
+use crate::util::sort;
 use crate::version::{Hlc, Incarnation};
 use plan::{Plan, SlotProgress, WantedRecord};
 use sizes::{AdaptiveBatchSize, RECORDS_PER_REQUEST_MAX};

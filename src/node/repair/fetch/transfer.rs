@@ -17,8 +17,8 @@ use crate::node::repair::large_values::DeltaQuery;
 use crate::node::repair::progress::{FetchGuard, Repairs};
 use crate::peer::{DiskRequest, Exchange, ListedRecord, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::Slot;
-use crate::sort;
 use crate::time::UnixMs;
+use crate::util::sort;
 use crate::version::Hlc;
 
 /// A record that is only summed up counts as so many bytes of a reply, which bounds the work of one request.

@@ -12,7 +12,7 @@ use super::download::{Download, TransferError, receive, send};
 use crate::peer::{BacklogRequest, NodeCommunicator, RecordAccess, ValueChanges};
 use crate::replica::{Derivation, LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
-use crate::task;
+use crate::util::task;
 use crate::version::Version;
 
 /// How often in each `request_timeout` the other nodes are told that this one is behind.

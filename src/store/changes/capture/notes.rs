@@ -13,7 +13,7 @@ use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
 use crate::store::records::memory::record_memory;
 use crate::store::records::segments::position_of;
-use crate::task;
+use crate::util::task;
 
 /// A capture whose notes take more than this is lost. Old records count only toward the room of all captures.
 const NOTED_BYTES_MAX: usize = 256 << 20;

@@ -1,0 +1,11 @@
+//! Small general helpers, which know nothing of keys, nodes or commands.
+
+pub(crate) mod allocator;
+pub(crate) mod checksum;
+pub mod fsync;
+pub mod glob;
+pub(crate) mod name_index;
+pub(crate) mod prefetch;
+pub(crate) mod sort;
+pub mod task;
+pub mod vec_map;
