@@ -1,5 +1,6 @@
 //! Small general helpers, which know nothing of keys, nodes or commands.
 
+pub(crate) mod admission;
 pub(crate) mod allocator;
 pub(crate) mod checksum;
 pub mod fsync;

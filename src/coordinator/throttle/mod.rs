@@ -1,10 +1,10 @@
 //! The throttle: a node begins only as much work with other nodes as ends in time.
 //!
-//! The rest waits here in the order of its arrival, before any timeout has begun. Each class of sizes has a window of its own, so a
+//! The rest waits here in the order of its arrival, before any timeout has begun. Each class of sizes has a queue of its own, so a
 //! single command does not wait behind a large transaction.
 
+mod capacity;
 mod cost;
-mod window;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,15 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::{ConsistentHashingKvStore, Update};
 use crate::peer::{Health, LinkStatus};
 use crate::time::UnixMs;
+use crate::util::admission::{Admission, Ticket};
+use capacity::{Capacity, LIMIT_MIN, RATE_MIN};
 use cost::CLASSES;
-use window::{Charge, LIMIT_MIN, RATE_MIN, Window};
 
 pub(crate) use cost::Cost;
 
@@ -33,23 +34,17 @@ const UPDATES_PER_CHECK: usize = 64;
 
 /// The work of this node's clients that needs other nodes.
 pub(crate) struct Throttle {
-    state: Mutex<State>,
+    classes: [Arc<Admission<Capacity>>; CLASSES],
+    period: Mutex<Period>,
     waiting: AtomicUsize,
     waits: AtomicU64,
     /// Wakes [`run`] when clients wait, or when they send enough to leave a replica behind.
     has_load: Notify,
 }
 
-struct State {
-    windows: [Window<oneshot::Sender<Charge>>; CLASSES],
-    period: Duration,
-    period_ends_at: Instant,
-}
-
-/// Counts work as in flight until it is dropped.
-pub(crate) struct Ticket<'a> {
-    throttle: &'a Throttle,
-    charge: Charge,
+struct Period {
+    length: Duration,
+    ends_at: Instant,
 }
 
 /// Counts work as waiting until it is dropped.
@@ -57,12 +52,13 @@ pub(crate) struct Wait<'a>(&'a Throttle);
 
 impl Throttle {
     pub(super) fn new(request_timeout: Duration) -> Self {
-        let state = State {
-            windows: std::array::from_fn(|class| Window::new(2 << class)),
-            period: request_timeout / PERIOD_DIVISOR,
-            period_ends_at: Instant::now(),
-        };
-        Self { state: Mutex::new(state), waiting: 0.into(), waits: 0.into(), has_load: Notify::new() }
+        Self {
+            classes: std::array::from_fn(|class| Admission::new(Capacity::new(2 << class))),
+            period: Mutex::new(Period { length: request_timeout / PERIOD_DIVISOR, ends_at: Instant::now() }),
+            waiting: 0.into(),
+            waits: 0.into(),
+            has_load: Notify::new(),
+        }
     }
 
     /// How many clients wait now.
@@ -83,78 +79,54 @@ impl Throttle {
     }
 
     fn batch_cost_max(&self) -> u64 {
-        let ended: u64 = self.state.lock().windows.iter().map(Window::ended_per_period).sum();
+        let ended: u64 = self.classes.iter().map(|class| class.inspect(Capacity::ended_per_period)).sum();
         ended.max(LIMIT_MIN / 2)
     }
 
     /// Lets work begin, unless it would have to wait.
-    pub(crate) fn try_enter(&self, cost: Cost, now: Instant) -> Option<Ticket<'_>> {
-        let mut state = self.state.lock();
-        self.advance(&mut state, now);
-        let charge = state.windows[cost.class()].try_enter(cost)?;
-        Some(Ticket { throttle: self, charge })
+    pub(crate) fn try_enter(&self, cost: Cost, now: Instant) -> Option<Ticket<Capacity>> {
+        self.advance(now);
+        self.classes[cost.class()].try_enter(cost)
     }
 
-    /// Waits until work may begin. If the future is dropped, the work counts like any that does not end.
-    pub(crate) async fn enter(&self, cost: Cost) -> Ticket<'_> {
+    /// Waits until work may begin.
+    pub(crate) async fn enter(&self, cost: Cost) -> Ticket<Capacity> {
         if let Some(ticket) = self.try_enter(cost, Instant::now()) {
             return ticket;
         }
-        let charge = self.enqueue(cost).await.expect("each waiter is let in");
-        Ticket { throttle: self, charge }
+        let _wait = self.count_wait();
+        self.classes[cost.class()].enter(cost).await
     }
 
-    /// Counts work that waits for another limit of overload.
+    /// Counts work that waits here, or for another limit of overload.
     pub(crate) fn count_wait(&self) -> Wait<'_> {
-        self.begin_wait();
-        Wait(self)
-    }
-
-    fn begin_wait(&self) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         self.waits.fetch_add(1, Ordering::Relaxed);
         self.has_load.notify_one();
-    }
-
-    fn enqueue(&self, cost: Cost) -> oneshot::Receiver<Charge> {
-        let (sender, receiver) = oneshot::channel();
-        self.begin_wait();
-        let window = &mut self.state.lock().windows[cost.class()];
-        window.wait(cost, sender);
-        self.wake(window);
-        receiver
+        Wait(self)
     }
 
     fn adjust(&self, period: Duration, has_lagging_replica: bool) {
-        let mut state = self.state.lock();
-        state.period = period;
-        for window in &mut state.windows {
-            window.has_lagging_replica = has_lagging_replica;
-            self.wake(window);
+        self.period.lock().length = period;
+        for class in &self.classes {
+            class.adjust(|capacity| capacity.has_lagging_replica = has_lagging_replica);
         }
     }
 
-    fn advance(&self, state: &mut State, now: Instant) {
-        if now < state.period_ends_at {
+    fn advance(&self, now: Instant) {
+        let mut period = self.period.lock();
+        if now < period.ends_at {
             return;
         }
-        let missed =
-            u32::try_from((now - state.period_ends_at).as_nanos() / state.period.as_nanos()).unwrap_or(u32::MAX);
-        state.period_ends_at = now + state.period;
-        for window in &mut state.windows {
-            window.advance(u64::from(missed) + 1);
-            if window.ended_per_period() >= RATE_MIN {
-                self.has_load.notify_one();
-            }
-            self.wake(window);
-        }
-    }
-
-    fn wake(&self, window: &mut Window<oneshot::Sender<Charge>>) {
-        while let Some((waiter, charge)) = window.next_waiter() {
-            self.waiting.fetch_sub(1, Ordering::Relaxed);
-            // The session may have ended.
-            let _ = waiter.send(charge);
+        let missed = u32::try_from((now - period.ends_at).as_nanos() / period.length.as_nanos()).unwrap_or(u32::MAX);
+        period.ends_at = now + period.length;
+        for class in &self.classes {
+            class.adjust(|capacity| {
+                capacity.advance(u64::from(missed) + 1);
+                if capacity.ended_per_period() >= RATE_MIN {
+                    self.has_load.notify_one();
+                }
+            });
         }
     }
 }
@@ -165,16 +137,8 @@ impl Drop for Wait<'_> {
     }
 }
 
-impl Drop for Ticket<'_> {
-    fn drop(&mut self) {
-        let window = &mut self.throttle.state.lock().windows[self.charge.cost.class()];
-        window.end(self.charge);
-        self.throttle.wake(window);
-    }
-}
-
 /// Waits until work may begin, and returns that moment by both clocks.
-pub(crate) async fn pass(coordinator: &ConsistentHashingKvStore, cost: Cost) -> (Ticket<'_>, Instant, UnixMs) {
+pub(crate) async fn pass(coordinator: &ConsistentHashingKvStore, cost: Cost) -> (Ticket<Capacity>, Instant, UnixMs) {
     let ticket = coordinator.throttle.enter(cost).await;
     let began = Instant::now();
     (ticket, began, coordinator.replica.wall.now_at(began))
@@ -214,7 +178,7 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
         let travel = (round_trip * PERIOD_ROUND_TRIPS).min(request_timeout / 2);
         throttle.adjust(request_timeout / PERIOD_DIVISOR + travel, has_lagging_replica);
         sleep(request_timeout / PERIOD_DIVISOR).await;
-        throttle.advance(&mut throttle.state.lock(), Instant::now());
+        throttle.advance(Instant::now());
         if has_lagging_replica || throttle.waiting() > 0 {
             throttle.has_load.notify_one();
         }

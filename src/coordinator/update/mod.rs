@@ -84,11 +84,12 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{ReplyHold, UpdateResult};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
+use crate::util::admission::{Admission, Ticket};
 
 use crate::version::Version;
 use assigner::Assigner;
 use batch_results::{BatchResults, Resolution};
-use key_limit::{KeyLimit, Turn};
+use key_limit::KEYS_IN_FLIGHT_MAX;
 use one_round::MissedKeys;
 use queue::{KeyQueues, UpdateGroup};
 use queued_update::{QueuedUpdate, ReplyTo};
@@ -122,9 +123,9 @@ pub struct UpdateEngine {
     recent_proposers: RecentProposers,
     settling: Settling,
     /// For groups with open updates, for slow updates, and for settling. None of them waits for the others.
-    open_keys: Arc<KeyLimit>,
-    slow_keys: Arc<KeyLimit>,
-    settled_keys: Arc<KeyLimit>,
+    open_keys: Arc<Admission>,
+    slow_keys: Arc<Admission>,
+    settled_keys: Arc<Admission>,
     /// Replies to peers that wait for the disk, and have no task yet.
     held: Mutex<Vec<(ReplyHold, NodeNumber, Vec<UpdateReply>)>>,
 }
@@ -135,9 +136,9 @@ impl UpdateEngine {
     pub fn new(coordinator: Arc<ConsistentHashingKvStore>, executor: Arc<dyn Executor>) -> Self {
         Self {
             replica: Arc::clone(&coordinator.replica),
-            open_keys: Arc::default(),
-            slow_keys: Arc::default(),
-            settled_keys: Arc::default(),
+            open_keys: Admission::with_limit(KEYS_IN_FLIGHT_MAX),
+            slow_keys: Admission::with_limit(KEYS_IN_FLIGHT_MAX),
+            settled_keys: Admission::with_limit(KEYS_IN_FLIGHT_MAX),
             coordinator,
             executor,
             for_two_rounds: Mutex::default(),
@@ -228,9 +229,9 @@ impl UpdateEngine {
     }
 
     /// Waits until groups with open updates may be computed.
-    async fn wait_for_open_keys(&self, turn: Option<Turn>) -> Turn {
+    async fn wait_for_open_keys(&self, turn: Option<Ticket>) -> Ticket {
         let _throttled = self.coordinator.throttle.count_wait();
-        self.open_keys.wait(turn).await
+        self.open_keys.wait_for_turn(turn).await
     }
 
     /// As [`Self::update`], for a single one.

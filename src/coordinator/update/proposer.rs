@@ -26,6 +26,7 @@ use crate::peer::{Reason, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
+use crate::util::admission::Admission;
 use crate::util::task;
 use crate::version::Version;
 
@@ -33,19 +34,18 @@ use crate::version::Version;
 const GROUP_KEYS_MAX: usize = 1024;
 
 /// How many single keys are refreshed at a time. A replica that is behind may refuse thousands of copies in a second.
-const REFRESHES_MAX: usize = 64;
+const REFRESHES_MAX: u32 = 64;
 
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
-    let refreshes = Arc::new(());
+    let refreshes = Admission::with_limit(REFRESHES_MAX);
     loop {
         let forwarded = engine.replica.forwarded.drain();
-        let running = Arc::strong_count(&refreshes) - 1;
-        let single = engine.replica.forwarded.drain_refreshes(REFRESHES_MAX - running);
+        let single = engine.replica.forwarded.drain_refreshes(refreshes.free());
         let unsettled = engine.settling.admit(engine.replica.forwarded.drain_unsettled(), Instant::now);
         engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
-        let counted = |key| QueuedUpdate { refresh: Some(Arc::clone(&refreshes)), ..refresh(vec![key]) };
+        let counted = |key| QueuedUpdate { refresh: Some(Box::new(refreshes.charge(1))), ..refresh(vec![key]) };
         engine.queues.submit(single.into_iter().map(counted).collect());
         let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
         if allows_one_round(&engine.replica) {
@@ -228,7 +228,7 @@ impl UpdateEngine {
                 return self.settling.end(&keys);
             }
         }
-        let _turn = self.settled_keys.wait(None).await;
+        let _turn = self.settled_keys.wait_for_turn(None).await;
         let is_needless = abandoned.is_some_and(|keys| !self.is_still_abandoned(&keys));
         // An attempt that cannot succeed would only interrupt a node that reaches more replicas.
         if is_needless || self.keys_to_leave_out(&keys).is_none() {

@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
-use super::key_limit::KeyCharge;
 use super::key_set::KeySet;
 use super::queued_update::{Company, QueuedUpdate};
 use super::{Action, Keys};
+use crate::util::admission;
 
 /// The most updates of a group, and the most bytes of their arguments. A single update may have more.
 const MEMBERS_MAX: usize = 1024;
@@ -38,7 +38,7 @@ pub(super) struct UpdateGroup {
     pub(super) keys: Keys,
     pub(super) updates: SmallVec<[QueuedUpdate; 1]>,
     /// Set once a limit of keys has let it begin.
-    pub(super) charge: Option<KeyCharge>,
+    pub(super) charge: Option<admission::Ticket>,
 }
 
 /// The updates that wait for each key, and the signal of [`Self::finishing_is_queued`].

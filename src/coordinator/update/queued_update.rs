@@ -10,6 +10,7 @@ use super::request::RequestId;
 use super::{KeyListings, Update};
 use crate::peer::UpdateResult;
 use crate::ring::NodeNumber;
+use crate::util::admission::Ticket;
 
 /// An update at its proposer.
 pub(super) struct QueuedUpdate {
@@ -26,7 +27,7 @@ pub(super) struct QueuedUpdate {
     pub(super) ticket: i64,
     /// Counts it among the refreshes that are under way, if it is one.
     #[expect(dead_code, reason = "it counts until it is dropped")]
-    pub(super) refresh: Option<Arc<()>>,
+    pub(super) refresh: Option<Box<Ticket>>,
 }
 
 /// Whether an update may be in a group with others.

@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use super::assigner::Assigner;
 use super::distributed::DistributedWrites;
 use super::driver;
-use super::key_limit::{KeyCharge, Turn};
 use super::message_order::{may_overtake, wait_for_messages};
 use super::parts::LargeAttempt;
 use super::proposal::{KeyVersions, Next, Proposal};
@@ -29,6 +28,7 @@ use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{Keys, UpdateEngine};
 use crate::ledger::Excerpt;
 use crate::peer::UpdateResult;
+use crate::util::admission::Ticket;
 use crate::util::task::{self, BoxedFuture};
 use crate::util::vec_map::VecMap;
 use crate::version::Version;
@@ -97,7 +97,7 @@ struct KeyBatch<'a> {
 impl UpdateEngine {
     /// Carries out proposals whose keys no other uses, and answers each when it is done. Those that have to start again
     /// are queued.
-    pub(super) async fn run_round(&self, proposals: Vec<Proposal>, retries: &Retries, turn: Option<Turn>) {
+    pub(super) async fn run_round(&self, proposals: Vec<Proposal>, retries: &Retries, turn: Option<Ticket>) {
         let pause = proposals.iter().map(Proposal::pause).max().unwrap_or_default();
         if !pause.is_zero() {
             sleep(pause).await;
@@ -139,10 +139,10 @@ impl UpdateEngine {
 
 impl Round<'_> {
     /// Lets a slow update, which has a round of its own, wait until its keys have room.
-    async fn wait_for_slow_keys(&mut self) -> Option<KeyCharge> {
+    async fn wait_for_slow_keys(&mut self) -> Option<Ticket> {
         let proposal = self.proposals.first_mut()?.as_mut().filter(|proposal| proposal.slow_keys() > 0)?;
         let began = Instant::now();
-        let _turn = self.engine.slow_keys.wait(None).await;
+        let _turn = self.engine.slow_keys.wait_for_turn(None).await;
         proposal.extend_time_limit(began.elapsed());
         Some(self.engine.slow_keys.charge(proposal.slow_keys()))
     }
@@ -176,7 +176,7 @@ impl Round<'_> {
 
     /// Finds the keys of each proposal, and begins its attempt. One leaves the round if it has to wait for its turn, turns out slow,
     /// or has no update left.
-    fn begin_attempts(&mut self, turn: Option<&Turn>) {
+    fn begin_attempts(&mut self, turn: Option<&Ticket>) {
         let limit = &self.engine.open_keys;
         let leaves = |proposal: &mut Proposal| {
             if proposal.needs_admission() && turn.is_none() && !limit.admits(None) {

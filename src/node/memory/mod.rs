@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::Notify;
 
 use crate::config::MaxmemoryPolicy;
 use crate::peer::PeerReply;
@@ -18,6 +18,7 @@ use crate::replica::{Charge, Replica};
 use crate::ring::{NodeNumber, NodeTable, Slot};
 
 use crate::time::UnixMs;
+use crate::util::admission::{Admission, Ticket};
 use crate::version::Version;
 
 use budget::{AtLimit, Budget, allowance};
@@ -65,8 +66,8 @@ pub struct Memory {
     tombstone_bytes_max: AtomicUsize,
     /// For each peer, whether it is reachable and last reported that its memory is full.
     full_peers: NodeTable<AtomicBool>,
-    /// The bytes of [`LONG_WRITES_BYTES`] that are free.
-    long_writes: Semaphore,
+    /// Counts the bytes of long writes, up to [`LONG_WRITES_BYTES`].
+    long_writes: Arc<Admission>,
 }
 
 /// An MSET or a DEL of so many keys or bytes that the memory of its transaction matters.
@@ -96,7 +97,7 @@ impl Memory {
             counts_tombstones: AtomicBool::new(false),
             tombstone_bytes_max: AtomicUsize::new(usize::MAX),
             full_peers: NodeTable::new(replica.config.nodes.len()),
-            long_writes: Semaphore::new(LONG_WRITES_BYTES as usize),
+            long_writes: Admission::with_limit(LONG_WRITES_BYTES),
             replica,
         }
     }
@@ -177,9 +178,8 @@ impl Memory {
     }
 
     /// Waits for the turn of a long write, which lasts until the result is dropped. All at once would cause `OOM` or evictions.
-    pub(crate) async fn wait_for_turn(&self, write: LongWrite) -> SemaphorePermit<'_> {
-        let bytes = u32::try_from(write.working_bytes()).unwrap_or(u32::MAX).min(LONG_WRITES_BYTES);
-        self.long_writes.acquire_many(bytes).await.expect("the semaphore is never closed")
+    pub(crate) async fn wait_for_turn(&self, write: LongWrite) -> Ticket {
+        self.long_writes.enter_with(write.working_bytes()).await
     }
 
     /// How much memory the value cache may keep at present.

@@ -18,7 +18,7 @@ use super::votes::{Decision, Vote};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::assigner::{Assigner, allows_one_round};
 use crate::coordinator::update::cluster_view::ClusterView;
-use crate::coordinator::update::key_limit::{Turn, has_open};
+use crate::coordinator::update::key_limit::has_open;
 use crate::coordinator::update::proposal::KeyVersions;
 use crate::coordinator::update::queue::UpdateGroup;
 use crate::coordinator::update::queued_update::ReplyTo;
@@ -32,6 +32,7 @@ use crate::peer::{Reason, UpdateResult};
 use crate::ring::NodeNumber;
 use crate::store::PREFETCH_KEYS_MAX;
 use crate::time::UnixMs;
+use crate::util::admission::Ticket;
 use crate::util::task::{self, BoxedFuture};
 use crate::version::{Hlc, Version};
 
@@ -84,7 +85,7 @@ fn spawn(engine: Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>) {
 
 /// Starts further rounds with the groups that one has left. Those with open updates wait if their keys have no room, and keep their `turn`.
 #[cold]
-fn spawn_rest(engine: &Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>, turn: Option<Turn>) {
+fn spawn_rest(engine: &Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>, turn: Option<Ticket>) {
     let must_wait = turn.is_some() || !engine.open_keys.admits(None);
     let open: Vec<_> = groups.extract_if(.., |group| must_wait && has_open(&group.updates)).collect();
     if !open.is_empty() {
@@ -99,7 +100,7 @@ fn spawn_rest(engine: &Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>, turn: Op
     }
 }
 
-async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<Turn>) {
+async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<Ticket>) {
     let permit = engine.coordinator.permit().await;
     if permit.is_err() || !allows_one_round(&engine.replica) {
         return groups.into_iter().for_each(|group| take_two_rounds(engine, group));
@@ -123,8 +124,12 @@ async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<
         round.advance(engine.replica.wall.now());
     }
     drop(permit);
-    let mut charges: Vec<_> =
-        round.computed.queued.iter_mut().filter_map(|group| group.charge.take_if(|charge| charge.keys() > 0)).collect();
+    let mut charges: Vec<_> = round
+        .computed
+        .queued
+        .iter_mut()
+        .filter_map(|group| group.charge.take_if(|charge| !charge.is_empty()))
+        .collect();
     loop {
         // The watermark tells the next proposer that the messages have arrived.
         guard.take_if(|_| round.publishing.is_empty());
@@ -186,7 +191,7 @@ impl<'a> Round<'a> {
     }
 
     /// Computes as many groups as a round may have, without any lock, and leaves the others to another one.
-    fn compute(&mut self, turn: Option<Turn>) {
+    fn compute(&mut self, turn: Option<Ticket>) {
         let engine = &**self.engine;
         let mut computation = Computation::new(engine, self.began);
         let mut assigner = Assigner::new(&engine.coordinator, self.began);

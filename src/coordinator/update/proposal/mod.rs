@@ -40,7 +40,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::cluster_view::PART_KEYS_MAX;
-use super::key_limit::{KeyCharge, KeyLimit, has_open, uncovered_keys};
+use super::key_limit::{has_open, uncovered_keys};
 use super::queue::UpdateGroup;
 use super::queued_update::{Company, QueuedUpdate, ReplyTo};
 use super::time_readings::TimeReadings;
@@ -58,6 +58,7 @@ use crate::pubsub::OwnedMessage;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::is_commit_record;
 use crate::time::UnixMs;
+use crate::util::admission::{Admission, Ticket};
 use crate::version::Version;
 
 pub(super) use context::{Effect, Host, KeysToSettle, Moment, PeerState, StepContext};
@@ -91,7 +92,7 @@ pub(super) struct Proposal {
     /// The position at which [`Self::next_writes`] goes on.
     next_written: usize,
     /// Set once a limit of keys has let it begin. A slow one has none, since its script may run for seconds.
-    charge: Option<KeyCharge>,
+    charge: Option<Ticket>,
 }
 
 /// What is kept from one computation of the updates to the next.
@@ -259,7 +260,7 @@ impl Proposal {
     }
 
     /// Counts the keys that it has by now toward that limit.
-    pub(super) fn charge_keys(&mut self, limit: &Arc<KeyLimit>) {
+    pub(super) fn charge_keys(&mut self, limit: &Arc<Admission>) {
         if self.counts_open_keys() {
             self.charge = Some(limit.charge(uncovered_keys(self.keys.len(), &self.updates)));
         }
