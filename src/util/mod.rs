@@ -10,3 +10,4 @@ pub(crate) mod prefetch;
 pub(crate) mod sort;
 pub mod task;
 pub mod vec_map;
+pub(crate) mod window;

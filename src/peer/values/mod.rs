@@ -43,7 +43,10 @@ mod remote_values;
 mod transfer;
 mod transfer_queue;
 mod value_transfer;
-mod window;
+
+use std::time::Duration;
+
+use crate::util::window::Window;
 
 pub use super::messages::value_request::ValueRequest;
 pub use incoming::{ArrivedValue, ChunkError};
@@ -54,7 +57,17 @@ pub(super) use remote_values::RemoteValues;
 use transfer::Transfer;
 pub(super) use transfer_queue::TransferQueue;
 pub use value_transfer::{RemoteValueGuard, ValueTransfer};
-pub(crate) use window::ChunkWindow;
 
 /// The size of a chunk. Together with its framing it fits into one read from a socket.
 pub(crate) const CHUNK_BYTES: usize = (64 << 10) - 256;
+/// The fewest chunks in flight, which fill a link within a data centre.
+const CHUNKS_MIN: usize = 6;
+/// The most: 8 MiB, or 160 MB a second at a round trip of 50 ms.
+pub(crate) const CHUNKS_MAX: usize = 128;
+/// A chunk may wait behind others for this fraction of the round trip.
+const QUEUEING_DIVISOR: u32 = 4;
+
+/// The window of the transfers from or to one peer.
+pub(crate) fn chunk_window() -> Window {
+    Window::new(CHUNKS_MIN..=CHUNKS_MAX, QUEUEING_DIVISOR, Duration::MAX)
+}

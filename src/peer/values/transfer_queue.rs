@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::blocked_message::BlockedMessage;
 use super::publish_queue::PublishQueue;
 use super::transfer::{DeliveredValue, TransferOutcome, Transfers};
-use super::{ChunkWindow, Transfer, ValueOffer, ValueRequest, ValueTransfer};
+use super::{Transfer, ValueOffer, ValueRequest, ValueTransfer, chunk_window};
 use crate::peer::transport::link::TcpLink;
 use crate::peer::transport::pipeline::{FinishedExchange, Pipeline};
 use crate::peer::{Exchange, LinkFault, PeerMessage};
@@ -159,20 +159,20 @@ impl TcpLink {
     pub(in crate::peer) async fn run_transfers(&self) -> Infallible {
         let mut transfers = Transfers::default();
         let mut in_flight = VecDeque::<(u64, Instant, Exchange)>::new();
-        let mut window = ChunkWindow::default();
+        let mut window = chunk_window();
         loop {
             let added = std::mem::take(&mut *self.transfers.waiting.lock());
             for transfer in added {
                 self.with_pipeline(|pipeline| transfers.add(transfer, pipeline.remote_values()));
             }
             self.transfers.is_fetching.store(transfers.is_fetching(), Ordering::Relaxed);
-            while in_flight.len() < window.chunks()
+            while in_flight.len() < window.size()
                 && let Some((ticket, message)) = transfers.next_message()
             {
                 in_flight.push_back((ticket, Instant::now(), self.queue(message)));
             }
             let Some((ticket, sent_at, exchange)) = in_flight.front_mut() else {
-                window.rest();
+                window.note_idle();
                 self.transfers.added.notified().await;
                 continue;
             };

@@ -7,11 +7,11 @@
 //! A node that has loaded its disk has only the records listed that are about as new as its own newest one, or newer. Of
 //! the older ones it gets a sum. If its own sum differs, the whole slot is listed, so the guess need not be right.
 
+mod in_flight;
 mod plan;
 mod records;
 mod sizes;
 mod transfer;
-mod window;
 
 use std::sync::Arc;
 
@@ -30,10 +30,10 @@ use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::util::sort;
 use crate::version::{Hlc, Incarnation};
+use in_flight::InFlight;
+pub(in crate::node) use in_flight::PAGES_MAX;
 use plan::{Plan, SlotProgress, WantedRecord};
 use sizes::{AdaptiveBatchSize, RECORDS_PER_REQUEST_MAX};
-pub(in crate::node) use window::PAGES_MAX;
-use window::Window;
 
 /// Slots whose versions are requested at once.
 const SLOTS_PER_REQUEST_MAX: usize = 64;
@@ -77,7 +77,7 @@ pub(in crate::node) struct Fetcher {
     since: Hlc,
     slots: AdaptiveBatchSize,
     records: AdaptiveBatchSize,
-    window: Window,
+    in_flight: InFlight,
     limiter: RateLimiter,
     /// No request is sent before this time.
     throttled_until: Instant,
@@ -93,7 +93,7 @@ impl Fetcher {
         let loaded_at = loaded.unwrap_or_default().hlc().wall();
         let since = Hlc::first_of(UnixMs(loaded_at.0.saturating_sub(replica.config.request_timeout_ms)));
         Self {
-            window: Window::new(replica.config.request_timeout()),
+            in_flight: InFlight::new(replica.config.request_timeout()),
             local,
             replica,
             peers,
@@ -109,7 +109,7 @@ impl Fetcher {
 
     /// How many pages of a list it takes to fill a round trip to the last peer.
     pub(in crate::node) fn pages_at_once(&self) -> u32 {
-        self.window.pages()
+        self.in_flight.pages()
     }
 
     /// Expects no more that older records are here.

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
+use super::in_flight::Share;
 use super::plan::{ListRange, Plan, SlotProgress, WantedRecord};
 use super::sizes::{listed, listed_bytes, value_bytes};
-use super::window::Share;
 use super::{Fetcher, Purpose};
 use crate::node::repair::large_values::DeltaQuery;
 use crate::node::repair::progress::{FetchGuard, Repairs};
@@ -47,7 +47,7 @@ impl Fetcher {
         let local = Arc::clone(&self.local);
         let mut in_flight = VecDeque::new();
         loop {
-            while plan.has_requests() && self.window.has_room() && Instant::now() >= self.throttled_until {
+            while plan.has_requests() && self.in_flight.has_room() && Instant::now() >= self.throttled_until {
                 if plan.wanted.front().is_some_and(|record| local.large_values.needs_staging(&record.listed)) {
                     // That takes long, and no reply may wait for it.
                     if !in_flight.is_empty() {
@@ -96,14 +96,14 @@ impl Fetcher {
             (message, bytes, Subject::Records(wanted, queries, repairs.begin_fetch()))
         };
         let exchange = self.peers.exchange(plan.node, message);
-        Request { subject, exchange, share: self.window.add(bytes), sent_at: Instant::now() }
+        Request { subject, exchange, share: self.in_flight.add(bytes), sent_at: Instant::now() }
     }
 
     async fn receive(&mut self, plan: &mut Plan, request: Request<'_>) {
         let mut response = request.exchange.await;
         let is_answered =
             response.fault.is_none() && *plan.incarnation.get_or_insert(response.incarnation) == response.incarnation;
-        self.window.remove(request.share, is_answered.then(|| request.sent_at.elapsed()));
+        self.in_flight.remove(request.share, is_answered.then(|| request.sent_at.elapsed()));
         if !is_answered {
             response.replies.clear();
             plan.waiting.clear();
@@ -182,7 +182,7 @@ impl Fetcher {
             reads_held,
         }));
         if let Some(next) = next {
-            plan.continue_range(range, next, self.window.pages());
+            plan.continue_range(range, next, self.in_flight.pages());
         }
     }
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::peer::{
-    BacklogRequest, CHUNK_BYTES, ChunkWindow, Exchange, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
-    SnapshotHeader,
+    BacklogRequest, CHUNK_BYTES, Exchange, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, SnapshotHeader,
+    chunk_window,
 };
 use crate::replica::LargeRecord;
 use crate::ring::NodeNumber;
@@ -90,11 +90,11 @@ impl Download {
 
     async fn fetch_chunks(&mut self, peers: &dyn NodeCommunicator, key: &[u8]) -> Result<(), TransferError> {
         let count = self.header.bytes.div_ceil(CHUNK_BYTES);
-        let mut window = ChunkWindow::default();
+        let mut window = chunk_window();
         let mut in_flight = VecDeque::new();
         loop {
             let received = self.received;
-            for number in received + in_flight.len()..count.min(received + window.chunks()) {
+            for number in received + in_flight.len()..count.min(received + window.size()) {
                 let request = BacklogRequest::Chunk { key, version: self.header.version, number, received };
                 in_flight.push_back((Instant::now(), send(peers, self.source, request)));
             }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::peer::{BacklogRequest, CHUNK_BYTES, ChunkWindow, PeerReply, RecordAccess, SnapshotHeader, ValueChanges};
+use crate::peer::{BacklogRequest, CHUNK_BYTES, CHUNKS_MAX, PeerReply, RecordAccess, SnapshotHeader, ValueChanges};
 use crate::replica::{LargeRecord, Replica, Trees};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -174,7 +174,7 @@ impl Reader {
         while snapshot.received < received && snapshot.unconfirmed.pop_front().is_some() {
             snapshot.received += 1;
         }
-        let position = number.checked_sub(snapshot.received).filter(|&position| position < ChunkWindow::CHUNKS_MAX)?;
+        let position = number.checked_sub(snapshot.received).filter(|&position| position < CHUNKS_MAX)?;
         while snapshot.unconfirmed.len() <= position {
             snapshot.unconfirmed.push_back(snapshot.unsent.take(CHUNK_BYTES.min(snapshot.unsent.remaining()))?);
         }

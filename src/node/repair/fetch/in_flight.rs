@@ -1,9 +1,8 @@
-//! How many requests are in flight at once.
-//!
-//! With one at a time, the round trip limits a repair. With too many, clients wait behind them, since a peer has one link.
-//! So the window grows while replies take little longer than that of a request that was alone, and shrinks otherwise.
+//! The requests of a repair that are in flight, and their limit.
 
 use std::time::Duration;
+
+use crate::util::window::Window;
 
 /// Requests in flight at most.
 const REQUESTS_MAX: usize = 32;
@@ -16,15 +15,11 @@ const PAGE_TIME: Duration = Duration::from_millis(5);
 /// Pages of one list that are requested at once, at most.
 pub(in crate::node) const PAGES_MAX: u32 = 16;
 
-/// The requests in flight, and their limit.
 #[derive(Debug)]
-pub(super) struct Window {
-    size: usize,
+pub(super) struct InFlight {
+    window: Window,
     requests: usize,
     bytes: usize,
-    /// How long the last request took that had no other one ahead of it.
-    round_trip: Duration,
-    queueing_max: Duration,
 }
 
 /// The part of the window that one request takes.
@@ -34,14 +29,13 @@ pub(super) struct Share {
     is_first: bool,
 }
 
-impl Window {
+impl InFlight {
     pub(super) fn new(request_timeout: Duration) -> Self {
-        let queueing_max = request_timeout / QUEUEING_DIVISOR;
-        Self { size: 1, requests: 0, bytes: 0, round_trip: Duration::ZERO, queueing_max }
+        Self { window: Window::new(1..=REQUESTS_MAX, 1, request_timeout / QUEUEING_DIVISOR), requests: 0, bytes: 0 }
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.requests < self.size && self.bytes < BYTES_MAX
+        self.requests < self.window.size() && self.bytes < BYTES_MAX
     }
 
     /// Notes a request whose reply is expected to have so many bytes.
@@ -56,20 +50,16 @@ impl Window {
     pub(super) fn remove(&mut self, share: Share, latency: Option<Duration>) {
         self.requests -= 1;
         self.bytes -= share.bytes;
-        let Some(latency) = latency else {
-            self.size = 1;
-            return;
-        };
+        let Some(latency) = latency else { return self.window.note_failure() };
         if share.is_first {
-            self.round_trip = latency;
+            self.window.note_idle();
         }
-        let is_prompt = latency <= self.round_trip + self.round_trip.min(self.queueing_max);
-        self.size = if is_prompt { self.size + 1 } else { self.size - 1 }.clamp(1, REQUESTS_MAX);
+        self.window.note_reply(latency);
     }
 
     /// How many pages of one list it takes to fill a round trip.
     pub(super) fn pages(&self) -> u32 {
-        let pages = self.round_trip.as_micros() / PAGE_TIME.as_micros();
+        let pages = self.window.round_trip().unwrap_or_default().as_micros() / PAGE_TIME.as_micros();
         u32::try_from(pages).unwrap_or(PAGES_MAX).clamp(1, PAGES_MAX)
     }
 }
@@ -84,7 +74,7 @@ mod tests {
 
     /// The most requests in flight to a peer that is `round_trip` away and needs a millisecond for each.
     fn most_in_flight(round_trip: Duration, bytes: usize) -> usize {
-        let mut window = Window::new(1000 * MILLISECOND);
+        let mut window = InFlight::new(1000 * MILLISECOND);
         let mut in_flight = VecDeque::new();
         let mut now = Duration::ZERO;
         let mut most = 0;
@@ -110,7 +100,8 @@ mod tests {
 
     #[test]
     fn after_a_failure_one_request_is_in_flight() {
-        let mut window = Window { size: REQUESTS_MAX, ..Window::new(MILLISECOND) };
+        let mut window = InFlight::new(MILLISECOND);
+        (0..REQUESTS_MAX).for_each(|_| window.window.note_reply(MILLISECOND));
         let [failed, _] = [window.add(0), window.add(0)];
         window.remove(failed, None);
         assert!(!window.has_room());
