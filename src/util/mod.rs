@@ -7,6 +7,7 @@ pub mod fsync;
 pub mod glob;
 pub(crate) mod name_index;
 pub(crate) mod prefetch;
+pub(crate) mod rate_limiter;
 pub(crate) mod sort;
 pub mod task;
 pub mod vec_map;

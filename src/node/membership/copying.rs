@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::driver::POLL_INTERVAL;
 use super::feeds::{Pull, awaits_transactions};
 use super::messages::Request;
-use super::pace::{Meter, Pace};
+use super::speed::{Meter, bytes_of};
 use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::node::repair::fetch::{Fetcher, Purpose};
@@ -20,6 +20,7 @@ use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::GcPolicy;
 use crate::topology::ClusterState;
+use crate::util::rate_limiter::RateLimiter;
 use crate::util::vec_map::VecMap;
 use crate::version::{DigestKind, Incarnation, Version};
 
@@ -28,6 +29,12 @@ const IDLE_DIVISOR: u32 = 32;
 /// Once all slots are listed, the copies have to gain on the writes. So the rate doubles each time that this fraction of the
 /// time of the listing has passed, or `request_timeout` if that is longer.
 const DOUBLING_DIVISOR: u32 = 8;
+/// A record counts as at least so many bytes toward `move_rate`: small ones cost processor time rather than bandwidth.
+const RECORD_BYTES_MIN: u64 = 448;
+/// What it counts to have a record listed, whether it is fetched or not.
+const LISTED_BYTES: u64 = 16;
+/// After a rest, so much time's worth may be copied at once.
+const BURST: Duration = Duration::from_millis(20);
 /// If writes come faster than they can be copied, a switch is tried all the same after so many doublings: during its pause
 /// there are none.
 const DOUBLINGS_BEFORE_SWITCH: u32 = 4;
@@ -67,8 +74,8 @@ struct Copier<'a> {
     began: (u64, u64),
     /// Whether it copies beyond `maxmemory`.
     is_forced: bool,
-    pace: Pace,
-    /// Whether the pace has delayed the current round.
+    limiter: RateLimiter,
+    /// Whether the limiter has delayed the current round.
     was_delayed: bool,
     meter: Meter,
     started_at: Instant,
@@ -110,7 +117,7 @@ pub(super) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, stat
         fetcher,
         began: (change.began, state.epoch),
         is_forced: change.is_forced,
-        pace: Pace::new(now),
+        limiter: RateLimiter::new(BURST, now),
         was_delayed: false,
         meter: Meter::new(slots_left(&sources), now),
         started_at: now,
@@ -197,7 +204,7 @@ impl Copier<'_> {
     /// Copies a batch from each source. Returns whether the next round can follow at once.
     async fn round(&mut self, sources: &mut [Source], finishing: Option<u64>) -> bool {
         self.was_delayed = false;
-        let bytes = self.wait_for_pace().await.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND_MIN).ok());
+        let bytes = self.wait_for_limiter().await.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND_MIN).ok());
         let mut is_busy = false;
         if slots_left(sources) > 0 {
             // One after the other, so that each can leave out what the others have brought.
@@ -279,7 +286,7 @@ impl Copier<'_> {
     /// Fetches those of `records` that are missing here, within `move_rate`. Returns whether all are here.
     async fn fetch(&mut self, source: (NodeNumber, Incarnation), mut records: Vec<ListedRecord>) -> bool {
         let (store, now, mut is_complete) = (&self.replica.store, self.replica.wall.now(), true);
-        self.pace.add_listed(records.len());
+        self.limiter.add(records.len() as u64 * LISTED_BYTES);
         records.retain(|ListedRecord { key, version, .. }| store.needs_copy(Slot::of_key(key), key, *version, now));
         let missing = |record: &ListedRecord| ListedRecord {
             value_bytes: self.local.large_values.missing_bytes(record),
@@ -287,10 +294,11 @@ impl Copier<'_> {
         };
         let mut costs: Vec<_> = records.iter().map(missing).collect();
         while !records.is_empty() {
-            let rate = self.wait_for_pace().await;
+            let rate = self.wait_for_limiter().await;
             // What is fetched at once has to last for a round trip.
             let pages = self.fetcher.pages_at_once().into();
-            let count = rate.map_or(records.len(), |rate| self.pace.take(&costs, rate.saturating_mul(pages)));
+            let sizes = costs.iter().map(|record| bytes_of(record).max(RECORD_BYTES_MIN));
+            let count = rate.map_or(records.len(), |rate| self.limiter.take_burst(sizes, rate.saturating_mul(pages)));
             self.meter.add(costs.drain(..count).as_slice());
             is_complete &= self.fetcher.fetch_listed(source, records.drain(..count).collect()).await;
         }
@@ -298,13 +306,13 @@ impl Copier<'_> {
     }
 
     /// Waits until more may be copied, and returns the rate; there is none during a pause.
-    async fn wait_for_pace(&mut self) -> Option<u64> {
+    async fn wait_for_limiter(&mut self) -> Option<u64> {
         let membership = &self.local.membership;
         loop {
             let set = Some(membership.view.lock()).filter(|view| view.paused_at.is_none())?.state.move_rate;
             let rate =
                 set.unwrap_or(self.replica.config.move_rate).saturating_mul(2_u64.saturating_pow(self.doublings()));
-            let delay = self.pace.delay(rate, Instant::now());
+            let delay = self.limiter.delay(rate, Instant::now());
             if delay.is_zero() {
                 return Some(rate);
             }

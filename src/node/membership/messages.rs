@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::capacity::{Forecast, forecast};
 use super::feeds::{Pull, serve_pull};
-use super::pace::Speed;
+use super::speed::Speed;
 use super::stage::Stage;
 use super::state::to_json;
 use crate::mutation::{Mutation, is_on};

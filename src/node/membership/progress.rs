@@ -2,7 +2,7 @@
 
 use super::capacity::amount;
 use super::messages::Status;
-use super::pace::Speed;
+use super::speed::Speed;
 use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};

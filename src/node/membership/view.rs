@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::pace::Speed;
+use super::speed::Speed;
 use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;

@@ -11,7 +11,6 @@ pub(super) mod fetch;
 mod lag;
 pub(super) mod large_values;
 mod progress;
-mod rate_limiter;
 pub(super) mod tombstone_gc;
 
 pub use compare::PeerAgreement;

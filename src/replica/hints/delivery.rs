@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::peer::{LinkState, NodeCommunicator, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
+use crate::util::rate_limiter::RateLimiter;
 
 /// Bytes of hints in flight to one peer at a time, or one hint if that is larger.
 const BATCH_BYTES: usize = 64 << 10;
@@ -38,6 +39,7 @@ pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
 async fn deliver(peer: NodeNumber, replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
     // A change of members may have ended the last delivery while it waited for its replies.
     replica.hints.acknowledge(peer, &[]);
+    let mut limiter = RateLimiter::new(Duration::ZERO, Instant::now());
     loop {
         replica.hints.wait_for_any(peer).await;
         let changed = replica.cluster_changed.notified();
@@ -47,17 +49,23 @@ async fn deliver(peer: NodeNumber, replica: Arc<Replica>, peers: Arc<dyn NodeCom
             let _ = timeout(EXPIRE_INTERVAL, changed).await;
             continue;
         }
-        sleep(deliver_batch(peer, &replica, &*peers).await).await;
+        sleep(deliver_batch(peer, &replica, &*peers, &mut limiter).await).await;
     }
 }
 
 /// Delivers the next hints. Returns how long to wait before the following ones.
-async fn deliver_batch(peer: NodeNumber, replica: &Replica, peers: &dyn NodeCommunicator) -> Duration {
+async fn deliver_batch(
+    peer: NodeNumber,
+    replica: &Replica,
+    peers: &dyn NodeCommunicator,
+    limiter: &mut RateLimiter,
+) -> Duration {
     let batch = replica.hints.next_batch(peer, replica.hint_validity(), BATCH_BYTES);
     if batch.is_empty() {
         return Duration::ZERO;
     }
-    let (began, bytes) = (Instant::now(), batch.bytes().len());
+    let began = Instant::now();
+    limiter.spend(batch.bytes().len() as u64, BYTES_PER_SECOND, began);
     let response = peers.exchange(peer, batch).await;
     let delivered = replica.hints.acknowledge(peer, &response.replies);
     replica.convergence.repairs_by_hint.fetch_add(delivered, Ordering::Relaxed);
@@ -65,28 +73,8 @@ async fn deliver_batch(peer: NodeNumber, replica: &Replica, peers: &dyn NodeComm
         None if response.replies.iter().all(PeerReply::has_conflict) => {
             replica.config.request_timeout() / CONFLICT_DIVISOR
         }
-        None => pause(bytes, began.elapsed()),
+        // Half of the time is left to others. An exchange takes longer the busier link and peer are.
+        None => limiter.delay(BYTES_PER_SECOND, Instant::now()).max(began.elapsed()),
         Some(_) => RETRY,
-    }
-}
-
-/// How long to wait after a batch of `bytes` whose exchange took `took`: at least as long as that, which is longer the
-/// busier link and peer are.
-fn pause(bytes: usize, took: Duration) -> Duration {
-    let paced = Duration::from_micros((bytes as u64).saturating_mul(1_000_000) / BYTES_PER_SECOND);
-    paced.saturating_sub(took).max(took)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pauses_limit_the_rate_and_grow_with_slow_exchanges() {
-        let (full, second) = (usize::try_from(BYTES_PER_SECOND).expect("64 bits"), Duration::from_secs(1));
-        assert_eq!(pause(full, Duration::ZERO), second);
-        assert_eq!(pause(full, second / 4), second * 3 / 4, "the exchange itself counts");
-        assert_eq!(pause(full, 2 * second), 2 * second, "half of the time is left to others");
-        assert_eq!(pause(0, Duration::ZERO), Duration::ZERO);
     }
 }

@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::rate_limiter::RateLimiter;
 use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
@@ -28,6 +27,7 @@ use crate::peer::{
 use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
+use crate::util::rate_limiter::RateLimiter;
 use crate::util::sort;
 use crate::version::{Hlc, Incarnation};
 use in_flight::InFlight;
@@ -81,7 +81,6 @@ pub(in crate::node) struct Fetcher {
     limiter: RateLimiter,
     /// No request is sent before this time.
     throttled_until: Instant,
-    began: Instant,
 }
 
 impl Fetcher {
@@ -101,9 +100,8 @@ impl Fetcher {
             since,
             slots,
             records,
-            limiter: RateLimiter::default(),
+            limiter: RateLimiter::new(transfer::BURST, Instant::now()),
             throttled_until: Instant::now(),
-            began: Instant::now(),
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
@@ -27,6 +28,12 @@ const SUMMED_RECORD_BYTES: usize = 256;
 const SUMMED_RECORDS_MAX: usize = 1024;
 /// So many listed records cost as much as one that is fetched.
 const LISTED_PER_RECORD: usize = 4;
+/// A node copies from its peers at most so fast. That is enough for a million small records in well under a minute, and a fraction
+/// of what a link carries.
+const BYTES_PER_SECOND: u64 = 32 << 20;
+const RECORDS_PER_SECOND: u64 = 100_000;
+/// After a rest, so much time's worth may be copied at once.
+pub(super) const BURST: Duration = Duration::from_millis(100);
 
 /// A request in flight.
 struct Request<'a> {
@@ -223,10 +230,10 @@ impl Fetcher {
     }
 
     fn spend(&mut self, records: usize, bytes: usize) {
-        if self.purpose != Purpose::Move
-            && let Some(until) = self.limiter.spend(records, bytes, self.began.elapsed())
-        {
-            self.throttled_until = self.began + until;
+        if self.purpose != Purpose::Move {
+            let cost = (bytes as u64).max(records as u64 * BYTES_PER_SECOND / RECORDS_PER_SECOND);
+            let now = Instant::now();
+            self.throttled_until = now + self.limiter.spend(cost, BYTES_PER_SECOND, now);
         }
     }
 }

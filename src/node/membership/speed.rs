@@ -1,4 +1,4 @@
-//! How fast a node may copy its next slots, and how fast it does.
+//! How fast a node copies its next slots.
 
 use std::time::Duration;
 
@@ -7,51 +7,10 @@ use tokio::time::Instant;
 
 use crate::peer::ListedRecord;
 
-/// A record counts as at least so many bytes toward `move_rate`: small ones cost processor time rather than bandwidth.
-const RECORD_BYTES_MIN: u64 = 448;
-/// What it counts to have a record listed, whether it is fetched or not.
-const LISTED_BYTES: u64 = 16;
-/// After a rest, so much time's worth may be copied at once.
-const BURST: Duration = Duration::from_millis(20);
 /// The speed is measured over one to two such periods.
 const PERIOD: Duration = Duration::from_secs(3);
-const MICROS: u128 = 1_000_000;
 
-/// A token bucket whose rate may change at any time.
-pub(super) struct Pace {
-    /// What was copied and is not paid for yet, in millionths of a byte.
-    debt: u128,
-    paid_at: Instant,
-}
-
-impl Pace {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { debt: 0, paid_at: now }
-    }
-
-    pub(super) fn add_listed(&mut self, records: usize) {
-        self.debt += records as u128 * u128::from(LISTED_BYTES) * MICROS;
-    }
-
-    /// Takes as many of `records` as may be fetched now at `rate` bytes a second, and at least one. Returns their number.
-    pub(super) fn take(&mut self, records: &[ListedRecord], rate: u64) -> usize {
-        let limit = self.debt + u128::from(rate) * BURST.as_micros();
-        let last = records.iter().position(|record| {
-            self.debt += u128::from(bytes_of(record).max(RECORD_BYTES_MIN)) * MICROS;
-            self.debt >= limit
-        });
-        last.map_or(records.len(), |last| last + 1)
-    }
-
-    /// How long to wait before more is copied.
-    pub(super) fn delay(&mut self, rate: u64, now: Instant) -> Duration {
-        let (rate, elapsed) = (u128::from(rate.max(1)), now - std::mem::replace(&mut self.paid_at, now));
-        self.debt = self.debt.saturating_sub(rate * elapsed.as_micros());
-        Duration::from_micros((self.debt / rate).try_into().unwrap_or(u64::MAX)).saturating_sub(BURST)
-    }
-}
-
-fn bytes_of(record: &ListedRecord) -> u64 {
+pub(super) fn bytes_of(record: &ListedRecord) -> u64 {
     record.value_bytes.saturating_add(record.key.len()) as u64
 }
 
@@ -116,16 +75,6 @@ mod tests {
 
     fn records(count: usize, value_bytes: usize) -> Vec<ListedRecord> {
         vec![ListedRecord { value_bytes, ..ListedRecord::default() }; count]
-    }
-
-    #[test]
-    fn a_higher_rate_shortens_a_wait_that_has_begun() {
-        let now = Instant::now();
-        let mut pace = Pace::new(now);
-        assert_eq!(pace.take(&records(5, 100_000), 1000), 1);
-        assert_eq!(pace.delay(1000, now + 10 * SECOND) + BURST, 90 * SECOND);
-        assert_eq!(pace.delay(90_000, now + 10 * SECOND) + BURST, SECOND);
-        assert_eq!(pace.take(&records(500, 1), 1000 * RECORD_BYTES_MIN), 20);
     }
 
     #[test]
