@@ -45,6 +45,9 @@ async fn a_contested_key_is_given_up_if_the_other_proposer_cannot_be_reached() {
 /// Node 2 prepares one key again and again with a higher ballot, as another proposer would. That must not delay another key with
 /// the same slot and replicas. Returns the reply to an update of the first key at node 0.
 async fn update_contested_key(cluster: &TestCluster) -> ClientReply {
+    // Without a delay, a whole attempt would fit between two of these prepares.
+    const DELAY_MS: u64 = 2;
+    cluster.delay(0, &[1, 2], DELAY_MS);
     let tag = cluster.key_on(&[0, 1, 2]);
     let (contested, other) = (format!("{{{tag}}}a"), format!("{{{tag}}}b"));
     let contest = async {
@@ -80,7 +83,7 @@ async fn update_contested_key(cluster: &TestCluster) -> ClientReply {
         counted = count => counted,
     };
     assert!(began.elapsed() >= cluster.config.request_timeout() / 4, "nothing was in the way: {reply:?}");
-    assert!(quick < Duration::from_millis(20), "{quick:?}");
+    assert!(quick < Duration::from_millis(10 * DELAY_MS + 20), "{quick:?}");
     reply
 }
 

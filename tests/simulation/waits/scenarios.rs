@@ -199,3 +199,17 @@ async fn the_claim_of_a_node_that_dies_or_hangs_ends() {
         assert!(wait.is_ok_and(|wait| wait < SLOW_RUN / 2 + limit), "hangs: {hangs}");
     }
 }
+
+/// Each rival is at a proposer that can be reached, but the updates do not meet at one.
+#[tokio::test(start_paused = true)]
+async fn a_quick_update_that_keeps_losing_claims_its_keys_before_its_pauses_add_up() {
+    use Request::{Incr, MGet, Script, Set, Transaction};
+    for (seed, clients) in [
+        (11_966_640_441_312_660_585, &[(1, Script), (2, Transaction), (0, Incr), (1, MGet), (2, Set)][..]),
+        (223_559_506_378_542_373, &[(0, Script), (1, Transaction), (2, Set), (2, MGet)]),
+    ] {
+        for contest in contests(clients) {
+            Contest { seed, has_fixed_proposers: true, fault: Fault::CutLink, ..contest }.run().await.unwrap();
+        }
+    }
+}

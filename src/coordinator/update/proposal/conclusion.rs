@@ -1,5 +1,7 @@
 //! What follows an attempt of a proposal: its replies, an error, another proposer, or another attempt after a pause.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{Effect, KeyState, KeyVersions, Next, PeerState, Phase, Proposal, ProposalKey, Purpose, StepContext};
@@ -21,8 +23,8 @@ use crate::version::Version;
 const LARGE_ATTEMPTS_MIN: usize = 8;
 
 /// Quick updates that meet go to one proposer, where they share their rounds. Claims would only make them take turns, so they are
-/// the last resort.
-const LOSSES_MAX: u32 = 12;
+/// the last resort: it comes when the pause after a loss would reach its limit.
+const LOSSES_MAX: u32 = 6;
 
 /// The error of updates that gave way, because another node is their preferred proposer.
 const NOT_PROPOSER: &str = "other updates of the key were in the way, which its proposer would have put in order";
@@ -90,9 +92,11 @@ impl Proposal {
             && !is_on(Mutation::KeysAreNotClaimed)
     }
 
-    /// Notes that it has claimed its present keys. From now on its prepares give way to nobody.
+    /// Notes that it has claimed its present keys. From now on its prepares give way to nobody, and a pause would only hold
+    /// up the requests that wait for it.
     pub(in crate::coordinator::update) fn note_claim(&mut self, claim: RenewedClaim) {
         self.priority.claim = Some(claim);
+        self.attempts.pause = Duration::ZERO;
         self.priority.claimed_extensions = Some(self.computation.extensions);
         self.keys.iter_mut().for_each(|key| key.flags.force = true);
     }
