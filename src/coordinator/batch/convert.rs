@@ -2,7 +2,7 @@
 
 use super::operation_state::Completion;
 use crate::coordinator::reads::read::{ReadOutcome, ReadProgress, ReadReply, WriteBackReply};
-use crate::coordinator::update::prepare::{PrepareOutcome, PrepareReply};
+use crate::coordinator::update::two_rounds::prepare::{PrepareOutcome, PrepareReply};
 use crate::coordinator::writes::write::{ReplacedRecord, WriteOutcome, WriteReply};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};

@@ -7,10 +7,10 @@ use smallvec::SmallVec;
 
 use crate::coordinator::reads::counted_read::CountedRead;
 use crate::coordinator::reads::read::ReadProgress;
-use crate::coordinator::update::key_write::KeyWrite;
-use crate::coordinator::update::part_progress::PartProgress;
-use crate::coordinator::update::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
+use crate::coordinator::update::transaction::part_progress::PartProgress;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
+use crate::coordinator::update::two_rounds::key_write::KeyWrite;
+use crate::coordinator::update::two_rounds::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
 use crate::coordinator::writes::unfinished::UnfinishedWrite;
 use crate::coordinator::writes::write::{ReplacedRecord, WriteProgress};
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome};

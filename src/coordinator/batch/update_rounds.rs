@@ -11,7 +11,7 @@ use crate::coordinator::batch::in_flight_messages::InFlightMessage;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
-use crate::coordinator::update::prepare::{PrepareFlags, PrepareOptions, PrepareReply};
+use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PrepareOptions, PrepareReply};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::{OmittedValues, PeerRequest, UpdateRequest};

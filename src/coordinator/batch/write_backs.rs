@@ -14,7 +14,7 @@ use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::ledger::questions::excerpt_for_copies;
 use crate::coordinator::reads::read::WriteBackReply;
-use crate::coordinator::update::key_write::split;
+use crate::coordinator::update::two_rounds::key_write::split;
 use crate::ledger::Excerpt;
 use crate::peer::{LedgerRequest, Payload, PeerRequest, ReadRecord, ReadValue};
 use crate::record::Record;

@@ -3,18 +3,18 @@
 //! What such a command does to a key is a plain function of the current value, which the [`Executor`] calls.
 //! The [`UpdateEngine`] determines where and how often:
 //!
-//! * A key with one replica is changed there, under the lock of its slot (`local.rs`).
-//! * Otherwise a *proposer* carries it out. That is mostly its client's node (`assigner.rs`). If it is another one, the command
-//!   is forwarded there (`forwarding.rs`). If a proposer cannot reach the others and has done nothing, the next one is
+//! * A key with one replica is changed there, under the lock of its slot (`compute/local.rs`).
+//! * Otherwise a *proposer* carries it out. That is mostly its client's node (`forwarding/assigner.rs`). If it is another one, the command
+//!   is forwarded there (`forwarding/`). If a proposer cannot reach the others and has done nothing, the next one is
 //!   asked. A DEL must not fail because another node does, so its coordinator is the proposer until another update gets
 //!   in its way.
-//! * At the proposer (`proposer.rs`), the updates of a key wait for one another (`queue.rs`), so that they hardly ever
+//! * At the proposer (`proposer/`), the updates of a key wait for one another (`proposer/queue.rs`), so that they hardly ever
 //!   conflict at the replicas. Those that would wait for each other form a *group*: they are computed one after
-//!   the other (`workspace.rs`), and the net result is written as one update (`proposal/`).
+//!   the other (`compute/workspace.rs`), and the net result is written as one update (`two_rounds/proposal/`).
 //! * With the default quorums, a replica tries a group in one round (`one_round/`).
-//! * Otherwise the proposer reads the key from the replicas and writes the result (`round.rs`), under a ballot that they have
+//! * Otherwise the proposer reads the key from the replicas and writes the result (`two_rounds/round.rs`), under a ballot that they have
 //!   promised (`store/updates/promise.rs`). Keys that are updated at the same time share messages, but none waits for another.
-//! * If no result comes, the client's node has the update decided by the ledgers, and repeats it if it has had no effect (`recovery.rs`).
+//! * If no result comes, the client's node has the update decided by the ledgers, and repeats it if it has had no effect (`recovery/`).
 //!
 //! The proposer is only a preference; correctness does not depend on which node it is. Nodes that disagree about which
 //! nodes are alive may both update a key, and so may a proposer that was given up but continues. Then the replicas'
@@ -26,52 +26,15 @@
 //! A replica that must refuse a copy because of that has the key *refreshed*: the coordinator of the same node runs an
 //! update that changes nothing, under a ballot above all that was promised.
 
-mod assigner;
-mod attempt;
-mod batch_results;
 mod cluster_view;
-mod commit_record;
-mod content;
-mod decision;
-mod distributed;
-mod driver;
-mod executor;
-mod fairness;
-mod forward;
+mod compute;
 mod forwarding;
-mod key_limit;
-mod key_set;
-pub(super) mod key_write;
-mod local;
-mod message_order;
 mod one_round;
-pub(super) mod part_progress;
-mod parts;
-pub(super) mod prepare;
-mod proposal;
 mod proposer;
-mod query;
-mod queue;
-mod queued_update;
-mod recent_proposers;
 mod recovery;
-mod renewals;
-mod repair;
-mod replies;
 mod request;
-mod result;
-mod rewrites;
-mod round;
-mod run;
-mod settling;
-mod slow;
-mod stopping;
-mod time_readings;
 pub(super) mod transaction;
-mod word_list;
-mod words;
-mod working_copy;
-mod workspace;
+pub(super) mod two_rounds;
 
 use std::sync::Arc;
 
@@ -87,26 +50,26 @@ use crate::ring::NodeNumber;
 use crate::util::admission::{Admission, Ticket};
 
 use crate::version::Version;
-use assigner::Assigner;
-use batch_results::{BatchResults, Resolution};
-use key_limit::KEYS_IN_FLIGHT_MAX;
+use forwarding::assigner::Assigner;
+use forwarding::batch_results::{BatchResults, Resolution};
+use forwarding::recent_proposers::RecentProposers;
+use forwarding::rewrites::Rewrites;
 use one_round::MissedKeys;
-use queue::{KeyQueues, UpdateGroup};
-use queued_update::{QueuedUpdate, ReplyTo};
-use recent_proposers::RecentProposers;
+use proposer::key_limit::KEYS_IN_FLIGHT_MAX;
+use proposer::queue::{KeyQueues, UpdateGroup};
+use proposer::queued_update::{QueuedUpdate, ReplyTo};
+use proposer::replies::UpdateReply;
+use recovery::settling::Settling;
 use recovery::{finish_returned, forward_until_done};
-use replies::UpdateReply;
 use request::RequestId;
-use rewrites::Rewrites;
-use settling::Settling;
 
-pub use executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
-pub use local::LocalResult;
+pub use compute::executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
+pub use compute::local::LocalResult;
+pub use request::word_list::{Word, WordList, Words};
 pub use request::{
     Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
     UpdateRef, WatchedKey,
 };
-pub use word_list::{Word, WordList, Words};
 
 /// Carries out the updates of this node's clients, and those that other nodes forward to it.
 pub struct UpdateEngine {
@@ -159,7 +122,7 @@ impl UpdateEngine {
 
     /// Has the peers forward no further updates to this node, and returns when they have the results of the earlier ones.
     pub async fn finish_forwarded(&self) {
-        stopping::announce(&self.replica, &*self.coordinator.peers).await;
+        proposer::stopping::announce(&self.replica, &*self.coordinator.peers).await;
     }
 
     /// Carries out updates, each of which names a key, and returns their results in order. Updates of one key take effect in order, unless one of them has to be repeated.

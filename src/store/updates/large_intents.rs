@@ -1,4 +1,4 @@
-//! The intents of large transactions, whose keys arrive in parts (`coordinator/update/proposal/large.rs`).
+//! The intents of large transactions, whose keys arrive in parts (`coordinator/update/two_rounds/proposal/large.rs`).
 //!
 //! * Until its last part has come, an intent is *incomplete*. It keeps others from the keys that it has, but its transaction writes
 //!   nothing before this replica has confirmed all parts. So it is not logged, listed or settled, and a replica simply drops it if

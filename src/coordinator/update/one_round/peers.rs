@@ -13,7 +13,7 @@ use super::missed_keys::MissedKeys;
 use super::votes::Vote;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
-use crate::coordinator::update::key_write::add_hint;
+use crate::coordinator::update::two_rounds::key_write::add_hint;
 use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
 use crate::record::Record;
 use crate::replica::MissedWrites;

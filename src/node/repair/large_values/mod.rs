@@ -5,7 +5,7 @@
 //! the deltas from then on (`source.rs`).
 //!
 //! The result is only *staged* (`replica/backlog`), so a transfer needs no promise and has no time limit. A short step
-//! stores it: an update that builds on it (`coordinator/update/repair.rs`), or a read of the last deltas (`../fetch/records.rs`).
+//! stores it: an update that builds on it (`coordinator/update/recovery/repair.rs`), or a read of the last deltas (`../fetch/records.rs`).
 
 mod download;
 mod source;

@@ -1,0 +1,80 @@
+//! Updates and queries that take too long for a thread that serves clients. Their run is dropped, and repeated on
+//! another thread.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::executor::KeyListings;
+use super::run::RunResult;
+use crate::codec::reply;
+use crate::coordinator::UpdateEngine;
+use crate::coordinator::update::request::result::KILLED;
+use crate::coordinator::update::two_rounds::proposal::Proposal;
+use crate::coordinator::update::two_rounds::round::Retries;
+use crate::coordinator::update::{LocalResult, Update};
+use crate::util::task::{block_on, off_thread};
+
+/// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
+pub(in crate::coordinator::update) async fn propose(engine: Arc<UpdateEngine>, proposal: Proposal, retries: Retries) {
+    let (_running, dropped) = oneshot::channel::<()>();
+    off_thread(move || {
+        if engine.replica.topology.is_unreplicated() {
+            let (keys, mut updates) = proposal.into_parts();
+            engine.apply_local(&mut updates, true);
+            return engine.release_keys(&keys, false);
+        }
+        block_on(async {
+            tokio::select! {
+                biased;
+                _ = dropped => {}
+                () = engine.run_round(vec![proposal], &retries, None) => {}
+            }
+        });
+    })
+    .await;
+}
+
+impl UpdateEngine {
+    /// Carries out an open update that names no key, and returns its reply.
+    ///
+    /// # Errors
+    /// It needs these keys, as far as this node's own copies show. Nothing was done.
+    pub async fn update_without_keys(self: &Arc<Self>, command: &Update) -> Result<Bytes, Vec<Bytes>> {
+        let (mut result, mut out) = self.run_without_keys(command, false);
+        if result.is_too_slow() {
+            let (engine, command) = (Arc::clone(self), command.clone());
+            (result, out) = off_thread(move || engine.run_without_keys(&command, true)).await;
+        }
+        if result.is_killed() {
+            return Ok(reply::encoded_error(&KILLED));
+        }
+        if !result.more_keys.is_empty() {
+            return Err(result.more_keys);
+        }
+        self.coordinator.publish_all(&result.messages);
+        if self.coordinator.would_arrive_late(&result.messages) {
+            self.coordinator.arrival_of_messages().await;
+        }
+        Ok(out.into())
+    }
+
+    /// Carries out an update that uses no key and runs no script, and appends its reply to `out`. If the reply has to wait for its
+    /// messages, it is left to [`Self::update_without_keys`].
+    pub fn update_without_keys_now(&self, command: &Update, out: &mut Vec<u8>) -> LocalResult {
+        let (result, reply) = self.run_without_keys(command, true);
+        if self.coordinator.would_arrive_late(&result.messages) {
+            return LocalResult::NotHere;
+        }
+        self.coordinator.publish_all(&result.messages);
+        out.extend_from_slice(&reply);
+        LocalResult::Done
+    }
+
+    fn run_without_keys(&self, command: &Update, may_block: bool) -> (RunResult, Vec<u8>) {
+        let (listings, mut out) = (&KeyListings::default(), Vec::new());
+        let scope = self.scope(may_block, listings);
+        (command.with_ref(|update| self.run_on(update, &[], scope, self.replica.wall.now(), &mut out)), out)
+    }
+}

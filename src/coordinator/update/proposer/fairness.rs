@@ -1,0 +1,61 @@
+//! Lets a proposal claim its keys, and wait for older claims, between two attempts (`coordinator/claims`).
+
+use tokio::time::Instant;
+
+use super::renewals::report_progress;
+use crate::coordinator::claims::RenewedClaim;
+use crate::coordinator::update::UpdateEngine;
+use crate::coordinator::update::two_rounds::proposal::Proposal;
+use crate::mutation::{Mutation, is_on};
+use crate::version::Version;
+
+/// Whether the next attempt of a proposal has to be preceded by [`await_turn`].
+pub(super) fn must_await_turn(engine: &UpdateEngine, proposal: &Proposal) -> bool {
+    needs_claim(engine, proposal)
+        || engine.coordinator.claims.hold_up(proposal.key_names(), proposal.priority.age)
+            && heeds_claims(engine, proposal)
+}
+
+/// The request of a claim may depend on work that finishes earlier ones. So neither that waits, nor what it is queued behind.
+fn heeds_claims(engine: &UpdateEngine, proposal: &Proposal) -> bool {
+    !proposal.finishes_others()
+        && (!engine.queues.hold_up_finishing(proposal.key_names()) || is_on(Mutation::DecisionWaitsBehindClaim))
+}
+
+/// A decision does not wait for the claims of its key. It makes an older one, since its request has lost already.
+fn needs_claim(engine: &UpdateEngine, proposal: &Proposal) -> bool {
+    proposal.needs_claim()
+        || proposal.priority.claim.is_none()
+            && proposal.oldest_doubt().is_some()
+            && engine.coordinator.claims.hold_up(proposal.key_names(), None)
+}
+
+/// Claims its keys if it has lost, and waits until no older claim has one of them. That time does not count toward its time limit.
+pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
+    let (UpdateEngine { coordinator, replica, .. }, began) = (engine, Instant::now());
+    let of_doubt = proposal.oldest_doubt().map(|id| Version::new(id.hlc(), replica.number, replica.incarnation()));
+    let age = *proposal.priority.age.get_or_insert_with(|| of_doubt.unwrap_or_else(|| replica.next_id()));
+    proposal.leave_open_keys();
+    if needs_claim(engine, proposal) {
+        tracing::debug!(keys = proposal.key_count(), "an update claims its keys");
+        let renewed = proposal.priority.claim.take().unwrap_or_else(|| RenewedClaim::new(coordinator, age));
+        renewed.claim.set_keys(&mut proposal.key_names());
+        // A write that arrives late would cost a slow update a whole run.
+        renewed.claim.confirm(proposal.is_slow()).await;
+        proposal.note_claim(renewed);
+    }
+    loop {
+        let finishing_is_queued = engine.queues.finishing_is_queued();
+        if !heeds_claims(engine, proposal) {
+            break;
+        }
+        let Some(change) = coordinator.claims.next_change(&mut proposal.key_names(), age) else { break };
+        tokio::select! {
+            biased;
+            () = change => {}
+            () = finishing_is_queued => {}
+        }
+        report_progress(coordinator, began.elapsed());
+    }
+    proposal.extend_time_limit(began.elapsed());
+}

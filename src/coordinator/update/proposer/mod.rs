@@ -1,0 +1,369 @@
+//! The proposer of updates: carries out what this node's sessions and its peers send it, one round at a time for each
+//! key.
+
+mod fairness;
+pub(super) mod key_limit;
+pub(super) mod message_order;
+pub(super) mod queue;
+pub(super) mod queued_update;
+pub(super) mod renewals;
+pub(super) mod replies;
+pub(super) mod stopping;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::{SmallVec, smallvec};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::cluster_view::ClusterView;
+use super::compute::slow;
+use super::forwarding::assigner::allows_one_round;
+use super::recovery::repair;
+use super::request::RequestId;
+use super::request::result::{failed, refused, refused_with, too_much_at_once};
+use super::request::words::{take_id, take_rewrite_mark};
+use super::two_rounds::driver;
+use super::two_rounds::proposal::{Host, Proposal};
+use super::two_rounds::round::Retries;
+use super::{Action, LocalResult, Traits, Update, UpdateEngine, one_round};
+use crate::codec::Protocol;
+use crate::coordinator::{QuorumError, TransactionError};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Reason, UpdateResult};
+use crate::replica::{ForwardedUpdate, SettleCause};
+use crate::ring::NodeNumber;
+use crate::timeouts::REPLY_TIMEOUTS;
+use crate::util::admission::Admission;
+use crate::util::task;
+use crate::version::Version;
+use queue::UpdateGroup;
+use queued_update::{QueuedUpdate, ReplyTo};
+use replies::{PeerReplies, UpdateReply};
+
+/// The most keys that the updates of a group name.
+const GROUP_KEYS_MAX: usize = 1024;
+
+/// How many single keys are refreshed at a time. A replica that is behind may refuse thousands of copies in a second.
+const REFRESHES_MAX: u32 = 64;
+
+/// Carries out the updates of which this node is the proposer, until the future is dropped.
+pub(super) async fn run(engine: Arc<UpdateEngine>) {
+    let (mut tasks, retries) = (JoinSet::new(), Retries::default());
+    let refreshes = Admission::with_limit(REFRESHES_MAX);
+    loop {
+        let forwarded = engine.replica.forwarded.drain();
+        let single = engine.replica.forwarded.drain_refreshes(refreshes.free());
+        let unsettled = engine.settling.admit(engine.replica.forwarded.drain_unsettled(), Instant::now);
+        engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
+        let counted = |key| QueuedUpdate { refresh: Some(Box::new(refreshes.charge(1))), ..refresh(vec![key]) };
+        engine.queues.submit(single.into_iter().map(counted).collect());
+        let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
+        if allows_one_round(&engine.replica) {
+            one_round::schedule(&engine);
+        } else {
+            groups.append(&mut engine.queues.next(engine.group_keys_max()));
+        }
+        for (keys, cause) in unsettled {
+            let (engine, retries) = (Arc::clone(&engine), retries.clone());
+            // Keys that cannot be settled here must not join those that can, and keep them from it.
+            if engine.keys_to_leave_out(&keys).is_none() {
+                tasks.spawn(task::boxed(async move { _ = engine.hand_over_settling(&keys).await }));
+            } else if engine.settling.begin(&keys) {
+                tasks.spawn(task::boxed(async move { engine.settle(keys, cause, &retries).await }));
+            }
+        }
+        let mut started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
+        let mut queued = retries.take();
+        for proposals in [&mut started, &mut queued] {
+            let proposals: &mut Vec<Proposal> = proposals;
+            for mut proposal in proposals.extract_if(.., |proposal| fairness::must_await_turn(&engine, proposal)) {
+                let (engine, retries) = (Arc::clone(&engine), retries.clone());
+                tasks.spawn(task::boxed(async move {
+                    fairness::await_turn(&engine, &mut proposal).await;
+                    retries.push(&engine, proposal);
+                }));
+            }
+        }
+        for mut proposal in
+            queued.extract_if(.., |proposal| proposal.needs_admission() && !engine.open_keys.admits(None))
+        {
+            let (engine, retries) = (Arc::clone(&engine), retries.clone());
+            tasks.spawn(task::boxed(async move {
+                let began = Instant::now();
+                let turn = engine.wait_for_open_keys(None).await;
+                proposal.extend_time_limit(began.elapsed());
+                Box::pin(engine.run_round(vec![proposal], &retries, Some(turn))).await;
+            }));
+        }
+        let (at_once, later) = queued.into_iter().partition(|proposal| proposal.pause().is_zero());
+        for proposals in [started, at_once, later] {
+            let mut proposals: Vec<Proposal> = proposals;
+            for mut proposal in proposals.extract_if(.., |proposal| proposal.has_values_to_fetch()) {
+                let (engine, retries) = (Arc::clone(&engine), retries.clone());
+                tasks.spawn(task::boxed(async move {
+                    driver::fetch_values(&engine, &mut proposal).await;
+                    retries.push(&engine, proposal);
+                }));
+            }
+            for proposal in proposals.extract_if(.., |proposal| proposal.is_slow()) {
+                tasks.spawn(task::boxed(slow::propose(Arc::clone(&engine), proposal, retries.clone())));
+            }
+            if !proposals.is_empty() {
+                let (engine, retries) = (Arc::clone(&engine), retries.clone());
+                tasks.spawn(async move { engine.run_round(proposals, &retries, None).await });
+            }
+        }
+        for (key, repair) in engine.replica.forwarded.begin_repairs() {
+            tasks.spawn(task::boxed(repair::request(Arc::clone(&engine), key, repair)));
+        }
+        for (hold, to, replies) in std::mem::take(&mut *engine.held.lock()) {
+            let engine = Arc::clone(&engine);
+            tasks.spawn(task::boxed(async move {
+                if hold.await {
+                    replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies);
+                } else {
+                    for reply in &replies {
+                        engine.replica.sent_results.note_lost(to, reply.id);
+                    }
+                }
+            }));
+        }
+        tokio::select! {
+            biased;
+            Some(_) = tasks.join_next() => {}
+            () = engine.replica.forwarded.arrived.notified() => {}
+        }
+        // Tasks that have ended must not pile up while updates keep arriving.
+        while tasks.try_join_next().is_some() {}
+    }
+}
+
+/// The update that refreshes these keys. Nobody gets its reply.
+fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
+    QueuedUpdate::new(Update::new(Action::Refresh, keys.into(), Traits::empty(), Protocol::Resp2), ReplyTo::Discard)
+}
+
+impl UpdateEngine {
+    /// The update that a peer has forwarded; `None` if it is answered at once, because it is none or only reads.
+    fn parse_forwarded(&self, forwarded: ForwardedUpdate) -> Option<QueuedUpdate> {
+        let ForwardedUpdate { from, id, protocol, command: mut words } = forwarded;
+        let mut traits = Traits::empty();
+        if let Some(clock) = take_rewrite_mark(&mut words) {
+            // If that clock is too far ahead, replicas refuse its writes anyway.
+            let _ = self.replica.clock.observe(clock, self.replica.wall.now());
+            traits = Traits::REWRITE;
+        }
+        let request = take_id(&mut words);
+        let parsed = Update::parse(words, protocol, &*self.executor)
+            .and_then(|update| Ok((request.map(|request| self.check_id(request, &update)).transpose()?, update)));
+        let result = match parsed {
+            Ok((request, update)) => match self.answer_from_own_copy(&update) {
+                Some(reply) => UpdateResult::unchanged(reply),
+                None => {
+                    let update = Update { traits: update.traits | traits, ..update };
+                    return Some(QueuedUpdate::new(update, ReplyTo::Peer(from, id)).with_id(request));
+                }
+            },
+            Err(message) => refused_with(message),
+        };
+        let mut replies = PeerReplies::default();
+        replies.push(&self.replica, (from, id), result, &[]);
+        self.send_all_replies(&mut replies, Instant::now());
+        None
+    }
+
+    /// The id of a forwarded update. From now on, all ballots of this node are above it.
+    fn check_id(&self, (version, key): (Version, Bytes), update: &Update) -> Result<RequestId, String> {
+        self.replica.clock.observe(version.hlc(), self.replica.wall.now()).map_err(|drift| {
+            QuorumError::Reverted { acks: 0, needed: self.coordinator.quorum().write, reason: Some(drift.to_string()) }
+                .to_string()
+        })?;
+        let key = update
+            .keys
+            .iter()
+            .position(|named| *named == key)
+            .ok_or("ERR an id names a key that its update does not have")?;
+        Ok(RequestId { version, key })
+    }
+
+    /// What is to be proposed of a group. Updates that have waited so long that their clients were told INDETERMINATE
+    /// are refused. If this node is the only replica, quick updates are carried out at once.
+    fn start_proposal(&self, mut group: UpdateGroup) -> Option<Proposal> {
+        let request_timeout = self.replica.config.request_timeout();
+        let is_long_ago = |moment: Instant| moment.elapsed() >= request_timeout * REPLY_TIMEOUTS;
+        let is_overdue = |update: &QueuedUpdate| {
+            is_long_ago(update.arrived_at)
+                && self.replica.progress.last_renewal(self.replica.number).is_none_or(is_long_ago)
+        };
+        let is_alone = self.replica.topology.is_unreplicated();
+        if group.updates.iter().any(is_overdue) {
+            let updates = std::mem::take(&mut group.updates);
+            for update in updates {
+                if is_overdue(&update) {
+                    let reason = Some("it has waited for other updates for too long".to_owned());
+                    let error = QuorumError::Reverted { acks: 0, needed: self.coordinator.quorum().write, reason };
+                    self.fail(update, &error);
+                } else {
+                    group.updates.push(update);
+                }
+            }
+        }
+        if is_alone {
+            self.apply_local(&mut group.updates, false);
+        } else if let Err(error) = ClusterView::of(&self.replica).check_key_count(group.keys.len())
+            && !group.updates.iter().all(|update| update.command.traits.contains(Traits::DIVISIBLE))
+        {
+            group.updates.drain(..).for_each(|update| self.refuse(update, &error));
+        }
+        if group.updates.is_empty() {
+            self.release_keys(&group.keys, false);
+            return None;
+        }
+        let now = Instant::now();
+        let mut proposal = Proposal::new(group, request_timeout, now);
+        if is_alone {
+            proposal.become_slow(now);
+        }
+        Some(proposal)
+    }
+
+    /// Has the transactions of these keys settled, here if no other node does it. This does not wait for updates of the
+    /// keys, since they wait for this.
+    async fn settle(&self, mut keys: Vec<Bytes>, cause: SettleCause, retries: &Retries) {
+        let abandoned = (cause == SettleCause::AbandonedIntent).then(|| keys.clone());
+        while cause != SettleCause::PeerRequest && self.hand_over_settling(&keys).await {
+            let count = keys.len();
+            keys = self.settling.next_attempt(keys, Instant::now());
+            if keys.len() == count {
+                return self.settling.end(&keys);
+            }
+        }
+        let _turn = self.settled_keys.wait_for_turn(None).await;
+        let is_needless = abandoned.is_some_and(|keys| !self.is_still_abandoned(&keys));
+        // An attempt that cannot succeed would only interrupt a node that reaches more replicas.
+        if is_needless || self.keys_to_leave_out(&keys).is_none() {
+            return self.settling.end(&keys);
+        }
+        let charge = Some(self.settled_keys.charge(keys.len()));
+        let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)], charge };
+        retries.push(self, Proposal::new(group, self.replica.config.request_timeout(), Instant::now()));
+    }
+
+    /// Whether all these keys still have intents here that nobody is settling. A slow attempt is taken for abandoned until
+    /// it ends, so otherwise each would cause the next.
+    fn is_still_abandoned(&self, keys: &[Bytes]) -> bool {
+        !self.is_settled_elsewhere(keys) && self.replica.store.has_intents_of_all(keys)
+            || is_on(Mutation::EndedIntentIsSettled)
+    }
+
+    /// Carries out updates of keys whose only replica is this node. Unless the thread `may_block`, a slow one and those
+    /// behind it are left.
+    pub(super) fn apply_local(&self, updates: &mut SmallVec<[QueuedUpdate; 1]>, may_block: bool) {
+        for update in std::mem::take(updates) {
+            let (command, mut out) = (&update.command, Vec::new());
+            let local = match command.action {
+                _ if !updates.is_empty() => LocalResult::NotHere,
+                Action::Series(_) => LocalResult::Failed(Box::new(too_much_at_once())),
+                _ => command.with_ref(|update| self.run_local(update, may_block, self.replica.wall.now(), &mut out)),
+            };
+            let result = match local {
+                LocalResult::Done => UpdateResult::Done { reply: out.into(), changed_slots: command.slots() },
+                LocalResult::Failed(result) => *result,
+                LocalResult::NotHere if may_block => {
+                    let error = QuorumError::TooFewForWrite { reachable: 0, needed: self.coordinator.quorum().write };
+                    failed(&error, Reason::Unavailable)
+                }
+                LocalResult::NotHere => {
+                    updates.push(update);
+                    continue;
+                }
+            };
+            let began = update.arrived_at;
+            self.send_result(update, result, began);
+        }
+    }
+
+    /// Ends proposals whose round cannot begin.
+    pub(super) fn refuse_all(&self, proposals: Vec<Proposal>, error: &QuorumError) {
+        for proposal in proposals {
+            let settles = proposal.settles();
+            let (keys, updates) = proposal.into_parts();
+            updates.into_iter().for_each(|update| self.fail(update, error));
+            self.release_keys(&keys, settles);
+        }
+    }
+
+    /// Ends an update with an error of this node, so that another proposer may be asked.
+    fn fail(&self, update: QueuedUpdate, error: &QuorumError) {
+        self.end(update, failed(error, Reason::Unavailable));
+    }
+
+    /// Ends an update that no proposer can carry out.
+    fn refuse(&self, update: QueuedUpdate, error: &TransactionError) {
+        let result = refused(error, &update.command.action);
+        self.end(update, result);
+    }
+
+    /// Ends an update whose latest attempt has had no effect.
+    pub(super) fn end(&self, update: QueuedUpdate, result: UpdateResult) {
+        self.send_result(update, result, Instant::now());
+    }
+
+    /// Sends the result of a single update, in which this node has had a part since `began`.
+    fn send_result(&self, mut update: QueuedUpdate, result: UpdateResult, began: Instant) {
+        let mut replies = PeerReplies::default();
+        replies.answer(&self.replica, &mut update, result, &[]);
+        self.send_all_replies(&mut replies, began);
+    }
+
+    /// Sends replies to the node that has forwarded the updates, once this node's part in them since `began` is on disk
+    /// as far as it has to be. If it never is, they count as lost.
+    fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>, began: Instant) {
+        let Some(hold) = self.coordinator.node.persistence.hold_replies(began) else {
+            return replies::send(&self.replica, &*self.coordinator.peers, to, &replies);
+        };
+        self.held.lock().push((hold, to, replies));
+        self.replica.forwarded.arrived.notify_one();
+    }
+
+    /// As [`Self::send_replies`], for all nodes.
+    pub(super) fn send_all_replies(&self, replies: &mut PeerReplies, began: Instant) {
+        for (node, replies) in replies.0.drain(..) {
+            self.send_replies(node, replies, began);
+        }
+    }
+
+    /// Queues updates behind those that wait for their keys.
+    pub(super) fn enqueue_updates(&self, updates: Vec<QueuedUpdate>) {
+        if !updates.is_empty() {
+            self.queues.submit(updates);
+            self.replica.forwarded.arrived.notify_one();
+        }
+    }
+
+    /// Queues an update again that has found out about further keys, unless these cannot be updated at once.
+    pub(super) fn enqueue_incomplete(&self, update: QueuedUpdate) {
+        match self.coordinator.check_transaction(&update.command.slots()) {
+            Ok(()) => self.enqueue_updates(vec![update]),
+            Err(error) => self.refuse(update, &error),
+        }
+    }
+
+    /// How many keys the updates of a group may name. The rest of what a transaction may have is for further keys.
+    pub(super) fn group_keys_max(&self) -> usize {
+        (ClusterView::of(&self.replica).small_transaction_keys_max() / 4).clamp(1, GROUP_KEYS_MAX)
+    }
+
+    /// Releases keys, so that the next updates of them can start.
+    pub(super) fn release_keys(&self, keys: &[Bytes], settles: bool) {
+        if settles {
+            self.settling.end(keys);
+            return;
+        }
+        if self.queues.release(keys) {
+            self.replica.forwarded.arrived.notify_one();
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! An update at its proposer, and who waits for its result.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::coordinator::update::forwarding::batch_results::BatchResults;
+use crate::coordinator::update::request::RequestId;
+use crate::coordinator::update::{KeyListings, Update};
+use crate::peer::UpdateResult;
+use crate::ring::NodeNumber;
+use crate::util::admission::Ticket;
+
+/// An update at its proposer.
+pub(in crate::coordinator::update) struct QueuedUpdate {
+    pub(in crate::coordinator::update) command: Update,
+    pub(in crate::coordinator::update) reply_to: ReplyTo,
+    pub(in crate::coordinator::update) arrived_at: Instant,
+    /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
+    pub(in crate::coordinator::update) may_forward: bool,
+    /// Set if its client's node has it decided when in doubt.
+    pub(in crate::coordinator::update) id: Option<RequestId>,
+    pub(in crate::coordinator::update) company: Company,
+    pub(in crate::coordinator::update) listings: KeyListings,
+    /// Orders the updates that have a key in common.
+    pub(in crate::coordinator::update) ticket: i64,
+    /// Counts it among the refreshes that are under way, if it is one.
+    #[expect(dead_code, reason = "it counts until it is dropped")]
+    pub(in crate::coordinator::update) refresh: Option<Box<Ticket>>,
+}
+
+/// Whether an update may be in a group with others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::coordinator::update) enum Company {
+    Any,
+    /// It is the first of its group, because it has to see the store as the updates before it have left it.
+    NoneBefore,
+    /// It is alone, because a group with it has met a limit or has lacked a quorum.
+    Alone,
+    /// It is alone, on a thread that serves no clients.
+    Slow,
+}
+
+impl QueuedUpdate {
+    pub(in crate::coordinator::update) fn new(command: Update, reply_to: ReplyTo) -> Self {
+        Self::arrived(command, reply_to, Instant::now())
+    }
+
+    #[inline]
+    pub(in crate::coordinator::update) fn arrived(command: Update, reply_to: ReplyTo, arrived_at: Instant) -> Self {
+        Self {
+            command,
+            reply_to,
+            arrived_at,
+            may_forward: false,
+            id: None,
+            company: Company::Any,
+            listings: KeyListings::default(),
+            ticket: 0,
+            refresh: None,
+        }
+    }
+
+    pub(in crate::coordinator::update) fn with_id(mut self, id: Option<RequestId>) -> Self {
+        self.id = id;
+        self
+    }
+
+    /// A copy that is answered in its place.
+    pub(in crate::coordinator::update) fn take_client(&mut self) -> Self {
+        let reply_to = std::mem::replace(&mut self.reply_to, ReplyTo::Discard);
+        Self::arrived(self.command.clone(), reply_to, self.arrived_at).with_id(self.id)
+    }
+
+    /// The node of its client, unless that is this one.
+    pub(in crate::coordinator::update) fn forwarded_by(&self) -> Option<NodeNumber> {
+        if let ReplyTo::Peer(node, _) = self.reply_to { Some(node) } else { None }
+    }
+}
+
+/// Where the reply is sent.
+pub(in crate::coordinator::update) enum ReplyTo {
+    /// This position among the results of a batch of this node, whose first attempt it is.
+    Batch(Arc<BatchResults>, usize),
+    /// A session of this node.
+    Session(oneshot::Sender<UpdateResult>),
+    /// The node that has forwarded the update, and its id there.
+    Peer(NodeNumber, u64),
+    /// Nowhere: the node itself has started the update.
+    Discard,
+}

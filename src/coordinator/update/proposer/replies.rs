@@ -1,0 +1,110 @@
+//! Replies of a proposer to the nodes that have forwarded the updates.
+//! Each is sent once. `replica/update/sent_results.rs` says what happens if it is lost.
+
+use std::slice;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::queued_update::{QueuedUpdate, ReplyTo};
+use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::update::forwarding::batch_results::Resolution;
+use crate::peer::{NodeCommunicator, PeerMessage, PeerRequest, UpdateRequest, UpdateResult};
+use crate::replica::Replica;
+use crate::ring::{NodeNumber, Slot};
+use crate::version::Version;
+
+/// The reply to an update that a peer has forwarded.
+pub(in crate::coordinator::update) struct UpdateReply {
+    /// The peer's id of the update.
+    pub(in crate::coordinator::update) id: u64,
+    result: UpdateResult,
+    versions: KeyVersions,
+}
+
+/// Keys, and the versions with which an update has left them.
+type KeyVersions = SmallVec<[(Bytes, Version); 1]>;
+
+impl UpdateReply {
+    /// The request that carries it, with `reply` in place of its bytes.
+    fn request<'a>(&'a self, reply: &'a [u8]) -> PeerRequest<'a> {
+        let versions = self.versions.iter().map(|(key, version)| (&**key, *version)).collect();
+        PeerRequest::Update(UpdateRequest::ForwardResult {
+            id: self.id,
+            result: self.result.with_bytes(reply),
+            versions,
+        })
+    }
+}
+
+/// The replies of a round, by the nodes that have forwarded the updates.
+#[derive(Default)]
+pub(in crate::coordinator::update) struct PeerReplies(pub(super) Vec<(NodeNumber, Vec<UpdateReply>)>);
+
+impl PeerReplies {
+    /// Passes on the result of an update, which has left its keys with these versions. A session of this node gets it at once.
+    #[inline]
+    pub(in crate::coordinator::update) fn answer(
+        &mut self,
+        replica: &Replica,
+        update: &mut QueuedUpdate,
+        result: UpdateResult,
+        versions: &[(Slot, Bytes, Version)],
+    ) {
+        if !versions.is_empty() && matches!(update.reply_to, ReplyTo::Batch(..) | ReplyTo::Session(_)) {
+            let now = replica.wall.now();
+            for (_, key, version) in versions {
+                replica.expect_version(key, *version, now);
+            }
+        }
+        match std::mem::replace(&mut update.reply_to, ReplyTo::Discard) {
+            ReplyTo::Batch(results, position) if result.is_done() => results.set(position, Resolution::Ended(result)),
+            ReplyTo::Batch(results, position) => {
+                results.set(position, Resolution::Returned(Box::new((update.command.clone(), update.id, result))));
+            }
+            // The session may have ended.
+            ReplyTo::Session(session) => drop(session.send(result)),
+            ReplyTo::Peer(node, id) => self.push(replica, (node, id), result, versions),
+            ReplyTo::Discard => {}
+        }
+    }
+
+    /// Adds the result of the update that `node` has forwarded under this id, and has left its keys with these versions.
+    pub(in crate::coordinator::update) fn push(
+        &mut self,
+        replica: &Replica,
+        (node, id): (NodeNumber, u64),
+        result: UpdateResult,
+        versions: &[(Slot, Bytes, Version)],
+    ) {
+        let kept = versions.iter().filter(|&&(slot, ..)| replica.topology.replicas(slot).contains(node));
+        let versions = kept.map(|(_, key, version)| (key.clone(), *version)).collect();
+        match self.0.iter_mut().find(|(to, _)| *to == node) {
+            Some((_, replies)) => replies.push(UpdateReply { id, result, versions }),
+            None => self.0.push((node, vec![UpdateReply { id, result, versions }])),
+        }
+    }
+}
+
+/// Sends replies to the node that has forwarded the updates.
+pub(in crate::coordinator::update) fn send(
+    replica: &Replica,
+    peers: &dyn NodeCommunicator,
+    to: NodeNumber,
+    replies: &[UpdateReply],
+) {
+    let is_large = |reply: &&UpdateReply| reply.result.bytes().len() >= LARGE_BULK_BYTES;
+    let small = replies.iter().filter(|reply| !is_large(reply));
+    if let Some(last) = small.clone().map(|reply| reply.id).max() {
+        let mut message = PeerMessage::new();
+        small.for_each(|reply| message.push(&reply.request(reply.result.bytes())));
+        replica.sent_results.note(to, peers.exchange(to, message), last);
+    }
+    // Each of these has its own message, so that no other reply waits for it.
+    for reply in replies.iter().filter(is_large) {
+        let mut message = PeerMessage::new();
+        message.push_with_args(&reply.request(b""), slice::from_ref(reply.result.bytes()));
+        message.allow_reordering();
+        replica.sent_results.note(to, peers.exchange(to, message), reply.id);
+    }
+}

@@ -1,0 +1,50 @@
+//! Brings a replica up to date that cannot apply the deltas of a key, because it has missed one.
+//!
+//! A fetched copy of a busy key is outdated when it arrives. So the replica forwards an update that changes nothing,
+//! `RSYNC key`, to the proposer. That takes its turn among the key's other updates: the prepare waits for the replica and finds
+//! it behind, the key is written again, and the next delta follows only then.
+//!
+//! That write brings a small value whole. A large one is staged beforehand, while the updates go on
+//! (`node/repair/large_values`), and the write is an empty delta.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use crate::coordinator::deadline::Deadline;
+use crate::coordinator::update::forwarding::attempt::push_update;
+use crate::coordinator::update::{Update, UpdateEngine};
+use crate::peer::{PeerMessage, PeerReply};
+use crate::replica::Repair;
+use crate::ring::Slot;
+use crate::timeouts::REPLY_TIMEOUTS;
+
+/// Repairs a key, by the node that has last proposed it or else by its preferred proposer. If that fails, the next delta or
+/// anti-entropy starts another repair.
+pub(in crate::coordinator::update) async fn request(
+    engine: Arc<UpdateEngine>,
+    key: Bytes,
+    Repair { lacking, proposer }: Repair,
+) {
+    let UpdateEngine { replica, coordinator, .. } = &*engine;
+    for source in coordinator.reading_order(Slot::of_key(&key)) {
+        if source != replica.number
+            && engine.is_linked(source)
+            && coordinator.node.large_values.stage(&*coordinator.peers, source, &key).await >= Some(lacking)
+        {
+            break;
+        }
+    }
+    let (pending, done) = replica.forwarded.begin(proposer);
+    let (update, mut message) = (Update::repair(key.clone()), PeerMessage::new());
+    push_update(&mut message, pending.id, update.protocol, &update.to_words());
+    let is_accepted =
+        proposer != replica.number && engine.send_to_proposer(proposer, message).await.replies == [PeerReply::Ok];
+    let reply = match is_accepted {
+        true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done).await.ok().and_then(Result::ok),
+        false => engine.forward(&[update], &mut Deadline::default()).await.pop(),
+    };
+    tracing::debug!(?reply, "asked for a value whose delta could not be applied");
+    replica.forwarded.end_repair(&key);
+}

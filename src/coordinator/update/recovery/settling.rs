@@ -1,0 +1,250 @@
+//! Which node settles a transaction, for which of its keys, and the keys that this node is settling.
+//!
+//! Two settling transactions with a key in common would keep each other from it. So each node asks the replica with the
+//! lowest number to settle (`update/proposer/mod.rs`), and there keys that have to be settled together with one of these join the next
+//! attempt of the transaction that has it. `docs/internals/updates.md` says why settling ends.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::BuildHasher;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+use foldhash::quality::FixedState;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use crate::coordinator::UpdateEngine;
+use crate::coordinator::update::cluster_view::ClusterView;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
+use crate::replica::SettleCause;
+use crate::ring::Slot;
+use crate::store::{is_commit_record, is_large_record};
+
+impl UpdateEngine {
+    /// Asks the replicas of these keys to settle them, in the order of their numbers and up to this node. Returns whether
+    /// one is going to.
+    pub(in crate::coordinator::update) async fn hand_over_settling(&self, keys: &[Bytes]) -> bool {
+        let replicas = self.coordinator.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
+        for node in replicas.into_iter().take_while(|&node| node != self.replica.number) {
+            if self.is_linked(node) {
+                let mut message = PeerMessage::new();
+                let keys = keys.iter().map(|key| &**key).collect();
+                message.push(&PeerRequest::Transaction(TransactionRequest::Settle { keys }));
+                let response =
+                    self.coordinator.silence().wait_for(node, self.coordinator.peers.exchange(node, message)).await;
+                if response.is_some_and(|response| response.replies == [PeerReply::Ok]) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// The keys that this node has to leave out when it settles these, as they have no quorum. `None` if it can settle none.
+    ///
+    /// Leaving any out takes all commit records, which say what the other keys are to hold. Their intents have to be two
+    /// `request_timeout`s old: by then each replica that has promised a key that is left out takes its own for overdue
+    /// (`store/updates/intents.rs`). Nodes with higher numbers wait longer, so that mostly one does it. A large
+    /// transaction is settled whole.
+    pub(in crate::coordinator::update) fn keys_to_leave_out(&self, keys: &[Bytes]) -> Option<Vec<Bytes>> {
+        let replica = &*self.replica;
+        let has_quorums = |keys: &[&Bytes]| replica.reaches_quorums(keys.iter().map(|key| &key[..]));
+        let (records, others): (Vec<&Bytes>, Vec<&Bytes>) = keys.iter().partition(|key| is_commit_record(key));
+        if !has_quorums(&records) || keys.iter().any(|key| replica.backlog.has_withdrawn_from(key)) {
+            return None;
+        }
+        if has_quorums(&others) {
+            return Some(Vec::new());
+        }
+        let replicas = self.coordinator.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
+        let rank = replicas.into_iter().filter(|&node| node < replica.number && self.is_linked(node)).count() as u64;
+        let (age_ms, now) = (replica.config.request_timeout_ms * (4 + rank) / 2, replica.wall.now());
+        let may_leave_out = !records.is_empty()
+            && !records.iter().any(|record| is_large_record(record))
+            && records.iter().all(|record| replica.store.has_old_intent(record, age_ms, now));
+        // Keys with the same replicas may have been written together, without the commit record.
+        let groups = ClusterView::of(replica).group_by_replicas(others.iter().copied(), |key| Slot::of_key(key));
+        let mut left_out: Vec<Bytes> =
+            groups.into_iter().filter(|keys| !has_quorums(keys)).flatten().cloned().collect();
+        left_out.sort_unstable();
+        (may_leave_out && left_out.len() < others.len()).then_some(left_out)
+    }
+}
+
+/// How many transactions of a node may settle others at a time. More would make each other late.
+const RUNNING_MAX: usize = 256;
+
+/// The transactions of this node that settle others.
+#[derive(Default)]
+pub(in crate::coordinator::update) struct Settling(Mutex<Running>);
+
+#[derive(Default)]
+struct Running {
+    /// The keys of the next attempt of each, by its first key. No other can begin with that key meanwhile.
+    next: HashMap<Bytes, NextKeys>,
+    /// For each of these keys, the first keys of the transactions that have it.
+    owners: HashMap<Bytes, SmallVec<[Bytes; 1]>>,
+    /// The last [`RUNNING_MAX`] that have succeeded: a hash of their keys, and until when a request for these is late.
+    succeeded: VecDeque<(u64, Instant)>,
+}
+
+struct NextKeys {
+    /// Those of the current attempt, sorted.
+    current: Vec<Bytes>,
+    all: BTreeSet<Bytes>,
+    /// When the current attempt began; `None` before the first.
+    began: Option<Instant>,
+}
+
+impl Running {
+    /// The first key of the transaction whose current attempt has these.
+    fn find(&self, current: &[Bytes]) -> Option<Bytes> {
+        self.owners.get(current.first()?)?.iter().find(|owner| self.next[*owner].current == current).cloned()
+    }
+}
+
+impl Settling {
+    /// How many more may begin.
+    fn room(&self) -> usize {
+        RUNNING_MAX.saturating_sub(self.0.lock().next.len())
+    }
+
+    /// Takes as many of these requests as may begin, and drops the late ones before them. Mostly there is none, and then the
+    /// clock is not read.
+    pub(in crate::coordinator::update) fn admit(
+        &self,
+        requests: impl Iterator<Item = (Vec<Bytes>, SettleCause)>,
+        now: impl Fn() -> Instant,
+    ) -> Vec<(Vec<Bytes>, SettleCause)> {
+        let due =
+            requests.filter(|(keys, cause)| *cause != SettleCause::PeerRequest || !self.is_late_request(keys, now()));
+        due.take(self.room()).collect()
+    }
+
+    /// Has these sorted keys settled. Returns whether they need a transaction of their own.
+    pub(in crate::coordinator::update) fn begin(&self, keys: &[Bytes]) -> bool {
+        let Running { next, owners, .. } = &mut *self.0.lock();
+        let known = keys.iter().find_map(|key| owners.get(key)?.first().cloned());
+        let owner = known.as_ref().unwrap_or(&keys[0]);
+        let next = next.entry(owner.clone()).or_insert_with(|| NextKeys {
+            current: keys.to_vec(),
+            all: BTreeSet::new(),
+            began: None,
+        });
+        for key in keys {
+            if next.all.insert(key.clone()) {
+                owners.entry(key.clone()).or_default().push(owner.clone());
+            }
+        }
+        known.is_none()
+    }
+
+    /// The keys of the next attempt of the transaction that has `current`, sorted.
+    pub(in crate::coordinator::update) fn next_attempt(&self, current: Vec<Bytes>, now: Instant) -> Vec<Bytes> {
+        let mut running = self.0.lock();
+        let Some(next) = running.find(&current).and_then(|owner| running.next.get_mut(&owner)) else { return current };
+        next.current = next.all.iter().cloned().collect();
+        next.began = Some(now);
+        next.current.clone()
+    }
+
+    /// Whether keys have joined the transaction that has `current` since its attempt began.
+    pub(in crate::coordinator::update) fn has_grown(&self, current: &[Bytes]) -> bool {
+        let running = self.0.lock();
+        running.find(current).is_some_and(|owner| running.next[&owner].all.len() > current.len())
+    }
+
+    /// Notes that the attempt that has `current` has succeeded.
+    pub(in crate::coordinator::update) fn note_success(&self, current: &[Bytes], now: Instant) {
+        let mut running = self.0.lock();
+        let Some(began) = running.find(current).and_then(|owner| running.next[&owner].began) else { return };
+        running.succeeded.truncate(RUNNING_MAX - 1);
+        running.succeeded.push_front((FixedState::default().hash_one(current), now + (now - began)));
+    }
+
+    /// Whether a peer's request for these sorted keys has probably crossed the news that they are settled. That is assumed
+    /// for as long as the attempt took. Replicas take a slow attempt for abandoned, so otherwise each would cause the next.
+    fn is_late_request(&self, keys: &[Bytes], now: Instant) -> bool {
+        let hash = FixedState::default().hash_one(keys);
+        self.0.lock().succeeded.iter().any(|&(settled, until)| settled == hash && now < until)
+            && !is_on(Mutation::LateRequestIsSettled)
+    }
+
+    /// Forgets a transaction that has ended. Replicas ask again for what it has left unsettled.
+    pub(in crate::coordinator::update) fn end(&self, current: &[Bytes]) {
+        let mut running = self.0.lock();
+        let Some((owner, next)) = running.find(current).and_then(|owner| running.next.remove_entry(&owner)) else {
+            return;
+        };
+        for key in next.all {
+            if let Entry::Occupied(mut owners) = running.owners.entry(key) {
+                owners.get_mut().retain(|other| *other != owner);
+                if owners.get().is_empty() {
+                    owners.remove();
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn keys(names: &'static str) -> Vec<Bytes> {
+        names.split(' ').map(Bytes::from).collect()
+    }
+
+    #[test]
+    fn a_request_for_the_keys_of_a_success_is_late_for_as_long_as_that_took() {
+        let (settling, start) = (Settling::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        for names in ["a b", "x y"] {
+            assert!(settling.begin(&keys(names)));
+            settling.next_attempt(keys(names), start);
+        }
+        settling.note_success(&keys("a b"), at(100));
+        settling.end(&keys("a b"));
+        settling.end(&keys("x y"));
+        let is_late = |(names, ms)| settling.is_late_request(&keys(names), at(ms));
+        assert_eq!(
+            [("a b", 199), ("a b", 200), ("a b c", 100), ("x y", 100)].map(is_late),
+            [true, false, false, false]
+        );
+    }
+
+    #[test]
+    fn late_requests_take_no_room_from_those_behind_them() {
+        let (settling, start) = (Settling::default(), Instant::now());
+        let now = start + Duration::from_millis(100);
+        assert!(settling.begin(&keys("a b")));
+        settling.note_success(&settling.next_attempt(keys("a b"), start), now);
+        settling.end(&keys("a b"));
+        let requests = |names, count| vec![(keys(names), SettleCause::PeerRequest); count];
+        let mut waiting = requests("a b", RUNNING_MAX).into_iter().chain(requests("x y", RUNNING_MAX + 1));
+        assert_eq!(settling.admit(&mut waiting, || now), requests("x y", RUNNING_MAX));
+        assert_eq!(waiting.count(), 1);
+    }
+
+    #[test]
+    fn keys_join_the_transaction_that_has_one_of_them() {
+        let settling = Settling::default();
+        assert!(settling.begin(&keys("b c")) && settling.begin(&keys("x y")) && !settling.begin(&keys("a b")));
+        assert!(settling.has_grown(&keys("b c")) && !settling.has_grown(&keys("x y")));
+        assert_eq!(settling.next_attempt(keys("b c"), Instant::now()), keys("a b c"));
+        assert!(!settling.has_grown(&keys("a b c")));
+        settling.end(&keys("a b c"));
+        assert!(settling.begin(&keys("a b")) && !settling.begin(&keys("x y")));
+        assert!(!settling.begin(&keys("b x")));
+        assert_eq!(settling.room(), RUNNING_MAX - 2);
+        settling.end(&keys("x y"));
+        assert!(!settling.begin(&keys("x z")), "the other one has that key, too");
+        settling.end(&keys("a b"));
+        assert!(settling.room() == RUNNING_MAX && settling.0.lock().owners.is_empty());
+    }
+}

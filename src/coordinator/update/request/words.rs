@@ -1,0 +1,399 @@
+//! The words in which an update travels to its proposer: the one encoder and the one parser.
+//!
+//! | update | words |
+//! |---|---|
+//! | command | as the client has sent them |
+//! | query | `RREAD version command` |
+//! | script | `REVAL mode[<tab>permissions] seed source "keys database[ origin monitored]" key... argument...` |
+//! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
+//! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
+//! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
+//! | series | `RMANY "length..." update...` |
+//! | repair | `RSYNC key` |
+//! | decision | `RDECIDE key id kind`, where the kind is `UPDATE` or `WRITE` |
+//! | an update with an id | `RID id key update`, with the key by which the ledgers find it |
+//! | an update that writes its keys even if they do not change | `RREWRITE clock update`, with the hybrid clock of its sender |
+//!
+//! A length is a number of words. The client's words stay as they are, without a copy.
+
+use std::borrow::Cow;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::vec::IntoIter;
+
+use bytes::Bytes;
+
+use super::{
+    Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, StepRef, Traits, Transaction, Update, WatchedKey,
+};
+use crate::codec::Protocol;
+use crate::coordinator::update::compute::executor::Executor;
+use crate::database::Database;
+use crate::ledger::Doubt;
+use crate::ring::NodeNumber;
+use crate::version::{Hlc, Version};
+
+const QUERY: &[u8] = b"RREAD";
+const SCRIPT: &[u8] = b"REVAL";
+const FUNCTION: &[u8] = b"RFCALL";
+const TRANSACTION: &[u8] = b"REXEC";
+const OPEN: &[u8] = b"ROPEN";
+const SERIES: &[u8] = b"RMANY";
+const REPAIR: &[u8] = b"RSYNC";
+const REWRITE: &[u8] = b"RREWRITE";
+const ID: &[u8] = b"RID";
+const DECIDE: &[u8] = b"RDECIDE";
+const OF_UPDATE: &[u8] = b"UPDATE";
+const OF_WRITE: &[u8] = b"WRITE";
+const ABSENT: &[u8] = b"-";
+const MODES: [(ScriptMode, &[u8]); 3] =
+    [(ScriptMode::ReadWrite, b"RW"), (ScriptMode::ReadOnly, b"RO"), (ScriptMode::MemoryFull, b"FULL")];
+
+/// The words of a script before its keys.
+const SCRIPT_HEADER_WORDS: usize = 5;
+const MALFORMED: &str = "ERR syntax error";
+
+impl Update {
+    /// Its words.
+    pub(in crate::coordinator::update) fn to_words(&self) -> Cow<'_, [Bytes]> {
+        if let Action::Command(words) = &self.action {
+            return words.into();
+        }
+        let mut words = Vec::new();
+        self.encode(&mut words);
+        words.into()
+    }
+
+    fn encode(&self, words: &mut Vec<Bytes>) {
+        if self.is_open() && matches!(self.action, Action::Script(_) | Action::Transaction(_)) {
+            let found = if self.traits.contains(Traits::FOUND_KEYS) { &self.keys[..] } else { &[] };
+            words.extend([OPEN.into(), numbers([found.len()])]);
+            words.extend_from_slice(found);
+        }
+        match &self.action {
+            Action::Command(command) => words.extend_from_slice(command),
+            Action::Query(query) => {
+                words.extend([QUERY.into(), Bytes::copy_from_slice(&query.version.to_text())]);
+                words.extend_from_slice(&query.words);
+            }
+            Action::Script(call) => encode_script(call, words),
+            Action::Transaction(transaction) => encode_transaction(transaction, words),
+            Action::Series(members) => {
+                words.extend([SERIES.into(), Bytes::new()]);
+                let header = words.len() - 1;
+                let lengths = numbers(members.iter().map(|member| {
+                    let before = words.len();
+                    member.encode(words);
+                    words.len() - before
+                }));
+                words[header] = lengths;
+            }
+            Action::Decide(Doubt { id, is_plain_write }) => {
+                let kind = if *is_plain_write { OF_WRITE } else { OF_UPDATE };
+                words.extend([DECIDE.into(), self.keys[0].clone(), Bytes::copy_from_slice(&id.to_text()), kind.into()]);
+            }
+            Action::Repair | Action::Refresh => words.extend([REPAIR.into(), self.keys[0].clone()]),
+        }
+    }
+
+    /// Parses the words of an update. The `executor` knows the keys of its commands.
+    ///
+    /// # Errors
+    /// The text of the error for the client.
+    pub fn parse(words: Vec<Bytes>, protocol: Protocol, executor: &dyn Executor) -> Result<Self, String> {
+        let members = match &words[..] {
+            [name, key, id, kind] if name == DECIDE => {
+                let doubt = Doubt { id: Version::parse(id).ok_or(MALFORMED)?, is_plain_write: kind == OF_WRITE };
+                return Ok(Self::decision(key.clone(), doubt));
+            }
+            [name, key] if name == REPAIR => return Ok(Self::repair(key.clone())),
+            [name, header, rest @ ..] if name == SERIES => {
+                let lengths = parse_numbers(header).filter(|lengths| are_lengths_of(lengths, rest.len()));
+                let mut rest = words.into_iter().skip(2);
+                lengths.map(|lengths| lengths.into_iter().map(|length| rest.by_ref().take(length).collect()).collect())
+            }
+            _ => return parse_single(words, protocol, executor),
+        };
+        let members = members.filter(|members: &Vec<_>| !members.is_empty()).ok_or(MALFORMED)?.into_iter();
+        let members = members.map(|words| parse_single(words, protocol, executor)).collect::<Result<_, _>>()?;
+        Ok(Self::series(Arc::new(members), protocol))
+    }
+}
+
+/// Puts the id of an update, and the key by which it is found, before its words.
+pub(in crate::coordinator::update) fn mark_id(words: &mut Vec<Bytes>, id: Version, key: &Bytes) {
+    words.splice(..0, [ID.into(), Bytes::copy_from_slice(&id.to_text()), key.clone()]);
+}
+
+/// Removes that id and key, if the words have them.
+pub(in crate::coordinator::update) fn take_id(words: &mut Vec<Bytes>) -> Option<(Version, Bytes)> {
+    let id = match &words[..] {
+        [name, id, _, ..] if name == ID => Version::parse(id)?,
+        _ => return None,
+    };
+    Some((id, words.drain(..3).next_back()?))
+}
+
+/// Marks the words of an update that has [`Traits::REWRITE`]. Its ballot has to be above `clock`.
+pub(in crate::coordinator::update) fn mark_rewrite(words: &mut Vec<Bytes>, clock: Hlc) {
+    words.splice(..0, [REWRITE.into(), numbers([clock.0])]);
+}
+
+/// Removes that mark, if the words have it, and returns its clock.
+pub(in crate::coordinator::update) fn take_rewrite_mark(words: &mut Vec<Bytes>) -> Option<Hlc> {
+    let clock = match &words[..] {
+        [name, clock, ..] if name == REWRITE => Hlc(parse_number(clock)?),
+        _ => return None,
+    };
+    words.drain(..2);
+    Some(clock)
+}
+
+fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {
+    let mode = MODES.iter().find(|(mode, _)| *mode == call.mode).map(|(_, word)| *word).unwrap_or_default();
+    let options = call.permissions.as_ref().map_or(mode.into(), |limits| [mode, limits].join(&b'\t').into());
+    let (keys, database) = (call.key_count, call.database.number().into());
+    let counts = match call.origin {
+        Some(ScriptOrigin { node, is_monitored }) => numbers([keys, database, node.as_usize(), is_monitored.into()]),
+        None => numbers([keys, database]),
+    };
+    let (kind, code) = match &call.code {
+        ScriptCode::Text(source) => (SCRIPT, source.clone()),
+        ScriptCode::Function { name, library: None } => (FUNCTION, name.clone()),
+        ScriptCode::Function { name, library: Some((library, version)) } => {
+            (FUNCTION, [name, library, &version.to_text()[..]].join(&b' ').into())
+        }
+    };
+    words.extend([kind.into(), options, numbers([call.seed]), code, counts]);
+    words.extend_from_slice(&call.words);
+}
+
+fn encode_transaction(transaction: &Transaction, words: &mut Vec<Bytes>) {
+    let lengths = transaction.steps().map(|step| match step {
+        StepRef::Command(words) => words.len(),
+        StepRef::Script(call) => SCRIPT_HEADER_WORDS + call.words.len(),
+    });
+    words.extend([TRANSACTION.into(), numbers(std::iter::once(transaction.watched.len()).chain(lengths))]);
+    for WatchedKey { key, version } in &transaction.watched {
+        words
+            .extend([key.clone(), version.map_or(ABSENT.into(), |version| Bytes::copy_from_slice(&version.to_text()))]);
+    }
+    for step in transaction.steps() {
+        match step {
+            StepRef::Command(command) => words.extend(command.handles()),
+            StepRef::Script(call) => encode_script(call, words),
+        }
+    }
+}
+
+/// Parses an update that is neither a series nor a repair.
+fn parse_single(mut words: Vec<Bytes>, protocol: Protocol, executor: &dyn Executor) -> Result<Update, String> {
+    let mut found = None;
+    if let [name, count, rest @ ..] = &words[..]
+        && name == OPEN
+    {
+        let count = parse_number::<usize>(count).filter(|&count| count < rest.len()).ok_or(MALFORMED)?;
+        found = Some(words.drain(..2 + count).skip(2).collect::<Vec<_>>());
+    }
+    let action = parse_action(words).ok_or(MALFORMED)?;
+    let (mut keys, mut traits) = executor.describe(&action)?;
+    if let Some(found) = found {
+        traits |= if found.is_empty() { Traits::OPEN } else { Traits::OPEN | Traits::FOUND_KEYS };
+        keys.extend(found);
+    }
+    // What needs no key needs no other node.
+    if keys.is_empty() { Err(MALFORMED.to_owned()) } else { Ok(Update::new(action, keys, traits, protocol)) }
+}
+
+fn parse_action(mut words: Vec<Bytes>) -> Option<Action> {
+    Some(match &**words.first()? {
+        SCRIPT | FUNCTION => Action::Script(Arc::new(parse_script(words)?)),
+        TRANSACTION => Action::Transaction(Arc::new(parse_transaction(words.into_iter())?)),
+        QUERY if words.len() > 2 => {
+            let version = Version::parse(&words[1])?;
+            Action::Query(Arc::new(Query { version, words: words.split_off(2) }))
+        }
+        _ => Action::Command(words),
+    })
+}
+
+fn parse_script(mut words: Vec<Bytes>) -> Option<ScriptCall> {
+    let [kind, options, seed, code, counts, rest @ ..] = &words[..] else { return None };
+    let mut parts = options.splitn(2, |&byte| byte == b'\t');
+    let (mode, permissions) = (parts.next()?, parts.next().map(|text| options.slice_ref(text)));
+    let (key_count, database, origin) = match parse_numbers(counts)?[..] {
+        [keys, database] => (keys, database, None),
+        [keys, database, node, monitored @ (0 | 1)] => {
+            let node = NodeNumber(node.try_into().ok()?);
+            (keys, database, Some(ScriptOrigin { node, is_monitored: monitored == 1 }))
+        }
+        _ => return None,
+    };
+    Some(ScriptCall {
+        origin,
+        code: if kind == SCRIPT { ScriptCode::Text(code.clone()) } else { parse_function(code)? },
+        mode: MODES.iter().find(|(_, word)| *word == mode)?.0,
+        permissions,
+        seed: parse_number(seed)?,
+        database: Database::new(database.try_into().ok()?)?,
+        key_count: (key_count <= rest.len()).then_some(key_count)?,
+        words: words.split_off(SCRIPT_HEADER_WORDS),
+    })
+}
+
+fn parse_function(word: &Bytes) -> Option<ScriptCode> {
+    let mut parts = word.splitn(3, |&byte| byte == b' ');
+    let name = word.slice_ref(parts.next()?);
+    let library = match parts.next() {
+        Some(library) => Some((word.slice_ref(library), Version::parse(parts.next()?)?)),
+        None => None,
+    };
+    Some(ScriptCode::Function { name, library })
+}
+
+fn parse_transaction(mut words: IntoIter<Bytes>) -> Option<Transaction> {
+    let header = parse_numbers(&words.nth(1)?)?;
+    let (&watched, lengths) = header.split_first()?;
+    if !are_lengths_of(lengths, words.len().checked_sub(watched.checked_mul(2)?)?) {
+        return None;
+    }
+    let mut transaction = Transaction::default();
+    for _ in 0..watched {
+        let (key, version) = (words.next()?, words.next()?);
+        let version = if version == ABSENT { None } else { Some(Version::parse(&version)?) };
+        transaction.watched.push(WatchedKey { key, version });
+    }
+    for &length in lengths {
+        if matches!(&*words.as_slice()[0], SCRIPT | FUNCTION) {
+            transaction.push_script(parse_script(words.by_ref().take(length).collect())?);
+        } else {
+            transaction.push_command(words.by_ref().take(length));
+        }
+    }
+    Some(transaction)
+}
+
+/// Whether parts of these lengths, none of them empty, make up so many words.
+fn are_lengths_of(lengths: &[usize], words: usize) -> bool {
+    !lengths.contains(&0) && lengths.iter().try_fold(0_usize, |sum, &length| sum.checked_add(length)) == Some(words)
+}
+
+/// One word of numbers with spaces between them.
+fn numbers(numbers: impl IntoIterator<Item = impl itoa::Integer>) -> Bytes {
+    let (mut text, mut buffer) = (String::new(), itoa::Buffer::new());
+    for number in numbers {
+        if !text.is_empty() {
+            text.push(' ');
+        }
+        text.push_str(buffer.format(number));
+    }
+    text.into()
+}
+
+fn parse_numbers(word: &[u8]) -> Option<Vec<usize>> {
+    word.split(|&byte| byte == b' ').map(parse_number).collect()
+}
+
+fn parse_number<T: FromStr>(word: &[u8]) -> Option<T> {
+    std::str::from_utf8(word).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::update::compute::executor::RunScope;
+    use crate::coordinator::update::request::Keys;
+    use crate::handler::UpdateContext;
+    use crate::version::Incarnation;
+
+    /// Says that every update has the key `k`.
+    struct OneKey;
+
+    impl Executor for OneKey {
+        fn describe(&self, _: &Action) -> Result<(Keys, Traits), String> {
+            Ok(([Bytes::from("k")].into(), Traits::empty()))
+        }
+
+        fn run(&self, _: Option<&Action>, _: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {}
+    }
+
+    fn id() -> Version {
+        Version::new(Hlc(9), NodeNumber(2), Incarnation::new(7))
+    }
+
+    fn words(line: &'static str) -> Vec<Bytes> {
+        line.split('|').map(Bytes::from).collect()
+    }
+
+    #[test]
+    fn every_kind_is_encoded_as_it_was_parsed() {
+        for line in [
+            "HSET|k|f|v",
+            "RREAD|0000000000000009-0002-000000000007|HGET|k|f",
+            "REVAL|RW|7|return 1|1 0|k|argument",
+            "REVAL|FULL\t+get\t~k|4294967295||0 15",
+            "ROPEN|0|REVAL|RO|7|return 1|1 3|k",
+            "RFCALL|RW|7|f|1 0|k",
+            "REVAL|RW|7|return 1|1 0 2 1|k",
+            "REXEC|0 6|RFCALL|RO|7|f jobs 0000000000000009-0002-000000000007|1 0|k",
+            "REXEC|0",
+            "REXEC|2 2 6 1|a|-|b|0000000000000009-0002-000000000007|INCR|k|REVAL|RW|7|return 1|1 0|k|PING",
+            "RMANY|2 8 4|INCR|k|ROPEN|0|REVAL|RW|7|return 1|1 0|k|REXEC|0 2|GET|k",
+            "RSYNC|k",
+        ] {
+            let update = Update::parse(words(line), Protocol::Resp3, &OneKey).unwrap();
+            assert_eq!(update.to_words(), words(line));
+        }
+    }
+
+    /// Nodes of 0.3.0 send and expect the words of this test and the next. Exactly once rests on them during an upgrade.
+    #[test]
+    fn a_decision_keeps_its_bytes() {
+        for (line, is_plain_write) in [
+            ("RDECIDE|k|0000000000000009-0002-000000000007|UPDATE", false),
+            ("RDECIDE|k|0000000000000009-0002-000000000007|WRITE", true),
+        ] {
+            let decision = Update::decision("k".into(), Doubt { id: id(), is_plain_write });
+            assert_eq!(decision.to_words(), words(line));
+            assert_eq!(Update::parse(words(line), Protocol::Resp2, &OneKey), Ok(decision));
+        }
+    }
+
+    #[test]
+    fn the_id_and_the_mark_of_a_rewrite_keep_their_bytes() {
+        let mut sent = words("RENAME|a|b");
+        mark_id(&mut sent, id(), &"b".into());
+        assert_eq!(sent, words("RID|0000000000000009-0002-000000000007|b|RENAME|a|b"));
+        mark_rewrite(&mut sent, Hlc(4660));
+        assert_eq!(sent, words("RREWRITE|4660|RID|0000000000000009-0002-000000000007|b|RENAME|a|b"));
+
+        assert_eq!(take_rewrite_mark(&mut sent), Some(Hlc(4660)));
+        assert_eq!(take_id(&mut sent), Some((id(), "b".into())));
+        assert_eq!(sent, words("RENAME|a|b"));
+    }
+
+    #[test]
+    fn words_that_do_not_fit_together_are_refused() {
+        for line in [
+            "REXEC",
+            "REXEC|0 1",
+            "REXEC|0 1|GET|k",
+            "REXEC|1 2|k|-|GET",
+            "REXEC|1|k|soon",
+            "REXEC|0 0",
+            "REXEC|x|GET",
+            "REXEC|18446744073709551615 1",
+            "REXEC|0 18446744073709551615 2|GET",
+            "REVAL|RW|1|x|1 0",
+            "REVAL|RW|1|x|0 256",
+            "REVAL|WO|1|x|0 0",
+            "RFCALL|RW|1|f jobs|0 0",
+            "ROPEN|x|INCR|a",
+            "ROPEN|2|a|b",
+            "RMANY|",
+            "RMANY|3|INCR|k",
+        ] {
+            assert_eq!(Update::parse(words(line), Protocol::Resp2, &OneKey), Err(MALFORMED.to_owned()), "{line}");
+        }
+    }
+}

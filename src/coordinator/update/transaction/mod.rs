@@ -1,0 +1,150 @@
+//! Transactions: updates of several keys that take effect all or not at all, also if their proposer dies.
+//!
+//! Each key is prepared as for any other update, but all under one ballot, and only after the replicas have noted the
+//! keys. Each replica then accepts the writes of all keys in one step, so they are one write with one set of acks.
+//! `store/updates/intents.rs` has the rules, and `update/transaction/distributed.rs` those for keys with different replicas.
+
+pub(super) mod commit_record;
+pub(super) mod distributed;
+pub(in crate::coordinator) mod part_progress;
+pub(super) mod parts;
+
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::cluster_view::ClusterView;
+use super::two_rounds::key_write::KeyWrite;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
+use crate::ring::{NodeNumber, Slot};
+use crate::version::Version;
+use commit_record::WRITE_OVERHEAD_BYTES;
+
+/// The keys of a transaction that is being prepared.
+#[derive(Debug)]
+pub(in crate::coordinator) struct TransactionKeys {
+    pub(in crate::coordinator) keys: SmallVec<[Bytes; 4]>,
+    /// The nodes that note them: those that keep any, or all if it settles others.
+    pub(in crate::coordinator) participants: SmallVec<[NodeNumber; 5]>,
+    /// Whether it settles other transactions of these keys, which their proposers have left.
+    pub(in crate::coordinator) settles: bool,
+    /// Whether it is large. Then `keys` is empty, as they are sent in parts, and only `participants` are asked for promises.
+    pub(in crate::coordinator) is_large: bool,
+    /// The ballot of all keys, drawn when the first of them is prepared.
+    pub(in crate::coordinator) ballot: OnceLock<Version>,
+}
+
+/// The writes of a transaction, which are accepted together.
+pub(in crate::coordinator) struct TransactionWrites {
+    pub(in crate::coordinator) ballot: Version,
+    pub(in crate::coordinator) writes: Vec<KeyWrite>,
+}
+
+/// Why several keys cannot be updated at once.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TransactionError {
+    /// The keys are on different nodes, and each has one replica or write quorums do not meet.
+    #[error(
+        "CROSSSLOT Keys in request don't hash to the same slot, and not all of them are kept by the same nodes: give them a common \
+         {{hash tag}}, or make replication_factor at least 2 and write_quorum more than half of it"
+    )]
+    DifferentReplicas,
+    /// The keys are on different nodes, and their changes are more than so many MiB.
+    #[error(
+        "CROSSSLOT Keys in request are kept by different nodes, and more than {0} MiB of them would change at once: divide the \
+         request (the limit is the setting transaction-bytes-max)"
+    )]
+    TooLarge(usize),
+    /// It travels in parts, and its changes are more than so many MiB.
+    #[error(
+        "ERR not done: a transaction or script may change {0} MiB at most; divide it, or use a pipeline without MULTI (the limit \
+         is the setting transaction-bytes-max)"
+    )]
+    TooLargeForItsKeys(usize),
+    /// There are more keys than `transaction_keys_max` allows, which is this.
+    #[error(
+        "ERR not done: more than {0} keys in one transaction or script; divide it, or use a pipeline without MULTI (the limit \
+         is the setting transaction-keys-max)"
+    )]
+    TooManyKeys(usize),
+    /// There are more keys than can be sent at once, which is this, and the quorums do not allow parts.
+    #[error(
+        "ERR not done: more than {0} keys in one transaction or script; divide it, use a pipeline without MULTI, raise \
+         request_timeout_ms, or make write_quorum more than half of replication_factor"
+    )]
+    TooManyKeysAtOnce(usize),
+}
+
+impl ConsistentHashingKvStore {
+    /// Checks that keys in these slots can be updated at once. Those of a single slot always can.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn check_transaction(&self, slots: &[Slot]) -> Result<(), TransactionError> {
+        ClusterView::of(&self.replica).check_transaction(slots)
+    }
+
+    /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
+    #[must_use]
+    pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
+        self.have_same_replicas(slots.iter().copied())
+    }
+
+    /// Whether the settings allow a transaction that writes so many keys, whose names and values have so many bytes.
+    pub(crate) fn is_within_transaction_limits(&self, keys: usize, bytes: usize) -> bool {
+        ClusterView::of(&self.replica).check_key_count(keys).is_ok()
+            && bytes + keys * WRITE_OVERHEAD_BYTES <= self.replica.limits.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Whether a transaction of so many keys travels in parts.
+    pub(in crate::coordinator) fn is_large_transaction(&self, keys: usize) -> bool {
+        ClusterView::of(&self.replica).is_large_alone(keys)
+    }
+
+    /// Whether the same nodes keep all these slots.
+    pub(crate) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
+        ClusterView::of(&self.replica).have_same_replicas(slots)
+    }
+
+    /// The nodes that keep any of these slots, in the order of their numbers.
+    pub(in crate::coordinator) fn replicas_of(
+        &self,
+        slots: impl IntoIterator<Item = Slot>,
+    ) -> SmallVec<[NodeNumber; 5]> {
+        ClusterView::of(&self.replica).replicas_of(slots)
+    }
+
+    /// Tells a transaction's participants that all or none of its writes are certain to stay, and whether it has settled
+    /// others.
+    pub(super) fn resolve_transaction(&self, participants: &[NodeNumber], ballot: Version, has_settled: bool) {
+        self.replica.resolve_transaction(ballot, has_settled);
+        self.tell_participants(participants, TransactionRequest::Resolve { ballot, has_settled });
+    }
+
+    /// Tells the participants of a settling transaction that it has succeeded for these keys, and left out its others.
+    pub(super) fn release_settled_keys(&self, participants: &[NodeNumber], ballot: Version, keys: Vec<&[u8]>) {
+        self.replica.store.release_keys(ballot, keys.iter().copied());
+        self.tell_participants(participants, TransactionRequest::Release { ballot, keys });
+    }
+
+    /// Asks all nodes to send the updates of these keys here, where a transaction under `ballot` has used them.
+    pub(super) fn announce_keys(&self, ballot: Version, keys: Vec<&[u8]>) {
+        let replica = &self.replica;
+        replica.key_proposers.note(&keys, ballot, replica.wall.now());
+        let nodes: Vec<_> = replica.topology.numbers().collect();
+        self.tell_participants(&nodes, TransactionRequest::Announce { ballot, keys });
+    }
+
+    pub(super) fn tell_participants(&self, participants: &[NodeNumber], request: TransactionRequest<'_>) {
+        let request = PeerRequest::Transaction(request);
+        for &node in participants.iter().filter(|&&node| node != self.replica.number) {
+            let mut message = PeerMessage::new();
+            message.push(&request);
+            // If it does not arrive, the replica has the transaction settled.
+            drop(self.peers.exchange(node, message));
+        }
+    }
+}
