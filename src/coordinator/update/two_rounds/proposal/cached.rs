@@ -14,64 +14,45 @@ use crate::coordinator::update::two_rounds::prepare::LONG_BYTES;
 use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::record::Record;
 use crate::value::ValueRef;
-use crate::version::Version;
 
 /// A series fetches no value of this size that its members would not fetch one by one.
 const SERIES_FETCH_BYTES: usize = 4 << 20;
 
-impl Proposal {
-    /// Whether it has a series that is better divided, because a large value would travel only to keep its members together.
-    pub(super) fn fetches_for_series(&self, context: &StepContext<'_>) -> bool {
-        let cluster = &context.cluster;
-        let is_missing = |key: &ProposalKey| {
-            let KeyState::Seen { prepared, content: SharedContent::Absent } = &key.state else { return false };
-            prepared.newest.as_ref().is_some_and(|found| {
-                found.value.as_ref().is_some_and(|value| value.byte_len() >= SERIES_FETCH_BYTES)
-                    && !cluster.is_replica(key.slot)
-                    && context.host.known_value(key.slot, &key.name, found.version).is_none()
-            })
-        };
-        let is_distributed = |update: &Update| update.is_open() || !cluster.have_same_replicas(update.slots());
-        let is_loose = |update: &Update| is_distributed(update) && !update.members().iter().any(is_distributed);
-        self.keys.iter().any(is_missing) && self.updates.iter().any(|update| is_loose(&update.command))
-    }
+/// Whether a proposal has a series that is better divided, because a large value would travel only to keep its members together.
+pub(super) fn fetches_for_series(proposal: &Proposal, context: &StepContext<'_>) -> bool {
+    let cluster = &context.cluster;
+    let is_missing = |key: &ProposalKey| {
+        let KeyState::Seen { prepared, content: SharedContent::Absent } = &key.state else { return false };
+        prepared.newest.as_ref().is_some_and(|found| {
+            found.value.as_ref().is_some_and(|value| value.byte_len() >= SERIES_FETCH_BYTES)
+                && !cluster.is_replica(key.slot)
+                && context.host.known_value(key.slot, &key.name, found.version).is_none()
+        })
+    };
+    let is_distributed = |update: &Update| update.is_open() || !cluster.have_same_replicas(update.slots());
+    let is_loose = |update: &Update| is_distributed(update) && !update.members().iter().any(is_distributed);
+    proposal.keys.iter().any(is_missing) && proposal.updates.iter().any(|update| is_loose(&update.command))
+}
 
-    /// Whether values have to be fetched before its next attempt.
-    pub(in crate::coordinator::update) fn has_values_to_fetch(&self) -> bool {
-        self.keys.iter().any(|key| key.extra(|extras| extras.is_to_fetch))
+/// After an attempt that has succeeded: puts what it has written into the value cache, and announces those keys of a
+/// transaction for which that matters.
+pub(super) fn cache_writes(proposal: &mut Proposal, context: &mut StepContext<'_>) {
+    let cache = context.cache;
+    let now = context.now.wall;
+    for key in &mut proposal.keys {
+        if let Some(content) = key.extras.as_mut().and_then(|extras| extras.to_cache.take()) {
+            let (value, expires_at) = content.into_owned();
+            cache.put(Record::new(&key.name, value.as_ref(), expires_at), key.version(proposal.kind.ballot()), now);
+        }
     }
-
-    /// Takes the keys and versions of these values. One that is not in the value cache by the next attempt is asked for in
-    /// its prepare.
-    pub(in crate::coordinator::update) fn take_values_to_fetch(&mut self) -> Vec<(Bytes, Version)> {
-        self.keys
-            .iter_mut()
-            .filter_map(|key| {
-                std::mem::take(&mut key.extras.as_mut()?.is_to_fetch).then(|| (key.name.clone(), key.shown))
-            })
-            .collect()
+    if proposal.settles() {
+        return;
     }
-
-    /// After an attempt that has succeeded: puts what it has written into the value cache, and announces those keys of a
-    /// transaction for which that matters.
-    pub(super) fn cache_writes(&mut self, context: &mut StepContext<'_>) {
-        let cache = context.cache;
-        let now = context.now.wall;
-        for key in &mut self.keys {
-            if let Some(content) = key.extras.as_mut().and_then(|extras| extras.to_cache.take()) {
-                let (value, expires_at) = content.into_owned();
-                cache.put(Record::new(&key.name, value.as_ref(), expires_at), key.version(self.kind.ballot()), now);
-            }
-        }
-        if self.settles() {
-            return;
-        }
-        let Some(ballot) = self.kind.ballot() else { return };
-        let announced = self.keys.iter().filter(|key| key.uses_cache && cache.takes_announcement(&key.name, now));
-        let keys: Vec<Bytes> = announced.map(|key| key.name.clone()).collect();
-        if !keys.is_empty() {
-            context.effects.push(Effect::Announce { ballot, keys });
-        }
+    let Some(ballot) = proposal.kind.ballot() else { return };
+    let announced = proposal.keys.iter().filter(|key| key.uses_cache && cache.takes_announcement(&key.name, now));
+    let keys: Vec<Bytes> = announced.map(|key| key.name.clone()).collect();
+    if !keys.is_empty() {
+        context.effects.push(Effect::Announce { ballot, keys });
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::cached::cache_writes;
 use super::{Effect, KeyState, KeyVersions, Next, PeerState, Phase, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::QuorumError;
 use crate::coordinator::claims::{QUICK_LOSSES_MAX, RenewedClaim};
@@ -55,7 +56,7 @@ impl Proposal {
             return Next::Reply(Vec::new());
         }
         if self.is_done() {
-            self.cache_writes(context);
+            cache_writes(self, context);
             if phase != Phase::RewritingBase {
                 return self.succeed();
             }
