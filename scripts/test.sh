@@ -198,7 +198,7 @@ run_all_stages() {
     # The stage release-build waits for this build, and then runs the same command, which shows any error.
     if is_pending release-build; then in_idle_time /dev/null cargo build --release --locked; fi
     check_style
-    stage docs env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
+    stage docs env RUSTDOCFLAGS='-D warnings --cfg internal_docs' cargo doc --no-deps --locked
     test_units_and_build
     stage tests cargo test --locked --test '*' -- --skip "$SEEDS_TESTS"
     stage doc-tests cargo test --locked --doc

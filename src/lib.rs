@@ -18,41 +18,69 @@
 //!
 //! If one of them moves, its old path stays and is deprecated. **All other items are internal.** They are public for this package's
 //! binary, tests and benchmarks, and any release may change or remove them.
+//! This documentation leaves their modules out, unless it is built with `RUSTDOCFLAGS='--cfg internal_docs'`.
 
-mod binary;
-pub mod cli;
-pub mod clock;
 pub mod codec;
 pub mod command;
 pub mod config;
-pub mod coordinator;
-pub mod database;
-mod deprecated;
-pub mod disk;
-pub mod flush;
-pub mod handler;
-mod health;
-pub mod http;
-pub mod ledger;
-pub mod mutation;
-pub mod node;
-pub mod peer;
-pub mod pubsub;
-pub mod rdb;
-pub mod record;
-pub mod replica;
 pub mod ring;
-pub mod script;
-mod sentinel;
-pub mod server;
-pub mod session;
-pub mod store;
-pub mod time;
-mod timeouts;
-pub mod tls;
-pub mod topology;
-mod util;
-pub mod value;
 pub mod version;
+pub use util::glob;
 
-pub use util::{fsync, glob, task, vec_map};
+mod binary;
+mod deprecated;
+mod health;
+mod sentinel;
+mod timeouts;
+mod util;
+
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod cli;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod clock;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod coordinator;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod database;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod disk;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod flush;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod handler;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod http;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod ledger;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod mutation;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod node;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod peer;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod pubsub;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod rdb;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod record;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod replica;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod script;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod server;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod session;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod store;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod time;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod tls;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod topology;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod value;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub use util::{fsync, task, vec_map};

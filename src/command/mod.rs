@@ -3,7 +3,7 @@
 //! A command never sees a socket. It gets a request, and either appends its reply to the [`RequestBatch`] or queues
 //! operations from whose outcomes the reply is made; then it says how the session continues. A request is first
 //! resolved against the [`catalog::table`], which checks name, subcommand and number of arguments. Its arguments are parsed by
-//! [`integer`], [`key::expiry`] and [`crate::util::glob`]. Any mistake in it becomes a [`errors::CommandError`] with exactly the text of
+//! [`integer`], [`key::expiry`] and [`crate::glob`]. Any mistake in it becomes a [`errors::CommandError`] with exactly the text of
 //! Redis, since client libraries match on it. COMMAND and HELP are served from the same table by [`catalog::introspect`] and
 //! [`catalog::help`], so they cannot disagree with the commands that exist.
 //!
@@ -19,13 +19,16 @@ mod blocking;
 mod capture;
 pub mod catalog;
 mod client;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod collections;
 mod context;
 mod deferred;
 mod dispatch;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod errors;
 pub mod integer;
 mod internal;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod key;
 #[cfg(test)]
 mod large_tests;
@@ -46,25 +49,28 @@ mod transaction;
 mod updates;
 mod work;
 
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub use self::{
+    acl::{Users, UsersError},
+    admin::report_exchange::ReportExchange,
+    admin::runtime_config::RuntimeConfig,
+    admin::settings_table::SettingsFileError,
+    batch::RequestBatch,
+    batch::reply_writer::LargeValue,
+    blocking::{BlockedClients, wake_clients},
+    client::kill_token::KillToken,
+    client::pause::{Pause, PauseScope},
+    client::registry::{Client, ClientInfo, Clients},
+    client::state::{ReplyMode, SessionState},
+    internal::rejected_peers::RejectedPeers,
+    metrics::{Metrics, SlowLog, Statistics},
+    pubsub::subscriber::SubscriptionCounts,
+    scripting::barrier::Barriers,
+    scripting::functions::{Libraries, LibrariesError},
+    server::{Server, ServerOptions},
+    updates::{Commands, parse_update, reply_of, run_in_order},
+};
 pub use crate::deprecated::command::*;
-pub use acl::{Users, UsersError};
-pub use admin::report_exchange::ReportExchange;
-pub use admin::runtime_config::RuntimeConfig;
-pub use admin::settings_table::SettingsFileError;
-pub use batch::RequestBatch;
-pub use batch::reply_writer::LargeValue;
-pub use blocking::{BlockedClients, wake_clients};
-pub use client::kill_token::KillToken;
-pub use client::pause::{Pause, PauseScope};
-pub use client::registry::{Client, ClientInfo, Clients};
-pub use client::state::{ReplyMode, SessionState};
-pub use internal::rejected_peers::RejectedPeers;
-pub use metrics::{Metrics, SlowLog, Statistics};
-pub use pubsub::subscriber::SubscriptionCounts;
-pub use scripting::barrier::Barriers;
-pub use scripting::functions::{Libraries, LibrariesError};
-pub use server::{Server, ServerOptions};
-pub use updates::{Commands, parse_update, reply_of, run_in_order};
 
 pub(crate) use acl::{confirm_peer, replicate_users};
 pub(crate) use admin::cluster::{hex_node_id, is_wildcard, split_address};

@@ -35,36 +35,39 @@ use std::time::Duration;
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 use crate::util::vec_map::VecMap;
 
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub use self::{
+    choices::{AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, Supervised, TlsAuthClients},
+    consistency::Consistency,
+    disk::DiskConfig,
+    error::ConfigError,
+    event_classes::EventClasses,
+    input_limits::MaxmemoryClients,
+    log_filter::{LogLevel, is_foreign_log_filter, log_filter},
+    numeric_setting::{
+        HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, MAX_CLOCK_DRIFT_MS, NAME_BYTES_MAX, NODES_MAX,
+        NumericSetting, REQUEST_TIMEOUT_MS, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS,
+        SCRIPT_TIME_LIMIT_MS_DEFAULT, SECRET_BYTES_MAX, SENTINEL_CONNECTIONS_MAX, SYNC_TIMEOUT_MS,
+        TRANSACTION_BYTES_DEFAULT, TRANSACTION_KEYS_MAX, VALUE_CACHE_BYTES_DEFAULT, VIRTUAL_NODES,
+    },
+    output_limits::{OutputLimit, OutputLimits},
+    save_rules::{SaveRule, SaveRules},
+    secret::Secret,
+    setting::{Row, Section},
+    settings::{LoadedConfig, ServerConfig, Setting},
+    tls::TlsConfig,
+    users::UserConfig,
+    values::{check_announced, check_name, parse_http_address, parse_memory, parse_move_rate, parse_permissions},
+};
 pub(crate) use assignment::Assignment;
-pub use choices::{
-    AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, Supervised, TlsAuthClients,
-};
-pub use consistency::Consistency;
-pub use disk::DiskConfig;
-pub use error::ConfigError;
-pub use event_classes::EventClasses;
-pub use input_limits::MaxmemoryClients;
 pub(crate) use input_limits::QUERY_BUFFER_BYTES_MIN;
-pub use log_filter::{LogLevel, is_foreign_log_filter, log_filter};
-pub use numeric_setting::{
-    HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, MAX_CLOCK_DRIFT_MS, NAME_BYTES_MAX, NODES_MAX,
-    NumericSetting, REQUEST_TIMEOUT_MS, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS,
-    SCRIPT_TIME_LIMIT_MS_DEFAULT, SECRET_BYTES_MAX, SENTINEL_CONNECTIONS_MAX, SYNC_TIMEOUT_MS,
-    TRANSACTION_BYTES_DEFAULT, TRANSACTION_KEYS_MAX, VALUE_CACHE_BYTES_DEFAULT, VIRTUAL_NODES,
-};
-pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
+pub use output_limits::parse_bytes;
 pub(crate) use raw::decode;
-pub use save_rules::{SaveRule, SaveRules};
-pub use secret::Secret;
 pub(crate) use setting::{Effect, Kind, Source};
-pub use setting::{Row, Section};
-pub use settings::{LoadedConfig, ServerConfig, Setting};
-pub use tls::TlsConfig;
-pub use users::UserConfig;
-pub use values::{check_announced, check_name, parse_http_address, parse_memory, parse_move_rate, parse_permissions};
 
 /// The cluster: the tables `[cluster]` and `[[nodes]]`. Every node has the same.
 #[derive(Clone, Debug)]
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub struct ClusterConfig {
     /// The cluster's name. Nodes of clusters with different names refuse each other, which keeps a staging node with a
     /// wrong address out of production. 1 to 64 bytes without spaces, commas and control characters; `ringkv` by default.
@@ -120,6 +123,7 @@ pub struct ClusterConfig {
 
 /// The ports that a node listens on beside its address.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub struct NodePorts {
     /// Its port for TLS.
     pub tls_port: Option<u16>,
@@ -131,6 +135,7 @@ pub struct NodePorts {
 
 /// A node of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub struct NodeConfig {
     /// Its name, for as long as it lives. 1 to 64 bytes without spaces, commas and control characters.
     pub id: NodeId,
