@@ -6,7 +6,7 @@
 //!
 //! One order holds across chains: whoever pops an element finds what its connection has written before it, such as the job
 //! to which an id belongs. So a push waits until the updates before it have reached their replicas, unless these are in its
-//! series or are pushes themselves.
+//! series or are pushes themselves. Where pushes and other updates would keep waiting for each other, all are one chain.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -106,10 +106,30 @@ fn find_chains(updates: &[Update], order: Order) -> Vec<usize> {
     (0..updates.len()).map(|position| first_of(&earlier, position)).collect()
 }
 
+/// Whether it happens more than once that a push waits for an update which has waited for an earlier push.
+fn take_turns_with_pushes(updates: &[Update], chains: &[usize]) -> bool {
+    let mut has_pushed = vec![false; updates.len()];
+    // The chain of the last update that has followed a push in its chain.
+    let mut behind_push = None;
+    let mut turns = 0;
+    for (update, &chain) in updates.iter().zip(chains) {
+        if is_push(update) {
+            turns += usize::from(behind_push.take_if(|behind| *behind != chain).is_some());
+            has_pushed[chain] = true;
+        } else if has_pushed[chain] {
+            behind_push = Some(chain);
+        }
+    }
+    turns > 1
+}
+
 impl Chains {
     /// Sorts updates into chains. They form series only if all nodes `know_series`.
     pub(super) fn new(updates: Vec<Update>, order: Order, know_series: bool) -> Self {
         let (mut chains, mut numbers, results) = (Vec::new(), find_chains(&updates, order), vec![None; updates.len()]);
+        if know_series && take_turns_with_pushes(&updates, &numbers) {
+            numbers.fill(0);
+        }
         for (position, update) in updates.into_iter().enumerate() {
             if numbers[position] == position {
                 numbers[position] = chains.len();
@@ -291,6 +311,12 @@ mod tests {
             are_independent(&["q!", "r!", "a"].each_ref().map(update))
                 && !are_independent(&["a", "q!"].each_ref().map(update))
         );
+    }
+
+    #[test]
+    fn pushes_and_other_updates_that_would_take_turns_travel_together() {
+        assert_eq!(steps(&["q!", "q", "r!", "r", "s!", "s"], true, 9), ["q!+q+r!+r+s!+s"]);
+        assert_eq!(steps(&["q!", "q", "r!"], true, 9), ["q!+q", "wait for 1", "r!"]);
     }
 
     #[test]
