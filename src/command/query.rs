@@ -32,7 +32,7 @@ impl Context<'_> {
             if server.coordinator.may_read_local(self.state.quorum, slot) { Place::Here } else { Place::Cluster };
         let route = route(Kind::Query, place, self.batch.earlier(|| (!spec.uses_unnamed_keys).then_some(&slots)));
         if route == Route::NextBatch {
-            return if positions == [1] && !spec.uses_unnamed_keys { self.follow() } else { Flow::Barrier };
+            return if spec.uses_unnamed_keys { Flow::Barrier } else { self.follow_with(slot, positions) };
         }
         if spec.uses_unnamed_keys && server.replica.topology.is_single_node() {
             // Only an update sees all keys as they are at one moment.

@@ -94,6 +94,12 @@ impl Lookahead {
             .is_some_and(|first| names.take(LONG_RUN).any(|name| !is_strict || !name.eq_ignore_ascii_case(first)))
     }
 
+    /// Whether as many requests are left as make a long run.
+    #[cold]
+    pub(super) fn has_many_left(&self) -> bool {
+        self.at(self.next + LONG_RUN - 1).is_some()
+    }
+
     /// Moves on to the next request.
     #[inline]
     pub(super) fn advance(&mut self, store: &LocalKvStore) {

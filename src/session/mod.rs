@@ -488,7 +488,10 @@ impl Session {
                 Flow::Barrier => {
                     self.resume_at = Some(from);
                     // Further commands would wait with it, so it may be worth an update of its own.
-                    if self.requests.goes_on(self.batch.is_strict) && self.batch.note_that_it_goes_on() {
+                    let saves_round_trip = self.batch.has_strict_update_of(slot) && !self.requests.has_many_left();
+                    if (saves_round_trip || self.requests.goes_on(self.batch.is_strict))
+                        && self.batch.note_that_it_goes_on()
+                    {
                         continue;
                     }
                     break BatchEnd::Continue;

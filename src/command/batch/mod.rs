@@ -345,9 +345,12 @@ impl RequestBatch {
     /// Notes that the pipeline goes on behind a command that has to wait. Returns whether that may change its route.
     #[cold]
     pub(crate) fn note_that_it_goes_on(&mut self) -> bool {
-        (self.is_strict || !self.updates.is_empty())
-            && self.has_pending()
-            && !std::mem::replace(&mut self.order.goes_on, true)
+        self.has_pending() && !std::mem::replace(&mut self.order.goes_on, true)
+    }
+
+    /// Whether a read of `slot` would take a round trip of its own in the next batch, and none as an update in this one.
+    pub(crate) fn has_strict_update_of(&self, slot: Slot) -> bool {
+        self.is_strict && self.updated_slots.last() == Some(&slot)
     }
 
     /// Counts an update whose reply may be large, like a read. Returns whether another one fits.

@@ -52,7 +52,7 @@ impl Context<'_> {
         if self.batch.is_strict {
             return Ok(strict_reads::serve(self, &[argument], ReplyKind::Read(query), query.is_brief()));
         } else if self.batch.has_update_of(slot) {
-            return Ok(if argument == 1 { self.follow() } else { Flow::Barrier });
+            return Ok(self.follow_with(slot, &[argument]));
         }
         self.read_key(request, argument, slot, query);
         Ok(Flow::Next)
@@ -86,6 +86,15 @@ impl Context<'_> {
         })
     }
 
+    /// Serves MGET or EXISTS if it has to wait for an update of its batch.
+    #[cold]
+    fn follow_with_all(&mut self) -> Flow {
+        if self.resume_at > 0 || self.request.len() > KEYS_PER_BATCH_MAX {
+            return Flow::Barrier;
+        }
+        self.follow_with(self.slot, &(1..self.request.len()).collect::<Vec<_>>())
+    }
+
     /// MGET. If one key fails, the whole command fails, unless it has too many keys for one batch: then the error takes
     /// the place of that key's value.
     pub(crate) fn read_many(&mut self) -> Flow {
@@ -95,7 +104,7 @@ impl Context<'_> {
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
         if (from..end).any(|argument| self.batch.has_update_of(Slot::of_key(request.arg(argument)))) {
-            return Flow::Barrier;
+            return self.follow_with_all();
         }
         let (at, first) = (self.batch.out.len(), self.batch.reply_count());
         if from == 1 {
@@ -122,7 +131,7 @@ impl Context<'_> {
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
         if (from..end).any(|argument| self.batch.has_update_of(Slot::of_key(request.arg(argument)))) {
-            return Flow::Barrier;
+            return self.follow_with_all();
         }
         let (mut queued, mut counted) = (0, 0);
         for argument in from..end {

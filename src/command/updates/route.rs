@@ -2,7 +2,7 @@
 //!
 //! Commands of one connection that have a key in common take effect in order. A batch keeps that order in these ways: its
 //! updates are ordered among each other (`chains.rs`), they may wait for its reads and plain writes, a read or a plain write
-//! that follows an update may become one, and all else waits for the next batch.
+//! that has to wait for any of these may become an update, and all else waits for the next batch.
 //! For a strict connection, all commands count as having a key in common.
 
 use crate::mutation::{Mutation, is_on};
@@ -14,7 +14,7 @@ pub(in crate::command) enum Kind {
     Update,
     /// A command that only reads.
     Query,
-    /// A read or a plain write of one key, in a pipeline that goes on, in a cluster that can make an update of it.
+    /// A read or a plain write, in a pipeline that goes on, in a cluster that can make an update of it.
     Follower,
 }
 
@@ -57,13 +57,12 @@ pub(in crate::command) fn route(kind: Kind, place: Place, Earlier { reads, write
         (_, Place::Nowhere) => Route::Now,
         (Kind::Update, Place::Cluster) if is_on(Mutation::UpdateOvertakesWrite) => Route::WithBatch,
         (Kind::Query, Place::Cluster) if is_on(Mutation::QueryOvertakesUpdate) => Route::WithBatch,
-        (Kind::Follower, _) if updates && (reads || writes) => Route::AfterOperations,
+        (Kind::Follower, _) | (Kind::Update, Place::Cluster) if reads || writes => Route::AfterOperations,
         (Kind::Follower, _) if updates => Route::WithBatch,
         (Kind::Follower, _) => Route::NextBatch,
         (Kind::Query, _) | (Kind::Update, Place::Here) if writes || updates => Route::NextBatch,
         (Kind::Update, Place::Here) if reads => Route::NextBatch,
         (_, Place::Here) => Route::Now,
-        (Kind::Update, Place::Cluster) if reads || writes => Route::AfterOperations,
         (_, Place::Cluster) => Route::WithBatch,
     }
 }
@@ -87,7 +86,7 @@ mod tests {
             (Kind::Update, Place::Nowhere, [Now, Now, Now, Now, Now]),
             (Kind::Update, Place::Here, [Now, NextBatch, NextBatch, NextBatch, NextBatch]),
             (Kind::Update, Place::Cluster, [WithBatch, AfterOperations, AfterOperations, WithBatch, AfterOperations]),
-            (Kind::Follower, Place::Cluster, [NextBatch, NextBatch, NextBatch, WithBatch, AfterOperations]),
+            (Kind::Follower, Place::Cluster, [NextBatch, AfterOperations, AfterOperations, WithBatch, AfterOperations]),
             (Kind::Query, Place::Here, [Now, Now, NextBatch, NextBatch, NextBatch]),
             (Kind::Query, Place::Cluster, [WithBatch, WithBatch, NextBatch, NextBatch, NextBatch]),
         ] {
