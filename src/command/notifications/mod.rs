@@ -82,7 +82,11 @@ impl Context<'_> {
         };
         let is_single_node = self.server.replica.topology.is_single_node();
         let copies = self.larger_quorum(spec);
+        let has_one_key = request.len() == if spec.id == CommandId::MSet { 3 } else { 2 };
         let each: Vec<Update> = match spec.id {
+            CommandId::MSet | CommandId::Del | CommandId::Unlink if copies.is_none() && has_one_key => {
+                return self.update(spec).expect("plain writes have handlers");
+            }
             CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect(),
             CommandId::Del | CommandId::Unlink if !is_single_node => (1..request.len()).map(delete).collect(),
             _ if copies.is_some() => vec![self.to_update(spec, self.slot, &[1])],
