@@ -6,11 +6,12 @@ use bytes::{Buf, Bytes};
 
 use crate::codec::reply;
 use crate::command::client::own_writes::OwnWrites;
+use crate::command::key::rename::in_steps;
 use crate::command::metrics::ScriptTrace;
 use crate::command::server::Server;
 use crate::coordinator::{Cost, LocalResult, Traits, Update, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::UpdateResult;
+use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
@@ -106,7 +107,7 @@ async fn run_in_cluster(engine: &Arc<UpdateEngine>, update: Update) -> UpdateRes
 /// Carries out the updates of one client's batch and returns their results. Those that have a key in common take effect in
 /// order.
 pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
-    if are_independent(&updates) {
+    if are_independent(&updates) && updates.first().and_then(in_steps::move_of).is_none() {
         return engine.update(updates).await;
     }
     Box::pin(run_chains(engine, updates, Order::ByKey)).await
@@ -145,11 +146,17 @@ async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Ord
     loop {
         let Step { awaited, pieces } = chains.next_step();
         wait_before_push(engine, awaited).await;
-        let results = match <[Update; 1]>::try_from(pieces) {
+        let moves: Vec<_> = pieces.iter().map(in_steps::move_of).collect();
+        let mut results = match <[Update; 1]>::try_from(pieces) {
             Ok([only]) => vec![Box::pin(run_in_cluster(engine, only)).await],
             Err(none) if none.is_empty() => return chains.into_results(),
             Err(pieces) => engine.update(pieces).await,
         };
+        for (result, task) in results.iter_mut().zip(moves) {
+            if let (UpdateResult::NotDone { reason: Reason::TooLarge, .. }, Some(task)) = (&result, task) {
+                *result = Box::pin(in_steps::run(engine, task)).await;
+            }
+        }
         chains.complete(results);
     }
 }

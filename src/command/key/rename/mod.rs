@@ -18,13 +18,9 @@
 //!   destination in the way. A destination left behind keeps an expiry that is up to four seconds too late, or in the
 //!   far future in place of none.
 
+pub(in crate::command) mod in_steps;
 mod sequence;
 mod steps;
-
-use std::hash::BuildHasher;
-
-use bytes::Bytes;
-use foldhash::quality::FixedState;
 
 use crate::command::batch::RequestBatch;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
@@ -40,23 +36,7 @@ use crate::ring::Slot;
 
 use super::qualify::parse_qualified_copy;
 
-use sequence::{MoveSequence, NextStep};
-
-/// A key to rename or copy, and its destination.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Move {
-    kind: MoveKind,
-    source: Bytes,
-    destination: Bytes,
-}
-
-/// The differences between RENAME, RENAMENX and COPY.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum MoveKind {
-    Rename,
-    RenameNx,
-    Copy { replace: bool },
-}
+use sequence::{Move, MoveKind};
 
 impl Context<'_> {
     /// RENAME, RENAMENX, COPY: one update where that is possible, otherwise several.
@@ -75,11 +55,13 @@ impl Context<'_> {
         let (coordinator, slots) = (&self.server.coordinator, [self.slot, Slot::of_key(destination)]);
         let writes_one = source == destination || matches!(kind, MoveKind::Copy { .. });
         let is_one_step = slots[0] == slots[1] && writes_one || coordinator.supports_transaction(&slots);
-        if is_one_step && let Some(served) = self.update(spec) {
+        let is_distributed = slots[0] != slots[1] && coordinator.check_transaction(&slots).is_ok();
+        // If it turns out too large, its batch goes on in steps. With the report of a tracking client it could not tell.
+        let joins_batch = is_one_step || is_distributed && self.state.tracking().is_none();
+        if joins_batch && let Some(served) = self.update(spec) {
             return served;
         }
         let task = Move { kind, source: request.bytes(1), destination: request.bytes(2) };
-        let is_distributed = slots[0] != slots[1] && coordinator.check_transaction(&slots).is_ok();
         let transaction = is_distributed.then(|| self.to_update(spec, self.slot, &[1, 2]));
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
@@ -99,24 +81,7 @@ async fn run(server: &Server, task: Move, transaction: Option<Update>, batch: &m
             result => return batch.push_encoded(&result.into()),
         }
     }
-    let (mut sequence, mut update) = MoveSequence::begin(task, new_id(server));
-    loop {
-        let reply = match updates::run(server, update).await {
-            UpdateResult::Done { reply, .. } => reply,
-            failure => return batch.push_encoded(&failure.into()),
-        };
-        match sequence.next(reply) {
-            NextStep::Update(next) => update = next,
-            NextStep::Reply(reply) => return batch.out.extend_from_slice(&reply),
-        }
-    }
-}
-
-/// An id that no other move on any node has, in all likelihood: the hash of a new version.
-fn new_id(server: &Server) -> u64 {
-    let replica = &server.replica;
-    let version = (replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
-    FixedState::default().hash_one(version)
+    batch.push_encoded(&in_steps::run(&server.updates, task).await.into());
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use super::steps::{
     DeleteResult, Overwrite, Resolution, WriteResult, delete_source, finish_destination, parse_delete_result,
     parse_finished, parse_source, parse_write_result, read_source, write_destination,
 };
-use super::{Move, MoveKind};
 
 /// How often a move is tried while its source keeps changing.
 const ATTEMPTS_MAX: u8 = 8;
@@ -23,6 +22,22 @@ const TEMP_EXPIRY_MIN: u64 = 253_402_300_800_000;
 const TEMP_EXPIRY_RANGE: u64 = 1 << 48;
 /// How much later than the true expiry, if there is one, a temporary one may be.
 const TEMP_EXPIRY_DELAY_MS: u64 = 1 << 12;
+
+/// A key to rename or copy, and its destination.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(in crate::command) struct Move {
+    pub(super) kind: MoveKind,
+    pub(super) source: Bytes,
+    pub(super) destination: Bytes,
+}
+
+/// The differences between RENAME, RENAMENX and COPY.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum MoveKind {
+    Rename,
+    RenameNx,
+    Copy { replace: bool },
+}
 
 /// The caller's next step.
 #[derive(Debug)]
