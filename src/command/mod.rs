@@ -94,6 +94,7 @@ pub(crate) use dispatch::{Invocation, dispatch};
 pub(crate) use key::wait::wait;
 pub(crate) use metrics::OpsPerSecond;
 pub(crate) use notifications::start_notifications;
+pub(crate) use pubsub::in_order::{messages_with_updates, publish_rest, run_with_messages};
 pub(crate) use pubsub::output::append_messages;
 pub(crate) use pubsub::subscriber::Subscriber;
 pub(crate) use pubsub::unsubscribe_from_all;

@@ -27,13 +27,15 @@ impl Session {
             return Box::pin(batch.long_command.run(Arc::clone(coordinator))).await;
         }
         let (updates_wait, is_open) = (batch.order.waits, batch.order.is_open);
-        let (operations, (updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
+        let (operations, (mut updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
         let cost = Cost::of(&operations, &updates);
         let (_ticket, began, now) = match coordinator.throttle.try_enter(cost, began) {
             Some(ticket) => (ticket, began, now),
             None => Box::pin(pass_throttle(coordinator, cost)).await,
         };
         let is_strict = batch.is_strict;
+        let messages = if batch.has_messages() { command::messages_with_updates(server, batch, &updates) } else { 0 };
+        let with_messages = if messages > 0 { std::mem::take(&mut updates) } else { Vec::new() };
         let (strict_reads, pending) = match operations.first() {
             Some(first) if is_strict && first.is_read() => (Some(operations), None),
             Some(_) => (None, Some(coordinator.start_for(state.client_quorum(quorum), operations, now))),
@@ -63,7 +65,7 @@ impl Session {
             }
             outcomes
         };
-        let (outcomes, updated) = match (updates.is_empty(), updates_wait) {
+        let (outcomes, mut updated) = match (updates.is_empty(), updates_wait) {
             (true, _) => (operation_outcomes.await, Vec::new()),
             (false, true) => {
                 Box::pin(async { (operation_outcomes.await, command::run_batch(server, updates, is_strict).await) })
@@ -74,8 +76,14 @@ impl Session {
                     .await
             }
         };
+        if messages > 0 {
+            updated = Box::pin(command::run_with_messages(server, batch, with_messages, messages)).await;
+        }
         if !updated_slots.is_empty() {
             batch.record_results(coordinator, updated_slots, if is_open { &updated } else { &[] });
+        }
+        if batch.has_messages() {
+            Box::pin(command::publish_rest(server, batch)).await;
         }
         if batch.has_publishes() {
             Box::pin(batch.count_receivers(coordinator)).await;

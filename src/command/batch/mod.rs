@@ -6,6 +6,7 @@
 //! [`RequestBatch::finish`] puts the replies together.
 
 pub(super) mod long_command;
+pub(super) mod messages;
 mod multi_key;
 mod queries;
 pub(super) mod quorum_errors;
@@ -34,6 +35,7 @@ use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::value::Value;
 
+use messages::QueuedMessage;
 use quorum_errors::{EncodedReply, FirstQuorumError};
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
@@ -123,10 +125,12 @@ pub struct RequestBatch {
     query_replies: VecDeque<EncodedReply>,
     /// The reads behind the first run of a strict batch, each with the position of its pending reply.
     repeatable: Vec<(usize, Update)>,
+    /// Messages that wait for earlier commands.
+    pub(super) messages: Vec<QueuedMessage>,
     /// Messages that were sent to other nodes, whose subscribers are still to be counted.
-    publishes: Vec<PendingPublish>,
+    pub(super) publishes: Vec<PendingPublish>,
     /// The numbers of subscribers that have got these messages.
-    receiver_counts: VecDeque<u64>,
+    pub(super) receiver_counts: VecDeque<u64>,
     /// The number of updates that belong to the pending replies so far.
     assigned_updates: usize,
     /// The slots of the reads and of the writes among the operations.
@@ -206,6 +210,24 @@ impl RequestBatch {
             && (!self.is_strict || self.read_slots.is_empty())
             && self.updates.is_empty()
             && self.publishes.len() < OPERATIONS_MAX
+    }
+
+    /// Queues a message behind the commands so far. If it has a `place`, it is part of the last update.
+    pub(crate) fn queue_message(&mut self, is_sharded: bool, [channel, payload]: [Bytes; 2], place: Option<usize>) {
+        let position = self.updates.len() - usize::from(place.is_some());
+        let follows_writes = self.has_writes();
+        self.messages.push(QueuedMessage { is_sharded, channel, payload, position, place, follows_writes });
+    }
+
+    /// Whether it has room for another such message.
+    pub(crate) fn has_room_for_message(&self) -> bool {
+        self.messages.len() + self.publishes.len() < OPERATIONS_MAX
+    }
+
+    /// Whether any message is queued.
+    #[inline]
+    pub(crate) fn has_messages(&self) -> bool {
+        !self.messages.is_empty()
     }
 
     /// Adds the reply to a message that was sent to other nodes.

@@ -5,6 +5,7 @@
 //! one has to come before a reply (the client publishes to itself, or unsubscribes), the feed is emptied into the
 //! replies first (`output.rs`). Confirmations and messages also reach a client that has switched off its replies, as in Redis.
 
+pub(super) mod in_order;
 pub(super) mod output;
 mod query;
 pub(super) mod specs;
@@ -15,8 +16,8 @@ use bytes::Bytes;
 use crate::codec::{LARGE_BULK_BYTES, Protocol, reply};
 use crate::pubsub::{Message, SubscriptionKind};
 
-use super::batch::RequestBatch;
 use super::batch::recent_updates::UpdatedSlots;
+use super::batch::{ReplyKind, RequestBatch};
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::registry::Client;
 use super::client::state::SessionState;
@@ -119,7 +120,7 @@ pub(super) fn reset(context: &mut Context<'_>) {
 fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     // Subscribers have to see what was written before the message.
     if !context.batch.may_publish() {
-        return Flow::Barrier;
+        return queue_message(context, is_sharded);
     }
     let updated = context.batch.recent_updates.take_before_message(context.now);
     if !updated.is_empty() && context.server.coordinator.quorum().replicas > 1 {
@@ -140,6 +141,23 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     if payload.len() >= LARGE_BULK_BYTES { Flow::Yield } else { Flow::Next }
 }
 
+/// Has a message published after the earlier commands of its batch, without ending the batch.
+fn queue_message(context: &mut Context<'_>, is_sharded: bool) -> Flow {
+    let Context { server, request, .. } = *context;
+    // A subscriber gets its own message before the reply. A single copy is updated at once, and its events would come first.
+    let is_subscriber = context.state.subscriber.as_ref().is_some_and(|subscriber| subscriber.counts().any());
+    if is_subscriber
+        || server.replica.topology.is_unreplicated()
+        || request.frame_len() >= LARGE_BULK_BYTES
+        || !context.batch.has_room_for_message()
+    {
+        return Flow::Barrier;
+    }
+    context.batch.queue_message(is_sharded, [request.bytes(1), request.bytes(2)], None);
+    context.batch.push_reply(0, ReplyKind::Published, context.state.protocol);
+    Flow::Next
+}
+
 /// What the client is subscribed to, perhaps nothing. The caller puts it back.
 pub(super) fn take_subscriber(server: &Server, client: &Client, state: &mut SessionState) -> Subscriber {
     state.subscriber.take().map_or_else(
@@ -156,6 +174,10 @@ fn put_subscriber(context: &mut Context<'_>, subscriber: Subscriber) {
 }
 
 fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
+    // It must not get the messages that its client has published before.
+    if context.batch.has_messages() {
+        return Flow::Barrier;
+    }
     let Context { server, request, .. } = *context;
     let mut subscriber = take_subscriber(server, context.client, context.state);
     let word = match kind {

@@ -127,13 +127,21 @@ impl Context<'_> {
             }));
         }
         let execution = Execution::new(server, self.state, watched, queue);
-        if !execution.is_one_update() {
+        // The batch corrects the replies to messages, unless they are made at once or have to be shown to monitors.
+        let batch_counts = || !server.replica.topology.is_unreplicated() && !server.metrics.monitors.any();
+        if !(execution.is_one_update() || execution.has_one_part() && batch_counts()) {
             return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
                 infallible(run(server, client, state, execution, batch))
             }));
         }
         let (commands, began) = (execution.commands(), Instant::now());
+        let (messages, updates_before) = (execution.messages(), self.batch.updates().len());
         let flow = self.submit(execution.into_update(self.state.protocol));
+        if self.batch.updates().len() > updates_before {
+            for message in messages {
+                message.add_to(self.batch);
+            }
+        }
         let ends_turn = self.batch.timer.ends_turn(began.elapsed());
         Ok(if ends_turn || commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { flow })
     }

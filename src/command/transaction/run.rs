@@ -17,13 +17,14 @@ use crate::command::deferred::DeferredContext;
 use crate::command::dispatch::{Invocation, dispatch};
 use crate::command::errors::CommandError;
 use crate::command::key::wait;
+use crate::command::pubsub::in_order::{count_subscribers, wait_for_earlier_updates};
 use crate::command::scripting;
 use crate::command::server::Server;
 use crate::command::updates;
 use crate::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
 use crate::ring::Slot;
 
-use super::messages::{QueuedMessage, count_subscribers};
+use super::messages::MessageCommand;
 use super::queue::{Part, QueuedCommands};
 use super::update::describe;
 
@@ -59,7 +60,17 @@ impl Execution {
 
     /// Whether one update carries out all of it, and makes all its replies.
     pub(super) fn is_one_update(&self) -> bool {
-        !self.has_messages && matches!(&self.parts[..], [part] if part.others.is_empty())
+        !self.has_messages && self.has_one_part()
+    }
+
+    /// The same, except for the replies to its messages.
+    pub(super) fn has_one_part(&self) -> bool {
+        matches!(&self.parts[..], [part] if part.others.is_empty())
+    }
+
+    /// The messages of its first part.
+    pub(super) fn messages(&self) -> Vec<MessageCommand> {
+        if self.has_messages { MessageCommand::all_of(&self.parts[0]) } else { Vec::new() }
     }
 
     /// The update that carries out the first part.
@@ -92,21 +103,24 @@ pub(in crate::command) async fn run(
     let mut replies = vec![Bytes::new(); commands];
     for (number, part) in parts.into_iter().enumerate() {
         let watched = std::mem::take(&mut watched);
-        let messages = QueuedMessage::all_of(&part);
+        let messages = MessageCommand::all_of(&part);
         let Part { places, update, others } = part;
         if !places.is_empty() || !watched.is_empty() {
             let update = update_of(Transaction { watched, ..update }, state.protocol);
             if !messages.is_empty() {
-                wait_for_earlier_updates(server, &update, batch).await;
+                wait_for_earlier_updates(server, Some(&update), batch).await;
             }
+            let sent: Vec<_> = messages.iter().map(MessageCommand::as_message).collect();
             // Subscribers are counted first, because they may leave as soon as they have a message.
             let (counts, reply) =
-                tokio::join!(count_subscribers(&server.coordinator, &messages), run_update(server, update, batch));
+                tokio::join!(count_subscribers(&server.coordinator, &sent), run_update(server, update, batch));
             match split_array(&reply) {
                 Some(elements) => {
                     places.iter().zip(elements).for_each(|(&place, element)| replies[place] = reply.slice_ref(element));
-                    for (place, count) in counts {
-                        replies[place] = count;
+                    for (message, count) in messages.iter().zip(counts) {
+                        let mut out = Vec::new();
+                        reply::count(&mut out, count);
+                        replies[message.place] = out.into();
                     }
                     for message in &messages {
                         message.record(server, client);
@@ -123,15 +137,6 @@ pub(in crate::command) async fn run(
     reply::array(&mut batch.out, replies.len());
     for reply in replies {
         batch.out.extend_from_slice(&reply);
-    }
-}
-
-/// Lets the connection's last updates reach all replicas, so that whoever gets the messages of `carrier` finds them.
-async fn wait_for_earlier_updates(server: &Server, carrier: &Update, batch: &mut RequestBatch) {
-    let updated = batch.recent_updates.take_before_message(server.replica.wall.now());
-    if !updated.is_empty() && server.coordinator.quorum().replicas > 1 {
-        let proposers = server.updates.proposers_to_await(&updated, Some(carrier));
-        server.barriers.wait_for_updates(&server.coordinator, &updated, proposers).await;
     }
 }
 

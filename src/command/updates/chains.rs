@@ -85,7 +85,7 @@ fn have_different_keys(updates: &[Update]) -> bool {
 
 /// For each update, the position of the first one of its chain.
 fn find_chains(updates: &[Update], order: Order) -> Vec<usize> {
-    if order == Order::Total || updates.iter().any(Update::is_open) {
+    if order != Order::ByKey || updates.iter().any(Update::is_open) {
         return vec![0; updates.len()];
     }
     // Each update points to an earlier one of its chain, and the first to itself.

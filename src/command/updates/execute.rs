@@ -77,6 +77,15 @@ pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>, is_strict: 
     results
 }
 
+/// As [`run_batch`], for updates that publish. They form one chain, and each piece waits until the one before has reached all replicas.
+pub(in crate::command) async fn run_chain(server: &Server, updates: Vec<Update>) -> Vec<UpdateResult> {
+    let mut results = run_chains(&server.updates, updates, Order::WithMessages).await;
+    for result in &mut results {
+        take_trace(server, result);
+    }
+    results
+}
+
 /// As [`run`], for a client that may track keys.
 pub(crate) async fn run_tracked(
     server: &Server,
@@ -127,7 +136,7 @@ async fn run_in_stages(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<
         written.extend(stage.iter().filter(|update| !is_push(update)).flat_map(Update::slots));
         results.extend(match order {
             Order::ByKey => run_in_order(engine, stage).await,
-            Order::Total => run_chains(engine, stage, order).await,
+            Order::Total | Order::WithMessages => run_chains(engine, stage, order).await,
         });
     }
     results
@@ -143,8 +152,12 @@ async fn wait_before_push(engine: &UpdateEngine, slots: Vec<Slot>) {
 
 async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Order) -> Vec<UpdateResult> {
     let mut chains = Chains::new(updates, order, !engine.coordinator.replica.topology.is_unreplicated());
+    let mut last_written = Vec::new();
     loop {
-        let Step { awaited, pieces } = chains.next_step();
+        let Step { mut awaited, pieces } = chains.next_step();
+        if order == Order::WithMessages && !pieces.is_empty() {
+            awaited = std::mem::replace(&mut last_written, pieces.iter().flat_map(Update::slots).collect());
+        }
         wait_before_push(engine, awaited).await;
         let moves: Vec<_> = pieces.iter().map(in_steps::move_of).collect();
         let mut results = match <[Update; 1]>::try_from(pieces) {

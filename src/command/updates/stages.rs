@@ -17,6 +17,8 @@ pub(super) enum Order {
     /// Those that have a key in common.
     ByKey,
     Total,
+    /// All of them, and whoever gets the messages of one finds what the earlier ones have written.
+    WithMessages,
 }
 
 /// The length and the order of each stage. `have_same_replicas` tells whether the same nodes keep all keys of some updates.

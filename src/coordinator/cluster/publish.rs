@@ -109,8 +109,8 @@ impl ConsistentHashingKvStore {
             && self.linked_nodes().any(|node| are_large(messages) || self.peers.has_publish_backlog(node))
     }
 
-    /// The future ends when the nodes that are not silent have all messages that this one has published before the call.
-    pub(in crate::coordinator) fn arrival_of_messages(&self) -> impl Future<Output = ()> {
+    /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before the call.
+    pub(crate) fn arrival_of_messages(&self) -> impl Future<Output = ()> {
         let mut marker = PeerMessage::new();
         marker.push(&PeerRequest::Heartbeat);
         marker.keep_publish_order();
