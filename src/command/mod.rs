@@ -28,6 +28,7 @@ mod dispatch;
 pub mod errors;
 pub mod integer;
 mod internal;
+mod joined;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod key;
 #[cfg(test)]
@@ -91,6 +92,7 @@ pub(crate) use client::tracked_commands::settle_own_writes;
 pub(crate) use context::{Flow, WaitRequest};
 pub(crate) use deferred::{DeferredCommand, DeferredContext};
 pub(crate) use dispatch::{Invocation, dispatch};
+pub(crate) use joined::serve_joined;
 pub(crate) use key::wait::wait;
 pub(crate) use metrics::OpsPerSecond;
 pub(crate) use notifications::start_notifications;

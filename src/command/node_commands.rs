@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
 use crate::codec::{Protocol, Requests, reply};
+use crate::coordinator::Outcomes;
 use crate::database::Database;
 use crate::pubsub::Message;
 use crate::ring::Slot;
@@ -18,6 +19,7 @@ use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
+use super::joined::serve_joined;
 use super::key::wait;
 use super::scripting::functions::{Libraries, replication};
 use super::scripting::subscribers::{self, RemoteReceivers};
@@ -81,7 +83,13 @@ async fn serve(
     let (client, mut resume_at) = (&Arc::new(Client::unlisted(now)), 0);
     loop {
         match (Context { server, client, state, request, slot: Slot::FIRST, resume_at, now, batch }).run(spec)? {
-            Flow::Next | Flow::Yield => return Ok(()),
+            Flow::Next | Flow::Yield => {
+                if batch.has_joined() {
+                    serve_joined(server, state, batch).await;
+                    batch.finish(Outcomes::new(), Vec::new());
+                }
+                return Ok(());
+            }
             Flow::Resume(argument) => resume_at = argument,
             Flow::Defer(command) => {
                 command.run(DeferredContext { server, client, quorum: state.quorum, state, batch }).await;

@@ -75,7 +75,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// What a read has found.
-    pub(super) fn into_read(self) -> Result<Option<ReadRecord>, QuorumError> {
+    pub(crate) fn into_read(self) -> Result<Option<ReadRecord>, QuorumError> {
         match self {
             Self::Read(found) => Ok(found),
             Self::Failed(error) => Err(error),

@@ -455,7 +455,7 @@ impl Session {
         let (mut served, pause) = (0, self.server.pause.scope());
         let end = loop {
             let Some((request, slot)) = self.requests.current() else { break self.end_of_batch() };
-            if self.batch.is_full() {
+            if self.batch.is_full() && !self.batch.may_join(&request) {
                 break BatchEnd::Continue;
             }
             let from = self.resume_at.take().unwrap_or_default();

@@ -88,6 +88,9 @@ impl Session {
         if batch.has_publishes() {
             Box::pin(batch.count_receivers(coordinator)).await;
         }
+        if batch.has_joined() {
+            Box::pin(command::serve_joined(server, state, batch)).await;
+        }
         batch.finish(outcomes, updated);
     }
 

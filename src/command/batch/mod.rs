@@ -5,6 +5,7 @@
 //! position and the number of operations whose outcomes it is made from. When all operations have completed,
 //! [`RequestBatch::finish`] puts the replies together.
 
+pub(super) mod joined;
 pub(super) mod long_command;
 pub(super) mod messages;
 mod multi_key;
@@ -21,7 +22,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::codec::{Protocol, Requests, reply};
+use crate::codec::{Protocol, Request, Requests, reply};
 use crate::command::catalog::table;
 use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, Update,
@@ -35,6 +36,7 @@ use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::value::Value;
 
+use joined::{Joined, JoinedCommand};
 use messages::QueuedMessage;
 use quorum_errors::{EncodedReply, FirstQuorumError};
 use read_window::ReadWindow;
@@ -122,9 +124,10 @@ pub struct RequestBatch {
     pub(super) is_qualified: bool,
     /// Queries whose keys are among the reads, and then their replies.
     pub(super) queries: Vec<Update>,
-    query_replies: VecDeque<EncodedReply>,
+    pub(super) query_replies: VecDeque<EncodedReply>,
     /// The reads behind the first run of a strict batch, each with the position of its pending reply.
     repeatable: Vec<(usize, Update)>,
+    pub(super) joined: Option<Box<Joined>>,
     /// Messages that wait for earlier commands.
     pub(super) messages: Vec<QueuedMessage>,
     /// Messages that were sent to other nodes, whose subscribers are still to be counted.
@@ -405,6 +408,31 @@ impl RequestBatch {
             0 => 0,
             _ => OPERATIONS_MAX - SHARED_OPERATIONS_MIN.max(OPERATIONS_MAX / clients),
         };
+    }
+
+    /// Adds a command that is served after all others of the batch. From now on the batch is full, except for commands of that name.
+    pub(crate) fn join(&mut self, request: &Request<'_>, command: JoinedCommand, protocol: Protocol) {
+        let joined = self.joined.get_or_insert_default();
+        joined.name = request.bytes(0);
+        joined.commands.push(command);
+        joined.arguments += request.len();
+        self.unused_room = OPERATIONS_MAX;
+        self.push_reply(0, ReplyKind::Query, protocol);
+    }
+
+    /// Whether a batch that is full still takes this request.
+    #[cold]
+    pub(crate) fn may_join(&self, request: &Request<'_>) -> bool {
+        self.joined.as_ref().is_some_and(|joined| {
+            joined.arguments < OPERATIONS_MAX
+                && self.out.len() < REPLY_BYTES_MAX
+                && joined.name.eq_ignore_ascii_case(request.arg(0))
+        })
+    }
+
+    #[inline]
+    pub(crate) fn has_joined(&self) -> bool {
+        self.joined.is_some()
     }
 
     /// Whether the batch should end before the next command.

@@ -7,7 +7,7 @@
 
 pub(super) mod in_order;
 pub(super) mod output;
-mod query;
+pub(super) mod query;
 pub(super) mod specs;
 pub(super) mod subscriber;
 
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use crate::codec::{LARGE_BULK_BYTES, Protocol, reply};
 use crate::pubsub::{Message, SubscriptionKind};
 
+use super::batch::joined::JoinedCommand;
 use super::batch::recent_updates::UpdatedSlots;
 use super::batch::{ReplyKind, RequestBatch};
 use super::catalog::spec::{CommandId, CommandSpec};
@@ -198,19 +199,13 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         next += 1;
     }
     put_subscriber(context, subscriber);
-    match confirm_at {
-        _ if next < request.len() => Flow::Resume(next),
-        _ if let Some(reported) = subscribers::reported(&server.coordinator) => Flow::defer(move |_| {
-            infallible(async move {
-                reported.await;
-                if let Some(until) = confirm_at {
-                    tokio::time::sleep_until(until).await;
-                }
-            })
-        }),
-        Some(until) => Flow::defer(move |_| infallible(tokio::time::sleep_until(until))),
-        None => Flow::Next,
+    if next < request.len() {
+        return Flow::Resume(next);
     }
+    if confirm_at.is_some() || subscribers::reported(&server.coordinator).is_some() {
+        context.batch.join(request, JoinedCommand::Confirm(confirm_at), context.state.protocol);
+    }
+    Flow::Next
 }
 
 fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::codec::reply;
+use crate::command::batch::joined::JoinedCommand;
+use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
@@ -18,8 +20,6 @@ use crate::pubsub::{NameFilter, SubscriptionKind, SubscriptionQuery};
 pub(crate) enum PubSubQuery {
     /// CHANNELS and SHARDCHANNELS: the names that have subscribers, if there is a pattern only those that match.
     Names(SubscriptionKind, Option<Bytes>),
-    /// NUMSUB and SHARDNUMSUB: the numbers of subscribers of these.
-    Counts(SubscriptionKind, Vec<Bytes>),
     /// NUMPAT: the number of patterns that have subscribers.
     PatternCount,
 }
@@ -40,9 +40,61 @@ pub(super) fn channels(
 }
 
 /// PUBSUB NUMSUB and SHARDNUMSUB.
-pub(super) fn subscriber_counts(context: &Context<'_>, kind: SubscriptionKind) -> Flow {
+pub(super) fn subscriber_counts(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     let names = (2..context.request.len()).map(|index| context.request.bytes(index)).collect();
-    defer_query(PubSubQuery::Counts(kind, names))
+    context.batch.join(context.request, JoinedCommand::CountSubscribers(kind, names), context.state.protocol);
+    Flow::Next
+}
+
+/// The replies to several of these, with one question for each kind of channel.
+pub(in crate::command) async fn count_subscribers(
+    server: &Server,
+    view: ClientView,
+    commands: &[(SubscriptionKind, Vec<Bytes>)],
+) -> Vec<EncodedReply> {
+    let mut replies = vec![EncodedReply::from(Bytes::new()); commands.len()];
+    for kind in [SubscriptionKind::Channel, SubscriptionKind::ShardChannel] {
+        let of_kind: Vec<usize> = (0..commands.len()).filter(|&at| commands[at].0 == kind).collect();
+        if of_kind.is_empty() {
+            continue;
+        }
+        // A name may be given several times.
+        let distinct: BTreeSet<&[u8]> = of_kind.iter().flat_map(|&at| &commands[at].1).map(|name| &**name).collect();
+        let found =
+            find(server, view, SubscriptionQuery { kind, filter: NameFilter::Names(Vec::from_iter(distinct)) }).await;
+        for at in of_kind {
+            replies[at] = match &found {
+                Ok(found) => reply_with_counts(&commands[at].1, found).into(),
+                Err(node) => CommandError::TooManyChannels(node.clone()).into(),
+            };
+        }
+    }
+    replies
+}
+
+fn reply_with_counts(names: &[Bytes], found: &BTreeMap<Bytes, u64>) -> Bytes {
+    let mut out = Vec::new();
+    reply::array(&mut out, 2 * names.len());
+    for name in names {
+        reply::bulk(&mut out, name);
+        reply::integer(&mut out, found.get(name).map_or(0, |count| count.cast_signed()));
+    }
+    out.into()
+}
+
+/// The names that a client with this view finds, with their numbers of subscribers; or else a node that has too many.
+async fn find(
+    server: &Server,
+    view: ClientView,
+    wanted: SubscriptionQuery<'_>,
+) -> Result<BTreeMap<Bytes, u64>, String> {
+    match view {
+        ClientView::Cluster => {
+            let here = server.node.subscriptions.find(&wanted).map(BTreeMap::from_iter);
+            here.ok_or_else(|| server.replica.topology.name(server.replica.number).to_owned())
+        }
+        ClientView::Mixed | ClientView::Single => server.coordinator.find_subscriptions(wanted).await,
+    }
 }
 
 /// Serves PUBSUB.
@@ -58,34 +110,14 @@ pub(crate) async fn serve_query(
     let (kind, filter) = match query {
         PubSubQuery::Names(kind, Some(pattern)) => (*kind, NameFilter::Matching(pattern)),
         PubSubQuery::Names(kind, None) => (*kind, NameFilter::Any),
-        PubSubQuery::Counts(kind, names) => {
-            // A name may be given several times.
-            let distinct: BTreeSet<&[u8]> = names.iter().map(|name| &**name).collect();
-            (*kind, NameFilter::Names(distinct.into_iter().collect()))
-        }
         PubSubQuery::PatternCount => (SubscriptionKind::Pattern, NameFilter::Any),
     };
-    let wanted = SubscriptionQuery { kind, filter };
-    let found = match view {
-        ClientView::Cluster => {
-            let here = server.node.subscriptions.find(&wanted).map(BTreeMap::from_iter);
-            here.ok_or_else(|| server.replica.topology.name(server.replica.number).to_owned())
-        }
-        ClientView::Mixed | ClientView::Single => server.coordinator.find_subscriptions(wanted).await,
-    };
-    let found = found.map_err(CommandError::TooManyChannels)?;
+    let found = find(server, view, SubscriptionQuery { kind, filter }).await.map_err(CommandError::TooManyChannels)?;
     match query {
         PubSubQuery::Names(..) => {
             reply::array(out, found.len());
             for name in found.keys() {
                 reply::bulk(out, name);
-            }
-        }
-        PubSubQuery::Counts(_, names) => {
-            reply::array(out, 2 * names.len());
-            for name in names {
-                reply::bulk(out, name);
-                reply::integer(out, found.get(name).map_or(0, |count| count.cast_signed()));
             }
         }
         PubSubQuery::PatternCount => reply::count(out, found.len()),

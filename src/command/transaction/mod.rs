@@ -12,15 +12,15 @@ mod run;
 pub(super) mod specs;
 pub(super) mod state;
 mod update;
-mod watch;
+pub(super) mod watch;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::codec::reply;
 use crate::ring::Slot;
 
 use super::admin::persistence::limits::OUT_OF_MEMORY;
+use super::batch::joined::JoinedCommand;
 use super::catalog::spec::Flags;
 use super::catalog::table;
 use super::client::state::SessionState;
@@ -32,7 +32,6 @@ use super::server::Server;
 
 use run::{Execution, run};
 use state::Transaction;
-use watch::watch;
 
 pub(super) use queue::{is_in_update, is_message};
 pub(super) use update::{apply, describe};
@@ -89,9 +88,8 @@ impl Context<'_> {
         watch::check_room(self.state, self.request.len() - 1)?;
         // They are kept for long, and their buffer is not.
         let keys = self.request.args().skip(1).map(Bytes::copy_from_slice).collect();
-        Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-            Box::pin(async move { watch(&server.coordinator, state, keys).await.map(|()| reply::ok(&mut batch.out)) })
-        }))
+        self.batch.join(self.request, JoinedCommand::Watch(keys), self.state.protocol);
+        Ok(Flow::Next)
     }
 
     /// EXEC. Unless it is one update, whose scripts this node has, it runs on its own.

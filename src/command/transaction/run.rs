@@ -16,6 +16,7 @@ use crate::command::context::Flow;
 use crate::command::deferred::DeferredContext;
 use crate::command::dispatch::{Invocation, dispatch};
 use crate::command::errors::CommandError;
+use crate::command::joined::serve_joined;
 use crate::command::key::wait;
 use crate::command::pubsub::in_order::{count_subscribers, wait_for_earlier_updates};
 use crate::command::scripting;
@@ -195,6 +196,7 @@ async fn serve_alone(
     if batch.has_pending() {
         let replies = updates::run_batch(server, batch.take_updates().0, false).await;
         batch.count_receivers(&server.coordinator).await;
+        serve_joined(server, state, &mut batch).await;
         batch.finish(Outcomes::new(), replies);
     }
     if let Some(command) = deferred {

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 
+use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::client::state::SessionState;
 use crate::command::errors::CommandError;
 use crate::command::limits::WATCHED_MAX;
@@ -53,34 +54,48 @@ fn watching_quorum(chosen: Quorum, configured: Quorum) -> Quorum {
     Quorum { read: quorum.read.max(quorum.replicas.min(2)), ..quorum }
 }
 
-/// Reads the versions of these keys and watches them. A key that was watched before is so twice: neither version may
-/// have changed.
-///
-/// # Errors
-/// Too few replicas have replied, and nothing more is watched than before.
-pub(in crate::command) async fn watch(
+/// Serves several WATCH commands with one read of all their keys, and returns their replies.
+pub(in crate::command) async fn watch_all(
     coordinator: &ConsistentHashingKvStore,
     state: &mut SessionState,
-    keys: Vec<Bytes>,
-) -> Result<(), QuorumError> {
-    let quorum = state.chosen_quorum();
-    let mut watched = state.watch.as_ref().map(|watch| watch.keys.clone()).unwrap_or_default();
-    let reads =
-        keys.iter().map(|key| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief });
-    let quorum_of_reads = watching_quorum(quorum, coordinator.quorum());
-    let outcomes =
-        coordinator.start_with(quorum_of_reads, reads.collect(), coordinator.replica.wall.now()).wait().await;
-    for (key, outcome) in keys.into_iter().zip(outcomes) {
-        let version = match outcome {
-            Outcome::Read(found) => found.filter(|found| found.value.is_some()).map(|found| found.version),
-            Outcome::Failed(error) => return Err(error),
-            Outcome::Written(_) => unreachable!("a read ends as a read"),
-        };
-        watched.push(WatchedKey { key, version });
+    commands: Vec<Vec<Bytes>>,
+) -> Vec<EncodedReply> {
+    if commands.is_empty() {
+        return Vec::new();
     }
-    let bytes = watched.iter().map(|watched| size_of::<WatchedKey>() + watched.key.len()).sum();
-    state.watch = Some(Box::new(Watch { keys: watched, bytes, quorum }));
-    state.quorum = quorum_of_reads;
+    let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
+    let reads = commands.iter().flatten().map(read).collect();
+    let quorum = watching_quorum(state.chosen_quorum(), coordinator.quorum());
+    let mut outcomes = coordinator.start_with(quorum, reads, coordinator.replica.wall.now()).wait().await.into_iter();
+    let reply = |keys: Vec<Bytes>| {
+        let outcomes = outcomes.by_ref().take(keys.len()).collect();
+        watch(state, keys, outcomes, quorum).err().unwrap_or_else(|| Bytes::from_static(b"+OK\r\n").into())
+    };
+    commands.into_iter().map(reply).collect()
+}
+
+/// Watches keys with the versions that a read of this quorum has found. A key that was watched before is so twice: neither
+/// version may have changed.
+///
+/// # Errors
+/// The reply if a read has failed or the keys are too many. Nothing more is watched than before.
+fn watch(
+    state: &mut SessionState,
+    keys: Vec<Bytes>,
+    outcomes: Vec<Outcome>,
+    read_with: Quorum,
+) -> Result<(), EncodedReply> {
+    check_room(state, keys.len())?;
+    let watched = |(key, outcome): (Bytes, Outcome)| {
+        let version = outcome.into_read()?.filter(|found| found.value.is_some()).map(|found| found.version);
+        Ok(WatchedKey { key, version })
+    };
+    let added = keys.into_iter().zip(outcomes).map(watched).collect::<Result<Vec<_>, QuorumError>>()?;
+    let quorum = state.chosen_quorum();
+    let watch = state.watch.get_or_insert_with(|| Box::new(Watch { keys: Vec::new(), bytes: 0, quorum }));
+    watch.bytes += added.iter().map(|watched| size_of::<WatchedKey>() + watched.key.len()).sum::<usize>();
+    watch.keys.extend(added);
+    state.quorum = read_with;
     Ok(())
 }
 
