@@ -10,7 +10,6 @@ use crate::command::collections::replies::check_reply_bytes;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
 use crate::coordinator::Outcome;
-use crate::peer::{Reason, UpdateResult};
 use crate::topology::Quorum;
 
 use super::attempt::Attempt;
@@ -19,38 +18,59 @@ use super::command::BlockingCommand;
 /// A consumer that asks for its pending entries above this ID gets none. The very highest ID would stand for `>`.
 const LAST_ID: &str = "18446744073709551615-18446744073709551614";
 
-/// Carries out such a command without waiting. It ends at the first stream that fails.
+/// So many streams are read at a time. The size of the reply is checked between them.
+const STREAMS_AT_ONCE: usize = 128;
+
+/// Carries out such a command without waiting. It ends with the first streams of which one fails.
 pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Attempt {
     if let Some(error) = missing_group(server, quorum, command).await {
         return error;
     }
-    let keys = &command.words[command.keys.clone()];
-    let records = match command.writes() {
-        false => server.coordinator.read_all(quorum, keys).await,
-        true => Ok(Vec::new()),
-    };
-    let mut outcomes = match records {
-        Ok(records) => records.into_iter().map(Outcome::Read),
-        Err(error) => return Attempt::NotDone(error.into()),
-    };
     let mut joined = JoinedReply::default();
-    for key in command.keys.clone() {
-        let update = check_reply_bytes(joined.parts.len()).map_err(|error| error.to_string());
-        let result = match (update.and_then(|()| parse_update(command.for_key(key), command.protocol)), outcomes.next())
-        {
-            (Ok(query), Some(outcome)) => {
-                server.updates.answer_queries(quorum, vec![(query, &[outcome])]).await.remove(0)
+    for positions in command.keys.clone().collect::<Vec<_>>().chunks(STREAMS_AT_ONCE) {
+        let attempts = match check_reply_bytes(joined.parts.len()) {
+            Ok(()) => {
+                each_alone(server, quorum, command, positions.iter().map(|&key| command.for_key(key)).collect()).await
             }
-            (Ok(update), None) => updates::run(server, update).await,
-            (Err(error), _) => UpdateResult::NotDone { reason: Reason::Refused, message: error.into() },
+            Err(error) => vec![Attempt::NotDone(error.into())],
         };
-        match result.into() {
-            Attempt::Nothing => {}
-            Attempt::Found(reply) => joined.add(&reply, command.words[key + keys.len()] == ">"),
-            failure => return joined.fail(failure, command.protocol),
+        let mut failures = Vec::new();
+        for (attempt, key) in attempts.into_iter().zip(positions) {
+            match attempt {
+                Attempt::Nothing => {}
+                Attempt::Found(reply) => joined.add(&reply, command.words[key + command.keys.len()] == ">"),
+                failure => failures.push(failure),
+            }
+        }
+        if let Some(failure) = failures.into_iter().min_by_key(|failure| !matches!(failure, Attempt::Unknown(_))) {
+            return joined.fail(failure, command.protocol);
         }
     }
     joined.finish(command.protocol)
+}
+
+/// Carries out commands of one stream each, side by side. They are updates if `command` writes.
+pub(super) async fn each_alone(
+    server: &Server,
+    quorum: Quorum,
+    command: &BlockingCommand,
+    commands: Vec<Vec<Bytes>>,
+) -> Vec<Attempt> {
+    let parsed = commands.into_iter().map(|words| parse_update(words, command.protocol));
+    let each = match parsed.collect::<Result<Vec<_>, _>>() {
+        Ok(each) => each,
+        Err(error) => return vec![Attempt::NotDone(reply::encoded_error(&error).into())],
+    };
+    if command.writes() {
+        return updates::run_batch(server, each, false).await.into_iter().map(Attempt::from).collect();
+    }
+    let keys: Vec<_> = each.iter().map(|query| query.keys[0].clone()).collect();
+    let outcomes: Vec<_> = match server.coordinator.read_all(quorum, &keys).await {
+        Ok(records) => records.into_iter().map(Outcome::Read).collect(),
+        Err(error) => return vec![Attempt::NotDone(error.into())],
+    };
+    let queries = each.into_iter().zip(outcomes.chunks(1)).collect();
+    server.updates.answer_queries(quorum, queries).await.into_iter().map(Attempt::from).collect()
 }
 
 /// The error of XREADGROUP for the first of its streams that lacks the group. Any other failure is left to the reads.
@@ -119,6 +139,7 @@ impl JoinedReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer::UpdateResult;
 
     fn joined(replies: &[&str], asks_for_new: bool) -> JoinedReply {
         let mut joined = JoinedReply::default();

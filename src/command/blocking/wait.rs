@@ -157,30 +157,45 @@ fn nil(protocol: Protocol) -> EncodedReply {
 
 /// The reply of a command that need not wait. A pop tries its first key alone, which is cheaper, unless that is empty here.
 async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingCommand) -> Option<EncodedReply> {
+    if command.reads_streams() {
+        return match resolve_last_ids(server, quorum, command).await {
+            Ok(()) => read_streams(server, quorum, command).await.into_reply(),
+            Err(failure) => failure.into_reply(),
+        };
+    }
     let second = command.keys.start + 1;
     let skips_first = command.keys.len() > 1 && is_empty_here(server, &command.words[command.keys.start]);
     for key in command.keys.clone() {
-        let id = key + command.keys.len();
         if key + usize::from(skips_first) == second
             && let Some(outcome) = pop_from_all(server, command, second).await
         {
             return outcome.into_reply();
-        } else if !command.reads_streams() {
-            if let Some(reply) = attempt(server, quorum, command, command.for_key(key)).await.into_reply() {
-                return Some(reply);
-            }
-        } else if !command.writes() && command.words[id] == "$" {
-            // What is new is judged from now on, and not again with each attempt.
-            let mut last = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from);
-            last[1] = command.words[key].clone();
-            let reply = match attempt(server, quorum, command, last.into()).await {
-                Attempt::Found(reply) => reply,
-                failure => return failure.into_reply(),
-            };
-            command.words[id] = strings_of(&reply).first().map_or("0-0".into(), |id| Bytes::copy_from_slice(id));
+        } else if let Some(reply) = attempt(server, quorum, command, command.for_key(key)).await.into_reply() {
+            return Some(reply);
         }
     }
-    if command.reads_streams() { read_streams(server, quorum, command).await.into_reply() } else { None }
+    None
+}
+
+/// Replaces each `$` of an XREAD by the last ID of its stream. So what is new is judged from now on, and not again with each attempt.
+async fn resolve_last_ids(server: &Server, quorum: Quorum, command: &mut BlockingCommand) -> Result<(), Attempt> {
+    let streams = command.keys.len();
+    let keys: Vec<usize> =
+        command.keys.clone().filter(|key| !command.writes() && command.words[key + streams] == "$").collect();
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let last_entry = |&key: &usize| {
+        let mut words = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from);
+        words[1] = command.words[key].clone();
+        words.into()
+    };
+    let attempts = divided::each_alone(server, quorum, command, keys.iter().map(last_entry).collect()).await;
+    for (key, attempt) in keys.into_iter().zip(attempts) {
+        let Attempt::Found(reply) = attempt else { return Err(attempt) };
+        command.words[key + streams] = strings_of(&reply).first().map_or("0-0".into(), |id| Bytes::copy_from_slice(id));
+    }
+    Ok(())
 }
 
 /// Carries out XREAD or XREADGROUP without waiting. For one moment it takes an update, unless the streams stay unchanged.
