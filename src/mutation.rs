@@ -229,6 +229,12 @@ pub enum Mutation {
     DecisionWaitsBehindClaim,
     /// A request gives up although the work that it waits for goes on.
     DeadlineIgnoresProgress,
+    /// Clients that are woken together pop in any order.
+    WaveIsUnordered,
+    /// A command that may take elements does not wait until the blocked clients are served.
+    CommandOvertakesWaiters,
+    /// A blocking pop is tried at once although other clients are blocked on its key.
+    NewcomerOvertakesWaiters,
     /// Nodes that are down count toward one limit for the whole cluster, whichever keys they keep.
     AllDeadNodesCount,
     /// A tombstone is dropped while the ledger has entries of its time.
@@ -453,6 +459,9 @@ impl Mutation {
         Self::ClaimIsNotPassedOn,
         Self::DecisionWaitsBehindClaim,
         Self::DeadlineIgnoresProgress,
+        Self::WaveIsUnordered,
+        Self::CommandOvertakesWaiters,
+        Self::NewcomerOvertakesWaiters,
         Self::AllDeadNodesCount,
         Self::TombstoneGoesBeforeLedger,
         Self::MessagesDieWithProposer,

@@ -11,6 +11,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "simulation/blocking_scenarios.rs"]
+mod blocking_scenarios;
 #[path = "support/checker/mod.rs"]
 mod checker;
 #[path = "simulation/clients.rs"]

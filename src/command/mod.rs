@@ -80,7 +80,7 @@ pub(crate) use admin::live_settings::{apply_settings, on_log_level};
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;
 pub(crate) use admin::slowlog::log_if_slow;
-pub(crate) use blocking::{BlockingCommand, serve_blocking};
+pub(crate) use blocking::{BlockingCommand, let_blocked_clients_go_first, serve_blocking};
 pub(crate) use capture::expire_captures;
 pub(crate) use client::commands::printable;
 pub(crate) use client::connection::{REDIS_VERSION, parse_protocol, write_pong};

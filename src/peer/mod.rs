@@ -82,8 +82,8 @@ pub use messages::reply::{PeerReply, ReplyError};
 pub use messages::request::PeerRequest;
 pub use messages::scan::{PeerScanReply, PeerScanRequest, ScannedKey};
 pub use messages::server::{
-    BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, QueueEntry, ScriptRequest, ServerRequest,
-    SlowCause, TrackingRequest, WaitQueueRequest,
+    BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, ScriptRequest,
+    ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,
 };
 pub(crate) use messages::slot_overview::{SlotContent, SlotOverview};
 pub use messages::transaction_request::{Intent, TransactionRequest, TransactionWrite};

@@ -28,6 +28,12 @@ impl Session {
         }
         let (updates_wait, is_open) = (batch.order.waits, batch.order.is_open);
         let (operations, (mut updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
+        let (began, now) = if !updates.is_empty() && server.clients.blocked.are_any_in_cluster() {
+            Box::pin(command::let_blocked_clients_go_first(server, &updates, batch.is_strict)).await;
+            (Instant::now(), coordinator.replica.wall.now())
+        } else {
+            (began, now)
+        };
         let cost = Cost::of(&operations, &updates);
         let (_ticket, began, now) = match coordinator.throttle.try_enter(cost, began) {
             Some(ticket) => (ticket, began, now),

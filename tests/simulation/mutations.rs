@@ -148,6 +148,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ClaimIsNotPassedOn
         | Mutation::DecisionWaitsBehindClaim
         | Mutation::DeadlineIgnoresProgress
+        | Mutation::WaveIsUnordered
+        | Mutation::CommandOvertakesWaiters
+        | Mutation::NewcomerOvertakesWaiters
         | Mutation::AllDeadNodesCount
         | Mutation::TombstoneGoesBeforeLedger
         | Mutation::MessagesDieWithProposer

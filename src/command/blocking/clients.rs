@@ -6,10 +6,12 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
+use crate::peer::Place;
 use crate::ring::NodeNumber;
 
+use super::blocked_keys::BlockedKeys;
 use super::command::BlockingCommand;
 use super::queues::{WaitQueues, WaiterId};
 
@@ -21,12 +23,21 @@ pub struct BlockedClients {
     pub(super) queues: Mutex<WaitQueues>,
     /// When the last wait began, in microseconds; no two of a node begin at the same time.
     pub(super) last_began: AtomicU64,
+    pub(super) keys: BlockedKeys,
+    /// The requests of this node that wait until blocked clients are served, by their numbers.
+    pub(super) followers: Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
 }
 
 impl BlockedClients {
     /// How many clients of this node are blocked.
     pub fn count(&self) -> usize {
         self.clients.lock().len()
+    }
+
+    /// Whether clients of any node may be blocked in a pop.
+    #[inline]
+    pub(crate) fn are_any_in_cluster(&self) -> bool {
+        self.keys.has_any()
     }
 
     /// Ends all waits as their timeouts would. Returns how many there were.
@@ -40,15 +51,34 @@ impl BlockedClients {
     }
 
     /// Lets a client try `key`, if one is given, and then add its entries again. Nothing happens if its wait is over.
-    pub(super) fn signal(&self, id: WaiterId, key: Option<&Bytes>) {
+    /// Returns its `turn` in a wave if it cannot take that at once, because it is gone or busy with another key.
+    pub(super) fn signal(&self, id: WaiterId, key: Option<&Bytes>, mut turn: Option<Turn>) -> Option<Turn> {
         if let Some(wait) = self.clients.lock().get(&id.client).filter(|wait| wait.id.began == id.began) {
-            let mut keys = wait.woken_for.lock();
-            if let Some(key) = key.filter(|key| !keys.contains(key)) {
-                keys.push(key.clone());
+            let mut signals = wait.signals.lock();
+            if let Some(key) = key.filter(|key| !signals.keys.contains(key)) {
+                if signals.keys.is_empty() && signals.is_idle {
+                    signals.turn = turn.take();
+                }
+                signals.keys.push(key.clone());
             }
             wait.signal.notify_one();
         }
+        turn
     }
+}
+
+/// A client's place in a wave, and the proposer that waits for its pop.
+pub(super) type Turn = (NodeNumber, Place);
+
+/// What a blocked client has been told since it last tried its command.
+#[derive(Debug, Default)]
+pub(super) struct Signals {
+    /// The keys for which it was woken.
+    pub(super) keys: Vec<Bytes>,
+    /// Its turn for the first of them.
+    pub(super) turn: Option<Turn>,
+    /// Whether it does nothing but wait.
+    pub(super) is_idle: bool,
 }
 
 /// The reply with which CLIENT UNBLOCK ends a wait.
@@ -65,8 +95,7 @@ pub(super) struct Wait {
     pub(super) command: BlockingCommand,
     /// It is locked while messages about the entries are sent, so that none follows those that remove them.
     pub(super) entries: Mutex<Entries>,
-    /// The keys for which it was woken.
-    pub(super) woken_for: Mutex<Vec<Bytes>>,
+    pub(super) signals: Mutex<Signals>,
     pub(super) unblocked: Mutex<Option<Unblock>>,
     pub(super) signal: Notify,
 }
@@ -83,7 +112,7 @@ pub(super) struct Entries {
 impl Wait {
     pub(super) fn new(id: WaiterId, command: BlockingCommand) -> Self {
         let entries = Mutex::new(Entries { nodes: vec![None; command.keys.len()], are_renewed: false });
-        Self { id, command, entries, woken_for: Mutex::default(), unblocked: Mutex::default(), signal: Notify::new() }
+        Self { id, command, entries, signals: Mutex::default(), unblocked: Mutex::default(), signal: Notify::new() }
     }
 
     fn unblock(&self, how: Unblock) {

@@ -65,11 +65,15 @@ impl BlockingCommand {
         self.spec.flags.contains(Flags::WRITE)
     }
 
+    /// What it waits for.
+    pub(super) fn awaited(&self) -> Option<Awaited> {
+        let words = self.for_key(self.keys.start);
+        (self.blocking.awaited)(&words.iter().map(|word| &**word).collect::<SmallVec<[&[u8]; 8]>>()).ok()
+    }
+
     /// The consumer group for which XREADGROUP reads.
     pub(super) fn group(&self) -> Option<Bytes> {
-        let words = self.for_key(self.keys.start);
-        let args: SmallVec<[&[u8]; 8]> = words.iter().map(|word| &**word).collect();
-        if let Ok(Awaited::EntryForGroup(group)) = (self.blocking.awaited)(&args) { Some(group) } else { None }
+        if let Some(Awaited::EntryForGroup(group)) = self.awaited() { Some(group) } else { None }
     }
 
     fn finds_keys_by(&self, search: KeySearch) -> bool {
@@ -95,19 +99,24 @@ impl BlockingCommand {
         if self.writes() { self.slots() } else { SmallVec::new() }
     }
 
-    fn slots(&self) -> SmallVec<[Slot; 2]> {
+    pub(super) fn slots(&self) -> SmallVec<[Slot; 2]> {
         self.spec.key_positions(&self.words).iter().map(|&key| Slot::of_key(&self.words[key])).collect()
     }
 
     /// The same command for the key at this position alone.
     pub(super) fn for_key(&self, key: usize) -> Vec<Bytes> {
+        self.for_keys(key..key + 1)
+    }
+
+    /// The same for the keys at these positions.
+    pub(super) fn for_keys(&self, keys: Range<usize>) -> Vec<Bytes> {
         let mut words = self.words[..self.keys.start].to_vec();
         if self.finds_keys_by(KeySearch::Counted) {
-            words[self.keys.start - 1] = Bytes::from_static(b"1");
+            words[self.keys.start - 1] = keys.len().to_string().into();
         }
-        words.push(self.words[key].clone());
+        words.extend_from_slice(&self.words[keys.clone()]);
         match self.reads_streams() {
-            true => words.push(self.words[key + self.keys.len()].clone()),
+            true => words.extend_from_slice(&self.words[self.keys.len()..][keys]),
             false => words.extend_from_slice(&self.words[self.keys.end..]),
         }
         words

@@ -5,26 +5,29 @@
 use std::sync::Arc;
 
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::command::server::Server;
-use crate::peer::{QueueEntry, WaitQueueRequest};
+use crate::peer::{Health, QueueEntry, WaitQueueRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::util::vec_map::VecMap;
 
 use super::clients::Wait;
-use super::messages::{entry, send};
+use super::messages::{Outbox, entry, send};
 
 /// The entries of so many clients are renewed before other tasks run.
 const CLIENTS_AT_ONCE: usize = 512;
 /// The most entries in one message.
 const ENTRIES_PER_MESSAGE: usize = 512;
+/// How often a node looks for silent peers, as a fraction of `request_timeout`.
+const SILENCE_CHECK_DIVISOR: u32 = 16;
 
 /// Adds the entries of a client, each in the wait queue of its key, and has them renewed from now on.
 pub(super) fn add(server: &Server, wait: &Wait) {
-    let mut entries = wait.entries.lock();
+    let (mut entries, silent) = (wait.entries.lock(), silent_nodes(server));
+    let mut outbox = Outbox::new(server);
     for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
-        place(server, wait, position, node, queue_node(server, &wait.command.words[position]));
+        place(&mut outbox, wait, position, node, queue_node(server, &silent, &wait.command.words[position]));
     }
     entries.are_renewed = true;
 }
@@ -33,27 +36,38 @@ pub(super) fn add(server: &Server, wait: &Wait) {
 pub(super) fn remove(server: &Server, wait: &Wait) {
     let mut entries = wait.entries.lock();
     entries.are_renewed = false;
+    let mut outbox = Outbox::new(server);
     for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
-        place(server, wait, position, node, None);
+        place(&mut outbox, wait, position, node, None);
     }
 }
 
-/// Renews the entries of all clients after each `request_timeout` and each change of the cluster. It never returns.
+/// Renews the entries of all clients after each `request_timeout`, each change of the cluster, and when a node falls silent. It never returns.
 pub(super) async fn keep_renewed(server: &Server) {
     loop {
         let cluster_changed = server.replica.cluster_changed.notified();
+        let silent = silent_nodes(server);
         let waits: Vec<Arc<Wait>> = server.clients.blocked.clients.lock().values().cloned().collect();
         for waits in waits.chunks(CLIENTS_AT_ONCE) {
-            renew(server, waits);
+            renew(server, &silent, waits);
             yield_now().await;
         }
         drop(waits);
-        let _ = timeout(server.replica.config.request_timeout(), cluster_changed).await;
+        let falls_silent = async {
+            while silent_nodes(server) == silent {
+                sleep(server.replica.config.request_timeout() / SILENCE_CHECK_DIVISOR).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = cluster_changed => {}
+            _ = timeout(server.replica.config.request_timeout(), falls_silent) => {}
+        }
     }
 }
 
 /// Renews the entries of these clients, and moves those whose queue is at another node now.
-fn renew(server: &Server, waits: &[Arc<Wait>]) {
+fn renew(server: &Server, silent: &[NodeNumber], waits: &[Arc<Wait>]) {
     let mut by_node = VecMap::<NodeNumber, Vec<QueueEntry<'_>>>::new();
     for wait in waits {
         let mut entries = wait.entries.lock();
@@ -62,11 +76,11 @@ fn renew(server: &Server, waits: &[Arc<Wait>]) {
         }
         for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
             let key = &wait.command.words[position];
-            match queue_node(server, key) {
+            match queue_node(server, silent, key) {
                 Some(same) if *node == Some(same) => {
                     by_node.get_or_insert_default(same).push(entry(wait.id, key));
                 }
-                first => place(server, wait, position, node, first),
+                first => place(&mut Outbox::new(server), wait, position, node, first),
             }
         }
     }
@@ -77,19 +91,25 @@ fn renew(server: &Server, waits: &[Arc<Wait>]) {
     }
 }
 
+/// The other nodes that are suspect or down.
+pub(super) fn silent_nodes(server: &Server) -> Vec<NodeNumber> {
+    let others = server.replica.topology.numbers().filter(|&node| node != server.replica.number);
+    others.filter(|&node| server.coordinator.peers.health(node) != Health::Alive).collect()
+}
+
 /// The node that keeps the wait queue of a key.
-fn queue_node(server: &Server, key: &[u8]) -> Option<NodeNumber> {
-    server.coordinator.best_eligible(Slot::of_key(key))
+pub(super) fn queue_node(server: &Server, silent: &[NodeNumber], key: &[u8]) -> Option<NodeNumber> {
+    server.coordinator.best_eligible(Slot::of_key(key), silent)
 }
 
 /// Puts the entry for the key at `position` at the node `to`, if any, and removes it from the `node` that had it.
-fn place(server: &Server, wait: &Wait, position: usize, node: &mut Option<NodeNumber>, to: Option<NodeNumber>) {
+fn place(outbox: &mut Outbox<'_>, wait: &Wait, position: usize, node: &mut Option<NodeNumber>, to: Option<NodeNumber>) {
     let key = &wait.command.words[position];
     if let Some(former) = std::mem::replace(node, to).filter(|&former| Some(former) != to) {
-        send(server, former, WaitQueueRequest::Done(entry(wait.id, key)));
+        outbox.add(former, WaitQueueRequest::Done(entry(wait.id, key)));
     }
     if let Some(to) = to {
         let command = wait.command.for_key(position);
-        send(server, to, WaitQueueRequest::Wait(entry(wait.id, key), command.iter().map(AsRef::as_ref).collect()));
+        outbox.add(to, WaitQueueRequest::Wait(entry(wait.id, key), command.iter().map(AsRef::as_ref).collect()));
     }
 }

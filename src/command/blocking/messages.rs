@@ -6,10 +6,12 @@ use tokio::time::Instant;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
-use crate::peer::{QueueEntry, ServerRequest, WaitQueueRequest};
+use crate::peer::{PeerMessage, PeerRequest, QueueEntry, Release, ServerRequest, WaitQueueRequest};
 use crate::ring::NodeNumber;
+use crate::util::vec_map::VecMap;
 
-use super::queues::{Renewal, WaiterId};
+use super::clients::Turn;
+use super::queues::{Renewal, WaiterId, Wish};
 
 /// An entry is renewed after each `request_timeout`, and dropped after this many of them.
 const ENTRY_TIMEOUTS: u32 = 3;
@@ -24,12 +26,50 @@ fn waiter(entry: QueueEntry<'_>, node: NodeNumber) -> WaiterId {
     WaiterId { began: entry.began, node, client: entry.client }
 }
 
-/// Sends a request to a node, which may be this one.
+/// Requests for any nodes, this one included. Each other node gets one message when this is dropped.
+pub(super) struct Outbox<'a> {
+    server: &'a Server,
+    messages: VecMap<NodeNumber, PeerMessage>,
+}
+
+impl<'a> Outbox<'a> {
+    pub(super) fn new(server: &'a Server) -> Self {
+        Self { server, messages: VecMap::new() }
+    }
+
+    pub(super) fn add(&mut self, to: NodeNumber, request: WaitQueueRequest<'_>) {
+        if to == self.server.replica.number {
+            serve_peer(self.server, to, request).expect("the command was checked here before");
+        } else {
+            self.messages.get_or_insert_default(to).push(&PeerRequest::Server(ServerRequest::WaitQueue(request)));
+        }
+    }
+
+    /// Adds a request for all nodes that know it.
+    pub(super) fn add_for_all(&mut self, request: &WaitQueueRequest<'_>) {
+        let Server { replica, coordinator, .. } = self.server;
+        let peers = coordinator.linked_nodes().filter(|&node| replica.peer_has(node, Release::Fifth));
+        peers.chain([replica.number]).for_each(|node| self.add(node, request.clone()));
+    }
+}
+
+impl Drop for Outbox<'_> {
+    fn drop(&mut self) {
+        for (node, message) in std::mem::take(&mut self.messages) {
+            drop(self.server.coordinator.peers.exchange(node, message));
+        }
+    }
+}
+
+/// Sends one request to a node, which may be this one.
 pub(super) fn send(server: &Server, to: NodeNumber, request: WaitQueueRequest<'_>) {
-    if to == server.replica.number {
-        serve_peer(server, to, request).expect("the command was tried here before");
-    } else {
-        drop(server.coordinator.peers.exchange(to, ServerRequest::WaitQueue(request).into()));
+    Outbox::new(server).add(to, request);
+}
+
+/// Tells the proposer of a wave not to wait for a pop.
+pub(super) fn pass(server: &Server, turn: Option<Turn>) {
+    if let Some((proposer, place)) = turn {
+        send(server, proposer, WaitQueueRequest::Pass(place));
     }
 }
 
@@ -43,9 +83,9 @@ pub(in crate::command) fn serve_peer(
     match request {
         WaitQueueRequest::Wait(entry, command) => {
             let blocking = table::resolve(command.iter().copied())?.blocking.ok_or(CommandError::Syntax)?;
-            let awaited = (blocking.awaited)(&command)?;
+            let wish = Wish { awaited: (blocking.awaited)(&command)?, takes: (blocking.takes)(&command) };
             let key = Bytes::copy_from_slice(entry.key);
-            blocked.queues.lock().insert(key.clone(), waiter(entry, from), awaited, entry_expiry(server));
+            blocked.queues.lock().insert(key.clone(), waiter(entry, from), wish, entry_expiry(server));
             server.replica.store.awaited_keys.insert(&key);
         }
         WaitQueueRequest::Renew(entries) => renew(server, from, entries),
@@ -54,12 +94,25 @@ pub(in crate::command) fn serve_peer(
             blocked.queues.lock().remove(&key, waiter(entry, from));
             server.replica.store.awaited_keys.insert(&key);
         }
-        WaitQueueRequest::Wake(entry) => {
-            blocked.signal(waiter(entry, server.replica.number), Some(&Bytes::copy_from_slice(entry.key)));
+        WaitQueueRequest::Wake(entry) => wake(server, entry, None),
+        WaitQueueRequest::WakeInWave(entry, proposer, place) => wake(server, entry, Some((proposer, place))),
+        WaitQueueRequest::Lost(entry) => _ = blocked.signal(waiter(entry, server.replica.number), None, None),
+        WaitQueueRequest::Pass(place) => server.updates.pass_place(place),
+        WaitQueueRequest::Blocked(keys) => blocked.keys.insert(&keys, entry_expiry(server)),
+        WaitQueueRequest::Unblocked(key) => blocked.keys.remove(key),
+        WaitQueueRequest::Await(number, key) => {
+            let key = Bytes::copy_from_slice(key);
+            blocked.queues.lock().add_follower(key.clone(), (from, number));
+            server.replica.store.awaited_keys.insert(&key);
         }
-        WaitQueueRequest::Lost(entry) => blocked.signal(waiter(entry, server.replica.number), None),
+        WaitQueueRequest::Served(number) => drop(blocked.followers.lock().remove(&number)),
     }
     Ok(())
+}
+
+fn wake(server: &Server, entry: QueueEntry<'_>, turn: Option<Turn>) {
+    let id = waiter(entry, server.replica.number);
+    pass(server, server.clients.blocked.signal(id, Some(&Bytes::copy_from_slice(entry.key)), turn));
 }
 
 /// Renews the entries that the clients of `node` have in this node's queues, and tells it of those that are lost.
@@ -68,8 +121,9 @@ fn renew(server: &Server, node: NodeNumber, mut entries: Vec<QueueEntry<'_>>) {
     let mut queues = server.clients.blocked.queues.lock();
     entries.retain(|&entry| queues.renew(entry.key, waiter(entry, node), expires_at) == Renewal::Lost);
     drop(queues);
+    let mut outbox = Outbox::new(server);
     for lost in entries {
-        send(server, node, WaitQueueRequest::Lost(lost));
+        outbox.add(node, WaitQueueRequest::Lost(lost));
     }
 }
 

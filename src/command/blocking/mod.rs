@@ -2,18 +2,20 @@
 //!
 //! Their handlers never wait: they reply nil if there is nothing to take. The client's node tries the command, and on
 //! nil puts the client into the *wait queue* of each key, which the key's first live replica keeps for the whole cluster
-//! (`queues.rs`). When the key has something, that node *wakes* the client that has waited longest (`waking.rs`), and the
-//! client's node tries again (`wait.rs`).
+//! (`queues.rs`). When the key has something, that node *wakes* the clients that have waited longest (`waking.rs`), and their
+//! nodes try again (`wait.rs`). Later commands do not overtake them (`precedence.rs`).
 //!
 //! So an element is only ever taken by an ordinary update that a connected client has asked for. A wait queue decides
 //! nothing and may be lost: the client's node renews its entries, at another replica if need be (`entries.rs`).
 
 mod attempt;
+mod blocked_keys;
 mod clients;
 mod command;
 mod divided;
 mod entries;
 mod messages;
+mod precedence;
 mod queues;
 pub(super) mod specs;
 mod wait;
@@ -27,6 +29,7 @@ pub use clients::BlockedClients;
 pub(super) use clients::Unblock;
 pub(crate) use command::BlockingCommand;
 pub(super) use messages::serve_peer;
+pub(crate) use precedence::let_blocked_clients_go_first;
 pub(crate) use wait::serve_blocking;
 pub use waking::wake_clients;
 

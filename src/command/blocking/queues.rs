@@ -1,7 +1,8 @@
 //! Wait queues: the clients of all nodes that wait for a key, in the order in which they began. A plain state machine.
 //!
 //! The clients of a key that wait for the same thing form a *line*. A change of the key costs one test for each line,
-//! however many clients are in it.
+//! however many clients are in it. As many of them as the key has elements for are woken together, as a *wave*. The next wave
+//! begins when these have acted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::version::Version;
 
-/// How long the clients behind a woken one wait for it to take its elements. After that its node is taken to be gone.
+/// How long the clients behind a wave wait for one of its clients to act. After that, those who have not are passed over.
 pub(super) const WAKE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Identifies one wait of a client, and orders it among the others.
@@ -27,11 +28,22 @@ pub(super) struct WaiterId {
     pub(super) client: u64,
 }
 
+/// What a client waits for.
+#[derive(Debug)]
+pub(super) struct Wish {
+    pub(super) awaited: Awaited,
+    /// How many elements it takes at most.
+    pub(super) takes: usize,
+}
+
+/// A request that waits until blocked clients are served: its node, and its number there.
+pub(super) type Follower = (NodeNumber, u64);
+
 /// The wait queues that one node keeps.
 #[derive(Debug, Default)]
 pub(super) struct WaitQueues {
     by_key: BTreeMap<Bytes, Queue>,
-    /// The keys whose queues may be waiting for a woken client.
+    /// The keys whose queues may be waiting for woken clients, or for a silent node.
     with_turns: BTreeSet<Bytes>,
 }
 
@@ -42,14 +54,22 @@ struct Queue {
     lines: BTreeMap<Awaited, Line>,
     /// The version of the key's value at the last [`WaitQueues::wake`]; `None` if it had none.
     seen: Option<Version>,
+    /// How often the key has had too few elements for its pops, and how many of the entries were there the last time.
+    shortages: u64,
+    blocked: usize,
+    /// How many waves have begun, and for each follower how many had when it came.
+    waves: u64,
+    followers: Vec<(Follower, u64)>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    awaited: Awaited,
+    wish: Wish,
     /// When it is dropped, unless it is renewed.
     expires_at: Instant,
     is_woken: bool,
+    /// [`Queue::shortages`] when it was added.
+    shortages_before: u64,
 }
 
 /// The clients that wait for the same thing.
@@ -57,8 +77,10 @@ struct Entry {
 struct Line {
     /// Those that have not been woken.
     waiting: BTreeSet<WaiterId>,
-    /// The woken client that may take it, and until when the others wait for that.
-    turn: Option<(WaiterId, Instant)>,
+    /// Those of the current wave that have not acted yet.
+    woken: BTreeSet<WaiterId>,
+    /// How many these were when they were last counted, and until when the others wait for one more to act.
+    patience: Option<(usize, Instant)>,
 }
 
 /// What has become of an entry that was to be renewed.
@@ -69,19 +91,47 @@ pub(super) enum Renewal {
     Lost,
 }
 
+/// What a queue knows of its cluster when it wakes clients.
+pub(super) struct Circumstances<'a> {
+    pub(super) at: Instant,
+    /// The clients of these nodes are passed over, and keep their places.
+    pub(super) silent_nodes: &'a [NodeNumber],
+    /// The most clients of a wave.
+    pub(super) wave_max: usize,
+}
+
+/// What follows from a look at a key.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(super) struct Wakeup {
+    /// The clients to wake. Those of one list have to pop in its order.
+    pub(super) waves: Vec<Vec<WaiterId>>,
+    /// The followers that may go on.
+    pub(super) followers: Vec<Follower>,
+    /// Whether some clients are blocked for lack of elements, or else whether it is certain that no newcomer would overtake anybody.
+    pub(super) is_blocked: Option<bool>,
+    /// Whether no client waits for the key any more.
+    pub(super) is_gone: bool,
+}
+
 impl WaitQueues {
     /// Adds an entry, or lets a woken client wait in its place again.
-    pub(super) fn insert(&mut self, key: Bytes, id: WaiterId, awaited: Awaited, expires_at: Instant) {
+    pub(super) fn insert(&mut self, key: Bytes, id: WaiterId, wish: Wish, expires_at: Instant) {
         let queue = self.by_key.entry(key).or_default();
         queue.remove(id);
-        queue.lines.entry(awaited.clone()).or_default().waiting.insert(id);
-        queue.entries.insert(id, Entry { awaited, expires_at, is_woken: false });
+        queue.lines.entry(wish.awaited.clone()).or_default().waiting.insert(id);
+        queue.entries.insert(id, Entry { wish, expires_at, is_woken: false, shortages_before: queue.shortages });
+    }
+
+    /// Has [`Self::wake`] name a follower once the clients are served for which the key has elements now.
+    pub(super) fn add_follower(&mut self, key: Bytes, follower: Follower) {
+        let queue = self.by_key.entry(key).or_default();
+        queue.followers.push((follower, queue.waves));
     }
 
     /// Keeps an entry until `expires_at`.
     pub(super) fn renew(&mut self, key: &[u8], id: WaiterId, expires_at: Instant) -> Renewal {
         let Some(Queue { entries, lines, .. }) = self.by_key.get_mut(key) else { return Renewal::Lost };
-        let has_turn = |entry: &Entry| lines.get(&entry.awaited).is_some_and(|line| line.is_turn_of(id));
+        let has_turn = |entry: &Entry| lines.get(&entry.wish.awaited).is_some_and(|line| line.woken.contains(&id));
         match entries.get_mut(&id) {
             Some(entry) if !entry.is_woken || has_turn(entry) => {
                 entry.expires_at = expires_at;
@@ -98,6 +148,10 @@ impl WaitQueues {
         }
     }
 
+    pub(super) fn has_turns(&self) -> bool {
+        !self.with_turns.is_empty()
+    }
+
     /// The keys that need [`Self::wake`] although they have not changed, because a turn may be over.
     pub(super) fn take_keys_with_turns(&mut self) -> BTreeSet<Bytes> {
         std::mem::take(&mut self.with_turns)
@@ -106,6 +160,11 @@ impl WaitQueues {
     /// All keys that have a queue.
     pub(super) fn keys(&self) -> Vec<Bytes> {
         self.by_key.keys().cloned().collect()
+    }
+
+    /// Whether some clients of a key are blocked for lack of elements.
+    pub(super) fn is_blocked(&self, key: &[u8]) -> bool {
+        self.by_key.get(key).is_some_and(|queue| queue.blocked > 0)
     }
 
     /// Drops the entries of a key that were not renewed. Returns whether the key needs [`Self::wake`]: an entry was
@@ -120,73 +179,113 @@ impl WaitQueues {
         !expired.is_empty() || queue.seen != version
     }
 
-    /// The clients to wake if the key holds `current`: all that only read, and of those that take the same thing one at
-    /// a time. `None` if no client waits for the key any more.
-    pub(super) fn wake(
-        &mut self,
-        key: &Bytes,
-        current: Option<CurrentValue<'_>>,
-        at: Instant,
-    ) -> Option<Vec<WaiterId>> {
-        let Some(queue) = self.by_key.get_mut(key).filter(|queue| !queue.entries.is_empty()) else {
-            self.by_key.remove(key);
-            return None;
-        };
+    /// What is to be done if the key holds `current`.
+    pub(super) fn wake(&mut self, key: &Bytes, current: Option<CurrentValue<'_>>, now: &Circumstances<'_>) -> Wakeup {
+        let mut wakeup = Wakeup::default();
+        let Some(queue) = self.by_key.get_mut(key) else { return Wakeup { is_gone: true, ..wakeup } };
         queue.seen = current.map(|current| current.version);
-        let mut woken = Vec::new();
+        let (mut is_short, mut is_serving) = (false, false);
         for (awaited, line) in &mut queue.lines {
-            line.turn.take_if(|(_, ends_at)| *ends_at <= at);
-            let is_met = || awaited.is_met_by(current.map(|current| current.value));
-            if line.turn.is_none() && !line.waiting.is_empty() && is_met() {
-                line.wake(awaited, &mut queue.entries, at, &mut woken);
+            line.pass_over_late(now);
+            let pops = awaited.popped_kind().is_some();
+            if line.woken.is_empty() && !line.waiting.is_empty() {
+                let elements = awaited.elements_in(current.map(|current| current.value));
+                let (wave, left) = line.next_wave(awaited, elements, &mut queue.entries, now);
+                is_short |= pops && left == 0 && !line.waiting.is_empty();
+                if left > 0 && !line.waiting.is_empty() {
+                    self.with_turns.insert(key.clone());
+                }
+                queue.waves += u64::from(pops && !wave.is_empty());
+                match awaited.is_taken() {
+                    true => wakeup.waves.extend((!wave.is_empty()).then_some(wave)),
+                    false => wakeup.waves.extend(wave.into_iter().map(|id| vec![id])),
+                }
             }
-            if line.turn.is_some() {
+            if !line.woken.is_empty() {
+                is_serving |= pops;
                 self.with_turns.insert(key.clone());
             }
         }
-        Some(woken)
+        if is_short {
+            queue.shortages += 1;
+            queue.blocked = queue.entries.len();
+        }
+        // The wave that was under way may have begun before the push, but not the next one.
+        let is_over = |(_, waves_before): &mut (Follower, u64)| !is_serving || queue.waves >= *waves_before + 2;
+        wakeup.followers = queue.followers.extract_if(.., is_over).map(|(follower, _)| follower).collect();
+        wakeup.is_blocked = if queue.blocked > 0 { Some(true) } else { current.map(|_| false) };
+        wakeup.is_gone = queue.entries.is_empty() && queue.followers.is_empty();
+        if wakeup.is_gone {
+            self.by_key.remove(key);
+        }
+        wakeup
     }
 }
 
 impl Queue {
     fn remove(&mut self, id: WaiterId) {
-        let Some(Entry { awaited, .. }) = self.entries.remove(&id) else { return };
-        let Some(line) = self.lines.get_mut(&awaited) else { return };
+        let Some(Entry { wish, shortages_before, .. }) = self.entries.remove(&id) else { return };
+        self.blocked -= usize::from(shortages_before < self.shortages);
+        let Some(line) = self.lines.get_mut(&wish.awaited) else { return };
         line.waiting.remove(&id);
-        line.turn.take_if(|(woken, _)| *woken == id && !is_on(Mutation::TurnOutlastsWaiter));
-        if line.waiting.is_empty() && line.turn.is_none() {
-            self.lines.remove(&awaited);
+        if !is_on(Mutation::TurnOutlastsWaiter) {
+            line.woken.remove(&id);
+        }
+        if line.waiting.is_empty() && line.woken.is_empty() {
+            self.lines.remove(&wish.awaited);
         }
     }
 }
 
 impl Line {
-    fn is_turn_of(&self, id: WaiterId) -> bool {
-        self.turn.is_some_and(|(woken, _)| woken == id)
+    /// Stops waiting for the woken clients of silent nodes, and for all if none has acted for long.
+    fn pass_over_late(&mut self, now: &Circumstances<'_>) {
+        if !now.silent_nodes.is_empty() {
+            self.woken.retain(|id| !now.silent_nodes.contains(&id.node));
+        }
+        match self.patience {
+            Some((count, _)) if self.woken.len() < count => {
+                self.patience = Some((self.woken.len(), now.at + WAKE_TIMEOUT));
+            }
+            Some((_, ends_at)) if ends_at <= now.at => self.woken.clear(),
+            _ => {}
+        }
     }
 
-    fn pop_next(&mut self) -> Option<WaiterId> {
-        if is_on(Mutation::LastWaiterIsWoken) { self.waiting.pop_last() } else { self.waiting.pop_first() }
-    }
-
-    /// Adds the first client to `woken`, or all if they take nothing. Those whose entries have expired are passed over.
-    fn wake(
+    /// Wakes the first clients until they have taken so many elements, or all if they take nothing. Those whose entries have expired
+    /// are passed over. Also returns how many elements are left.
+    fn next_wave(
         &mut self,
         awaited: &Awaited,
+        mut elements: usize,
         entries: &mut BTreeMap<WaiterId, Entry>,
-        at: Instant,
-        woken: &mut Vec<WaiterId>,
-    ) {
-        while self.turn.is_none()
-            && let Some(id) = self.pop_next()
+        now: &Circumstances<'_>,
+    ) -> (Vec<WaiterId>, usize) {
+        let (mut wave, mut expired) = (Vec::new(), Vec::new());
+        let mut waiting = self.waiting.iter().copied().filter(|id| !now.silent_nodes.contains(&id.node));
+        while elements > 0
+            && (wave.len() < now.wave_max || !awaited.is_taken())
+            && let Some(id) = if is_on(Mutation::LastWaiterIsWoken) { waiting.next_back() } else { waiting.next() }
         {
             let entry = entries.get_mut(&id).expect("a client in a line has an entry");
             entry.is_woken = true;
-            if at < entry.expires_at {
-                woken.push(id);
-                self.turn = awaited.is_taken().then_some((id, at + WAKE_TIMEOUT));
+            if entry.expires_at <= now.at {
+                expired.push(id);
+                continue;
+            }
+            wave.push(id);
+            if awaited.is_taken() {
+                elements = elements.saturating_sub(entry.wish.takes);
             }
         }
+        for id in wave.iter().chain(&expired) {
+            self.waiting.remove(id);
+        }
+        if awaited.is_taken() {
+            self.woken.extend(&wave);
+            self.patience = Some((wave.len(), now.at + WAKE_TIMEOUT));
+        }
+        (wave, elements)
     }
 }
 
@@ -205,22 +304,28 @@ mod tests {
         node: TestBench,
         queues: WaitQueues,
         start: Instant,
+        silent_nodes: Vec<NodeNumber>,
     }
 
     impl Bench {
         fn new(waiters: impl IntoIterator<Item = (u64, Awaited)>) -> Self {
             let (mut queues, start) = (WaitQueues::default(), Instant::now());
             for (began, awaited) in waiters {
-                queues.insert(KEY, id(began), awaited, start + LIFE);
+                queues.insert(KEY, id(began), Wish { awaited, takes: 1 }, start + LIFE);
             }
-            Self { node: TestBench::single_node(), queues, start }
+            Self { node: TestBench::single_node(), queues, start, silent_nodes: Vec::new() }
         }
 
-        /// The clients that are woken so long after the start.
-        fn wake(&mut self, after: Duration) -> Option<Vec<u64>> {
+        fn look(&mut self, after: Duration) -> Wakeup {
             let record = self.node.server.replica.store.peek(Slot::of_key(&KEY), &KEY, NOW);
-            let woken = self.queues.wake(&KEY, record.as_ref().and_then(CurrentValue::of), self.start + after)?;
-            Some(woken.iter().map(|id| id.began).collect())
+            let now = Circumstances { at: self.start + after, silent_nodes: &self.silent_nodes, wave_max: 1000 };
+            self.queues.wake(&KEY, record.as_ref().and_then(CurrentValue::of), &now)
+        }
+
+        /// The clients that are woken so long after the start; `None` if none waits any more.
+        fn wake(&mut self, after: Duration) -> Option<Vec<u64>> {
+            let Wakeup { waves, is_gone, .. } = self.look(after);
+            (!is_gone).then(|| waves.iter().flatten().map(|id| id.began).collect())
         }
 
         fn wake_after(&mut self, request: &str) -> Vec<u64> {
@@ -230,7 +335,7 @@ mod tests {
     }
 
     fn id(began: u64) -> WaiterId {
-        WaiterId { began, node: NodeNumber(0), client: 0 }
+        WaiterId { began, node: NodeNumber(u16::from(began >= 2000)), client: 0 }
     }
 
     #[test]
@@ -263,7 +368,7 @@ mod tests {
         assert!(bench.wake_after("XREADGROUP GROUP g c STREAMS k >").is_empty());
         assert_eq!(bench.wake_after("XADD k 2-0 f v"), [1], "the other group has not taken its entry yet");
         bench.queues.remove(&KEY, id(500));
-        assert_eq!(bench.wake_after("XGROUP DESTROY k h"), [501]);
+        assert_eq!(bench.wake_after("XGROUP DESTROY k h"), (501..1000).collect::<Vec<_>>());
     }
 
     #[test]
@@ -276,9 +381,56 @@ mod tests {
         assert_eq!(renewals, [Renewal::Lost, Renewal::Renewed, Renewal::Renewed, Renewal::Lost]);
         assert_eq!(bench.queues.renew(b"other", id(3), later), Renewal::Lost);
         assert_eq!(bench.wake(LIFE), Some(vec![3]), "the entry before it has expired");
-        bench.queues.insert(KEY, id(0), Awaited::List, later);
+        bench.queues.insert(KEY, id(0), Wish { awaited: Awaited::List, takes: 1 }, later);
         bench.queues.remove(&KEY, id(3));
         assert_eq!(bench.wake(LIFE), Some(vec![0]), "a client that was passed over keeps its place");
+    }
+
+    #[test]
+    fn a_wave_has_as_many_clients_as_the_elements_serve() {
+        let mut bench = Bench::new([0, 1, 3, 4, 5].map(|began| (began, Awaited::List)));
+        bench.queues.insert(KEY, id(2), Wish { awaited: Awaited::List, takes: 3 }, bench.start + LIFE);
+        assert_eq!(bench.wake_after("RPUSH k a b c d e f"), [0, 1, 2, 3]);
+        bench.queues.remove(&KEY, id(0));
+        assert_eq!(bench.wake(WAKE_TIMEOUT), Some(vec![]), "one of the wave has acted");
+        assert_eq!(bench.wake(2 * WAKE_TIMEOUT), Some(vec![4, 5]));
+    }
+
+    #[test]
+    fn the_clients_of_a_silent_node_are_passed_over_together_and_keep_their_places() {
+        let mut bench = Bench::new([0, 1, 2, 2000, 2001].map(|began| (began, Awaited::List)));
+        assert_eq!(bench.wake_after("RPUSH k a"), [0]);
+        bench.silent_nodes.push(NodeNumber(0));
+        assert_eq!(bench.wake(Duration::ZERO), Some(vec![2000]));
+        bench.silent_nodes.clear();
+        bench.queues.remove(&KEY, id(2000));
+        assert_eq!(bench.wake(Duration::ZERO), Some(vec![1]));
+    }
+
+    #[test]
+    fn a_key_is_blocked_until_those_who_have_found_it_empty_are_served_and_so_long_followers_wait() {
+        let mut bench = Bench::new([(0, Awaited::List)]);
+        assert_eq!(bench.look(Duration::ZERO).is_blocked, Some(true));
+        assert_eq!(bench.wake_after("RPUSH k a b c"), [0]);
+        let follower = (NodeNumber(1), 7);
+        bench.queues.add_follower(KEY, follower);
+        assert_eq!(bench.look(Duration::ZERO), Wakeup { is_blocked: Some(true), ..Wakeup::default() });
+        bench.queues.remove(&KEY, id(0));
+        let served = Wakeup { waves: Vec::new(), followers: vec![follower], is_blocked: Some(false), is_gone: true };
+        assert_eq!(bench.look(Duration::ZERO), served);
+    }
+
+    #[test]
+    fn later_clients_do_not_keep_a_follower_waiting() {
+        let mut bench = Bench::new([(0, Awaited::List)]);
+        assert_eq!(bench.wake_after("RPUSH k a"), [0]);
+        bench.queues.add_follower(KEY, (NodeNumber(1), 7));
+        let followers = [1, 2].map(|began| {
+            bench.queues.insert(KEY, id(began), Wish { awaited: Awaited::List, takes: 1 }, bench.start + LIFE);
+            bench.queues.remove(&KEY, id(began - 1));
+            bench.look(Duration::ZERO).followers.len()
+        });
+        assert_eq!(followers, [0, 1]);
     }
 
     #[test]

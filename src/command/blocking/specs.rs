@@ -4,6 +4,6 @@
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 
 pub(in crate::command) const COMMANDS: &[CommandSpec] =
-    &[CommandSpec::new(CommandId::RBlock, "rblock", -5, "Adds a client to a wait queue, removes it, or wakes it.")
+    &[CommandSpec::new(CommandId::RBlock, "rblock", -3, "Adds a client to a wait queue, removes it, or wakes it.")
         .documented(Group::Internal, "0.1.0", "O(1)")
         .flags(Flags::INTERNAL)];

@@ -21,8 +21,10 @@ use crate::topology::Quorum;
 use crate::value::Kind;
 
 use super::attempt::Attempt;
-use super::clients::{Unblock, Wait};
+use super::clients::{Signals, Turn, Unblock, Wait};
 use super::command::BlockingCommand;
+use super::messages::pass;
+use super::precedence::{Untried, is_empty_here, look_first};
 use super::queues::WaiterId;
 use super::{divided, entries};
 
@@ -37,10 +39,8 @@ struct Registration<'a> {
 }
 
 impl<'a> Registration<'a> {
-    fn new(server: &'a Server, client: &'a Client, command: BlockingCommand) -> Self {
+    fn new(server: &'a Server, client: &'a Client, began: u64, command: BlockingCommand) -> Self {
         let (replica, blocked) = (&server.replica, &server.clients.blocked);
-        blocked.last_began.fetch_max(replica.wall.now_micros(), Ordering::Relaxed);
-        let began = blocked.last_began.fetch_add(1, Ordering::Relaxed);
         let wait = Arc::new(Wait::new(WaiterId { began, node: replica.number, client: client.id }, command));
         blocked.clients.lock().insert(client.id, Arc::clone(&wait));
         client.update_info(|info| info.is_blocked = true);
@@ -49,6 +49,7 @@ impl<'a> Registration<'a> {
 
     /// Adds the entries and waits for the signal.
     async fn wait_for_signal(&self) {
+        self.wait.signals.lock().is_idle = true;
         entries::add(self.server, &self.wait);
         self.wait.signal.notified().await;
         self.wait.entries.lock().are_renewed = false;
@@ -62,7 +63,21 @@ impl Drop for Registration<'_> {
     fn drop(&mut self) {
         entries::remove(self.server, &self.wait);
         self.server.clients.blocked.clients.lock().remove(&self.client.id);
+        let turn = self.wait.signals.lock().turn.take();
+        pass(self.server, turn);
         self.client.update_info(|info| info.is_blocked = false);
+    }
+}
+
+/// A client's turn in a wave. Unless it is taken, it is passed when this is dropped.
+struct TurnGuard<'a> {
+    server: &'a Server,
+    turn: Option<Turn>,
+}
+
+impl Drop for TurnGuard<'_> {
+    fn drop(&mut self) {
+        pass(self.server, self.turn.take());
     }
 }
 
@@ -82,11 +97,18 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
             read_streams(server, quorum, &command).await.into_reply().unwrap_or_else(|| nil(command.protocol)),
         );
     }
-    if let Some(reply) = try_first(server, quorum, &mut command).await {
+    // Its place in the queues does not depend on how long its first attempt takes.
+    let last_began = &server.clients.blocked.last_began;
+    last_began.fetch_max(server.replica.wall.now_micros(), Ordering::Relaxed);
+    let began = last_began.fetch_add(1, Ordering::Relaxed);
+    let mut untried = look_first(server, quorum, &command).await;
+    if untried.is_none()
+        && let Some(reply) = try_first(server, quorum, &mut command).await
+    {
         return Some(reply);
     }
-    let registration = Registration::new(server, client, command);
-    let Wait { command, woken_for, unblocked, .. } = &*registration.wait;
+    let registration = Registration::new(server, client, began, command);
+    let Wait { command, signals, unblocked, .. } = &*registration.wait;
     let how = loop {
         tokio::select! {
             biased;
@@ -97,27 +119,23 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         if let Some(how) = unblocked.lock().take() {
             break how;
         }
-        let woken_for = std::mem::take(&mut *woken_for.lock());
-        for position in command.keys.clone().filter(|&position| woken_for.contains(&command.words[position])) {
+        let Signals { keys: woken_for, turn, .. } = std::mem::take(&mut *signals.lock());
+        let mut turn = TurnGuard { server, turn };
+        let mut positions: Vec<_> =
+            command.keys.clone().filter(|&position| woken_for.contains(&command.words[position])).collect();
+        if turn.turn.is_some() {
+            // Others wait for the pop of that key.
+            positions.sort_by_key(|&position| command.words[position] != woken_for[0]);
+        }
+        for position in positions {
+            untried = None;
             if is_ready(left()).await {
                 return None;
             }
             if let Err(error) = acl::check_again(server, client, command.spec, &command.words) {
                 return Some(reply::encoded_error(&error).into());
             }
-            let (position, outcome) = match pop_from_all(server, command, position).await {
-                Some(Attempt::Found(reply)) => (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply)),
-                Some(Attempt::Nothing) => continue,
-                Some(Attempt::Unknown(reply)) => return Some(reply),
-                None if command.needs_one_moment() => match read_streams(server, quorum, command).await {
-                    Attempt::Rejected(..) => {
-                        (position, attempt(server, quorum, command, command.for_key(position)).await)
-                    }
-                    outcome => (position, outcome),
-                },
-                // A key of another type is no reason to stop waiting for the others.
-                _ => (position, attempt(server, quorum, command, command.for_key(position)).await),
-            };
+            let (position, outcome) = try_woken(server, quorum, command, position, &mut turn).await;
             let key = &command.words[position];
             let reply = match outcome {
                 Attempt::Nothing => continue,
@@ -142,10 +160,62 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         }
         sleep(PAUSE).await;
     };
+    if how == Unblock::Timeout
+        && untried == Some(Untried::WouldOvertake)
+        && deadline.is_some_and(|at| at <= Instant::now())
+    {
+        // Its time may have been too short for its first turn, although there are elements for all.
+        let mut command = command.clone();
+        drop(registration);
+        return Some(try_first(server, quorum, &mut command).await.unwrap_or_else(|| nil(command.protocol)));
+    }
     Some(match how {
         Unblock::Timeout => nil(command.protocol),
         Unblock::Error => reply::encoded_error("UNBLOCKED client unblocked via CLIENT UNBLOCK").into(),
     })
+}
+
+/// Tries a command that was woken for the key at `position`. Also returns the position of the key that the outcome is about.
+async fn try_woken(
+    server: &Server,
+    quorum: Quorum,
+    command: &BlockingCommand,
+    position: usize,
+    turn: &mut TurnGuard<'_>,
+) -> (usize, Attempt) {
+    // Nothing may be taken while an earlier key has an element.
+    let first = if command.reads_streams() { position } else { command.keys.start };
+    let together = parse_update(command.for_keys(first..position + 1), command.protocol).ok().filter(|update| {
+        !command.needs_one_moment() && command.writes() && server.coordinator.check_transaction(&update.slots()).is_ok()
+    });
+    let outcome = match (together, turn.turn.take()) {
+        (Some(update), Some((proposer, place))) if !is_on(Mutation::WaveIsUnordered) => {
+            Some(server.updates.update_in_wave(update, proposer, place).await.into())
+        }
+        (together, unused) => {
+            pass(server, unused);
+            match together {
+                Some(update) => Some(updates::run(server, update).await.into()),
+                None if command.needs_one_moment() => Some(read_streams(server, quorum, command).await),
+                None => None,
+            }
+        }
+    };
+    let has_other_keys = first < position || command.needs_one_moment();
+    match outcome {
+        Some(Attempt::Found(reply)) if first < position => {
+            (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply))
+        }
+        // A key of another type is no reason to stop waiting for the others.
+        Some(Attempt::Rejected(..)) if has_other_keys => try_alone(server, quorum, command, position).await,
+        Some(Attempt::NotDone(_)) if first < position => try_alone(server, quorum, command, position).await,
+        Some(outcome) => (position, outcome),
+        None => try_alone(server, quorum, command, position).await,
+    }
+}
+
+async fn try_alone(server: &Server, quorum: Quorum, command: &BlockingCommand, position: usize) -> (usize, Attempt) {
+    (position, attempt(server, quorum, command, command.for_key(position)).await)
 }
 
 /// The reply of a command that has found nothing.
@@ -167,7 +237,7 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
     let skips_first = command.keys.len() > 1 && is_empty_here(server, &command.words[command.keys.start]);
     for key in command.keys.clone() {
         if key + usize::from(skips_first) == second
-            && let Some(outcome) = pop_from_all(server, command, second).await
+            && let Some(outcome) = pop_from_all(server, command).await
         {
             return outcome.into_reply();
         } else if let Some(reply) = attempt(server, quorum, command, command.for_key(key)).await.into_reply() {
@@ -225,20 +295,9 @@ async fn read_streams(server: &Server, quorum: Quorum, command: &BlockingCommand
     }
 }
 
-/// Whether this node keeps a key, and has no value for it.
-fn is_empty_here(server: &Server, key: &[u8]) -> bool {
-    let replica = &server.replica;
-    let slot = Slot::of_key(key);
-    replica.topology.replicas(slot).contains(replica.number)
-        && replica.store.peek(slot, key, replica.wall.now()).is_none()
-}
-
-/// In place of a pop from the key at `position`: pops from all keys in one update, so that nothing is taken while an earlier key
-/// has an element. `None` if no key is earlier, or if the cluster cannot do that now. Then each key is tried alone.
-async fn pop_from_all(server: &Server, command: &BlockingCommand, position: usize) -> Option<Attempt> {
-    if position == command.keys.start || command.reads_streams() {
-        return None;
-    }
+/// Pops from all keys in one update, so that nothing is taken while an earlier key has an element. `None` if the cluster cannot do
+/// that now. Then each key is tried alone.
+async fn pop_from_all(server: &Server, command: &BlockingCommand) -> Option<Attempt> {
     let update = parse_update(command.words.clone(), command.protocol).ok()?;
     match updates::run(server, update).await.into() {
         Attempt::NotDone(_) => None,

@@ -1,6 +1,7 @@
 //! Wakes the clients in this node's wait queues when their keys have something for them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::yield_now;
@@ -8,16 +9,20 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::command::server::Server;
 use crate::handler::CurrentValue;
-use crate::peer::WaitQueueRequest;
+use crate::peer::{Place, Release, WaitQueueRequest};
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 
 use super::entries;
-use super::messages::{entry, send};
-use super::queues::WAKE_TIMEOUT;
+use super::messages::{Outbox, entry};
+use super::queues::{Circumstances, Wakeup};
 
 /// The queues of so many keys are swept before other tasks run.
 const KEYS_AT_ONCE: usize = 512;
+/// The most clients that are woken together. Their pops fit into one group.
+const WAVE_MAX: usize = 1024;
+/// How often a queue looks whether it still has to wait for the clients that it has woken.
+const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Serves this node's wait queues and renews the entries of its own clients, until the future is dropped.
 pub async fn wake_clients(server: Arc<Server>) {
@@ -26,17 +31,16 @@ pub async fn wake_clients(server: Arc<Server>) {
 
 async fn wake_on_changes(server: &Server) {
     let (store, queues) = (&server.replica.store, &server.clients.blocked.queues);
-    let mut turns = interval(WAKE_TIMEOUT);
+    let mut turns = interval(TURN_CHECK_INTERVAL);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        let has_turns = queues.lock().has_turns();
         let keys = tokio::select! {
             biased;
-            _ = turns.tick() => queues.lock().take_keys_with_turns(),
+            _ = turns.tick(), if has_turns => queues.lock().take_keys_with_turns(),
             changed = store.awaited_keys.changed() => changed,
         };
-        for key in &keys {
-            wake(server, key);
-        }
+        wake_all(server, &keys);
     }
 }
 
@@ -49,27 +53,59 @@ async fn sweep(server: &Server) {
         let keys = queues.lock().keys();
         for keys in keys.chunks(KEYS_AT_ONCE) {
             let (now, at) = (replica.wall.now(), Instant::now());
-            for key in keys {
+            let needs_look = |key: &&Bytes| {
                 let version = replica.store.peek(Slot::of_key(key), key, now).as_ref().map(StoredRecord::version);
-                if queues.lock().sweep(key, version, at) {
-                    wake(server, key);
-                }
+                queues.lock().sweep(key, version, at)
+            };
+            wake_all(server, keys.iter().filter(needs_look));
+            let blocked: Vec<_> = keys.iter().map(|key| &key[..]).filter(|key| queues.lock().is_blocked(key)).collect();
+            if !blocked.is_empty() {
+                Outbox::new(server).add_for_all(&WaitQueueRequest::Blocked(blocked));
             }
             yield_now().await;
         }
+        server.clients.blocked.keys.sweep(Instant::now());
     }
 }
 
-/// Wakes the clients for which a key has something now.
-fn wake(server: &Server, key: &Bytes) {
-    let (store, now) = (&server.replica.store, server.replica.wall.now());
-    let record = store.read(Slot::of_key(key), key, now, |lookup| lookup.live().cloned());
-    let mut queues = server.clients.blocked.queues.lock();
-    let Some(woken) = queues.wake(key, record.as_ref().and_then(CurrentValue::of), Instant::now()) else {
-        return store.awaited_keys.remove(key);
-    };
+/// Wakes the clients for which these keys have something now.
+fn wake_all<'k>(server: &Server, keys: impl IntoIterator<Item = &'k Bytes>) {
+    // A node of 0.3.0 cannot keep the pops of a wave in order.
+    let wave_max = if server.replica.all_have(Release::Fifth) { WAVE_MAX } else { 1 };
+    let circumstances = Circumstances { at: Instant::now(), silent_nodes: &entries::silent_nodes(server), wave_max };
+    let mut outbox = Outbox::new(server);
+    for key in keys {
+        wake(server, key, &circumstances, &mut outbox);
+    }
+}
+
+fn wake(server: &Server, key: &Bytes, circumstances: &Circumstances<'_>, outbox: &mut Outbox<'_>) {
+    let (store, blocked) = (&server.replica.store, &server.clients.blocked);
+    let record = store.read(Slot::of_key(key), key, server.replica.wall.now(), |lookup| lookup.live().cloned());
+    let mut queues = blocked.queues.lock();
+    let Wakeup { waves, followers, is_blocked, is_gone } =
+        queues.wake(key, record.as_ref().and_then(CurrentValue::of), circumstances);
+    if is_gone {
+        store.awaited_keys.remove(key);
+    }
     drop(queues);
-    for id in woken {
-        send(server, id.node, WaitQueueRequest::Wake(entry(id, key)));
+    match is_blocked.filter(|&is_blocked| is_blocked != blocked.keys.contains(key)) {
+        Some(true) => outbox.add_for_all(&WaitQueueRequest::Blocked(vec![key])),
+        Some(false) => outbox.add_for_all(&WaitQueueRequest::Unblocked(key)),
+        None => {}
+    }
+    for (node, number) in followers {
+        outbox.add(node, WaitQueueRequest::Served(number));
+    }
+    for clients in waves {
+        if let [only] = clients[..] {
+            outbox.add(only.node, WaitQueueRequest::Wake(entry(only, key)));
+            continue;
+        }
+        let (wave, proposer) = (server.replica.next_id(), server.updates.proposer_of_wave(key));
+        let size = clients.len().try_into().expect("a wave has a limit");
+        for (rank, id) in (0..).zip(clients) {
+            outbox.add(id.node, WaitQueueRequest::WakeInWave(entry(id, key), proposer, Place { wave, rank, size }));
+        }
     }
 }

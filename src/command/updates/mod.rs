@@ -23,4 +23,5 @@ pub use executor::{Commands, parse_update};
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
 pub(super) use plain_writes::{Motive, WriteWay, write_way};
 pub(super) use route::{Earlier, Kind, Place, Route, route};
+pub(super) use serve::argument_error;
 pub(crate) use stages::LONG_RUN;

@@ -210,7 +210,7 @@ impl Context<'_> {
 }
 
 /// An error in an update's words that does not depend on its keys' values.
-fn argument_error(handler: Handler, args: &[&[u8]], keys: &[&[u8]]) -> Option<CommandError> {
+pub(in crate::command) fn argument_error(handler: Handler, args: &[&[u8]], keys: &[&[u8]]) -> Option<CommandError> {
     let (current, mut out) = (vec![None; keys.len()], Vec::new());
     handler(&mut UpdateContext::new(args, keys, &current, UnixMs(0), Protocol::default(), &mut out)).err()
 }

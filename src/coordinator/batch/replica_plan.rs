@@ -127,11 +127,13 @@ impl ConsistentHashingKvStore {
         self.replica.topology.replicas(slot).iter().copied().find(|&node| self.is_eligible(node, slot))
     }
 
-    /// The same, but slow nodes and those that are behind on a large value come last.
-    pub(crate) fn best_eligible(&self, slot: Slot) -> Option<NodeNumber> {
+    /// The same, but `silent` nodes, slow ones and those that are behind on a large value come last.
+    pub(crate) fn best_eligible(&self, slot: Slot, silent: &[NodeNumber]) -> Option<NodeNumber> {
         let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
         let eligible = replicas.filter(|&node| self.is_eligible(node, slot));
-        eligible.min_by_key(|&node| (self.replica.behind.contains(slot, node), self.replica.slow_nodes.contains(node)))
+        eligible.min_by_key(|&node| {
+            (silent.contains(&node), self.replica.behind.contains(slot, node), self.replica.slow_nodes.contains(node))
+        })
     }
 
     /// Whether `node` is reachable and may serve `slot`, as far as known here. A peer has to be in sync on all its

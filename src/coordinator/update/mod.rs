@@ -44,12 +44,13 @@ use tokio::time::Instant;
 use super::deadline::Deadline;
 use super::ledger::floors::FloorGuard;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{ReplyHold, UpdateResult};
+use crate::peer::{Place, ReplyHold, UpdateResult};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::util::admission::{Admission, Ticket};
 
 use crate::version::Version;
+use forwarding::Target;
 use forwarding::assigner::Assigner;
 use forwarding::batch_results::{BatchResults, Resolution};
 use forwarding::recent_proposers::RecentProposers;
@@ -59,8 +60,9 @@ use proposer::key_limit::KEYS_IN_FLIGHT_MAX;
 use proposer::queue::{KeyQueues, UpdateGroup};
 use proposer::queued_update::{QueuedUpdate, ReplyTo};
 use proposer::replies::UpdateReply;
+use proposer::waves::Waves;
 use recovery::settling::Settling;
-use recovery::{finish_returned, forward_until_done};
+use recovery::{finish_returned, forward_first_to, forward_until_done};
 use request::RequestId;
 
 pub use compute::executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
@@ -83,6 +85,7 @@ pub struct UpdateEngine {
     /// The groups that have their keys and need two rounds, until these begin.
     for_two_rounds: Mutex<Vec<UpdateGroup>>,
     missed_keys: MissedKeys,
+    waves: Mutex<Waves<QueuedUpdate>>,
     recent_proposers: RecentProposers,
     settling: Settling,
     /// For groups with open updates, for slow updates, and for settling. None of them waits for the others.
@@ -106,6 +109,7 @@ impl UpdateEngine {
             executor,
             for_two_rounds: Mutex::default(),
             missed_keys: MissedKeys::default(),
+            waves: Mutex::default(),
             recent_proposers: RecentProposers::default(),
             queues: KeyQueues::default(),
             settling: Settling::default(),
@@ -195,6 +199,15 @@ impl UpdateEngine {
     async fn wait_for_open_keys(&self, turn: Option<Ticket>) -> Ticket {
         let _throttled = self.coordinator.throttle.count_wait();
         self.open_keys.wait_for_turn(turn).await
+    }
+
+    /// As [`Self::update_one`], for a pop that has a place in a wave at this proposer. Its keys can be updated at once.
+    pub(crate) async fn update_in_wave(&self, update: Update, proposer: NodeNumber, place: Place) -> UpdateResult {
+        let mut updates = [update];
+        let rewrites = Rewrites::plan(&self.coordinator, &mut updates);
+        let _floor = FloorGuard::new(&self.coordinator);
+        let results = forward_first_to(self, &updates, Target::Wave(proposer, place)).await;
+        rewrites.finish(results).pop().unwrap_or_else(|| self.unknown_outcome(proposer))
     }
 
     /// As [`Self::update`], for a single one.

@@ -10,6 +10,7 @@ pub(crate) const ONE_ROUND: &str = include_str!("../../../tests/golden/one-round
 pub(crate) const CONTENTION: &str = include_str!("../../../tests/golden/contention.txt");
 pub(crate) const LEDGER: &str = include_str!("../../../tests/golden/ledger.txt");
 pub(crate) const CLAIMS: &str = include_str!("../../../tests/golden/claims.txt");
+pub(crate) const WAVES: &str = include_str!("../../../tests/golden/waves.txt");
 pub(crate) const BACKLOG: &str = include_str!("../../../tests/golden/backlog.txt");
 pub(crate) const CHECKS: &str = include_str!("../../../tests/golden/checks.txt");
 pub(crate) const REMOVALS: &str = include_str!("../../../tests/golden/removals.txt");

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::command::errors::CommandError;
 use crate::value::stream::StreamId;
-use crate::value::{Kind, Stream, ValueRef};
+use crate::value::{Kind, List, SortedSet, Stream, ValueRef};
 
 /// What has to be known of a command in order to wait for it. It waits for the keys of its first
 /// [`KeySpec`](super::KeySpec).
@@ -16,6 +16,8 @@ pub(crate) struct Blocking {
     pub(crate) timeout: FromArguments<Result<Option<Duration>, CommandError>>,
     /// What it waits for, if it names one key.
     pub(crate) awaited: FromArguments<Result<Awaited, CommandError>>,
+    /// How many elements it takes at most, if it names one key.
+    pub(crate) takes: FromArguments<usize>,
     /// How to put back what it has taken for a client that has left, unless that is not lost without the client.
     pub(crate) put_back: Option<FromArguments<PutBack>>,
 }
@@ -44,17 +46,26 @@ pub(crate) enum Awaited {
 }
 
 impl Awaited {
-    /// Whether the wait ends if the key holds `value`. As in Redis, a value of another kind ends only the wait of a
-    /// consumer, whose group is gone then.
-    pub(crate) fn is_met_by(&self, value: Option<ValueRef<'_>>) -> bool {
-        let has_entry_above = |stream: &Stream<'_>, id| stream.last().is_some_and(|entry| entry.id > id);
+    /// How many elements `value` has for those who wait. As in Redis, a value of another kind ends only the wait of a consumer,
+    /// whose group is gone then. There is no end to the errors that it has for consumers.
+    pub(crate) fn elements_in(&self, value: Option<ValueRef<'_>>) -> usize {
         match self {
-            Self::List => value.is_some_and(|value| value.kind() == Kind::List),
-            Self::SortedSet => value.is_some_and(|value| value.kind() == Kind::SortedSet),
-            Self::EntryAbove(id) => Stream::open(value).is_ok_and(|stream| has_entry_above(&stream, *id)),
-            Self::EntryForGroup(name) => Stream::open(value).ok().is_none_or(|stream| {
-                stream.group(name).is_none_or(|(_, progress)| has_entry_above(&stream, progress.last_delivered))
-            }),
+            Self::List => List::open(value).map_or(0, |list| list.len()),
+            Self::SortedSet => SortedSet::open(value).map_or(0, |set| set.len()),
+            Self::EntryAbove(id) => Stream::open(value).map_or(0, |stream| stream.after(*id).len()),
+            Self::EntryForGroup(name) => {
+                let undelivered = |stream: Stream<'_>| Some(stream.after(stream.group(name)?.1.last_delivered).len());
+                Stream::open(value).ok().and_then(undelivered).unwrap_or(usize::MAX)
+            }
+        }
+    }
+
+    /// The kind of value from which it pops, if it does.
+    pub(crate) fn popped_kind(&self) -> Option<Kind> {
+        match self {
+            Self::List => Some(Kind::List),
+            Self::SortedSet => Some(Kind::SortedSet),
+            Self::EntryAbove(_) | Self::EntryForGroup(_) => None,
         }
     }
 

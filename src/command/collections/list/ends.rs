@@ -116,6 +116,11 @@ pub(super) fn blmpop(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     pop_from_first(context, end, Some(count))
 }
 
+/// How many elements BLMPOP takes at most.
+pub(super) fn blmpop_count(args: &[&[u8]]) -> usize {
+    parse_multi_pop(&args[2..]).map_or(1, |(_, count)| count)
+}
+
 fn parse_multi_pop(args: &[&[u8]]) -> Result<(End, usize), CommandError> {
     let MultiPop { is_first_end, count } = MultiPop::parse(args, ["LEFT", "RIGHT"])?;
     Ok((if is_first_end { End::Left } else { End::Right }, count))

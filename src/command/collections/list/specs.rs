@@ -22,7 +22,8 @@ const SIDE: Argument =
 const ENDS: &[Argument] = &[Argument::word("left", "LEFT"), Argument::word("right", "RIGHT")];
 
 const DESTINATION_KEY: KeySpec = KeySpec::second(&["RW", "insert"]);
-const WAITS: Blocking = Blocking { timeout: trailing_timeout, awaited: |_| Ok(Awaited::List), put_back: None };
+const WAITS: Blocking =
+    Blocking { timeout: trailing_timeout, awaited: |_| Ok(Awaited::List), takes: |_| 1, put_back: None };
 
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::LPush, "lpush", -3, "Puts elements at the head of a list and returns its length.")
@@ -117,7 +118,12 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[TIMEOUT, NUMKEYS, KEY.multiple(), WHERE, COUNT.token("COUNT").optional()])
         .handler(ends::blmpop)
         .events(Events::Custom(|events| ends::multi_pop_events(events, 2)))
-        .blocking(&Blocking { timeout: leading_timeout, put_back: Some(ends::blmpop_put_back), ..WAITS }),
+        .blocking(&Blocking {
+            timeout: leading_timeout,
+            takes: ends::blmpop_count,
+            put_back: Some(ends::blmpop_put_back),
+            ..WAITS
+        }),
     command(CommandId::BLMove, "blmove", 6, "Does what LMOVE does, but waits for an element.")
         .documented(Group::List, "6.2.0", "O(log N)")
         .flags(WRITE_DENYOOM)

@@ -7,6 +7,7 @@ use crate::command::catalog::spec::{
     Argument, ArgumentKind, Awaited, Blocking, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
     PutBack,
 };
+use crate::command::collections::arguments::MultiPop;
 use crate::command::collections::timeout::{leading_timeout, trailing_timeout};
 
 use super::bounds::By;
@@ -61,8 +62,14 @@ const LIMIT: Argument = Argument::block("limit", &[OFFSET, COUNT]).token("LIMIT"
 const WAITS: Blocking = Blocking {
     timeout: trailing_timeout,
     awaited: |_| Ok(Awaited::SortedSet),
+    takes: |_| 1,
     put_back: Some(|_| PutBack { name: "ZADD", options: &["NX"] }),
 };
+
+/// How many members BZMPOP takes at most.
+fn bzmpop_count(args: &[&[u8]]) -> usize {
+    MultiPop::parse(&args[2..], ["MIN", "MAX"]).map_or(1, |pop| pop.count)
+}
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::ZAdd, "zadd", -4, "Adds members to a sorted set or changes their scores.")
@@ -236,7 +243,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[TIMEOUT, NUMKEYS, KEY.multiple(), END, COUNT_OPTION])
         .handler(pop::bzmpop)
         .events(Events::Custom(|events| pop::multi_pop_events(events, 2)))
-        .blocking(&Blocking { timeout: leading_timeout, ..WAITS }),
+        .blocking(&Blocking { timeout: leading_timeout, takes: bzmpop_count, ..WAITS }),
     command(CommandId::ZUnion, "zunion", -3, "Returns the members that are in any input.")
         .documented(Group::SortedSet, "6.2.0", ALL_INPUTS)
         .keys(KeySpec::counted(1, READ))

@@ -25,7 +25,12 @@ const NEW_WITHOUT_GROUP: &str =
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
 
 /// How XREAD and XREADGROUP wait. What a consumer has read stays pending, so nothing is put back.
-pub(super) const BLOCKING: Blocking = Blocking { timeout, awaited, put_back: None };
+pub(super) const BLOCKING: Blocking = Blocking {
+    timeout,
+    awaited,
+    takes: |args| Options::parse(args).map_or(1, |options| options.count),
+    put_back: None,
+};
 
 /// The value of BLOCK, where 0 stands for no limit. Without that option the timeout is zero.
 fn timeout(args: &[&[u8]]) -> Result<Option<Duration>, CommandError> {

@@ -17,8 +17,8 @@ use crate::coordinator::update::request::words;
 use crate::coordinator::update::request::{RequestId, Traits, Update};
 use crate::coordinator::update::{UpdateEngine, recovery};
 use crate::peer::{
-    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateRequest,
-    UpdateResult,
+    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason,
+    UpdateRequest, UpdateResult,
 };
 use crate::replica::PendingForward;
 use crate::ring::NodeNumber;
@@ -141,21 +141,25 @@ async fn send<'a>(
     for (position, target) in targets {
         let update = &updates[position];
         let id = (has_ids && update.has_effect()).then(|| RequestId::new(engine.replica.next_id()));
+        let place_in_wave = if let Target::Wave(_, place) = target { Some(place) } else { None };
         match target {
-            Target::Proposer(node) if node != engine.replica.number => {
+            Target::Proposer(node) | Target::Wave(node, _) if node != engine.replica.number => {
                 let proposer = proposers.iter().position(|proposer| proposer.node == node).unwrap_or_else(|| {
                     proposers.push(Proposer::new(engine, node));
                     proposers.len() - 1
                 });
                 let (pending, result) = engine.replica.forwarded.begin(node);
-                let place = proposers[proposer].add(update, id, pending.id);
+                let place = proposers[proposer].add(update, id, place_in_wave, pending.id);
                 sent.push(Sent { position, id, peer: Some((proposer, place, pending)), result });
             }
             _ => {
                 let (sender, result) = oneshot::channel();
                 let mut update = QueuedUpdate::new(update.clone(), ReplyTo::Session(sender)).with_id(id);
                 update.may_forward = target == Target::StandIn { may_forward: true };
-                own.push(update);
+                match place_in_wave {
+                    Some(place) => engine.fill_place(place, Some(update)),
+                    None => own.push(update),
+                }
                 sent.push(Sent { position, id, peer: None, result });
             }
         }
@@ -215,7 +219,7 @@ impl<'a> Proposer<'a> {
     }
 
     /// Adds an update with this number to the message, and returns its place there.
-    fn add(&mut self, update: &Update, id: Option<RequestId>, number: u64) -> usize {
+    fn add(&mut self, update: &Update, id: Option<RequestId>, place_in_wave: Option<Place>, number: u64) -> usize {
         let replica = &self.engine.replica;
         self.engine.coordinator.count_forwarded(update.slot);
         let mut words = update.to_words();
@@ -224,6 +228,9 @@ impl<'a> Proposer<'a> {
         }
         if update.traits.contains(Traits::REWRITE) {
             words::mark_rewrite(words.to_mut(), replica.clock.last());
+        }
+        if let Some(place) = place_in_wave {
+            words::mark_place(words.to_mut(), place);
         }
         if update.action.has_script() {
             self.script_time = replica.limits.script_time();

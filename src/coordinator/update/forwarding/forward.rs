@@ -17,6 +17,7 @@ use crate::coordinator::update::{Update, UpdateEngine};
 use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
+use crate::version::Version;
 
 /// A message waits for no update that is older than this fraction of `request_timeout`.
 const RECENT_DIVISOR: u32 = 10;
@@ -106,6 +107,13 @@ impl UpdateEngine {
             forwarding.end_attempt(|| deadline.has_passed(&self.replica));
         }
         forwarding.into_results()
+    }
+
+    /// The proposer for a wave of pops of a key whose wait queue this node keeps.
+    pub(crate) fn proposer_of_wave(&self, key: &Bytes) -> NodeNumber {
+        let assigned = Assigner::new(&self.coordinator, Instant::now())
+            .and_then(|assigner| assigner.assigned(std::slice::from_ref(key)));
+        assigned.map_or(self.replica.number, Version::node)
     }
 
     /// The nodes whose writes to these slots a message could overtake. It is published by the update `carrier`, if there is one.

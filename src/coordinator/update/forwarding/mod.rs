@@ -14,7 +14,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::request::{Traits, Update};
-use crate::peer::{Reason, UpdateResult};
+use crate::peer::{Place, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 
 /// What the choice of a proposer depends on.
@@ -38,6 +38,8 @@ pub(super) enum Target {
     Proposer(NodeNumber),
     /// This node stands in. It gives way to other updates if there is a preferred proposer.
     StandIn { may_forward: bool },
+    /// To the proposer of its wave, where it has this place.
+    Wave(NodeNumber, Place),
 }
 
 /// Updates on their way to a proposer that carries them out.
@@ -50,13 +52,15 @@ pub(super) struct Forwarding<'a> {
     /// Those that a proposer has accepted in this attempt and has not done.
     returned: Vec<usize>,
     refused_by: SmallVec<[NodeNumber; 4]>,
+    /// Where the first attempt goes, if that is given.
+    pub(super) first_target: Option<Target>,
 }
 
 impl<'a> Forwarding<'a> {
     /// Begins with the results of the updates that cannot be carried out at all.
     pub(super) fn new(updates: &'a [Update], results: Vec<Option<UpdateResult>>) -> Self {
         let left = (0..updates.len()).filter(|&position| results[position].is_none()).collect();
-        Self { updates, results, left, returned: Vec::new(), refused_by: SmallVec::new() }
+        Self { updates, results, left, returned: Vec::new(), refused_by: SmallVec::new(), first_target: None }
     }
 
     /// Begins after an attempt in which one proposer has given these results.
@@ -88,7 +92,7 @@ impl<'a> Forwarding<'a> {
         let named: Vec<(Slot, NodeNumber)> = left.iter().filter_map(named).collect();
         let mut targets = Vec::with_capacity(left.len());
         for position in left {
-            match self.target_of(&self.updates[position], &named, proposers) {
+            match self.first_target.take().or_else(|| self.target_of(&self.updates[position], &named, proposers)) {
                 Some(target) => targets.push((position, target)),
                 None => _ = self.results[position].get_or_insert_with(|| proposers.none_left()),
             }

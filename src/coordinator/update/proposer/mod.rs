@@ -9,13 +9,15 @@ pub(super) mod queued_update;
 pub(super) mod renewals;
 pub(super) mod replies;
 pub(super) mod stopping;
+pub(super) mod waves;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::cluster_view::ClusterView;
 use super::compute::slow;
@@ -23,7 +25,7 @@ use super::forwarding::assigner::allows_one_round;
 use super::recovery::repair;
 use super::request::RequestId;
 use super::request::result::{failed, refused, refused_with, too_much_at_once};
-use super::request::words::{take_id, take_rewrite_mark};
+use super::request::words::{take_id, take_place, take_rewrite_mark};
 use super::two_rounds::driver;
 use super::two_rounds::proposal::{Host, Proposal};
 use super::two_rounds::round::Retries;
@@ -31,7 +33,7 @@ use super::{Action, LocalResult, Traits, Update, UpdateEngine, one_round};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Reason, UpdateResult};
+use crate::peer::{Place, Reason, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
@@ -48,6 +50,9 @@ const GROUP_KEYS_MAX: usize = 1024;
 /// How many single keys are refreshed at a time. A replica that is behind may refuse thousands of copies in a second.
 const REFRESHES_MAX: u32 = 64;
 
+/// The pops of a wave wait for a missing one for so long at most, or for `request_timeout` if that is less.
+const WAVE_PATIENCE: Duration = Duration::from_millis(250);
+
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
@@ -57,6 +62,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         let single = engine.replica.forwarded.drain_refreshes(refreshes.free());
         let unsettled = engine.settling.admit(engine.replica.forwarded.drain_unsettled(), Instant::now);
         engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
+        let wave_due_at = engine.queue_overdue_waves();
         let counted = |key| QueuedUpdate { refresh: Some(Box::new(refreshes.charge(1))), ..refresh(vec![key]) };
         engine.queues.submit(single.into_iter().map(counted).collect());
         let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
@@ -134,6 +140,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             biased;
             Some(_) = tasks.join_next() => {}
             () = engine.replica.forwarded.arrived.notified() => {}
+            () = async { sleep_until(wave_due_at.unwrap_or_else(Instant::now)).await }, if wave_due_at.is_some() => {}
         }
         // Tasks that have ended must not pile up while updates keep arriving.
         while tasks.try_join_next().is_some() {}
@@ -146,9 +153,10 @@ fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
 }
 
 impl UpdateEngine {
-    /// The update that a peer has forwarded; `None` if it is answered at once, because it is none or only reads.
+    /// The update that a peer has forwarded; `None` if it waits for its wave, or is answered at once because it is none or only reads.
     fn parse_forwarded(&self, forwarded: ForwardedUpdate) -> Option<QueuedUpdate> {
         let ForwardedUpdate { from, id, protocol, command: mut words } = forwarded;
+        let place = take_place(&mut words);
         let mut traits = Traits::empty();
         if let Some(clock) = take_rewrite_mark(&mut words) {
             // If that clock is too far ahead, replicas refuse its writes anyway.
@@ -163,7 +171,10 @@ impl UpdateEngine {
                 Some(reply) => UpdateResult::unchanged(reply),
                 None => {
                     let update = Update { traits: update.traits | traits, ..update };
-                    return Some(QueuedUpdate::new(update, ReplyTo::Peer(from, id)).with_id(request));
+                    let update = QueuedUpdate::new(update, ReplyTo::Peer(from, id)).with_id(request);
+                    let Some(place) = place else { return Some(update) };
+                    self.fill_place(place, Some(update));
+                    return None;
                 }
             },
             Err(message) => refused_with(message),
@@ -172,6 +183,30 @@ impl UpdateEngine {
         replies.push(&self.replica, (from, id), result, &[]);
         self.send_all_replies(&mut replies, Instant::now());
         None
+    }
+
+    /// Queues the pops of a wave if this place was the last one that was missing.
+    pub(super) fn fill_place(&self, place: Place, pop: Option<QueuedUpdate>) {
+        let ready = self.waves.lock().arrive(place, pop, Instant::now() + self.wave_patience());
+        self.queues.submit(ready);
+        self.replica.forwarded.arrived.notify_one();
+    }
+
+    /// Notes that no pop comes for this place.
+    pub(crate) fn pass_place(&self, place: Place) {
+        self.fill_place(place, None);
+    }
+
+    /// Queues the pops that have waited long enough for missing ones. Returns when to do so again.
+    fn queue_overdue_waves(&self) -> Option<Instant> {
+        let mut waves = self.waves.lock();
+        waves.next_due()?;
+        self.queues.submit(waves.take_overdue(Instant::now(), self.wave_patience()));
+        waves.next_due()
+    }
+
+    fn wave_patience(&self) -> Duration {
+        WAVE_PATIENCE.min(self.replica.config.request_timeout())
     }
 
     /// The id of a forwarded update. From now on, all ballots of this node are above it.

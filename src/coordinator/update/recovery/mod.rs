@@ -15,8 +15,8 @@ use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::UpdateEngine;
-use super::forwarding::Forwarding;
 use super::forwarding::attempt::conclude;
+use super::forwarding::{Forwarding, Target};
 use super::request::result::{INTERRUPTED, fenced};
 use super::request::{Action, RequestId, Traits, Update};
 use crate::codec::Protocol;
@@ -42,6 +42,18 @@ pub(super) async fn forward_until_done(
 ) -> Vec<UpdateResult> {
     let results = engine.forward(updates, deadline).await;
     repeat(engine, updates, results, deadline).await
+}
+
+/// The same for one update whose first attempt has this target.
+pub(super) async fn forward_first_to(
+    engine: &UpdateEngine,
+    updates: &[Update; 1],
+    target: Target,
+) -> Vec<UpdateResult> {
+    let (mut forwarding, mut deadline) = (Forwarding::new(updates, vec![None]), Deadline::default());
+    forwarding.first_target = Some(target);
+    let results = engine.make_attempts(updates, forwarding, &mut deadline).await;
+    repeat(engine, updates, results, &mut deadline).await
 }
 
 /// The same for updates that this node has proposed under these ids, with these results.

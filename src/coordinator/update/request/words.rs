@@ -13,6 +13,7 @@
 //! | decision | `RDECIDE key id kind`, where the kind is `UPDATE` or `WRITE` |
 //! | an update with an id | `RID id key update`, with the key by which the ledgers find it |
 //! | an update that writes its keys even if they do not change | `RREWRITE clock update`, with the hybrid clock of its sender |
+//! | a pop of a wave | `RPLACE wave "rank size" update`; only for nodes of 0.4.0 |
 //!
 //! A length is a number of words. The client's words stay as they are, without a copy.
 
@@ -30,6 +31,7 @@ use crate::codec::Protocol;
 use crate::coordinator::update::compute::executor::Executor;
 use crate::database::Database;
 use crate::ledger::Doubt;
+use crate::peer::Place;
 use crate::ring::NodeNumber;
 use crate::version::{Hlc, Version};
 
@@ -42,6 +44,7 @@ const SERIES: &[u8] = b"RMANY";
 const REPAIR: &[u8] = b"RSYNC";
 const REWRITE: &[u8] = b"RREWRITE";
 const ID: &[u8] = b"RID";
+const PLACE: &[u8] = b"RPLACE";
 const DECIDE: &[u8] = b"RDECIDE";
 const OF_UPDATE: &[u8] = b"UPDATE";
 const OF_WRITE: &[u8] = b"WRITE";
@@ -147,6 +150,20 @@ pub(in crate::coordinator::update) fn take_rewrite_mark(words: &mut Vec<Bytes>) 
     };
     words.drain(..2);
     Some(clock)
+}
+
+/// Puts the place of a pop in its wave before its words.
+pub(in crate::coordinator::update) fn mark_place(words: &mut Vec<Bytes>, Place { wave, rank, size }: Place) {
+    words.splice(..0, [PLACE.into(), Bytes::copy_from_slice(&wave.to_text()), numbers([rank, size])]);
+}
+
+/// Removes that place, if the words have one.
+pub(in crate::coordinator::update) fn take_place(words: &mut Vec<Bytes>) -> Option<Place> {
+    let [name, wave, numbers, ..] = &words[..] else { return None };
+    let [rank, size] = (name == PLACE).then(|| parse_numbers(numbers))??[..] else { return None };
+    let place = Place { wave: Version::parse(wave)?, rank: rank.try_into().ok()?, size: size.try_into().ok()? };
+    words.drain(..3);
+    Some(place)
 }
 
 fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {

@@ -17,7 +17,7 @@ pub use claims::ClaimRequest;
 pub use clients::{ClientsRequest, TrackingRequest};
 pub use pace::{PaceReport, SlowCause};
 pub use scripts::{BarrierRequest, FollowRequest, ScriptRequest};
-pub use wait_queues::{QueueEntry, WaitQueueRequest};
+pub use wait_queues::{Place, QueueEntry, WaitQueueRequest};
 
 /// A request to the part of a node that serves clients.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::codec::Protocol;
 use crate::peer::PeerRequest;
-use crate::peer::messages::golden::{CLAIMS, SERVER};
+use crate::peer::messages::golden::{CLAIMS, SERVER, WAVES};
 use crate::peer::messages::golden_tests::{assert_golden_requests, version};
 use crate::pubsub::{KeyState, SubscriptionKind};
 use crate::ring::NodeNumber;
@@ -34,6 +34,21 @@ fn requests_about_wait_queues_keep_their_golden_bytes() {
         ("lost", WaitQueueRequest::Lost(entry)),
     ];
     assert_golden("block:", ServerRequest::WaitQueue, requests);
+}
+
+#[test]
+fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
+    let (entry, place) = (QueueEntry { began: 17, client: 5, key: KEY }, Place { wave: version(9), rank: 1, size: 4 });
+    let requests = [
+        ("wake", WaitQueueRequest::WakeInWave(entry, NodeNumber(3), place)),
+        ("pass", WaitQueueRequest::Pass(place)),
+        ("blocked", WaitQueueRequest::Blocked(vec![KEY, b"l"])),
+        ("unblocked", WaitQueueRequest::Unblocked(KEY)),
+        ("await", WaitQueueRequest::Await(8, KEY)),
+        ("served", WaitQueueRequest::Served(8)),
+    ];
+    let requests = requests.map(|(name, request)| (name, PeerRequest::Server(ServerRequest::WaitQueue(request))));
+    assert_golden_requests(WAVES, "waves:", requests.into());
 }
 
 #[test]
@@ -135,6 +150,8 @@ fn errors_name_what_is_malformed() {
     for (line, error) in [
         ("RBLOCK WAIT 1 2 k", "wrong arguments for 'RBLOCK'"),
         ("RBLOCK RENEW 1 2 k 3", "wrong arguments for 'RBLOCK'"),
+        ("RBLOCK PASS 1 2", "wrong arguments for 'RBLOCK'"),
+        ("RBLOCK WAVE 1 2 k 0 wave 0 2", "'wave' is not a version"),
         ("RBLOCK DONE now 2 k", "'now' is not a time"),
         ("RCLIENTS PAUSE", "wrong arguments for 'RCLIENTS'"),
         ("RCLIENTS UNBLOCK -1", "'-1' is not a client id"),

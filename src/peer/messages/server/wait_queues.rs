@@ -1,11 +1,16 @@
 //! `RBLOCK`: what the node of a blocked client and the node with a wait queue tell each other.
 
 use crate::codec::reply;
-use crate::peer::messages::wire::{ParseError, begin_request, bulk_number, bulk_words, number_of};
+use crate::peer::messages::wire::{
+    ParseError, begin_request, bulk_number, bulk_version, bulk_words, number_of, wrong_argument,
+};
+use crate::ring::NodeNumber;
+use crate::version::Version;
 
 const NAME: &str = "RBLOCK";
 /// The number of arguments that an entry takes.
 const ENTRY_WORDS: usize = 3;
+const PLACE_WORDS: usize = 3;
 
 /// The place of a client in the wait queue of a key: `began client key`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,7 +23,19 @@ pub struct QueueEntry<'a> {
     pub key: &'a [u8],
 }
 
-/// A request about entries of wait queues. Any of them may be lost, since entries are renewed and expire.
+/// The place of a client's pop among those of the clients that were woken with it: `wave rank size`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Place {
+    /// Identifies these clients.
+    pub wave: Version,
+    /// How many of them have waited longer.
+    pub rank: u32,
+    /// How many they are.
+    pub size: u32,
+}
+
+/// A request about entries of wait queues. Any of them may be lost, since entries are renewed and expire. A node of 0.3.0 knows
+/// the first five.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WaitQueueRequest<'a> {
     /// Adds or renews an entry, with the client's command for this key: `RBLOCK WAIT entry word [word ..]`.
@@ -31,6 +48,18 @@ pub enum WaitQueueRequest<'a> {
     Wake(QueueEntry<'a>),
     /// Tells the client's node that an entry which it has renewed has to be added again: `RBLOCK LOST entry`.
     Lost(QueueEntry<'a>),
+    /// As `Wake`, for one of several clients, whose pops this proposer puts in order: `RBLOCK WAVE entry proposer place`.
+    WakeInWave(QueueEntry<'a>, NodeNumber, Place),
+    /// Tells that proposer that no pop comes for a place: `RBLOCK PASS place`.
+    Pass(Place),
+    /// Tells all nodes that clients are blocked on these keys: `RBLOCK BLOCKED key [key ..]`.
+    Blocked(Vec<&'a [u8]>),
+    /// Tells them that a key has elements left after all these clients were served: `RBLOCK UNBLOCKED key`.
+    Unblocked(&'a [u8]),
+    /// Asks to be told when the clients that a key can serve now have been served: `RBLOCK AWAIT number key`.
+    Await(u64, &'a [u8]),
+    /// Tells that: `RBLOCK SERVED number`.
+    Served(u64),
 }
 
 impl<'a> WaitQueueRequest<'a> {
@@ -41,6 +70,22 @@ impl<'a> WaitQueueRequest<'a> {
             Self::Done(entry) => encode(b"DONE", &[*entry], &[], out),
             Self::Wake(entry) => encode(b"WAKE", &[*entry], &[], out),
             Self::Lost(entry) => encode(b"LOST", &[*entry], &[], out),
+            Self::WakeInWave(entry, proposer, place) => {
+                begin_request(&[NAME.as_bytes(), b"WAVE"], ENTRY_WORDS + 1 + PLACE_WORDS, out);
+                encode_entry(entry, out);
+                bulk_number(proposer.0.into(), out);
+                encode_place(place, out);
+            }
+            Self::Pass(place) => {
+                begin_request(&[NAME.as_bytes(), b"PASS"], PLACE_WORDS, out);
+                encode_place(place, out);
+            }
+            Self::Blocked(keys) => encode(b"BLOCKED", &[], keys, out),
+            Self::Unblocked(key) => encode(b"UNBLOCKED", &[], &[key], out),
+            Self::Await(number, key) => {
+                encode(b"AWAIT", &[], &[itoa::Buffer::new().format(*number).as_bytes(), key], out);
+            }
+            Self::Served(number) => encode(b"SERVED", &[], &[itoa::Buffer::new().format(*number).as_bytes()], out),
         }
     }
 
@@ -56,6 +101,16 @@ impl<'a> WaitQueueRequest<'a> {
             [b"DONE", entry @ ..] => parse_entry(entry).map(Self::Done),
             [b"WAKE", entry @ ..] => parse_entry(entry).map(Self::Wake),
             [b"LOST", entry @ ..] => parse_entry(entry).map(Self::Lost),
+            [b"WAVE", began, client, key, proposer, place @ ..] => Ok(Self::WakeInWave(
+                parse_entry(&[began, client, key])?,
+                NodeNumber(number_of("node", proposer)?),
+                parse_place(place)?,
+            )),
+            [b"PASS", place @ ..] => parse_place(place).map(Self::Pass),
+            [b"BLOCKED", keys @ ..] => Ok(Self::Blocked(keys.to_vec())),
+            [b"UNBLOCKED", key] => Ok(Self::Unblocked(key)),
+            [b"AWAIT", number, key] => Ok(Self::Await(number_of("number", number)?, key)),
+            [b"SERVED", number] => number_of("number", number).map(Self::Served),
             _ => Err(ParseError::WrongArguments(NAME)),
         }
     }
@@ -64,11 +119,27 @@ impl<'a> WaitQueueRequest<'a> {
 fn encode(verb: &[u8], entries: &[QueueEntry<'_>], command: &[&[u8]], out: &mut Vec<u8>) {
     begin_request(&[NAME.as_bytes(), verb], ENTRY_WORDS * entries.len() + command.len(), out);
     for entry in entries {
-        bulk_number(entry.began, out);
-        bulk_number(entry.client, out);
-        reply::bulk(out, entry.key);
+        encode_entry(entry, out);
     }
     bulk_words(command, out);
+}
+
+fn encode_entry(entry: &QueueEntry<'_>, out: &mut Vec<u8>) {
+    bulk_number(entry.began, out);
+    bulk_number(entry.client, out);
+    reply::bulk(out, entry.key);
+}
+
+fn encode_place(place: &Place, out: &mut Vec<u8>) {
+    bulk_version(place.wave, out);
+    bulk_number(place.rank.into(), out);
+    bulk_number(place.size.into(), out);
+}
+
+fn parse_place(words: &[&[u8]]) -> Result<Place, ParseError> {
+    let [wave, rank, size] = words else { return Err(ParseError::WrongArguments(NAME)) };
+    let wave = Version::parse(wave).ok_or_else(|| wrong_argument("version", wave))?;
+    Ok(Place { wave, rank: number_of("rank", rank)?, size: number_of("size", size)? })
 }
 
 fn parse_entry<'a>(words: &[&'a [u8]]) -> Result<QueueEntry<'a>, ParseError> {

@@ -1,0 +1,51 @@
+//! The keys on which clients of any node are blocked, as their wait queues have told this node.
+//!
+//! They are only hints. A key that is missing lets a request overtake blocked clients, and one too many costs it a round trip.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use parking_lot::RwLock;
+use tokio::time::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct BlockedKeys {
+    /// Whether there are any, so that otherwise nothing is locked.
+    has_any: AtomicBool,
+    expiries: RwLock<HashMap<Bytes, Instant, RandomState>>,
+}
+
+impl BlockedKeys {
+    #[inline]
+    pub(super) fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.has_any() && self.expiries.read().contains_key(key)
+    }
+
+    pub(super) fn insert(&self, keys: &[&[u8]], expires_at: Instant) {
+        self.change(|expiries| expiries.extend(keys.iter().map(|key| (Bytes::copy_from_slice(key), expires_at))));
+    }
+
+    pub(super) fn remove(&self, key: &[u8]) {
+        self.change(|expiries| _ = expiries.remove(key));
+    }
+
+    /// Forgets those that were not renewed.
+    pub(super) fn sweep(&self, now: Instant) {
+        self.change(|expiries| {
+            expiries.retain(|_, expires_at| now < *expires_at);
+            expiries.shrink_to(2 * expiries.len());
+        });
+    }
+
+    fn change(&self, change: impl FnOnce(&mut HashMap<Bytes, Instant, RandomState>)) {
+        let mut expiries = self.expiries.write();
+        change(&mut expiries);
+        self.has_any.store(!expiries.is_empty(), Ordering::Relaxed);
+    }
+}

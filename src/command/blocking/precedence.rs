@@ -1,0 +1,116 @@
+//! Blocked clients come first. Redis serves them with the push, so no later command can take their elements.
+//!
+//! Here a push is answered before they have popped. So while a key is known to have blocked clients, a new blocking pop joins their
+//! queue without trying first, and any other command that may take elements waits until they are served.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::command::server::Server;
+use crate::command::updates::argument_error;
+use crate::coordinator::{Action, Operation, OperationKind, Traits, Update};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Release, WaitQueueRequest};
+use crate::ring::Slot;
+use crate::topology::Quorum;
+
+use super::command::BlockingCommand;
+use super::entries::{queue_node, silent_nodes};
+use super::messages::Outbox;
+
+/// Why a pop is not tried before it waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Untried {
+    /// A quorum has shown that none of its keys exists.
+    IsEmpty,
+    /// It would take an element for which other clients have waited longer.
+    WouldOvertake,
+}
+
+/// Whether a pop joins the wait queues at once. Its keys are only read, and only if clients are blocked on one of them.
+pub(super) async fn look_first(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Untried> {
+    let (coordinator, blocked) = (&server.coordinator, &server.clients.blocked.keys);
+    let keys = &command.words[command.keys.clone()];
+    if !keys.iter().any(|key| blocked.contains(key)) || is_on(Mutation::NewcomerOvertakesWaiters) {
+        return None;
+    }
+    let kind = command.awaited()?.popped_kind()?;
+    if is_refused(server, command) {
+        return None;
+    }
+    let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
+    let quorum = quorum.after_updates(coordinator.quorum());
+    let outcomes =
+        coordinator.start_with(quorum, keys.iter().map(read).collect(), server.replica.wall.now()).wait().await;
+    for (key, outcome) in keys.iter().zip(outcomes) {
+        if let Some(value) = outcome.into_read().ok()?.and_then(|record| record.value) {
+            return (value.kind() == kind && blocked.contains(key)).then_some(Untried::WouldOvertake);
+        }
+    }
+    Some(Untried::IsEmpty)
+}
+
+/// Whether a pop gets an error whatever its keys hold.
+fn is_refused(server: &Server, command: &BlockingCommand) -> bool {
+    let args: SmallVec<[&[u8]; 8]> = command.words.iter().map(|word| &**word).collect();
+    let keys: SmallVec<[&[u8]; 4]> = command.spec.key_positions(&args).iter().map(|&position| args[position]).collect();
+    command.spec.handler.is_none_or(|handler| argument_error(handler, &args, &keys).is_some())
+        || server.coordinator.check_transaction(&command.slots()).is_err()
+}
+
+/// Waits until the blocked clients are served whose elements these updates of a batch might take, for `request_timeout` at most.
+pub(crate) async fn let_blocked_clients_go_first(server: &Server, updates: &[Update], is_strict: bool) {
+    let Server { replica, clients, .. } = server;
+    let mut keys = keys_at_risk(updates, |key| clients.blocked.keys.contains(key));
+    // With R = 1, this node's own copy is taken to be current.
+    keys.retain(|key| is_strict || !is_empty_here(server, key));
+    if keys.is_empty() || is_on(Mutation::CommandOvertakesWaiters) {
+        return;
+    }
+    let (silent, mut outbox, mut answers) = (silent_nodes(server), Outbox::new(server), Vec::new());
+    for key in keys {
+        let knows_request = |&node: &_| node == replica.number || replica.peer_has(node, Release::Fifth);
+        let Some(node) = queue_node(server, &silent, key).filter(knows_request) else { continue };
+        let (number, (sender, answer)) =
+            (clients.blocked.last_began.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        clients.blocked.followers.lock().insert(number, sender);
+        outbox.add(node, WaitQueueRequest::Await(number, key));
+        answers.push((node, number, answer));
+    }
+    drop(outbox);
+    let deadline = Instant::now() + replica.config.request_timeout();
+    for (node, number, answer) in answers {
+        // If no answer comes, the updates only overtake the blocked clients.
+        let _ = timeout_at(deadline, server.coordinator.silence().wait_for(node, answer)).await;
+        clients.blocked.followers.lock().remove(&number);
+    }
+}
+
+/// The blocked keys that these updates use before one of them pushes there. Scripts do not count: the scripts of a job queue all
+/// name the key on which its workers wait, and would hold each other up.
+fn keys_at_risk(updates: &[Update], is_blocked: impl Fn(&[u8]) -> bool) -> BTreeSet<&Bytes> {
+    let (mut pushed, mut at_risk) = (BTreeSet::new(), BTreeSet::new());
+    for update in updates.iter().filter(|update| !update.action.has_script()) {
+        let keys = update.keys.iter().filter(|key| is_blocked(key));
+        // A command such as LMOVE also takes elements.
+        let only_pushes = update.has_one_key() || !matches!(update.action, Action::Command(_));
+        match only_pushes && update.traits.contains(Traits::PUSH) {
+            true => pushed.extend(keys),
+            false => at_risk.extend(keys.filter(|key| !pushed.contains(key))),
+        }
+    }
+    at_risk
+}
+
+/// Whether this node keeps a key, and has no value for it.
+pub(super) fn is_empty_here(server: &Server, key: &[u8]) -> bool {
+    let replica = &server.replica;
+    let slot = Slot::of_key(key);
+    replica.topology.replicas(slot).contains(replica.number)
+        && replica.store.peek(slot, key, replica.wall.now()).is_none()
+}

@@ -1,0 +1,171 @@
+//! Fixed scenarios in which clients of all nodes are blocked on one key. The nodes are far apart, so that round trips can be counted.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ringkv::mutation::Mutation;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::round_trips::{ROUND_TRIP, distant_cluster};
+use crate::support::cluster::client::Client;
+use crate::support::cluster::{ClientReply, TestCluster, index};
+
+/// The numbers of nodes, and R.
+const SHAPES: [(u16, u16); 4] = [(3, 1), (3, 2), (5, 1), (5, 2)];
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    match mutation {
+        Mutation::WaveIsUnordered => Some(one_push_serves_all_idle_workers_in_their_order_within_a_few_round_trips),
+        Mutation::NewcomerOvertakesWaiters => Some(clients_that_pass_a_token_take_turns),
+        Mutation::CommandOvertakesWaiters => Some(a_blocked_client_is_served_before_a_command_that_follows_the_push),
+        _ => None,
+    }
+}
+
+/// Blocks clients at these nodes, one after the other.
+async fn block(cluster: &TestCluster, nodes: impl Iterator<Item = usize>, command: &str) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for node in nodes {
+        let client = cluster.connect(node);
+        client.send(&[command]);
+        clients.push(client);
+        sleep(ROUND_TRIP / 4).await;
+    }
+    sleep(8 * ROUND_TRIP).await;
+    clients
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_push_serves_all_idle_workers_in_their_order_within_a_few_round_trips() {
+    const WORKERS: usize = 60;
+    for (nodes, read_quorum) in SHAPES {
+        let cluster = distant_cluster(nodes, read_quorum).await;
+        cluster.call(0, "XGROUP CREATE stream group 0 MKSTREAM").await;
+        for (pop, push) in [
+            ("BLPOP list 0", "RPUSH list job-#-"),
+            ("BLMOVE {m}list {m}active LEFT RIGHT 0", "RPUSH {m}list job-#-"),
+            ("BLPOP {p}high {p}low 0", "RPUSH {p}low job-#-"),
+            ("BZPOPMIN set 0", "ZADD set # job-#-"),
+            ("XREADGROUP GROUP group me COUNT 1 BLOCK 0 STREAMS stream >", "XADD stream * job job-#-"),
+        ] {
+            let workers = block(&cluster, cluster.indices().cycle().take(WORKERS), pop).await;
+            let began = Instant::now();
+            cluster.connect(1).transaction((0..WORKERS).map(|job| push.replace('#', &job.to_string()))).await;
+            for (job, mut worker) in workers.into_iter().enumerate() {
+                let reply = worker.reply().await.unwrap();
+                assert!(reply.contains(&format!("job-{job}-")), "{nodes} nodes, {pop}, worker {job}: {reply:?}");
+            }
+            assert!(began.elapsed() <= 8 * ROUND_TRIP, "{nodes} nodes, {pop}: {:?}", began.elapsed());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_reaches_an_idle_worker_at_another_node_in_two_and_a_half_round_trips() {
+    let cluster = distant_cluster(3, 1).await;
+    for (producer, worker) in [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)] {
+        let mut worker = block(&cluster, [worker].into_iter(), "BLPOP jobs 0").await.remove(0);
+        let (producer, began) = (cluster.connect(producer), Instant::now());
+        producer.send(&["RPUSH jobs a"]);
+        assert!(worker.reply().await.unwrap().ends_with('a'));
+        assert!(began.elapsed() <= ROUND_TRIP * 5 / 2, "{:?}", began.elapsed());
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_has_left_or_is_served_elsewhere_does_not_hold_up_its_wave() {
+    let cluster = distant_cluster(3, 1).await;
+    let mut workers = block(&cluster, cluster.indices().cycle().take(9), "BLPOP one two 0").await;
+    let (producer, began) = (cluster.connect(0), Instant::now());
+    producer.send(&["MULTI", "RPUSH one a a a a", "RPUSH two b b b b", "EXEC"]);
+    workers.remove(1).leave().await;
+    for mut worker in workers {
+        assert!(worker.reply().await.unwrap().starts_with("*2"));
+    }
+    assert!(began.elapsed() < 11 * ROUND_TRIP, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_workers_of_a_node_that_dies_or_hangs_are_passed_over_together() {
+    for (hangs, limit_ms) in [(false, 200), (true, 600)] {
+        let cluster = distant_cluster(3, 1).await;
+        let mut keys = (0..100).map(|number| format!("jobs{number}"));
+        let key = keys.find(|key| cluster.replicas_of(key)[0] == 0).unwrap();
+        let pop = format!("BRPOP {key} 0");
+        let _lost = block(&cluster, std::iter::repeat_n(2, 30), &pop).await;
+        let mut living = block(&cluster, [1].into_iter(), &pop).await.remove(0);
+        if hangs {
+            cluster.network.freeze(index(2));
+        } else {
+            cluster.crash(2);
+        }
+        let producer = cluster.connect(0);
+        producer.send(&[format!("LPUSH {key} job")]);
+        let reply = timeout(Duration::from_millis(limit_ms), living.reply()).await;
+        assert!(reply.is_ok_and(|reply| reply.unwrap().ends_with("job")), "hangs: {hangs}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_that_pass_a_token_take_turns() {
+    const CLIENTS: usize = 6;
+    for (nodes, read_quorum) in SHAPES {
+        let cluster = distant_cluster(nodes, read_quorum).await;
+        let waiting = block(&cluster, cluster.indices().cycle().take(CLIENTS), "BLPOP token 0").await;
+        let (turns, mut clients) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+        for (number, mut client) in waiting.into_iter().enumerate() {
+            let turns = Arc::clone(&turns);
+            clients.spawn(async move {
+                loop {
+                    client.reply().await;
+                    turns.lock().unwrap().push(number);
+                    client.call("LPUSH token 1").await;
+                    client.send(&["BLPOP token 0"]);
+                }
+            });
+        }
+        cluster.call(0, "LPUSH token 1").await;
+        cluster.wait_until("each has had five turns", |_| turns.lock().unwrap().len() >= 5 * CLIENTS).await;
+        let turns = turns.lock().unwrap();
+        assert!(turns.iter().enumerate().all(|(turn, &client)| client == turn % CLIENTS), "{nodes} nodes: {turns:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_client_is_served_before_a_command_that_follows_the_push() {
+    for (nodes, read_quorum) in SHAPES {
+        let cluster = distant_cluster(nodes, read_quorum).await;
+        for number in 0..30 {
+            let [waiter, producer, other] = [number, number / 3, number / 9].map(|node| node % usize::from(nodes));
+            let key = format!("signal{number}");
+            let mut waiter = block(&cluster, [waiter].into_iter(), &format!("BLPOP {key} 1")).await.remove(0);
+            cluster.call(producer, &format!("LPUSH {key} a")).await;
+            let (command, nothing) = match number % 4 {
+                0 | 1 => (format!("DEL {key}"), ClientReply::value(":0")),
+                2 => (format!("LPOP {key}"), ClientReply::nil()),
+                _ => (format!("RPOPLPUSH {key} other"), ClientReply::nil()),
+            };
+            assert_eq!(cluster.call(other, &command).await, nothing, "{nodes} nodes, {command}");
+            assert!(waiter.reply().await.unwrap().ends_with('a'));
+        }
+    }
+}
+
+/// Such a pop is not tried at first, but has to get the same reply as if it were.
+#[tokio::test(start_paused = true)]
+async fn a_pop_from_a_key_with_blocked_clients_gets_its_errors_and_its_element() {
+    let cluster = distant_cluster(3, 1).await;
+    let _waiter = block(&cluster, [0].into_iter(), "BLPOP key 0").await;
+    let mut client = cluster.connect(1);
+    let mut reply = async |command| client.pipeline(&[command]).await.remove(0).unwrap();
+    assert_eq!(reply("BLMOVE key other UP DOWN 0").await, "-ERR syntax error");
+    assert_eq!(reply("BLPOP key 0.001").await, "*-1");
+    reply("SET key text").await;
+    assert!(reply("BLPOP key 0").await.starts_with("-WRONGTYPE"));
+    reply("DEL key").await;
+    reply("RPUSH key a a").await;
+    assert!(reply("BLPOP key 0.001").await.ends_with('a'));
+}
