@@ -51,6 +51,8 @@ mod quorum_scenarios;
 mod recorded_delta_scenarios;
 #[path = "simulation/round_scenarios.rs"]
 mod round_scenarios;
+#[path = "simulation/round_trips/mod.rs"]
+mod round_trips;
 #[path = "simulation/runner.rs"]
 mod runner;
 #[path = "simulation/scenario.rs"]

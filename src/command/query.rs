@@ -62,7 +62,10 @@ impl Context<'_> {
             keys.len() == 1 && self.may_forward_query(slot),
         );
         // Later writes do not know which keys it reads.
-        if spec.uses_unnamed_keys { Flow::Yield } else { Flow::Next }
+        if spec.uses_unnamed_keys {
+            self.batch.take_only_more_of(self.request);
+        }
+        Flow::Next
     }
 
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.

@@ -410,14 +410,19 @@ impl RequestBatch {
         };
     }
 
-    /// Adds a command that is served after all others of the batch. From now on the batch is full, except for commands of that name.
+    /// Adds a command that is served after all others of the batch. Only commands of that name may follow it.
     pub(crate) fn join(&mut self, request: &Request<'_>, command: JoinedCommand, protocol: Protocol) {
+        self.take_only_more_of(request).commands.push(command);
+        self.push_reply(0, ReplyKind::Query, protocol);
+    }
+
+    /// Makes the batch full, except for commands with the name of this one.
+    pub(crate) fn take_only_more_of(&mut self, request: &Request<'_>) -> &mut Joined {
+        self.unused_room = OPERATIONS_MAX;
         let joined = self.joined.get_or_insert_default();
         joined.name = request.bytes(0);
-        joined.commands.push(command);
         joined.arguments += request.len();
-        self.unused_room = OPERATIONS_MAX;
-        self.push_reply(0, ReplyKind::Query, protocol);
+        joined
     }
 
     /// Whether a batch that is full still takes this request.
@@ -425,6 +430,7 @@ impl RequestBatch {
     pub(crate) fn may_join(&self, request: &Request<'_>) -> bool {
         self.joined.as_ref().is_some_and(|joined| {
             joined.arguments < OPERATIONS_MAX
+                && self.read_slots.len() < self.read_window.reads_max()
                 && self.out.len() < REPLY_BYTES_MAX
                 && joined.name.eq_ignore_ascii_case(request.arg(0))
         })

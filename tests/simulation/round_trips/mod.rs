@@ -1,0 +1,97 @@
+//! A hundred items cost the round trips of one: in a pipeline of any command, in a command with many keys, and in a pipeline of
+//! any two kinds of commands in turns.
+
+mod examples;
+mod trial;
+
+use ringkv::command::catalog::table;
+
+use examples::{EXCEPTED, KINDS, ONE_AT_A_TIME, examples, split};
+use trial::Trials;
+
+pub(crate) use trial::{ROUND_TRIP, distant_cluster};
+
+/// So many round trips are few enough for a hundred items, by the number of nodes.
+const ROUND_TRIPS_MAX: [(u16, u32); 2] = [(3, 5), (5, 10)];
+/// Beyond that, a hundred may take so many more than ten. Among more keys, some take the longest way.
+const GROWTH_MAX: u32 = 2;
+
+/// Fails with all examples whose round trips grow with their items, at three or five nodes and with either R.
+async fn check(has_events: bool, examples: &[String]) {
+    let mut offenders = Vec::new();
+    for (nodes, round_trips_max) in ROUND_TRIPS_MAX {
+        for read_quorum in [1, 2] {
+            let mut trials = Trials::start(nodes, read_quorum, has_events).await;
+            for example in examples {
+                let commands = example.split(';').count();
+                let many = trials.round_trips(example, 100 / commands).await;
+                if many <= round_trips_max {
+                    continue;
+                }
+                let few = trials.round_trips(example, 10_usize.div_ceil(commands)).await;
+                if many > few + GROWTH_MAX {
+                    offenders
+                        .push(format!("{nodes} nodes, R = {read_quorum}: {few} for 10, {many} for 100: {example}"));
+                }
+            }
+        }
+    }
+    assert!(offenders.is_empty(), "too many round trips:\n{}", offenders.join("\n"));
+}
+
+/// Each two kinds in turns.
+fn pairs() -> Vec<String> {
+    let with_later = |(at, one): (usize, &&'static str)| {
+        let one = *one;
+        KINDS[at..].iter().map(move |other| format!("{one}; {other}"))
+    };
+    KINDS.iter().enumerate().flat_map(with_later).collect()
+}
+
+#[test]
+fn each_command_has_an_example_or_a_reason() {
+    let commands = examples().chain(split(ONE_AT_A_TIME)).flat_map(|example| example.split(';'));
+    let shown: Vec<_> = commands
+        .map(|command| command.split_whitespace().take(2).collect::<Vec<_>>().join("|").to_lowercase())
+        .collect();
+    let is_within =
+        |name: &str, outer: &str| name == outer || name.split_once('|').is_some_and(|(first, _)| first == outer);
+    let excepted = || EXCEPTED.iter().flat_map(|(names, _reason)| names.split(' '));
+    let specs = table::visible()
+        .flat_map(|spec| if spec.subcommands.is_empty() { std::slice::from_ref(spec) } else { spec.subcommands });
+    let mut missing = Vec::new();
+    for spec in specs.filter(|spec| spec.short_name() != "help") {
+        let is_excepted = excepted().any(|name| is_within(spec.name, name));
+        assert!(!is_excepted || spec.keys.is_none(), "{} has keys, and cannot be excepted", spec.name);
+        if !is_excepted && !shown.iter().any(|shown| is_within(shown, spec.name)) {
+            missing.push(spec.name);
+        }
+    }
+    assert!(missing.is_empty(), "add these to examples.rs: {missing:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_command_takes_a_round_trip_for_each_item() {
+    check(false, &examples().map(String::from).collect::<Vec<_>>()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_two_kinds_of_commands_do_so_in_turns() {
+    check(false, &pairs()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nor_with_keyspace_events() {
+    check(true, &pairs()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_runs_on_its_own_takes_few_round_trips() {
+    for (nodes, round_trips_max) in ROUND_TRIPS_MAX {
+        let mut trials = Trials::start(nodes, 2, false).await;
+        for example in split(ONE_AT_A_TIME) {
+            let each = trials.round_trips(example, 10).await / 10;
+            assert!(each <= round_trips_max, "{nodes} nodes: {each} for each {example}");
+        }
+    }
+}
