@@ -2,6 +2,7 @@
 //! any two kinds of commands in turns.
 
 mod examples;
+mod messages;
 mod trial;
 
 use ringkv::command::catalog::table;
