@@ -61,6 +61,8 @@ pub enum Mutation {
     LateBaseIsStored,
     /// A replica that has no record of a key is not asked again after the drain.
     DroppedIsNotCheckedAgain,
+    /// A node that has raised its incarnation goes on serving the connections that know it by the earlier one.
+    LinkOutlivesIncarnation,
     /// A node without which tombstones are dropped is still served on its old connections.
     AbsentNodeIsServed,
     /// A node is excluded although a present replica lacks a write that it has acknowledged.
@@ -375,6 +377,7 @@ impl Mutation {
         Self::EarlyDropWithoutDrain,
         Self::LateBaseIsStored,
         Self::DroppedIsNotCheckedAgain,
+        Self::LinkOutlivesIncarnation,
         Self::AbsentNodeIsServed,
         Self::AbsenceIsNotCovered,
         Self::ExcludedNodeKeepsRecords,

@@ -113,10 +113,13 @@ async fn a_node_copies_from_a_process_that_has_raised_its_incarnation_since_thei
     cluster.start(0);
     cluster.start(1);
     cluster.wait_until("nodes 0 and 1 are linked", |cluster| cluster.is_linked(0, 1)).await;
+    let linked_to = || cluster.node(0).coordinator.peers.incarnation(index(1));
+    let first = linked_to();
     cluster.network.heal_all();
     cluster.until_in_sync().await;
-    assert!(cluster.node(0).coordinator.peers.incarnation(index(1)) < cluster.node(1).replica().incarnation());
+    assert!(first < cluster.node(1).replica().incarnation());
     cluster.change(set_quorum((3, 3, 1))).await;
+    assert_eq!(linked_to(), cluster.node(1).replica().incarnation());
     assert_placed(&cluster, Some("v"));
 }
 

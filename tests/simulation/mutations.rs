@@ -57,6 +57,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
             &["a bit of everything"]
         }
         Mutation::DroppedIsNotCheckedAgain
+        | Mutation::LinkOutlivesIncarnation
         | Mutation::AbsentNodeIsServed
         | Mutation::AbsenceIsNotCovered
         | Mutation::ExcludedNodeKeepsRecords

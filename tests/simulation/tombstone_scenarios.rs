@@ -22,6 +22,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::DroppedIsNotCheckedAgain => {
             Some(a_fetch_in_flight_leaves_no_value_at_a_replica_without_the_tombstone)
         }
+        Mutation::LinkOutlivesIncarnation => Some(tombstones_go_after_a_replica_has_raised_its_incarnation),
         _ => None,
     }
 }
@@ -56,6 +57,35 @@ async fn a_replica_that_has_missed_the_delete_gets_it_before_the_tombstone_goes(
     store(&cluster, 0, &key, None, deleted);
     store(&cluster, 1, &key, None, deleted);
     store(&cluster, 2, &key, Some(b"old"), old);
+    commit_stamps(&cluster, 0).await;
+    start_repairs(&cluster, 0, 1_000);
+    cluster.sleep_ms(4_000).await;
+    assert!(is_forgotten(&cluster, &key));
+}
+
+/// Node 1 notes the first `Hello` of node 2, but its reply is lost. So node 2 takes that incarnation for one of an earlier
+/// process and raises its own, while node 0 is already linked to it.
+#[tokio::test(start_paused = true)]
+async fn tombstones_go_after_a_replica_has_raised_its_incarnation() {
+    let cluster = Setup::new(3, (3, 2, 2)).without_anti_entropy().start().await;
+    cluster.crash(2);
+    cluster.until_unlinked(2).await;
+    cluster.network.block_link(index(1), index(2));
+    cluster.delay(1, &[2], 600_000);
+    cluster.start(2);
+    cluster.wait_until("node 0 is linked", |cluster| cluster.is_linked(0, 2)).await;
+    let first = cluster.node(2).replica().incarnation();
+    cluster.sleep_ms(1_000).await;
+    cluster.delay(1, &[2], 0);
+    cluster.wait_until("it is raised", |cluster| cluster.node(2).replica().incarnation() > first).await;
+    cluster.network.heal_all();
+    cluster.sleep_ms(1_000).await;
+    cluster.until_in_sync().await;
+
+    let (key, deleted) = (cluster.key_on(&[0, 1, 2]), cluster.next_version(0));
+    for node in cluster.indices() {
+        store(&cluster, node, &key, None, deleted);
+    }
     commit_stamps(&cluster, 0).await;
     start_repairs(&cluster, 0, 1_000);
     cluster.sleep_ms(4_000).await;

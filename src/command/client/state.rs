@@ -15,6 +15,7 @@ use crate::database::Database;
 use crate::peer::{ConnectionValues, HandshakeResponder};
 use crate::ring::NodeNumber;
 use crate::topology::{ClientQuorum, Quorum};
+use crate::version::Incarnation;
 
 /// The state that a session keeps between commands. What other clients may see is in `ClientInfo`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +27,8 @@ pub struct SessionState {
     /// The node at the other end if this is the connection of a peer, known from its handshake. Only such a connection
     /// may use the commands between nodes.
     pub peer: Option<NodeNumber>,
+    /// The incarnation that this node has told the peer in that handshake.
+    pub(crate) told_incarnation: Option<Incarnation>,
     /// How far the other end has come in showing that it is a peer.
     pub(crate) handshake: HandshakeResponder,
     /// Which node the other end has said that it is.
@@ -76,6 +79,7 @@ impl SessionState {
             peer: None,
             handshake: HandshakeResponder::default(),
             claim: None,
+            told_incarnation: None,
             sync_options: SyncOptions::default(),
             database: Database::DEFAULT,
             may_qualify: true,

@@ -37,6 +37,12 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     }
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired(spec.name))?;
     let Context { server, slot, now, .. } = *context;
+    // The peer takes every reply for one of the incarnation that it was told. A new connection tells it the present one.
+    if context.state.told_incarnation.is_some_and(|told| told != server.replica.incarnation())
+        && !is_on(Mutation::LinkOutlivesIncarnation)
+    {
+        return Ok(Flow::Close);
+    }
     server.replica.note_request(peer, now);
     let request = PeerRequest::parse(context.request).map_err(|error| CommandError::text(format!("ERR {error}")))?;
     let out = &mut context.batch.out;
@@ -134,6 +140,7 @@ fn handshake(context: &mut Context<'_>) -> Flow {
         context.state.login.outdate();
         return Flow::Barrier;
     };
+    context.state.told_incarnation = Some(replica.incarnation());
     let (users, out) = (&**context.server.users(), &mut context.batch.out);
     let result = confirmation.inspect_err(|why| reply::error(out, &format!("NOPERM {why}"))).and_then(|()| {
         context.state.handshake.reply(&*context.server.node, Some(users), &args, out).map_err(|error| error.to_string())
