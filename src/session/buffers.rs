@@ -1,6 +1,7 @@
 //! Buffers that the sessions of one thread share, so that an idle connection needs none.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
@@ -19,14 +20,15 @@ const POOLED_MAX: usize = 64;
 const POOLED_OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
-    static INPUTS: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
+    /// The last one is used first. Those that were still shared stand in front, the newest first.
+    static INPUTS: RefCell<VecDeque<BytesMut>> = const { RefCell::new(VecDeque::new()) };
     static OUTPUTS: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
     static BATCHES: RefCell<Vec<Requests>> = const { RefCell::new(Vec::new()) };
 }
 
 /// An empty input buffer with room for a read.
 pub(super) fn acquire_input() -> BytesMut {
-    let mut buffer = INPUTS.with_borrow_mut(Vec::pop).unwrap_or_default();
+    let mut buffer = INPUTS.with_borrow_mut(VecDeque::pop_back).unwrap_or_default();
     buffer.reserve(INPUT_BYTES);
     buffer
 }
@@ -40,16 +42,26 @@ pub(super) fn make_room(buffer: &mut BytesMut) {
     }
 }
 
-/// Returns an input buffer to the pool, unless decoded requests still share it or it has grown.
-pub(super) fn release_input(mut buffer: BytesMut) {
-    buffer.clear();
-    if buffer.capacity() > 0 && buffer.try_reclaim(INPUT_BYTES) && buffer.capacity() <= 2 * INPUT_BYTES {
-        INPUTS.with_borrow_mut(|kept| {
-            if kept.len() < POOLED_MAX {
-                kept.push(buffer);
-            }
-        });
+/// The address at which a buffer ends. It stays the same while requests are split off, and changes when the buffer grows.
+pub(super) fn end_of(buffer: &BytesMut) -> usize {
+    buffer.as_ptr().addr() + buffer.capacity()
+}
+
+/// Returns an input buffer to the pool, unless it has grown. `acquired_end` is where it ended when it was acquired.
+///
+/// Requests often still share it, since a write is answered before its last replica has replied. By its next use they have mostly ended.
+pub(super) fn release_input(mut buffer: BytesMut, acquired_end: usize) {
+    if buffer.capacity() == 0 {
+        return;
     }
+    buffer.clear();
+    let is_free = buffer.try_reclaim(INPUT_BYTES);
+    let has_grown = if is_free { buffer.capacity() > 2 * INPUT_BYTES } else { end_of(&buffer) != acquired_end };
+    INPUTS.with_borrow_mut(|kept| match is_free {
+        _ if has_grown || kept.len() == POOLED_MAX => {}
+        true => kept.push_back(buffer),
+        false => kept.push_front(buffer),
+    });
 }
 
 /// An empty batch of requests to decode into.
@@ -96,6 +108,38 @@ mod tests {
         make_room(&mut buffer);
         assert!(buffer.capacity() - buffer.len() >= READ_BYTES_MIN);
         assert_eq!(buffer, "*3\r\n$3\r\nSET");
+    }
+
+    /// Releases a buffer that has got room for so many bytes while a request shares it. Returns that request.
+    fn release_shared(room: usize) -> BytesMut {
+        let mut buffer = acquire_input();
+        let end = end_of(&buffer);
+        buffer.reserve(room);
+        buffer.extend_from_slice(b"PING");
+        let request = buffer.split();
+        release_input(buffer, end);
+        request
+    }
+
+    #[test]
+    fn a_shared_buffer_is_used_again_only_after_its_requests_have_ended() {
+        let request = release_shared(0);
+        let address = request.as_ptr();
+        drop(request);
+        assert_eq!(INPUTS.with_borrow(VecDeque::len), 1);
+        assert_eq!(acquire_input().as_ptr(), address);
+
+        let request = release_shared(0);
+        let mut next = acquire_input();
+        next.extend_from_slice(b"QUIT");
+        assert!(next.capacity() >= INPUT_BYTES);
+        assert_eq!(request, "PING");
+    }
+
+    #[test]
+    fn a_shared_buffer_that_has_grown_is_not_kept() {
+        let _request = release_shared(16 * INPUT_BYTES);
+        assert!(INPUTS.with_borrow(VecDeque::is_empty));
     }
 
     #[test]

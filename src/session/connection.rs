@@ -48,6 +48,8 @@ pub(super) enum Received {
 pub(super) struct Connection {
     transport: Transport,
     input: BytesMut,
+    /// Where `input` ended when it was taken from the pool.
+    acquired_end: usize,
     /// What has arrived behind `input` while the session could not serve it.
     read_ahead: ReadAhead,
     /// Set if the last check has found so much input that it counts toward the limits of the node.
@@ -61,6 +63,7 @@ impl Connection {
         Self {
             transport,
             input: BytesMut::new(),
+            acquired_end: 0,
             read_ahead: ReadAhead::default(),
             input_charge: None,
             kill_waker_registered: false,
@@ -93,6 +96,7 @@ impl Connection {
         poll_fn(|context| {
             if self.input.capacity() == 0 {
                 self.input = buffers::acquire_input();
+                self.acquired_end = buffers::end_of(&self.input);
             } else {
                 buffers::make_room(&mut self.input);
             }
@@ -106,7 +110,7 @@ impl Connection {
                 Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
                 Poll::Pending => {
                     if self.input.is_empty() {
-                        buffers::release_input(std::mem::take(&mut self.input));
+                        buffers::release_input(std::mem::take(&mut self.input), self.acquired_end);
                     }
                     let is_killed = match std::mem::replace(&mut self.kill_waker_registered, true) {
                         true => killed.is_killed(),
@@ -128,11 +132,12 @@ impl Connection {
     /// Keeps what has arrived for [`Self::receive`]. Returns how many bytes that is: none if the client has closed its side.
     fn poll_read_ahead(&mut self, context: &mut Context<'_>, limits: InputLimits<'_>) -> Poll<io::Result<usize>> {
         let mut buffer = buffers::acquire_input();
+        let acquired_end = buffers::end_of(&buffer);
         let read = self.transport.poll_read(context, &mut (&mut buffer).limit(READ_BYTES_MAX));
         if !buffer.is_empty() {
             self.read_ahead.push(&buffer);
         }
-        buffers::release_input(buffer);
+        buffers::release_input(buffer, acquired_end);
         self.check_input(limits)?;
         read.map(|read| read.or_else(ignore_disconnect))
     }
