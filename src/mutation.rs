@@ -217,6 +217,8 @@ pub enum Mutation {
     FloorIsNotPassedOn,
     /// A node that has to raise its incarnation goes on with ids of forwarded updates that an earlier process has used.
     ForwardIdsAreReused,
+    /// A process that its peers dial first keeps an incarnation that an earlier process has had.
+    DialledProcessKeepsIncarnation,
     /// A proposer that reaches no quorum keeps an update that meets a conflict at its own replica.
     ProposerWithoutQuorumRetries,
     /// A client of a node that catches up is shown records that depend on an undecided transaction.
@@ -455,6 +457,7 @@ impl Mutation {
         Self::FloorsAreIgnored,
         Self::FloorIsNotPassedOn,
         Self::ForwardIdsAreReused,
+        Self::DialledProcessKeepsIncarnation,
         Self::ProposerWithoutQuorumRetries,
         Self::SyncingNodeReadsUndecided,
         Self::KeysAreNotClaimed,

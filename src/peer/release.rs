@@ -14,6 +14,8 @@
 //! It knows no claims. The lead of a ballot (`proposal/attempts.rs`) and the order of contended keys (`proposal/large.rs`) are
 //! left only for its writes.
 //!
+//! It does not note whether it has an incarnation from a `Hello` or from a reply (`replica/peers/contact.rs`).
+//!
 //! # How a release extends the protocol between nodes
 //!
 //! 1. No message that an earlier release knows changes its bytes: `tests/golden/` holds them.

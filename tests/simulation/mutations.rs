@@ -143,6 +143,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::FloorsAreIgnored
         | Mutation::FloorIsNotPassedOn
         | Mutation::ForwardIdsAreReused
+        | Mutation::DialledProcessKeepsIncarnation
         | Mutation::ProposerWithoutQuorumRetries
         | Mutation::KeysAreNotClaimed
         | Mutation::ReadDoesNotClaim

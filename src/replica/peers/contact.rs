@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 use super::peer_capabilities::{HandshakeMessage, PeerCapabilities};
 use crate::clock::latest_possible;
-use crate::peer::{HandshakeError, Hello, HelloReply, Horizons, SyncState, Watermark};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{HandshakeError, Hello, HelloReply, Horizons, Release, SyncState, Watermark};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -19,7 +20,9 @@ use crate::version::Incarnation;
 pub(in crate::replica) struct PeerInfo {
     /// The highest incarnation ever seen of the peer. A later process of the peer must exceed it.
     pub(in crate::replica) latest_incarnation: AtomicU64,
-    /// The incarnation by which the peer knows this process; 0 before the first handshake.
+    /// The highest incarnation in a `Hello` of the peer. A second `Hello` with it may be one of another process.
+    incarnation_in_hello: AtomicU64,
+    /// The incarnation that the peer has accepted as that of this process; 0 before the first handshake.
     our_incarnation: AtomicU64,
     /// Whether the peer last reported that some of its slots are still syncing.
     syncing: AtomicBool,
@@ -48,15 +51,17 @@ impl PeerInfo {
 }
 
 impl Replica {
-    /// Notes the process that has sent an accepted `Hello`. Returns the highest incarnation that was seen of `peer` before.
+    /// Notes the process that has sent an accepted `Hello`. Returns the incarnation that it has to exceed, unless it knows that
+    /// one as its own: a higher one that was seen of `peer`, or else the highest in an earlier `Hello`.
     pub(crate) fn note_hello(&self, peer: NodeNumber, theirs: &Hello) -> Incarnation {
-        let remembered =
-            self.peers[peer.as_usize()].latest_incarnation.fetch_max(theirs.incarnation.get(), Ordering::AcqRel);
+        let (peer_info, incarnation) = (&self.peers[peer.as_usize()], theirs.incarnation.get());
+        let latest = peer_info.latest_incarnation.fetch_max(incarnation, Ordering::AcqRel);
+        let in_hello = peer_info.incarnation_in_hello.fetch_max(incarnation, Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::Hello, theirs.incarnation, theirs.capabilities);
-        Incarnation::new(remembered)
+        Incarnation::new(if latest > incarnation { latest } else { in_hello })
     }
 
-    /// The reply to a `Hello` of `peer`, which knows this process by its present incarnation from now on.
+    /// The reply to a `Hello` of `peer`.
     pub(crate) fn welcome(
         &self,
         peer: NodeNumber,
@@ -65,7 +70,10 @@ impl Replica {
         horizons: Horizons,
     ) -> HelloReply {
         let incarnation = self.incarnation();
-        self.peers[peer.as_usize()].our_incarnation.store(incarnation.get(), Ordering::Release);
+        // A node of 0.3.0 reports the incarnation in this reply as one that it has seen, like that of an earlier process.
+        if !self.peer_has(peer, Release::Fifth) || is_on(Mutation::DialledProcessKeepsIncarnation) {
+            self.peers[peer.as_usize()].our_incarnation.store(incarnation.get(), Ordering::Release);
+        }
         HelloReply {
             node: self.topology.name(self.number).into(),
             incarnation,

@@ -6,15 +6,33 @@ use tokio::time::Instant;
 use super::steps::{TIMEOUT_MS, attempt, crash, drop_entries, majorities, mute, reply, resume, send, start, without};
 use crate::support::cluster::{ClientReply, index};
 
-/// The clock is set back, so that both processes of the origin start at the same reading.
 #[tokio::test(start_paused = true)]
 pub(super) async fn an_update_is_no_duplicate_of_one_of_an_earlier_process() {
-    let (cluster, [_, _, _, origin]) = start(majorities(4, 3)).await;
+    count_in_two_processes(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+pub(super) async fn a_process_that_is_dialled_first_gets_its_own_incarnation() {
+    count_in_two_processes(true).await;
+}
+
+/// The clock is set back, so that both processes of the origin start at the same reading.
+async fn count_in_two_processes(is_dialled_first: bool) {
+    let (cluster, [replicas @ .., origin]) = start::<4>(majorities(4, 3)).await;
     crash(&cluster, origin).await;
     let first_start = Instant::now();
     for count in [":1", ":2"] {
         cluster.set_skew_ms(origin, -i64::try_from(first_start.elapsed().as_millis()).unwrap());
+        if is_dialled_first {
+            for node in replicas {
+                cluster.network.block_link(index(origin), index(node));
+            }
+        }
         cluster.start(origin);
+        if is_dialled_first {
+            cluster.wait_until("it is dialled", |_| replicas.iter().all(|&node| cluster.is_linked(node, origin))).await;
+            cluster.network.heal_all();
+        }
         cluster.until_in_sync().await;
         let sent_at = Instant::now();
         assert_eq!(cluster.call(origin, "INCR k").await, ClientReply::value(count));
