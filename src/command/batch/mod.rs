@@ -5,10 +5,12 @@
 //! position and the number of operations whose outcomes it is made from. When all operations have completed,
 //! [`RequestBatch::finish`] puts the replies together.
 
+mod finish;
 pub(super) mod joined;
 pub(super) mod long_command;
 pub(super) mod messages;
 mod multi_key;
+mod order;
 mod queries;
 pub(super) mod quorum_errors;
 pub(super) mod read_window;
@@ -22,16 +24,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::codec::{Protocol, Request, Requests, reply};
-use crate::command::catalog::table;
+use crate::codec::{Protocol, Request, Requests};
 use crate::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, Update,
-    WrittenSlots,
+    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcomes, PendingPublish, Update, WrittenSlots,
 };
-use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
 use crate::ring::Slot;
-use crate::store::{LARGE_BYTES, StoredRecord};
+use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::value::Value;
@@ -42,15 +41,13 @@ use quorum_errors::{EncodedReply, FirstQuorumError};
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
 use recent_updates::RecentUpdates;
-use reply_writer::{LargeValue, ReplyWriter, push_encoded, push_large};
+use reply_writer::{LargeValue, push_encoded, push_large};
 
-use super::catalog::spec::CommandId;
 use super::client::own_writes::OwnWrites;
-use super::metrics::{BatchTimer, error_code};
-use super::updates::Earlier;
+use super::metrics::BatchTimer;
 
 use multi_key::MultiKeyResult;
-use replies::{PendingReply, ReadTotals, first_failure, render, take_outcomes};
+use replies::{PendingReply, ReadTotals};
 
 pub(crate) use multi_key::PartialReply;
 pub(crate) use replies::ReplyKind;
@@ -61,14 +58,8 @@ const OPERATIONS_MAX: usize = 1024;
 /// While clients are throttled they share that number, but each gets so many.
 const SHARED_OPERATIONS_MIN: usize = 64;
 
-/// Size of a short reply, to estimate the size of all replies.
-const SHORT_REPLY_BYTES: usize = 8;
-
 /// Bytes of replies after which a batch ends, so that they are sent before more are made.
 const REPLY_BYTES_MAX: usize = 1 << 20;
-
-/// Capacity for this many pending replies is kept between batches, however few a batch has.
-const REPLIES_KEPT: usize = 64;
 
 /// What orders the updates of a batch with its other commands.
 #[derive(Debug, Default, Clone, Copy)]
@@ -319,76 +310,10 @@ impl RequestBatch {
         self.replies.insert(first, PendingReply { command, at, operations: 0, updates: 0, counted: 0, kind, protocol });
     }
 
-    /// Whether this batch writes or updates `slot`. A read of the slot has to wait for that, unless a write of the
-    /// batch answers it.
-    pub(crate) fn has_write_of(&self, slot: Slot) -> bool {
-        self.has_writes() && (self.is_strict || self.write_slots.contains(&slot)) || self.has_update_of(slot)
-    }
-
-    /// Whether this batch reads or updates `slot`. A write of the slot has to wait for that.
-    pub(crate) fn has_read_of(&self, slot: Slot) -> bool {
-        self.is_strict && !self.continues_run() || self.read_slots.contains(&slot) || self.has_update_of(slot)
-    }
-
-    /// Whether all operations so far are of the command that is being dispatched, and may go side by side with it.
-    #[inline(never)]
-    pub(crate) fn continues_run(&self) -> bool {
-        let is_same = |last: &PendingReply| last.command == self.timer.current().id;
-        self.operations.is_empty() || self.repeatable.is_empty() && self.replies.last().is_some_and(is_same)
-    }
-
-    /// Whether updates keep their order with operations of other slots.
-    #[inline]
-    fn orders_all_slots(&self) -> bool {
-        self.is_strict && !is_on(Mutation::OperationsGoSideBySide)
-    }
-
-    /// What this batch holds of these slots, or of any if they are not known.
-    #[inline]
-    pub(in crate::command) fn earlier<S: AsRef<[Slot]>>(&self, slots: impl FnOnce() -> Option<S>) -> Earlier {
-        let any = Earlier {
-            reads: !self.read_slots.is_empty(),
-            writes: !self.write_slots.is_empty(),
-            updates: !self.updates.is_empty(),
-        };
-        let Some(slots) = (any != Earlier::default() && !self.orders_all_slots()).then(slots).flatten() else {
-            return any;
-        };
-        let meets = |known: &[Slot]| !known.is_empty() && slots.as_ref().iter().any(|slot| known.contains(slot));
-        Earlier {
-            reads: meets(&self.read_slots),
-            writes: meets(&self.write_slots),
-            updates: self.order.is_open || meets(&self.updated_slots),
-        }
-    }
-
-    /// Whether it has plain writes.
-    pub(crate) fn has_writes(&self) -> bool {
-        !self.write_slots.is_empty()
-    }
-
-    /// Notes that the pipeline goes on behind a command that has to wait. Returns whether that may change its route.
-    #[cold]
-    pub(crate) fn note_that_it_goes_on(&mut self) -> bool {
-        self.has_pending() && !std::mem::replace(&mut self.order.goes_on, true)
-    }
-
-    /// Whether a read of `slot` would take a round trip of its own in the next batch, and none as an update in this one.
-    pub(crate) fn has_strict_update_of(&self, slot: Slot) -> bool {
-        self.is_strict && self.updated_slots.last() == Some(&slot)
-    }
-
     /// Counts an update whose reply may be large, like a read. Returns whether another one fits.
     pub(crate) fn has_room_for_large_reply(&mut self) -> bool {
         self.large_replies += 1;
         self.large_replies < self.read_window.reads_max()
-    }
-
-    /// Whether this batch may update `slot`. Commands that depend on the result have to wait for it.
-    #[inline]
-    pub(crate) fn has_update_of(&self, slot: Slot) -> bool {
-        !self.updated_slots.is_empty()
-            && (self.order.is_open || self.orders_all_slots() || self.updated_slots.contains(&slot))
     }
 
     /// Whether the batch has no replies and no operations yet.
@@ -480,20 +405,6 @@ impl RequestBatch {
         self.operations.pop()
     }
 
-    /// Makes the only reply, after [`RequestBatch::take_single`].
-    pub(crate) fn finish_single(&mut self, outcome: &Outcome) {
-        let outcomes = std::slice::from_ref(outcome);
-        if let Some(own_writes) = &mut self.own_writes {
-            own_writes.finish(outcomes, &mut []);
-        }
-        let totals = ReadTotals::of(outcomes);
-        self.timer.add_lookups(totals.reads, totals.found);
-        self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
-        let pending = self.replies.pop().expect("a reply is wanted");
-        render(&pending, outcomes, &mut self.multi_key, &mut self.out, &mut self.large, &mut self.quorum_error);
-        count_error(&mut self.timer, pending.command, &self.out);
-    }
-
     /// Takes the operations that have to be started.
     pub(crate) fn take_operations(&mut self) -> Operations {
         self.own_reads.complete(&self.operations);
@@ -551,116 +462,6 @@ impl RequestBatch {
         let totals = ReadTotals::of(&outcomes);
         self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
         self.own_reads.merge(outcomes, retried)
-    }
-
-    /// Puts all replies together, in order: those known during dispatch and those made from `outcomes`; `updated` are
-    /// the results of the updates.
-    #[allow(clippy::needless_pass_by_value, reason = "the outcomes are not used afterwards")]
-    pub(crate) fn finish(&mut self, outcomes: Outcomes, mut updated: Vec<UpdateResult>) {
-        if let Some(own_writes) = &mut self.own_writes {
-            own_writes.finish(&outcomes, &mut updated);
-        }
-        if self.replies.is_empty() {
-            return;
-        }
-        if self.large_replies > 0 {
-            let bytes = updated.iter().map(|result| result.bytes().len()).sum();
-            self.read_window.adapt(std::mem::take(&mut self.large_replies), bytes, OPERATIONS_MAX);
-        }
-        let totals = ReadTotals::of(&outcomes);
-        self.timer.add_lookups(totals.reads, totals.found);
-        let room = self.replies.len() * SHORT_REPLY_BYTES + totals.bytes.min(LARGE_BYTES);
-        let known_error = self.take_quorum_error();
-        let mut writer =
-            ReplyWriter::new(std::mem::take(&mut self.out), std::mem::take(&mut self.large), known_error, room);
-        let (mut outcomes, mut updated) = (outcomes.as_slice(), updated.into_iter());
-        let mut pending_replies = std::mem::take(&mut self.replies);
-        let used = pending_replies.len();
-        let mut replies = pending_replies.drain(..);
-        while let Some(pending) = replies.next() {
-            writer.copy_until(pending.at);
-            // Fast path for a successful write of one key, which is by far the most frequent case.
-            if let (ReplyKind::Stored, 1, None, [Outcome::Written(_), rest @ ..]) =
-                (pending.kind, pending.operations, &self.multi_key.failure, outcomes)
-            {
-                outcomes = rest;
-                reply::ok(&mut writer.out);
-                continue;
-            }
-            let reply_at = writer.out.len();
-            if pending.kind == ReplyKind::Updated {
-                let reply = EncodedReply::from(updated.next().expect("each update has a result"));
-                writer.push_encoded(&reply);
-                if pending.command == CommandId::Get || table::spec_of(pending.command).counts_lookup {
-                    self.timer.add_lookup_from_reply(&reply.bytes);
-                }
-                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
-                continue;
-            }
-            if pending.kind == ReplyKind::Query {
-                take_outcomes(&mut outcomes, pending.operations);
-                let reply = self.query_replies.pop_front().expect("the queries were answered");
-                writer.push_encoded(&reply);
-                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
-                continue;
-            }
-            if pending.kind == ReplyKind::Published {
-                let count = self.receiver_counts.pop_front().expect("the receivers were counted");
-                reply::integer(&mut writer.out, count.cast_signed());
-                continue;
-            }
-            updated.by_ref().take(pending.updates).for_each(|result| self.multi_key.add_update(result));
-            let ReplyKind::Group { end, members } = pending.kind else {
-                let ReplyWriter { out, large, quorum_error, .. } = &mut writer;
-                render(
-                    &pending,
-                    take_outcomes(&mut outcomes, pending.operations),
-                    &mut self.multi_key,
-                    out,
-                    large,
-                    quorum_error,
-                );
-                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
-                continue;
-            };
-            let members: Vec<PendingReply> = replies.by_ref().take(members).collect();
-            let mut results = take_outcomes(&mut outcomes, members.iter().map(|member| member.operations).sum());
-            if let Some(failure) = first_failure(results) {
-                writer.push_encoded(&failure.clone().into());
-                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
-                writer.skip_until(end);
-                continue;
-            }
-            for member in members {
-                writer.copy_until(member.at);
-                let ReplyWriter { out, large, quorum_error, .. } = &mut writer;
-                render(
-                    &member,
-                    take_outcomes(&mut results, member.operations),
-                    &mut self.multi_key,
-                    out,
-                    large,
-                    quorum_error,
-                );
-            }
-        }
-        drop(replies);
-        self.keep_capacity(pending_replies, used);
-        (self.out, self.large, self.quorum_error) = writer.finish();
-    }
-
-    /// Keeps the emptied list for the next batch, unless its capacity is far larger than what this batch has used.
-    #[inline]
-    fn keep_capacity(&mut self, emptied: Vec<PendingReply>, used: usize) {
-        self.replies = if emptied.capacity() > REPLIES_KEPT.max(4 * used) { Vec::with_capacity(used) } else { emptied };
-    }
-}
-
-/// Counts a failure of `command` if `reply` is an error.
-#[inline]
-fn count_error(timer: &mut BatchTimer, command: CommandId, reply: &[u8]) {
-    if reply.first() == Some(&b'-') {
-        timer.add_failure(command, error_code(reply));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The queries of a batch: commands whose replies a handler makes from what was read. Also the reads that are repeated as updates.
 
-use super::{EncodedReply, PendingReply, ReplyKind, RequestBatch, take_outcomes};
+use super::replies::take_outcomes;
+use super::{EncodedReply, PendingReply, ReplyKind, RequestBatch};
 use crate::coordinator::{Outcome, Update, UpdateEngine};
 use crate::peer::UpdateResult;
 use crate::ring::Slot;

@@ -6,9 +6,11 @@ use std::time::Duration;
 use smallvec::smallvec;
 
 use super::*;
+use crate::codec::reply;
 use crate::command::key::read_query::ReadQuery;
-use crate::coordinator::{QuorumError, ReplacedRecord};
+use crate::coordinator::{Outcome, QuorumError, ReplacedRecord};
 use crate::peer::{ReadRecord, Reason};
+use crate::store::LARGE_BYTES;
 use crate::version::Version;
 
 fn large(byte: u8) -> Bytes {
