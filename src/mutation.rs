@@ -235,6 +235,8 @@ pub enum Mutation {
     DeadlineIgnoresProgress,
     /// Clients that are woken together pop in any order.
     WaveIsUnordered,
+    /// A write of a strict connection takes effect before a message that stands before it in its pipeline.
+    WriteOvertakesMessage,
     /// A command that may take elements does not wait until the blocked clients are served.
     CommandOvertakesWaiters,
     /// A blocking pop is tried at once although other clients are blocked on its key.
@@ -466,6 +468,7 @@ impl Mutation {
         Self::DecisionWaitsBehindClaim,
         Self::DeadlineIgnoresProgress,
         Self::WaveIsUnordered,
+        Self::WriteOvertakesMessage,
         Self::CommandOvertakesWaiters,
         Self::NewcomerOvertakesWaiters,
         Self::AllDeadNodesCount,

@@ -151,6 +151,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::DecisionWaitsBehindClaim
         | Mutation::DeadlineIgnoresProgress
         | Mutation::WaveIsUnordered
+        | Mutation::WriteOvertakesMessage
         | Mutation::CommandOvertakesWaiters
         | Mutation::NewcomerOvertakesWaiters
         | Mutation::AllDeadNodesCount

@@ -2,6 +2,7 @@
 //!
 //! Mostly they all leave from this node when the writes and updates of the batch have ended. But an update may publish, too, and
 //! does so at its proposer. So each message that comes before such an update travels with it, and all updates form one chain.
+//! For a strict connection that holds for every update, since none may take effect before the messages that it follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,15 +17,17 @@ use crate::command::catalog::spec::CommandId;
 use crate::command::server::Server;
 use crate::command::updates;
 use crate::coordinator::{Action, ConsistentHashingKvStore, Traits, Transaction, Update};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::util::glob::{Case, matches};
 
 /// How many of the queued messages have to travel with these updates of their batch.
 pub(crate) fn messages_with_updates(server: &Server, batch: &RequestBatch, updates: &[Update]) -> usize {
-    let has_events = server.node.subscriptions.events.active().is_some();
-    let last_publisher = updates.iter().rposition(|update| has_events || update.action.has_script());
-    let travels = |message: &QueuedMessage| message.place.is_some() || Some(message.position) <= last_publisher;
+    let all_carry = server.node.subscriptions.events.active().is_some()
+        || batch.is_strict && !is_on(Mutation::WriteOvertakesMessage);
+    let last_carrier = updates.iter().rposition(|update| all_carry || update.action.has_script());
+    let travels = |message: &QueuedMessage| message.place.is_some() || Some(message.position) <= last_carrier;
     batch.messages.iter().rposition(travels).map_or(0, |last| last + 1)
 }
 

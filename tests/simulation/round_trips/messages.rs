@@ -1,6 +1,9 @@
 //! The messages of a pipeline share their round trips, and still keep their order and follow their writes.
 
+use std::time::Duration;
+
 use ringkv::ring::Slot;
+use tokio::time::{sleep, timeout};
 
 use super::distant_cluster;
 
@@ -51,6 +54,35 @@ async fn messages_of_all_kinds_keep_the_order_of_their_pipeline() {
             last_commands.iter().all(|&at| replies[at].as_ref().unwrap().ends_with(":2")),
             "seed {seed}: {replies:?}"
         );
+    }
+}
+
+/// The client's node keeps no copy, and dies at the moment at which the last write is on a quorum.
+#[tokio::test(start_paused = true)]
+pub(super) async fn a_message_of_a_strict_connection_takes_effect_with_the_later_writes_of_its_pipeline() {
+    for write in ["SET $ 1", "INCR $"] {
+        let cluster = distant_cluster(5, 2).await;
+        let mut subscriber = cluster.connect(1);
+        subscriber.call("SUBSCRIBE news").await;
+        let tag = (0..100).map(|number| format!("{{{number}}}")).find(|tag| !cluster.replicas_of(tag).contains(&0));
+        let [first, last] = ["first", "last"].map(|name| format!("{}{name}", tag.as_ref().unwrap()));
+        let client = cluster.connect(0);
+        client.send(&[
+            &format!("INCR {first}"),
+            "PUBLISH news before",
+            &write.replace('$', &last),
+            "PUBLISH news after",
+        ]);
+        let has_last = |&node: &usize| {
+            let (node, key) = (cluster.node(node), last.as_bytes());
+            node.replica().store.peek(Slot::of_key(key), key, node.replica().wall.now()).is_some()
+        };
+        while cluster.indices().filter(has_last).count() < 2 {
+            sleep(Duration::from_millis(1)).await;
+        }
+        cluster.crash(0);
+        let message = timeout(Duration::from_secs(10), subscriber.reply()).await;
+        assert!(message.is_ok_and(|message| message.unwrap().ends_with("before")), "{write}");
     }
 }
 

@@ -6,6 +6,7 @@ mod messages;
 mod trial;
 
 use ringkv::command::catalog::table;
+use ringkv::mutation::Mutation;
 
 use examples::{EXCEPTED, KINDS, ONE_AT_A_TIME, examples, split};
 use trial::Trials;
@@ -16,6 +17,16 @@ pub(crate) use trial::{ROUND_TRIP, distant_cluster};
 const ROUND_TRIPS_MAX: [(u16, u32); 2] = [(3, 5), (5, 10)];
 /// Beyond that, a hundred may take so many more than ten. Among more keys, some take the longest way.
 const GROWTH_MAX: u32 = 2;
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    match mutation {
+        Mutation::WriteOvertakesMessage => {
+            Some(messages::a_message_of_a_strict_connection_takes_effect_with_the_later_writes_of_its_pipeline)
+        }
+        _ => None,
+    }
+}
 
 /// Fails with all examples whose round trips grow with their items, at three or five nodes and with either R.
 async fn check(has_events: bool, examples: &[String]) {
