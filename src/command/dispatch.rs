@@ -175,7 +175,13 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
     }
     let began = Instant::now();
     let flow = context.serve(spec, |context| {
-        let flow = if context.is_notified_write(spec) { context.write_by_updates(spec) } else { context.run(spec) }?;
+        let flow = if context.is_notified_write(spec) {
+            context.write_by_updates(spec)?
+        } else if context.is_reported_read(spec) {
+            context.read_with_report(spec)
+        } else {
+            context.run(spec)?
+        };
         Ok(if flow == Flow::Next && spec.is_slow() { Flow::Yield } else { flow })
     });
     let batch = &mut *context.batch;

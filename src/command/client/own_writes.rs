@@ -1,4 +1,4 @@
-//! Collects what the writes and scripts in a batch of a tracking client have done with their keys.
+//! Collects what the writes and scripts in a batch of a tracking client have done with their keys, and the reads that follow them.
 //!
 //! A plain write shows that in its words. An update is computed at any node, so it travels as a transaction whose last command is
 //! `RTRACK USES`. The reply to that *report* lists the [`KeyUse`]s, and is removed before the client gets the rest.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec::{reply, split_array};
-use crate::coordinator::{Action, LocalResult, Operation, OperationKind, Outcome, Traits, Transaction, Update};
+use crate::coordinator::{Action, Keys, LocalResult, Operation, OperationKind, Outcome, Traits, Transaction, Update};
 use crate::peer::UpdateResult;
 use crate::pubsub::{Accesses, KeyUse};
 use crate::value::ValueRef;
@@ -38,11 +38,13 @@ pub(crate) struct OwnWrites {
 }
 
 /// How to take apart the reply to an update that has a report.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Report {
     wanted: Accesses,
     /// Whether the client has sent a transaction, and so expects an array.
     is_array: bool,
+    /// The keys of a single command. If that turns out too large for a transaction, it goes on in steps without a report.
+    keys: Keys,
 }
 
 impl OwnWrites {
@@ -93,7 +95,7 @@ impl OwnWrites {
         let report = self.ask(&mut update);
         let result = run(&update, &mut reply);
         let reply = Bytes::from(reply);
-        out.extend_from_slice(&report.and_then(|report| self.split(report, &reply)).unwrap_or(reply));
+        out.extend_from_slice(&report.and_then(|report| self.split(&report, &reply)).unwrap_or(reply));
         // The table has seen these changes happen, and must not expect them again.
         self.uses[first..].iter_mut().for_each(|used| used.content = None);
         result
@@ -102,12 +104,14 @@ impl OwnWrites {
     /// Adds the request for a report to an update, if one is wanted and the update can be a transaction.
     pub(crate) fn ask(&mut self, update: &mut Update) -> Option<Report> {
         let (wanted, is_array) = (self.wanted?, matches!(update.action, Action::Transaction(_)));
-        let mut transaction = Transaction::default();
+        let (mut transaction, mut keys) = (Transaction::default(), Keys::new());
         match &update.action {
             Action::Transaction(given) => transaction.clone_from(given),
             Action::Script(call) => transaction.push_script((**call).clone()),
             Action::Command(words) if update.has_one_key() || !update.traits.contains(Traits::DIVISIBLE) => {
                 transaction.push_command(words.iter().cloned());
+                keys.clone_from(&update.keys);
+                update.traits |= Traits::SINGLE_COMMAND;
             }
             _ => {
                 self.unreported.extend_from_slice(&update.keys);
@@ -117,7 +121,7 @@ impl OwnWrites {
         transaction.push_command(REPORT.into_iter().map(Bytes::from_static));
         update.action = Action::Transaction(Arc::new(transaction));
         update.traits -= Traits::IN_PLACE | Traits::IGNORES_VALUES;
-        Some(Report { wanted, is_array })
+        Some(Report { wanted, is_array, keys })
     }
 
     /// Removes the report from the result of a command that runs on its own. If it is done, its keys are no longer in doubt.
@@ -130,15 +134,16 @@ impl OwnWrites {
     }
 
     fn take_report(&mut self, report: Option<Report>, result: &mut UpdateResult) {
-        if let (Some(report), UpdateResult::Done { reply, .. }) = (report, result)
-            && let Some(rest) = self.split(report, reply)
-        {
-            *reply = rest;
+        if let (Some(report), UpdateResult::Done { reply, .. }) = (report, result) {
+            match self.split(&report, reply) {
+                Some(rest) => *reply = rest,
+                None => self.unreported.extend(report.keys),
+            }
         }
     }
 
-    /// Keeps the uses of a reply, and returns the client's part; `None` for an error or nil, after which nothing has changed.
-    fn split(&mut self, Report { wanted, is_array }: Report, whole: &Bytes) -> Option<Bytes> {
+    /// Keeps the uses of a reply, and returns the client's part; `None` if it has no report, as an error or nil.
+    fn split(&mut self, &Report { wanted, is_array, .. }: &Report, whole: &Bytes) -> Option<Bytes> {
         let mut elements = split_array(whole)?;
         let Some(uses) = elements.pop().and_then(bulk_content).and_then(KeyUse::decode_all) else {
             return Some(reply::encoded_error(&"INDETERMINATE another node has sent a malformed report"));

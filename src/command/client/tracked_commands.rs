@@ -12,6 +12,7 @@ use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::pubsub::output::write_messages;
 use crate::command::server::Server;
+use crate::command::transaction::is_in_update;
 use crate::database::name_of;
 use crate::pubsub::{Accesses, Tracking};
 use crate::ring::Slot;
@@ -76,9 +77,11 @@ pub(crate) fn serve(
             || !keys.read.is_empty()
             || keys.written.iter().any(|key| tracking.is_tracked(client.id, key))
     };
-    let has_report = may_write && is_concerned();
+    // A write that is applied later would end the tracking of a key that is read now. So such a read is reported, too.
+    let follows_write = !may_write && reads_own_write(context.batch, &keys.read);
+    let has_report = may_write && is_concerned() || follows_write;
     let read = if has_report { &[] } else { &keys.read[..] };
-    if has_to_wait(context.batch, spec, read) {
+    if context.batch.own_writes.is_some() && needs_closed_window(spec) {
         return Flow::Barrier;
     }
     for key in read {
@@ -91,7 +94,7 @@ pub(crate) fn serve(
             tracking.invalidate_when_readable(client.id, key, withheld);
         }
     }
-    let flow = if may_write {
+    let flow = if may_write || follows_write {
         let wanted = has_report.then_some(if tracks_reads { Accesses::all() } else { Accesses::CHANGED });
         serve_write(context, keys, wanted, serve)
     } else {
@@ -108,17 +111,40 @@ pub(crate) fn serve(
     flow
 }
 
-/// Whether the window of the batch has to close first. A write that is applied later would end the tracking of a key that is
-/// `read` now. Other commands end the tracking itself, or would keep the window open for long.
-fn has_to_wait(batch: &RequestBatch, spec: &CommandSpec, read: &[Bytes]) -> bool {
-    use CommandId as Id;
-    batch.own_writes.as_ref().is_some_and(|own| {
-        matches!(spec.id, Id::ClientTracking | Id::Reset | Id::Wait | Id::WaitAof | Id::Sync)
-            || read.iter().any(|key| own.is_open || own.names.contains(name_of(key)))
-    })
+/// Whether an earlier command of the batch may change one of the keys that are `read`.
+fn reads_own_write(batch: &RequestBatch, read: &[Bytes]) -> bool {
+    batch.own_writes.as_ref().is_some_and(|own| read.iter().any(|key| own.is_open || own.names.contains(name_of(key))))
 }
 
-/// Serves a write or a script within the client's window. Its updates report what is `wanted`.
+/// Whether a command ends the tracking itself, or would keep the window of its batch open for long.
+fn needs_closed_window(spec: &CommandSpec) -> bool {
+    use CommandId as Id;
+    matches!(spec.id, Id::ClientTracking | Id::Reset | Id::Wait | Id::WaitAof | Id::Sync)
+}
+
+impl Context<'_> {
+    /// Whether the command only reads, and has to report that.
+    #[inline]
+    pub(in crate::command) fn is_reported_read(&self, spec: &CommandSpec) -> bool {
+        self.batch.own_writes.as_ref().is_some_and(|own| own.wanted.is_some())
+            && spec.flags.contains(Flags::READONLY)
+            && !spec.flags.contains(Flags::COUNTED_KEYS)
+    }
+
+    /// Serves such a command as an update, or in the next batch.
+    #[cold]
+    pub(in crate::command) fn read_with_report(&mut self, spec: &CommandSpec) -> Flow {
+        let args: SmallVec<[&[u8]; 8]> = self.request.args().collect();
+        match &spec.key_positions(&args)[..] {
+            positions @ &[first, ..] if is_in_update(spec) && !spec.uses_unnamed_keys && spec.blocking.is_none() => {
+                self.follow_with(Slot::of_key(args[first]), positions)
+            }
+            _ => Flow::Barrier,
+        }
+    }
+}
+
+/// Serves a write, a script or a read that follows these within the client's window. Its updates report what is `wanted`.
 fn serve_write(
     context: &mut Context<'_>,
     keys: NamedKeys,

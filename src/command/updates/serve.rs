@@ -134,12 +134,10 @@ impl Context<'_> {
         let spec = self.batch.timer.current();
         let others = positions[1..].iter().map(|&position| Slot::of_key(self.request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
-        // An update does not know of a client's tracking.
         let may_follow = self.batch.order.goes_on
             && self.request.frame_len() <= FOLLOWER_BYTES_MAX
             && self.server.coordinator.is_within_transaction_limits(positions.len(), self.request.frame_len())
             && self.server.coordinator.check_transaction(&slots).is_ok()
-            && self.state.tracking().is_none()
             && !self.server.replica.topology.is_unreplicated()
             && self.write_way(Motive::Pipeline, positions.iter().copied()) == WriteWay::Update;
         let kind = if self.batch.is_strict { Kind::Update } else { Kind::Follower };

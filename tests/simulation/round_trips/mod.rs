@@ -9,7 +9,7 @@ use ringkv::command::catalog::table;
 use ringkv::mutation::Mutation;
 
 use examples::{EXCEPTED, KINDS, ONE_AT_A_TIME, examples, split};
-use trial::Trials;
+use trial::{Feature, Trials};
 
 pub(crate) use trial::{ROUND_TRIP, distant_cluster};
 
@@ -29,11 +29,11 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
 }
 
 /// Fails with all examples whose round trips grow with their items, at three or five nodes and with either R.
-async fn check(has_events: bool, examples: &[String]) {
+async fn check(feature: Option<Feature>, examples: &[String]) {
     let mut offenders = Vec::new();
     for (nodes, round_trips_max) in ROUND_TRIPS_MAX {
         for read_quorum in [1, 2] {
-            let mut trials = Trials::start(nodes, read_quorum, has_events).await;
+            let mut trials = Trials::start(nodes, read_quorum, feature).await;
             for example in examples {
                 let commands = example.split(';').count();
                 let many = trials.round_trips(example, 100 / commands).await;
@@ -84,23 +84,30 @@ fn each_command_has_an_example_or_a_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn no_command_takes_a_round_trip_for_each_item() {
-    check(false, &examples().map(String::from).collect::<Vec<_>>()).await;
+    check(None, &examples().map(String::from).collect::<Vec<_>>()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_two_kinds_of_commands_do_so_in_turns() {
-    check(false, &pairs()).await;
+    check(None, &pairs()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn nor_with_keyspace_events() {
-    check(true, &pairs()).await;
+    check(Some(Feature::Events), &pairs()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nor_for_a_client_that_tracks_keys() {
+    // In RESP3, a subscription is confirmed by a push.
+    let commands = examples().filter(|example| !example.contains("SUBSCRIBE")).map(String::from);
+    check(Some(Feature::Tracking), &commands.chain(pairs()).collect::<Vec<_>>()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_command_that_runs_on_its_own_takes_few_round_trips() {
     for (nodes, round_trips_max) in ROUND_TRIPS_MAX {
-        let mut trials = Trials::start(nodes, 2, false).await;
+        let mut trials = Trials::start(nodes, 2, None).await;
         for example in split(ONE_AT_A_TIME) {
             let each = trials.round_trips(example, 10).await / 10;
             assert!(each <= round_trips_max, "{nodes} nodes: {each} for each {example}");

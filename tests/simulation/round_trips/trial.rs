@@ -24,11 +24,19 @@ pub(crate) async fn distant_cluster(nodes: u16, read_quorum: u16) -> Arc<TestClu
     cluster
 }
 
+/// What is turned on, and gives some commands another way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Feature {
+    Events,
+    Tracking,
+}
+
 /// A cluster for examples.
 pub(super) struct Trials {
     cluster: Arc<TestCluster>,
     /// A client of another node, so that messages have to travel.
     _subscriber: Client,
+    feature: Option<Feature>,
     digest: String,
     /// What DUMP has returned for a string.
     payload: Bytes,
@@ -37,12 +45,12 @@ pub(super) struct Trials {
 }
 
 impl Trials {
-    pub(super) async fn start(nodes: u16, read_quorum: u16, has_events: bool) -> Self {
+    pub(super) async fn start(nodes: u16, read_quorum: u16, feature: Option<Feature>) -> Self {
         let cluster = distant_cluster(nodes, read_quorum).await;
         let mut subscriber = cluster.connect(1);
         subscriber.pipeline(&["SUBSCRIBE news", "SSUBSCRIBE news"]).await;
         let mut client = cluster.connect(0);
-        if has_events {
+        if feature == Some(Feature::Events) {
             assert_eq!(client.call("CONFIG SET notify-keyspace-events KEA").await, ClientReply::value("+OK"));
         }
         assert_eq!(client.call(&format!("FUNCTION LOAD \"{LIBRARY}\"")).await, ClientReply::value("examples"));
@@ -55,7 +63,7 @@ impl Trials {
         for node in cluster.indices() {
             cluster.call(node, "EVAL return(redis.call('PUBLISH','news',1)) 0").await;
         }
-        Self { cluster, _subscriber: subscriber, digest, payload, items: 0 }
+        Self { cluster, _subscriber: subscriber, feature, digest, payload, items: 0 }
     }
 
     /// The round trips that an example takes with so many items.
@@ -71,6 +79,10 @@ impl Trials {
         // A new connection reads few keys at a time, until it has seen that the replies are small.
         let missing: Vec<_> = (0..128).map(|key| format!("missing:{key}")).collect();
         client.call(&format!("MGET {}", missing.join(" "))).await;
+        if self.feature == Some(Feature::Tracking) {
+            let replies = client.pipeline(&["HELLO 3", "CLIENT TRACKING ON"]).await;
+            assert_eq!(replies[1].as_deref(), Some("+OK"));
+        }
         let began = Instant::now();
         client.send_bytes(&self.encode(&commands));
         // A subscriber gets a confirmation for each channel.

@@ -4,10 +4,11 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use foldhash::quality::FixedState;
+use smallvec::SmallVec;
 
 use super::sequence::{Move, MoveKind, MoveSequence, NextStep};
 use crate::command::key::qualify::parse_qualified_copy;
-use crate::coordinator::{Action, Update, UpdateEngine};
+use crate::coordinator::{Action, StepRef, Traits, Update, UpdateEngine};
 use crate::peer::UpdateResult;
 use crate::replica::Replica;
 use crate::ring::Slot;
@@ -15,14 +16,22 @@ use crate::ring::Slot;
 /// What an update moves, if it is such a command for keys of different slots.
 #[inline]
 pub(in crate::command) fn move_of(update: &Update) -> Option<Move> {
-    let (Action::Command(words), [source, destination]) = (&update.action, &update.keys[..]) else { return None };
+    let [source, destination] = &update.keys[..] else { return None };
+    let words: SmallVec<[&[u8]; 6]> = match &update.action {
+        Action::Command(words) => words.iter().map(|word| &**word).collect(),
+        Action::Transaction(transaction) if update.traits.contains(Traits::SINGLE_COMMAND) => {
+            let StepRef::Command(words) = transaction.steps().next()? else { return None };
+            words.map(|word| word.bytes).collect()
+        }
+        _ => return None,
+    };
     let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
     let kind = if is("RENAME") {
         MoveKind::Rename
     } else if is("RENAMENX") {
         MoveKind::RenameNx
     } else if is("COPY") {
-        MoveKind::Copy { replace: parse_qualified_copy(destination, words[3..].iter().map(|word| &**word)).ok()? }
+        MoveKind::Copy { replace: parse_qualified_copy(destination, words[3..].iter().copied()).ok()? }
     } else {
         return None;
     };

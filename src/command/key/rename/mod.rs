@@ -22,16 +22,11 @@ pub(in crate::command) mod in_steps;
 mod sequence;
 mod steps;
 
-use crate::command::batch::RequestBatch;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
-use crate::command::server::Server;
-use crate::command::updates;
-use crate::coordinator::Update;
 use crate::database::Database;
-use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 
 use super::qualify::parse_qualified_copy;
@@ -56,32 +51,21 @@ impl Context<'_> {
         let writes_one = source == destination || matches!(kind, MoveKind::Copy { .. });
         let is_one_step = slots[0] == slots[1] && writes_one || coordinator.supports_transaction(&slots);
         let is_distributed = slots[0] != slots[1] && coordinator.check_transaction(&slots).is_ok();
-        // If it turns out too large, its batch goes on in steps. With the report of a tracking client it could not tell.
-        let joins_batch = is_one_step || is_distributed && self.state.tracking().is_none();
-        if joins_batch && let Some(served) = self.update(spec) {
+        // If it turns out too large, its batch goes on in steps.
+        if (is_one_step || is_distributed)
+            && let Some(served) = self.update(spec)
+        {
             return served;
         }
         let task = Move { kind, source: request.bytes(1), destination: request.bytes(2) };
-        let transaction = is_distributed.then(|| self.to_update(spec, self.slot, &[1, 2]));
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
-                run(server, task, transaction, batch).await;
+                batch.push_encoded(&in_steps::run(&server.updates, task).await.into());
                 batch.record_updates(&server.coordinator, &slots);
                 Ok(())
             })
         }))
     }
-}
-
-/// Renames or copies by a distributed `transaction`, or else in several steps, and appends the reply to the batch.
-async fn run(server: &Server, task: Move, transaction: Option<Update>, batch: &mut RequestBatch) {
-    if let Some(transaction) = transaction {
-        match updates::run_tracked(server, transaction, batch.own_writes.as_deref_mut()).await {
-            UpdateResult::NotDone { reason: Reason::TooLarge, .. } => {}
-            result => return batch.push_encoded(&result.into()),
-        }
-    }
-    batch.push_encoded(&in_steps::run(&server.updates, task).await.into());
 }
 
 #[cfg(test)]

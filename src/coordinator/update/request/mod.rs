@@ -61,7 +61,7 @@ pub enum Action {
 bitflags! {
     /// Properties of an update.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct Traits: u8 {
+    pub struct Traits: u16 {
         /// It may use keys that it does not name.
         const OPEN = 1;
         /// It names no key, and its keys are those that a trial run has found.
@@ -79,6 +79,8 @@ bitflags! {
         const REWRITE = 1 << 6;
         /// It depends only on which of its keys exist, so its proposer needs no values.
         const IGNORES_VALUES = 1 << 7;
+        /// It is a single command, although it travels as a transaction. Only its client's node knows this.
+        const SINGLE_COMMAND = 1 << 8;
     }
 }
 
