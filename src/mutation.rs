@@ -237,6 +237,8 @@ pub enum Mutation {
     WaveIsUnordered,
     /// A write of a strict connection takes effect before a message that stands before it in its pipeline.
     WriteOvertakesMessage,
+    /// The commands behind a blocking one that has found nothing are carried out with it.
+    SeriesGoesOnBehindWaiter,
     /// A command that may take elements does not wait until the blocked clients are served.
     CommandOvertakesWaiters,
     /// A blocking pop is tried at once although other clients are blocked on its key.
@@ -469,6 +471,7 @@ impl Mutation {
         Self::DeadlineIgnoresProgress,
         Self::WaveIsUnordered,
         Self::WriteOvertakesMessage,
+        Self::SeriesGoesOnBehindWaiter,
         Self::CommandOvertakesWaiters,
         Self::NewcomerOvertakesWaiters,
         Self::AllDeadNodesCount,

@@ -38,6 +38,8 @@ pub(crate) struct Context<'a> {
 pub(crate) enum Flow {
     /// Continues with the next command.
     Next,
+    /// The same, but this command and the later ones of the batch may be taken back, and dispatched again.
+    Tentative,
     /// Ends the batch, so that other clients are served before the next command.
     Yield,
     /// Ends the batch. The next one continues this command at the given argument.

@@ -203,7 +203,9 @@ fn record_time(flow: &Flow, elapsed: Option<Duration>, batch: &mut RequestBatch)
     match flow {
         Flow::Barrier | Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) | Flow::Sync => batch.timer.discard_last(),
         Flow::Resume(_) => batch.timer.suspend(elapsed.unwrap_or_default()),
-        Flow::Next | Flow::Yield | Flow::Close => return elapsed.map(|own| batch.timer.end_timed(own)),
+        Flow::Next | Flow::Tentative | Flow::Yield | Flow::Close => {
+            return elapsed.map(|own| batch.timer.end_timed(own));
+        }
     }
     None
 }

@@ -100,6 +100,19 @@ impl Lookahead {
         self.at(self.next + LONG_RUN - 1).is_some()
     }
 
+    /// How many decoded requests are left.
+    #[inline]
+    pub(super) fn left(&self) -> usize {
+        self.batch.len() - self.next
+    }
+
+    /// Goes back to the request at this position.
+    pub(super) fn go_back(&mut self, position: usize, store: &LocalKvStore) {
+        self.next = position - position % PREFETCH_KEYS_MAX;
+        self.prefetch(store);
+        self.next = position;
+    }
+
     /// Moves on to the next request.
     #[inline]
     pub(super) fn advance(&mut self, store: &LocalKvStore) {
@@ -117,6 +130,10 @@ impl Lookahead {
 
     pub(super) fn may_have_more(&self) -> bool {
         self.may_have_more
+    }
+
+    pub(super) fn has_error(&self) -> bool {
+        self.error.is_some()
     }
 
     /// The protocol error after the last request, once that was served.

@@ -311,8 +311,8 @@ impl Session {
         let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
         if let Some(operation) = self.batch.take_single() {
             self.await_single(operation, quorum, began, now).await;
-        } else if has_pending {
-            self.await_batch(quorum, began, now).await;
+        } else if has_pending && !self.await_batch(quorum, began, now).await {
+            end = BatchEnd::Continue;
         }
         self.record_metrics(began, has_pending);
         if self.closes_for_quorum_error() {
@@ -452,10 +452,14 @@ impl Session {
     fn dispatch_batch(&mut self, now: UnixMs) -> BatchEnd {
         let store = &self.server.replica.store;
         self.state.begin_batch(|| self.requests.may_contain_prefix());
+        self.batch.requests_left = self.requests.left();
         let (mut served, pause) = (0, self.server.pause.scope());
         let end = loop {
             let Some((request, slot)) = self.requests.current() else { break self.end_of_batch() };
-            if self.batch.is_full() && !self.batch.may_join(&request) {
+            if self.batch.is_full()
+                && !self.batch.may_join(&request)
+                && !command::may_follow_blocking(&self.batch, &self.state, &request)
+            {
                 break BatchEnd::Continue;
             }
             let from = self.resume_at.take().unwrap_or_default();
@@ -485,6 +489,7 @@ impl Session {
                 Flow::Next | Flow::Yield => {
                     self.batch.timer.track_longest(self.requests.position(), request.frame_len());
                 }
+                Flow::Tentative => self.batch.place_tentative(self.requests.position(), served),
                 Flow::Barrier => {
                     self.resume_at = Some(from);
                     // Further commands would wait with it, so it may be worth an update of its own.
@@ -509,7 +514,9 @@ impl Session {
             match flow {
                 Flow::Defer(deferred) => break BatchEnd::Deferred(deferred),
                 Flow::Block(command) => break BatchEnd::Blocked(command),
-                Flow::Next if self.state.reply_mode != ReplyMode::Skipping => self.requests.advance(store),
+                Flow::Next | Flow::Tentative if self.state.reply_mode != ReplyMode::Skipping => {
+                    self.requests.advance(store);
+                }
                 flow => {
                     self.requests.advance(store);
                     break match flow {
@@ -521,13 +528,19 @@ impl Session {
                 }
             }
         };
-        Statistics::add(&self.server.statistics.commands, served);
+        match self.batch.order.is_tentative {
+            true => self.batch.count_tentative(served),
+            false => Statistics::add(&self.server.statistics.commands, served),
+        }
         self.client.record_command(self.state.last_command, now);
         end
     }
 
     /// Why a batch ends after all decoded requests were served.
     fn end_of_batch(&mut self) -> BatchEnd {
+        if self.requests.has_error() && self.batch.order.is_tentative {
+            return BatchEnd::Continue;
+        }
         match self.requests.take_error() {
             Some(error) => self.reply_protocol_error(&error),
             None if self.requests.may_have_more() => BatchEnd::Continue,

@@ -12,21 +12,24 @@ use super::connection::Connection;
 use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss};
 use crate::codec::reply;
-use crate::command::{self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, WaitRequest};
+use crate::command::{
+    self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, Statistics, WaitRequest,
+};
 use crate::coordinator::{Cost, Outcomes, pass_throttle};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
 impl Session {
-    /// Runs the operations and updates of the batch, and completes its replies.
-    pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) {
+    /// Runs the operations and updates of the batch, and completes its replies. False if some of its commands were taken back.
+    pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) -> bool {
         let Self { server, state, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
         // Such a command begins only in a batch that waits for nothing else, and ends that batch.
         if batch.long_command.is_due() {
-            return Box::pin(batch.long_command.run(Arc::clone(coordinator))).await;
+            Box::pin(batch.long_command.run(Arc::clone(coordinator))).await;
+            return true;
         }
-        let (updates_wait, is_open) = (batch.order.waits, batch.order.is_open);
+        let (updates_wait, is_open, is_tentative) = (batch.order.waits, batch.order.is_open, batch.order.is_tentative);
         let (operations, (mut updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
         let (began, now) = if !updates.is_empty() && server.clients.blocked.are_any_in_cluster() {
             Box::pin(command::let_blocked_clients_go_first(server, &updates, batch.is_strict)).await;
@@ -41,7 +44,7 @@ impl Session {
         };
         let is_strict = batch.is_strict;
         let messages = if batch.has_messages() { command::messages_with_updates(server, batch, &updates) } else { 0 };
-        let with_messages = if messages > 0 { std::mem::take(&mut updates) } else { Vec::new() };
+        let chain = if messages > 0 || is_tentative { std::mem::take(&mut updates) } else { Vec::new() };
         let (strict_reads, pending) = match operations.first() {
             Some(first) if is_strict && first.is_read() => (Some(operations), None),
             Some(_) => (None, Some(coordinator.start_for(state.client_quorum(quorum), operations, now))),
@@ -83,8 +86,13 @@ impl Session {
             }
         };
         if messages > 0 {
-            updated = Box::pin(command::run_with_messages(server, batch, with_messages, messages)).await;
+            updated = Box::pin(command::run_with_messages(server, batch, chain, messages)).await;
+        } else if is_tentative {
+            updated = Box::pin(command::run_chain(server, chain, false)).await;
         }
+        let is_whole = !is_tentative || self.end_tentative(updated.len());
+        let Self { server, state, batch, .. } = self;
+        let coordinator = &server.coordinator;
         if !updated_slots.is_empty() {
             batch.record_results(coordinator, updated_slots, if is_open { &updated } else { &[] });
         }
@@ -98,6 +106,20 @@ impl Session {
             Box::pin(command::serve_joined(server, state, batch)).await;
         }
         batch.finish(outcomes, updated);
+        is_whole
+    }
+
+    /// Goes back to the blocking command behind the first so many updates of the batch. True if there is none.
+    #[cold]
+    fn end_tentative(&mut self, done: usize) -> bool {
+        let end = self.batch.end_tentative(done);
+        Statistics::add(&self.server.statistics.commands, end.served);
+        let Some(position) = end.taken_back else { return true };
+        self.requests.go_back(position, &self.server.replica.store);
+        // No transaction was open at the blocking command, or that would have been queued.
+        self.state.forget_transaction();
+        self.resume_at = Some(0);
+        false
     }
 
     /// The quorum with which a read of any key sees the connection's own updates.

@@ -152,6 +152,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::DeadlineIgnoresProgress
         | Mutation::WaveIsUnordered
         | Mutation::WriteOvertakesMessage
+        | Mutation::SeriesGoesOnBehindWaiter
         | Mutation::CommandOvertakesWaiters
         | Mutation::NewcomerOvertakesWaiters
         | Mutation::AllDeadNodesCount

@@ -18,6 +18,7 @@ pub(super) mod read_your_writes;
 pub(super) mod recent_updates;
 mod replies;
 pub(super) mod reply_writer;
+mod tentative;
 
 use std::collections::VecDeque;
 
@@ -48,6 +49,7 @@ use super::metrics::BatchTimer;
 
 use multi_key::MultiKeyResult;
 use replies::{PendingReply, ReadTotals};
+use tentative::Tentative;
 
 pub(crate) use multi_key::PartialReply;
 pub(crate) use replies::ReplyKind;
@@ -63,6 +65,7 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// What orders the updates of a batch with its other commands.
 #[derive(Debug, Default, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct UpdateOrder {
     /// Whether they have to wait until the operations have ended.
     pub(crate) waits: bool,
@@ -70,6 +73,8 @@ pub(crate) struct UpdateOrder {
     pub(crate) goes_on: bool,
     /// Whether one of them may use any key.
     pub(crate) is_open: bool,
+    /// Whether one of them is a blocking command, so that it and all later commands may be taken back.
+    pub(crate) is_tentative: bool,
 }
 
 /// The requests of one batch: their operations, and the replies as far as they are known.
@@ -119,6 +124,9 @@ pub struct RequestBatch {
     /// The reads behind the first run of a strict batch, each with the position of its pending reply.
     repeatable: Vec<(usize, Update)>,
     pub(super) joined: Option<Box<Joined>>,
+    tentative: Option<Box<Tentative>>,
+    /// How many requests had been decoded and not served when the batch began.
+    pub(crate) requests_left: usize,
     /// Messages that wait for earlier commands.
     pub(super) messages: Vec<QueuedMessage>,
     /// Messages that were sent to other nodes, whose subscribers are still to be counted.
@@ -188,7 +196,7 @@ impl RequestBatch {
     /// Queues an update. Its reply belongs to the next pending reply.
     pub(crate) fn push_update(&mut self, mut update: Update) {
         if let Some(own_writes) = &mut self.own_writes {
-            own_writes.add_update(&mut update);
+            own_writes.add_update(self.updates.len(), &mut update);
         }
         match &update.keys[..] {
             [] | [_] => self.updated_slots.push(update.slot),

@@ -15,6 +15,7 @@ mod command;
 mod divided;
 mod entries;
 mod messages;
+mod pipelined;
 mod precedence;
 mod queues;
 pub(super) mod specs;
@@ -29,6 +30,7 @@ pub use clients::BlockedClients;
 pub(super) use clients::Unblock;
 pub(crate) use command::BlockingCommand;
 pub(super) use messages::serve_peer;
+pub(crate) use pipelined::may_follow_blocking;
 pub(crate) use precedence::let_blocked_clients_go_first;
 pub(crate) use wait::serve_blocking;
 pub use waking::wake_clients;
@@ -40,17 +42,28 @@ impl Context<'_> {
         spec: &'static CommandSpec,
         blocking: &'static Blocking,
     ) -> Result<Flow, CommandError> {
-        let coordinator = &self.server.coordinator;
-        let command = BlockingCommand::parse(spec, blocking, self.request, self.state.protocol);
-        match command.filter(|command| command.waits() || command.is_divided(coordinator)) {
+        let Some(mut command) = self.command_with_own_way(spec, blocking) else {
             // It does not wait, or its handler says what is wrong with it.
-            None => self.update(spec).expect("a blocking command has a handler"),
+            return self.update(spec).expect("a blocking command has a handler");
+        };
+        Ok(match self.try_in_batch(&command) {
+            Some(flow) => flow,
             // The replies before it must not wait with it.
-            Some(_) if !self.batch.is_empty() => Ok(Flow::Barrier),
-            Some(mut command) => {
+            None if !self.batch.is_empty() => Flow::Barrier,
+            None => {
                 command.is_strict = self.batch.is_strict;
-                Ok(Flow::Block(Box::new(command)))
+                Flow::Block(Box::new(command))
             }
-        }
+        })
+    }
+
+    /// The request, unless it is an update or a query like any other.
+    pub(super) fn command_with_own_way(
+        &self,
+        spec: &'static CommandSpec,
+        blocking: &'static Blocking,
+    ) -> Option<BlockingCommand> {
+        let command = BlockingCommand::parse(spec, blocking, self.request, self.state.protocol)?;
+        (command.waits() || command.is_divided(&self.server.coordinator)).then_some(command)
     }
 }

@@ -33,8 +33,8 @@ pub(crate) struct OwnWrites {
     pub(super) unreported: Vec<Bytes>,
     /// The plain writes, until they are acknowledged.
     plain: Vec<KeyUse>,
-    /// One for each of the batch's last updates.
-    reports: Vec<Option<Report>>,
+    /// Each with the position of its update in the batch.
+    reports: Vec<(usize, Report)>,
 }
 
 /// How to take apart the reply to an update that has a report.
@@ -63,11 +63,11 @@ impl OwnWrites {
         }
     }
 
-    /// Notes an update that joins the batch.
+    /// Notes an update that joins the batch at this position.
     #[cold]
-    pub(crate) fn add_update(&mut self, update: &mut Update) {
+    pub(crate) fn add_update(&mut self, position: usize, update: &mut Update) {
         let report = self.ask(update);
-        self.reports.push(report);
+        self.reports.extend(report.map(|report| (position, report)));
     }
 
     /// Takes in the end of the batch, and removes the reports from the replies.
@@ -77,9 +77,10 @@ impl OwnWrites {
             self.unreported.extend(self.plain.drain(..).map(|write| write.key));
         }
         self.uses.append(&mut self.plain);
-        let (first, reports) = (results.len() - self.reports.len(), std::mem::take(&mut self.reports));
-        for (result, report) in results[first..].iter_mut().zip(reports) {
-            self.take_report(report, result);
+        for (position, report) in std::mem::take(&mut self.reports) {
+            // An update that was taken back has no result.
+            let Some(result) = results.get_mut(position) else { break };
+            self.take_report(Some(report), result);
         }
     }
 

@@ -107,6 +107,11 @@ impl SessionState {
         }
     }
 
+    /// Drops the transaction that is open, since its MULTI is going to be dispatched again.
+    pub(crate) fn forget_transaction(&mut self) {
+        self.transaction = None;
+    }
+
     /// Whether its commands on keys are strictly serializable.
     #[inline]
     pub(crate) fn is_strict(&self) -> bool {

@@ -133,10 +133,13 @@ impl Context<'_> {
 
     /// Serves such a command as an update, or in the next batch.
     #[cold]
-    pub(in crate::command) fn read_with_report(&mut self, spec: &CommandSpec) -> Flow {
+    pub(in crate::command) fn read_with_report(&mut self, spec: &'static CommandSpec) -> Flow {
+        if let Some(command) = spec.blocking.and_then(|blocking| self.command_with_own_way(spec, blocking)) {
+            return self.try_in_batch(&command).unwrap_or(Flow::Barrier);
+        }
         let args: SmallVec<[&[u8]; 8]> = self.request.args().collect();
         match &spec.key_positions(&args)[..] {
-            positions @ &[first, ..] if is_in_update(spec) && !spec.uses_unnamed_keys && spec.blocking.is_none() => {
+            positions @ &[first, ..] if is_in_update(spec) && !spec.uses_unnamed_keys => {
                 self.follow_with(Slot::of_key(args[first]), positions)
             }
             _ => Flow::Barrier,

@@ -46,6 +46,15 @@ struct TimedCommand {
     earlier_nanos: u64,
 }
 
+/// The commands that a timer had counted at some point.
+#[derive(Debug)]
+pub(crate) struct CountedCommands {
+    current: &'static CommandSpec,
+    run_length: u64,
+    earlier_runs: SmallVec<[(CommandId, u64); 2]>,
+    timed: usize,
+}
+
 impl Default for BatchTimer {
     fn default() -> Self {
         Self {
@@ -109,6 +118,18 @@ impl BatchTimer {
     /// Uncounts the command that began last: it begins again later, or is counted elsewhere.
     pub(crate) fn discard_last(&mut self) {
         self.run_length -= 1;
+    }
+
+    /// The commands before the one that began last.
+    pub(crate) fn counted_before_last(&self) -> CountedCommands {
+        let (run_length, earlier_runs) = (self.run_length - 1, self.earlier_runs.clone());
+        CountedCommands { current: self.current, run_length, earlier_runs, timed: self.timed.len() }
+    }
+
+    /// Uncounts all other commands: they begin again later.
+    pub(crate) fn keep_only(&mut self, CountedCommands { current, run_length, earlier_runs, timed }: CountedCommands) {
+        (self.current, self.run_length, self.earlier_runs, self.unfinished) = (current, run_length, earlier_runs, None);
+        self.timed.truncate(timed);
     }
 
     /// Ends the command that began last, which was timed individually. Its operations may still be pending. Returns its

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use super::catalog::spec::CommandId;
 
-pub(crate) use batch_timer::BatchTimer;
+pub(crate) use batch_timer::{BatchTimer, CountedCommands};
 pub use counters::Statistics;
 pub(crate) use errors::{ErrorCounts, error_code};
 pub(crate) use histogram::Histogram;

@@ -49,11 +49,14 @@ pub(crate) async fn run_with_messages(
     let (all, carriers) = with_carriers(updates, &messages);
     let sent: Vec<_> = messages.iter().map(QueuedMessage::as_message).collect();
     // Subscribers are counted first, because they may leave as soon as they have a message.
-    let (counts, mut results) = tokio::join!(count_subscribers(coordinator, &sent), updates::run_chain(server, all));
+    let (counts, mut results) =
+        tokio::join!(count_subscribers(coordinator, &sent), updates::run_chain(server, all, true));
     let mut replies = BTreeMap::<usize, Vec<(usize, u64)>>::new();
     for (number, (message, &carrier)) in messages.iter().zip(&carriers).enumerate() {
         let count = counts.get(number).copied();
-        match (message.place, &results[carrier]) {
+        // The chain may have ended at a blocking command.
+        let Some(result) = results.get(carrier) else { break };
+        match (message.place, result) {
             (Some(place), UpdateResult::Done { reply, .. }) if reply.starts_with(b"*") && !reply.starts_with(b"*-") => {
                 let id = if message.is_sharded { CommandId::SPublish } else { CommandId::Publish };
                 server.metrics.add_deferred(id, Duration::ZERO, b"");

@@ -189,7 +189,7 @@ async fn serve_alone(
                 break None;
             }
             Flow::Sync => unreachable!("SYNC is never queued"),
-            Flow::Block(_) => unreachable!("commands on keys are part of the update"),
+            Flow::Tentative | Flow::Block(_) => unreachable!("commands on keys are part of the update"),
             Flow::Barrier => unreachable!("no command is before this one in its batch"),
         }
     };

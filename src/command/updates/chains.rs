@@ -7,6 +7,8 @@
 //! One order holds across chains: whoever pops an element finds what its connection has written before it, such as the job
 //! to which an id belongs. So a push waits until the updates before it have reached their replicas, unless these are in its
 //! series or are pushes themselves. Where pushes and other updates would keep waiting for each other, all are one chain.
+//!
+//! With a blocking command, too, all updates are one chain. It ends before such a command that has to be served on its own.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,8 +47,8 @@ struct Chain {
 
 /// An update that was sent.
 enum Piece {
-    /// The one at this position.
-    Single(usize),
+    /// The one at this position, which is kept if it may block.
+    Single(usize, Option<Box<Update>>),
     Series {
         chain: usize,
         positions: Vec<usize>,
@@ -157,6 +159,10 @@ impl Chains {
                 chain.waiting.iter().take_while(|(position, update)| *position < other || !is_push(update)).count();
             let members = chain.series_len(ready);
             let count = members.max(1).min(ready);
+            if count == 1 && chain.waiting[0].1.traits.contains(Traits::DIVIDED) {
+                chain.waiting.clear();
+                continue;
+            }
             for (position, update) in chain.waiting.range(..count) {
                 match is_push(update) {
                     true => last_push = last_push.max(*position),
@@ -168,9 +174,10 @@ impl Chains {
                 let (protocol, members) = (updates[0].protocol, Arc::new(updates));
                 step.pieces.push(Update::series(Arc::clone(&members), protocol));
                 self.sent.push(Piece::Series { chain: number, positions, members });
-            } else {
-                step.pieces.extend(updates);
-                self.sent.extend(positions.into_iter().map(Piece::Single));
+            } else if let Some((position, update)) = positions.into_iter().zip(updates).next() {
+                let blocking = update.traits.contains(Traits::BLOCKS).then(|| Box::new(update.clone()));
+                self.sent.push(Piece::Single(position, blocking));
+                step.pieces.push(update);
             }
         }
         let awaited = self.written.extract_if(..sent_before, |(position, _)| *position < last_push);
@@ -182,7 +189,8 @@ impl Chains {
     pub(super) fn complete(&mut self, results: Vec<UpdateResult>) {
         for (piece, result) in self.sent.drain(..).zip(results) {
             match (piece, result) {
-                (Piece::Single(position), result) => self.results[position] = Some(result),
+                (Piece::Single(_, Some(update)), result) if update.blocks_after(result.bytes()) => self.all.clear(),
+                (Piece::Single(position, _), result) => self.results[position] = Some(result),
                 (
                     Piece::Series { chain, positions, members },
                     UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, .. },
@@ -193,8 +201,13 @@ impl Chains {
                         chain.waiting.push_front(member);
                     }
                 }
-                (Piece::Series { positions, .. }, result) => {
-                    for (result, position) in split_result(result, positions.len()).into_iter().zip(positions) {
+                (Piece::Series { positions, members, .. }, result) => {
+                    let results = split_result(result, positions.len());
+                    for ((result, position), member) in results.into_iter().zip(positions).zip(&*members) {
+                        if member.blocks_after(result.bytes()) {
+                            self.all.clear();
+                            break;
+                        }
                         self.results[position] = Some(result);
                     }
                 }
@@ -202,9 +215,9 @@ impl Chains {
         }
     }
 
-    /// The results of all updates, once no piece is left.
+    /// The results, once no piece is left: of all updates, or of those before a command that has to be served on its own.
     pub(super) fn into_results(self) -> Vec<UpdateResult> {
-        self.results.into_iter().map(|result| result.expect("each piece has had a result")).collect()
+        self.results.into_iter().map_while(std::convert::identity).collect()
     }
 }
 

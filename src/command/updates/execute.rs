@@ -77,9 +77,11 @@ pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>, is_strict: 
     results
 }
 
-/// As [`run_batch`], for updates that publish. They form one chain, and each piece waits until the one before has reached all replicas.
-pub(in crate::command) async fn run_chain(server: &Server, updates: Vec<Update>) -> Vec<UpdateResult> {
-    let mut results = run_chains(&server.updates, updates, Order::WithMessages).await;
+/// As [`run_batch`], for updates that form one chain. If they `publish`, each piece waits until the one before has reached all replicas.
+/// The results end before a blocking command that has to be served on its own.
+pub(crate) async fn run_chain(server: &Server, updates: Vec<Update>, publish: bool) -> Vec<UpdateResult> {
+    let order = if publish { Order::WithMessages } else { Order::Total };
+    let mut results = run_chains(&server.updates, updates, order).await;
     for result in &mut results {
         take_trace(server, result);
     }

@@ -15,9 +15,9 @@ mod serve;
 mod stages;
 
 pub(super) use call::call;
-pub(crate) use execute::run_batch;
 pub use execute::{reply_of, run_in_order};
-pub(super) use execute::{run, run_chain, run_tracked};
+pub(super) use execute::{run, run_tracked};
+pub(crate) use execute::{run_batch, run_chain};
 pub(super) use executor::deletion;
 pub use executor::{Commands, parse_update};
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};

@@ -134,13 +134,8 @@ impl Context<'_> {
         let spec = self.batch.timer.current();
         let others = positions[1..].iter().map(|&position| Slot::of_key(self.request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
-        let may_follow = self.batch.order.goes_on
-            && self.request.frame_len() <= FOLLOWER_BYTES_MAX
-            && self.server.coordinator.is_within_transaction_limits(positions.len(), self.request.frame_len())
-            && self.server.coordinator.check_transaction(&slots).is_ok()
-            && !self.server.replica.topology.is_unreplicated()
-            && self.write_way(Motive::Pipeline, positions.iter().copied()) == WriteWay::Update;
-        let kind = if self.batch.is_strict { Kind::Update } else { Kind::Follower };
+        let may_follow = self.batch.order.goes_on && self.may_join_chain(positions, &slots);
+        let kind = if self.batch.is_strict || self.is_reported_read(spec) { Kind::Update } else { Kind::Follower };
         match route(kind, Place::Cluster, self.batch.earlier(|| Some(&slots))) {
             route @ (Route::WithBatch | Route::AfterOperations) if may_follow => {
                 let flow = self.join_batch(self.to_update(spec, slot, positions), route);
@@ -150,8 +145,17 @@ impl Context<'_> {
         }
     }
 
+    /// Whether a command that has another way can be a member of a series instead. Its keys are at `positions`, and have these `slots`.
+    pub(in crate::command) fn may_join_chain(&self, positions: &[usize], slots: &[Slot]) -> bool {
+        self.request.frame_len() <= FOLLOWER_BYTES_MAX
+            && self.server.coordinator.is_within_transaction_limits(positions.len(), self.request.frame_len())
+            && self.server.coordinator.check_transaction(slots).is_ok()
+            && !self.server.replica.topology.is_unreplicated()
+            && self.write_way(Motive::Pipeline, positions.iter().copied()) == WriteWay::Update
+    }
+
     /// Notes an update whose reply may be large, and ends the batch if it has enough of these.
-    fn count_large_reply(&mut self) -> Flow {
+    pub(in crate::command) fn count_large_reply(&mut self) -> Flow {
         if self.batch.has_room_for_large_reply() { Flow::Next } else { Flow::Yield }
     }
 

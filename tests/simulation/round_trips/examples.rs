@@ -65,6 +65,11 @@ const PIPELINES: &str = "
     XREADGROUP GROUP group me STREAMS $x >,
     XREVRANGE $x + -, XSETID $x 2-2, XTRIM $x MAXLEN 0,
 
+    BLMOVE $l $d LEFT RIGHT 0, BLMPOP 0 1 $l LEFT, BLPOP $l 0, BRPOP $d $l 0, BRPOPLPUSH $l $d 0, BZMPOP 0 1 $z MIN,
+    BZPOPMAX $z 0, BZPOPMIN $z 0, XREAD BLOCK 0 STREAMS $x 0, XREAD STREAMS $x $x2 0 0, XREAD STREAMS $x $x2 9 9,
+    XREADGROUP GROUP group me BLOCK 0 STREAMS $x >, XREADGROUP GROUP group me STREAMS $x $x2 > >,
+    XADD $x * f v; XREAD BLOCK 0 STREAMS $x 1-1,
+
     EVAL SCRIPT 1 $v, EVAL_RO SCRIPT 1 $v, EVALSHA DIGEST 1 $v, EVALSHA_RO DIGEST 1 $v, FCALL length 1 $v,
     FCALL_RO length 1 $v, MULTI; INCR $v; INCR $v2; EXEC, MULTI; INCR $v; DISCARD, WATCH $v, UNWATCH,
 
@@ -73,12 +78,6 @@ const PIPELINES: &str = "
 
     ECHO a, PING, SELECT 0, TIME, HSET $h f 2; EXPIRE $h 99; HGETALL $h, LPUSH $d a; PEXPIRE $d 99000, SET $d a; GET $d,
     GET $v; SET $v a, INCR $v; MGET $v $v2, MSET $d 1 $d2 2; GET $d";
-
-/// A pipeline of these still takes round trips for each. They may block, or read streams of different nodes, and so run on their own.
-pub(super) const ONE_AT_A_TIME: &str = "
-    BLMOVE $l $d LEFT RIGHT 0, BLMPOP 0 1 $l LEFT, BLPOP $l 0, BRPOP $d $l 0, BRPOPLPUSH $l $d 0, BZMPOP 0 1 $z MIN,
-    BZPOPMAX $z 0, BZPOPMIN $z 0, XREAD BLOCK 0 STREAMS $x 0, XREAD STREAMS $x $x2 0 0,
-    XREADGROUP GROUP group me BLOCK 0 STREAMS $x >";
 
 /// Each is one command with a key for each item.
 const MANY_KEYS: &str = "
@@ -102,6 +101,7 @@ pub(super) const KINDS: &[&str] = &[
     "INCR $v",
     "LTRIM $l 0 9",
     "RPUSH $l a",
+    "BLPOP $l 0",
     "COPY $l $d",
     "MULTI; INCR $v; RPUSH $l a; EXEC",
     "EVAL SCRIPT 1 $v",
@@ -130,6 +130,6 @@ pub(super) fn examples() -> impl Iterator<Item = &'static str> {
     split(PIPELINES).chain(split(MANY_KEYS))
 }
 
-pub(super) fn split(list: &'static str) -> impl Iterator<Item = &'static str> {
+fn split(list: &'static str) -> impl Iterator<Item = &'static str> {
     list.split(',').map(str::trim)
 }

@@ -1,6 +1,7 @@
 //! A hundred items cost the round trips of one: in a pipeline of any command, in a command with many keys, and in a pipeline of
 //! any two kinds of commands in turns.
 
+mod blocking;
 mod examples;
 mod messages;
 mod trial;
@@ -8,7 +9,7 @@ mod trial;
 use ringkv::command::catalog::table;
 use ringkv::mutation::Mutation;
 
-use examples::{EXCEPTED, KINDS, ONE_AT_A_TIME, examples, split};
+use examples::{EXCEPTED, KINDS, examples};
 use trial::{Feature, Trials};
 
 pub(crate) use trial::{ROUND_TRIP, distant_cluster};
@@ -24,6 +25,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::WriteOvertakesMessage => {
             Some(messages::a_message_of_a_strict_connection_takes_effect_with_the_later_writes_of_its_pipeline)
         }
+        Mutation::SeriesGoesOnBehindWaiter => Some(blocking::no_command_overtakes_a_blocking_one_that_has_to_wait),
         _ => None,
     }
 }
@@ -62,7 +64,7 @@ fn pairs() -> Vec<String> {
 
 #[test]
 fn each_command_has_an_example_or_a_reason() {
-    let commands = examples().chain(split(ONE_AT_A_TIME)).flat_map(|example| example.split(';'));
+    let commands = examples().flat_map(|example| example.split(';'));
     let shown: Vec<_> = commands
         .map(|command| command.split_whitespace().take(2).collect::<Vec<_>>().join("|").to_lowercase())
         .collect();
@@ -102,15 +104,4 @@ async fn nor_for_a_client_that_tracks_keys() {
     // In RESP3, a subscription is confirmed by a push.
     let commands = examples().filter(|example| !example.contains("SUBSCRIBE")).map(String::from);
     check(Some(Feature::Tracking), &commands.chain(pairs()).collect::<Vec<_>>()).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_command_that_runs_on_its_own_takes_few_round_trips() {
-    for (nodes, round_trips_max) in ROUND_TRIPS_MAX {
-        let mut trials = Trials::start(nodes, 2, None).await;
-        for example in split(ONE_AT_A_TIME) {
-            let each = trials.round_trips(example, 10).await / 10;
-            assert!(each <= round_trips_max, "{nodes} nodes: {each} for each {example}");
-        }
-    }
 }

@@ -33,9 +33,9 @@ pub(super) enum Feature {
 
 /// A cluster for examples.
 pub(super) struct Trials {
-    cluster: Arc<TestCluster>,
+    pub(super) cluster: Arc<TestCluster>,
     /// A client of another node, so that messages have to travel.
-    _subscriber: Client,
+    pub(super) subscriber: Client,
     feature: Option<Feature>,
     digest: String,
     /// What DUMP has returned for a string.
@@ -63,11 +63,11 @@ impl Trials {
         for node in cluster.indices() {
             cluster.call(node, "EVAL return(redis.call('PUBLISH','news',1)) 0").await;
         }
-        Self { cluster, _subscriber: subscriber, feature, digest, payload, items: 0 }
+        Self { cluster, subscriber, feature, digest, payload, items: 0 }
     }
 
-    /// The round trips that an example takes with so many items.
-    pub(super) async fn round_trips(&mut self, example: &str, count: usize) -> u32 {
+    /// The commands of an example for so many new items, whose keys are filled.
+    pub(super) async fn prepare(&mut self, example: &str, count: usize) -> Vec<Vec<String>> {
         let items = self.items..self.items + count;
         self.items = items.end;
         let commands: Vec<Vec<String>> = match example.contains(" [") {
@@ -75,6 +75,12 @@ impl Trials {
             false => items.flat_map(|item| example.split(';').map(move |command| words_of(command, item))).collect(),
         };
         self.fill_keys(&commands).await;
+        commands
+    }
+
+    /// The round trips that an example takes with so many items.
+    pub(super) async fn round_trips(&mut self, example: &str, count: usize) -> u32 {
+        let commands = self.prepare(example, count).await;
         let mut client = self.cluster.connect(0);
         // A new connection reads few keys at a time, until it has seen that the replies are small.
         let missing: Vec<_> = (0..128).map(|key| format!("missing:{key}")).collect();
@@ -106,7 +112,7 @@ impl Trials {
         sleep(2 * ROUND_TRIP).await;
     }
 
-    fn encode(&self, commands: &[Vec<String>]) -> Vec<u8> {
+    pub(super) fn encode(&self, commands: &[Vec<String>]) -> Vec<u8> {
         let mut out = Vec::new();
         for words in commands {
             reply::array(&mut out, words.len());

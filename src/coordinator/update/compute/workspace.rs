@@ -15,6 +15,7 @@ use super::executor::{GroupKey, GroupKeys, RunScope};
 use super::run::RunResult;
 use super::time_readings::TimeReadings;
 use super::working_copy::WorkingCopy;
+use crate::codec::reply;
 use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::{Action, Traits, Update, UpdateEngine};
@@ -238,11 +239,20 @@ impl Workspace {
             return Err(Stop::GroupIsFull);
         }
         update.begin_reply(replies);
-        for (number, member) in update.members().iter().enumerate() {
+        let members = update.members();
+        for (number, member) in members.iter().enumerate() {
             if number > 0 && self.is_full(&output, began, GROUP_TIME_MAX) {
                 return Err(Stop::SeriesIsTooLong);
             }
+            let reply_at = replies.len();
             self.compute_member(engine, member, scope, &mut output, replies).map_err(Stop::Interrupted)?;
+            let is_last = number + 1 == members.len()
+                || member.blocks_after(&replies[reply_at..]) && !is_on(Mutation::SeriesGoesOnBehindWaiter);
+            if is_last {
+                (number + 1..members.len()).for_each(|_| reply::null(replies, update.protocol));
+                output.reply.end = replies.len();
+                break;
+            }
             output.reply.end = replies.len();
         }
         if output.changed_slots.len() > 1 {

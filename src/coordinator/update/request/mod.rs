@@ -11,7 +11,7 @@ use bitflags::bitflags;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use crate::codec::{Protocol, reply};
+use crate::codec::{Protocol, ReplyValue, reply, split_array};
 use crate::database::Database;
 use crate::ledger::Doubt;
 use crate::ring::{NodeNumber, Slot};
@@ -81,6 +81,10 @@ bitflags! {
         const IGNORES_VALUES = 1 << 7;
         /// It is a single command, although it travels as a transaction. Only its client's node knows this.
         const SINGLE_COMMAND = 1 << 8;
+        /// Its client has to wait if it finds nothing. Then no later member of its series is carried out.
+        const BLOCKS = 1 << 9;
+        /// It reads keys of different replicas, and has a cheaper way than an update unless it is a member of a series.
+        const DIVIDED = 1 << 10;
     }
 }
 
@@ -317,6 +321,16 @@ impl Update {
     pub(super) fn begin_reply(&self, out: &mut Vec<u8>) {
         if let Action::Series(members) = &self.action {
             reply::array(out, members.len());
+        }
+    }
+
+    /// Whether its client has to wait after this reply. A transaction has the reply of such a command first.
+    #[inline]
+    pub(crate) fn blocks_after(&self, reply: &[u8]) -> bool {
+        self.traits.contains(Traits::BLOCKS) && {
+            let own =
+                if self.is_program() { split_array(reply).and_then(|all| all.first().copied()) } else { Some(reply) };
+            own.and_then(ReplyValue::decode) == Some(ReplyValue::Nil)
         }
     }
 

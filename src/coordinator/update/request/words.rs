@@ -9,6 +9,7 @@
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
 //! | series | `RMANY "length..." update...` |
+//! | a member that may block, or is divided | `RBLOCKS update`, `RDIVIDED update`, or both in this order; only for nodes of 0.4.0 |
 //! | repair | `RSYNC key` |
 //! | decision | `RDECIDE key id kind`, where the kind is `UPDATE` or `WRITE` |
 //! | an update with an id | `RID id key update`, with the key by which the ledgers find it |
@@ -51,6 +52,8 @@ const OF_WRITE: &[u8] = b"WRITE";
 const ABSENT: &[u8] = b"-";
 const MODES: [(ScriptMode, &[u8]); 3] =
     [(ScriptMode::ReadWrite, b"RW"), (ScriptMode::ReadOnly, b"RO"), (ScriptMode::MemoryFull, b"FULL")];
+/// The traits that the members of a series bring with them.
+const MEMBER_MARKS: [(Traits, &[u8]); 2] = [(Traits::BLOCKS, b"RBLOCKS"), (Traits::DIVIDED, b"RDIVIDED")];
 
 /// The words of a script before its keys.
 const SCRIPT_HEADER_WORDS: usize = 5;
@@ -86,6 +89,8 @@ impl Update {
                 let header = words.len() - 1;
                 let lengths = numbers(members.iter().map(|member| {
                     let before = words.len();
+                    let marks = MEMBER_MARKS.into_iter().filter(|(marked, _)| member.traits.contains(*marked));
+                    words.extend(marks.map(|(_, mark)| Bytes::from(mark)));
                     member.encode(words);
                     words.len() - before
                 }));
@@ -118,7 +123,7 @@ impl Update {
             _ => return parse_single(words, protocol, executor),
         };
         let members = members.filter(|members: &Vec<_>| !members.is_empty()).ok_or(MALFORMED)?.into_iter();
-        let members = members.map(|words| parse_single(words, protocol, executor)).collect::<Result<_, _>>()?;
+        let members = members.map(|words| parse_member(words, protocol, executor)).collect::<Result<_, _>>()?;
         Ok(Self::series(Arc::new(members), protocol))
     }
 }
@@ -201,6 +206,17 @@ fn encode_transaction(transaction: &Transaction, words: &mut Vec<Bytes>) {
             StepRef::Script(call) => encode_script(call, words),
         }
     }
+}
+
+fn parse_member(mut words: Vec<Bytes>, protocol: Protocol, executor: &dyn Executor) -> Result<Update, String> {
+    let mut traits = Traits::empty();
+    for (marked, mark) in MEMBER_MARKS {
+        if words.first().is_some_and(|first| first == mark) {
+            words.remove(0);
+            traits |= marked;
+        }
+    }
+    parse_single(words, protocol, executor).map(|member| Update { traits: member.traits | traits, ..member })
 }
 
 /// Parses an update that is neither a series nor a repair.

@@ -8,9 +8,9 @@ use triomphe::Arc;
 
 use super::{Effect, KeyState, Proposal, ProposalKey, Rewrite, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::Update;
 use crate::coordinator::update::compute::content::SharedContent;
 use crate::coordinator::update::two_rounds::prepare::LONG_BYTES;
+use crate::coordinator::{Traits, Update};
 use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::record::Record;
 use crate::value::ValueRef;
@@ -30,7 +30,8 @@ pub(super) fn fetches_for_series(proposal: &Proposal, context: &StepContext<'_>)
         })
     };
     let is_distributed = |update: &Update| update.is_open() || !cluster.have_same_replicas(update.slots());
-    let is_loose = |update: &Update| is_distributed(update) && !update.members().iter().any(is_distributed);
+    let fetches_alone = |member: &Update| is_distributed(member) && !member.traits.contains(Traits::DIVIDED);
+    let is_loose = |update: &Update| is_distributed(update) && !update.members().iter().any(fetches_alone);
     proposal.keys.iter().any(is_missing) && proposal.updates.iter().any(|update| is_loose(&update.command))
 }
 

@@ -1,0 +1,71 @@
+//! Blocking commands in a pipeline. While they find elements, they share their round trips with the commands around them.
+//!
+//! Such a command joins its batch as an update, and all updates of the batch form one chain. If it finds nothing, the chain ends there.
+//! The command is then taken back with all behind it (`batch/tentative.rs`), and waits as one that was sent alone.
+//! A read of streams that no node has all joins in the same way, and is taken back if it would travel alone.
+
+use smallvec::SmallVec;
+
+use crate::codec::Request;
+use crate::command::batch::RequestBatch;
+use crate::command::catalog::spec::CommandId;
+use crate::command::catalog::table;
+use crate::command::client::state::SessionState;
+use crate::command::context::{Context, Flow};
+use crate::command::transaction::is_in_update;
+use crate::command::updates::Route;
+use crate::coordinator::Traits;
+use crate::peer::Release;
+use crate::store::ascending_slots;
+
+use super::command::BlockingCommand;
+
+/// A shorter pipeline is about as quick one command after the other, and its client is in the wait queue sooner.
+const PIPELINE_MIN: usize = 4;
+
+impl Context<'_> {
+    /// Adds a command to the batch, if that may save round trips.
+    pub(in crate::command) fn try_in_batch(&mut self, command: &BlockingCommand) -> Option<Flow> {
+        let Self { server, batch, .. } = self;
+        let is_in_pipeline = batch.is_empty() || batch.order.goes_on;
+        if batch.take_was_taken_back() || batch.requests_left < PIPELINE_MIN || !is_in_pipeline {
+            return None;
+        }
+        let (positions, slots) = (command.spec.key_positions(&command.words), command.slots());
+        let blocked_keys = &server.clients.blocked.keys;
+        // A monitor would be shown twice what is taken back.
+        let may_join = server.replica.all_have(Release::Fifth)
+            && !server.metrics.monitors.any()
+            && !(command.waits() && command.keys.clone().any(|key| blocked_keys.contains(&command.words[key])))
+            && self.may_join_chain(&positions, &ascending_slots(slots.iter().copied()));
+        if !may_join {
+            return None;
+        }
+        let mut update = self.to_update(command.spec, slots[0], &positions);
+        update.traits.set(Traits::BLOCKS, command.waits());
+        update.traits.set(Traits::DIVIDED, command.is_divided(&self.server.coordinator));
+        self.batch.begin_tentative();
+        if self.join_batch(update, Route::AfterOperations) == Flow::Yield
+            || !command.writes() && self.count_large_reply() == Flow::Yield
+        {
+            self.batch.close_tentative();
+        }
+        Some(Flow::Tentative)
+    }
+}
+
+/// Whether a request may follow a blocking command in its batch. It has to have no effect before its turn in the chain comes.
+#[cold]
+pub(crate) fn may_follow_blocking(batch: &RequestBatch, state: &SessionState, request: &Request<'_>) -> bool {
+    batch.has_room_for_tentative()
+        && table::resolve(request.args()).is_ok_and(|spec| match spec.id {
+            // EXEC would end the watches.
+            CommandId::Multi => state.watch.is_none(),
+            CommandId::Exec | CommandId::Publish | CommandId::SPublish => true,
+            CommandId::Watch => false,
+            _ => {
+                let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+                is_in_update(spec) && spec.keys_with_access(&args).next().is_some()
+            }
+        })
+}
