@@ -192,6 +192,15 @@ impl GroupReader<'_> {
             return Ok(false);
         }
         begin_part(context, key);
+        let has_pending = |start| {
+            let consumer = stream.consumer(group, self.consumer);
+            consumer.is_some_and(|consumer| stream.pending_of(consumer, start..=StreamId::MAX).len() > 0)
+        };
+        if pending_from.is_some_and(|start| !has_pending(start)) {
+            stream.touch_consumer(group, self.consumer, context.now);
+            context.array(0);
+            return Ok(true);
+        }
         let consumer = stream.put_consumer(group, self.consumer, ConsumerTimes::active(context.now));
         if let Some(start) = pending_from {
             deliver_again(context, stream, consumer, start, count)?;
