@@ -1,6 +1,7 @@
 //! The keys on which clients of any node are blocked, as their wait queues have told this node.
 //!
 //! They are only hints. A key that is missing lets a request overtake blocked clients, and one too many costs it a round trip.
+//! Each group of a stream counts as a key of its own, so that a group with a backlog pays nothing for an idle one.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +10,11 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
 use tokio::time::Instant;
+
+/// What stands for a key among the blocked ones, or for one of its consumer groups.
+pub(super) fn blocked_name(key: &Bytes, group: Option<&Bytes>) -> Bytes {
+    group.map_or_else(|| key.clone(), |group| [&key[..], group].join(&0xff).into())
+}
 
 #[derive(Debug, Default)]
 pub(super) struct BlockedKeys {

@@ -6,11 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::codec::{Protocol, Request, strings_of};
+use crate::codec::{Protocol, strings_of};
 use crate::command::catalog::spec::{Awaited, Blocking, CommandSpec, Flags, KeySearch, PutBack};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::database::name_of;
 use crate::ring::Slot;
+
+use super::blocked_keys::{BlockedKeys, blocked_name};
+
+/// A consumer that asks for its pending entries above this ID gets none. The very highest ID would stand for `>`.
+const LAST_ID: &str = "18446744073709551615-18446744073709551614";
 
 /// A command that waits until one of its keys has something for it.
 #[derive(Clone, Debug)]
@@ -38,13 +43,13 @@ impl Eq for BlockingCommand {}
 
 impl BlockingCommand {
     /// Reads a request; `None` if its keys or its timeout are malformed.
-    pub(super) fn parse(
+    pub(super) fn parse<'a>(
         spec: &'static CommandSpec,
         blocking: &'static Blocking,
-        request: &Request<'_>,
+        args: impl Iterator<Item = &'a [u8]>,
         protocol: Protocol,
     ) -> Option<Self> {
-        let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+        let args: SmallVec<[&[u8]; 8]> = args.collect();
         let timeout = (blocking.timeout)(&args).ok()?;
         let mut positions = spec.keys?.positions_in(&args);
         let first = positions.next()?;
@@ -73,7 +78,26 @@ impl BlockingCommand {
 
     /// The consumer group for which XREADGROUP reads.
     pub(super) fn group(&self) -> Option<Bytes> {
-        if let Some(Awaited::EntryForGroup(group)) = self.awaited() { Some(group) } else { None }
+        self.awaited()?.group().cloned()
+    }
+
+    /// The positions of its keys on which clients are blocked that it could overtake.
+    pub(super) fn blocked_keys(&self, blocked: &BlockedKeys) -> SmallVec<[usize; 4]> {
+        if !blocked.has_any() || !self.writes() {
+            return SmallVec::new();
+        }
+        let group = self.reads_streams().then(|| self.group()).flatten();
+        let takes = |key: usize| !self.reads_streams() || self.words[key + self.keys.len()] == ">";
+        let is_blocked = |&key: &usize| takes(key) && blocked.contains(&blocked_name(&self.words[key], group.as_ref()));
+        self.keys.clone().filter(is_blocked).collect()
+    }
+
+    /// XREADGROUP for the stream at this position, so that it takes nothing. It still finds a missing group, and adds its consumer.
+    pub(super) fn dry_read(&self, key: usize) -> Vec<Bytes> {
+        let mut words = self.for_key(key);
+        words.pop();
+        words.push(LAST_ID.into());
+        words
     }
 
     fn finds_keys_by(&self, search: KeySearch) -> bool {
@@ -151,7 +175,7 @@ mod tests {
         let requests = testing::request(line);
         let request = requests.first();
         let spec = table::resolve(request.args()).unwrap();
-        BlockingCommand::parse(spec, spec.blocking.unwrap(), &request, Protocol::Resp2)
+        BlockingCommand::parse(spec, spec.blocking.unwrap(), request.args(), Protocol::Resp2)
     }
 
     fn line(words: &[Bytes]) -> String {

@@ -15,9 +15,6 @@ use crate::topology::Quorum;
 use super::attempt::Attempt;
 use super::command::BlockingCommand;
 
-/// A consumer that asks for its pending entries above this ID gets none. The very highest ID would stand for `>`.
-const LAST_ID: &str = "18446744073709551615-18446744073709551614";
-
 /// So many streams are read at a time. The size of the reply is checked between them.
 const STREAMS_AT_ONCE: usize = 128;
 
@@ -89,9 +86,7 @@ async fn missing_group(server: &Server, quorum: Quorum, command: &BlockingComman
             continue;
         }
         // The query may have read a replica that is behind. An update does not.
-        let mut words = command.for_key(key);
-        *words.last_mut()? = LAST_ID.into();
-        let update = parse_update(words, command.protocol).ok()?;
+        let update = parse_update(command.dry_read(key), command.protocol).ok()?;
         if let error @ Attempt::Rejected(..) = updates::run(server, update).await.into() {
             return Some(error);
         }

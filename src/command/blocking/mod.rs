@@ -63,7 +63,7 @@ impl Context<'_> {
         spec: &'static CommandSpec,
         blocking: &'static Blocking,
     ) -> Option<BlockingCommand> {
-        let command = BlockingCommand::parse(spec, blocking, self.request, self.state.protocol)?;
+        let command = BlockingCommand::parse(spec, blocking, self.request.args(), self.state.protocol)?;
         (command.waits() || command.is_divided(&self.server.coordinator)).then_some(command)
     }
 }

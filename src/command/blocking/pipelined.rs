@@ -32,11 +32,10 @@ impl Context<'_> {
             return None;
         }
         let (positions, slots) = (command.spec.key_positions(&command.words), command.slots());
-        let blocked_keys = &server.clients.blocked.keys;
         // A monitor would be shown twice what is taken back.
         let may_join = server.replica.all_have(Release::Fifth)
             && !server.metrics.monitors.any()
-            && !(command.waits() && command.keys.clone().any(|key| blocked_keys.contains(&command.words[key])))
+            && (!command.waits() || command.blocked_keys(&server.clients.blocked.keys).is_empty())
             && self.may_join_chain(&positions, &ascending_slots(slots.iter().copied()));
         if !may_join {
             return None;

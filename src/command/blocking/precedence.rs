@@ -1,6 +1,6 @@
 //! Blocked clients come first. Redis serves them with the push, so no later command can take their elements.
 //!
-//! Here a push is answered before they have popped. So while a key is known to have blocked clients, a new blocking pop joins their
+//! Here a push is answered before they have popped. So while a key is known to have blocked clients, a new blocking command joins their
 //! queue without trying first, and any other command that may take elements waits until they are served.
 
 use std::collections::BTreeSet;
@@ -11,34 +11,46 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use crate::command::catalog::table;
 use crate::command::server::Server;
 use crate::command::updates::argument_error;
 use crate::coordinator::{Action, Operation, OperationKind, Traits, Update};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Release, WaitQueueRequest};
 use crate::ring::Slot;
+use crate::store::StoredRecord;
 use crate::topology::Quorum;
+use crate::value::ValueRef;
 
+use super::attempt::Attempt;
 use super::command::BlockingCommand;
+use super::divided::each_alone;
 use super::entries::{queue_node, silent_nodes};
 use super::messages::Outbox;
 
-/// Why a pop is not tried before it waits.
+/// Why a command is not tried before it waits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Untried {
-    /// A quorum has shown that none of its keys exists.
-    IsEmpty,
-    /// It would take an element for which other clients have waited longer.
+    /// A quorum has shown that none of its keys exists, or it waits long enough to get its turn.
+    Needless,
+    /// It might take an element for which other clients have waited longer.
     WouldOvertake,
 }
 
-/// Whether a pop joins the wait queues at once. Its keys are only read, and only if clients are blocked on one of them.
+/// Whether a command joins the wait queues at once. Nothing is taken from its keys, and they are read only if clients are blocked there.
 pub(super) async fn look_first(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Untried> {
     let (coordinator, blocked) = (&server.coordinator, &server.clients.blocked.keys);
-    let keys = &command.words[command.keys.clone()];
-    if !keys.iter().any(|key| blocked.contains(key)) || is_on(Mutation::NewcomerOvertakesWaiters) {
+    let blocked_keys = command.blocked_keys(blocked);
+    if blocked_keys.is_empty() || is_on(Mutation::NewcomerOvertakesWaiters) {
+        return None;
+    } else if command.reads_streams() && command.waits() && blocked_keys.len() == command.keys.len() {
+        return add_consumer(server, quorum, command).await;
+    } else if command.reads_streams() {
+        // Its other streams may have a backlog, for which it must not go through a queue.
+        await_queues(server, streams_at_risk(server, command, command.is_strict), command.is_strict).await;
         return None;
     }
+    let keys = &command.words[command.keys.clone()];
     let kind = command.awaited()?.popped_kind()?;
     if is_refused(server, command) {
         return None;
@@ -52,7 +64,16 @@ pub(super) async fn look_first(server: &Server, quorum: Quorum, command: &Blocki
             return (value.kind() == kind && blocked.contains(key)).then_some(Untried::WouldOvertake);
         }
     }
-    Some(Untried::IsEmpty)
+    Some(Untried::Needless)
+}
+
+/// Does all that XREADGROUP does when it finds nothing. If that fails, the command is tried as usual, and gets its error.
+async fn add_consumer(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Untried> {
+    let attempts =
+        each_alone(server, quorum, command, command.keys.clone().map(|key| command.dry_read(key)).collect()).await;
+    let is_short = command.timeout.is_some_and(|timeout| timeout < server.replica.config.request_timeout());
+    let untried = if is_short { Untried::WouldOvertake } else { Untried::Needless };
+    attempts.iter().all(|attempt| matches!(attempt, Attempt::Found(_))).then_some(untried)
 }
 
 /// Whether a pop gets an error whatever its keys hold.
@@ -65,21 +86,45 @@ fn is_refused(server: &Server, command: &BlockingCommand) -> bool {
 
 /// Waits until the blocked clients are served whose elements these updates of a batch might take, for `request_timeout` at most.
 pub(crate) async fn let_blocked_clients_go_first(server: &Server, updates: &[Update], is_strict: bool) {
-    let Server { replica, clients, .. } = server;
-    let mut keys = keys_at_risk(updates, |key| clients.blocked.keys.contains(key));
+    let mut keys = keys_at_risk(updates, |key| server.clients.blocked.keys.contains(key));
     // With R = 1, this node's own copy is taken to be current.
     keys.retain(|key| is_strict || !is_empty_here(server, key));
+    let stream_reads = updates.iter().filter_map(stream_read_of);
+    keys.extend(stream_reads.flat_map(|read| streams_at_risk(server, &read, is_strict)));
+    await_queues(server, keys, is_strict).await;
+}
+
+/// XREAD or XREADGROUP, if an update is one of these.
+fn stream_read_of(update: &Update) -> Option<BlockingCommand> {
+    let words = || update.words().iter().map(|word| &**word);
+    let spec = table::resolve(update.words().first().map(|_| words())?).ok()?;
+    BlockingCommand::parse(spec, spec.blocking?, words(), update.protocol).filter(BlockingCommand::reads_streams)
+}
+
+/// The streams in which XREADGROUP might take the entries of blocked consumers.
+fn streams_at_risk(server: &Server, command: &BlockingCommand, is_strict: bool) -> BTreeSet<Bytes> {
+    let has_none = |key: &Bytes| {
+        let awaited = command.awaited();
+        holds_here(server, key, |value| awaited.is_some_and(|awaited| awaited.elements_in(value) == 0))
+    };
+    let keys = command.blocked_keys(&server.clients.blocked.keys).into_iter().map(|key| command.words[key].clone());
+    keys.filter(|key| is_strict || !has_none(key)).collect()
+}
+
+/// Waits until the queues of these keys have served their clients.
+async fn await_queues(server: &Server, keys: BTreeSet<Bytes>, is_strict: bool) {
+    let Server { replica, clients, .. } = server;
     if keys.is_empty() || is_on(Mutation::CommandOvertakesWaiters) {
         return;
     }
     let (silent, mut outbox, mut answers) = (silent_nodes(server), Outbox::new(server), Vec::new());
     for key in keys {
         let knows_request = |&node: &_| node == replica.number || replica.peer_has(node, Release::Fifth);
-        let Some(node) = queue_node(server, &silent, key).filter(knows_request) else { continue };
+        let Some(node) = queue_node(server, &silent, &key).filter(knows_request) else { continue };
         let (number, (sender, answer)) =
             (clients.blocked.last_began.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         clients.blocked.followers.lock().insert(number, sender);
-        outbox.add(node, WaitQueueRequest::Await(number, key));
+        outbox.add(node, WaitQueueRequest::Await(number, &key));
         answers.push((node, number, answer));
     }
     drop(outbox);
@@ -93,7 +138,7 @@ pub(crate) async fn let_blocked_clients_go_first(server: &Server, updates: &[Upd
 
 /// The blocked keys that these updates use before one of them pushes there. Scripts do not count: the scripts of a job queue all
 /// name the key on which its workers wait, and would hold each other up.
-fn keys_at_risk(updates: &[Update], is_blocked: impl Fn(&[u8]) -> bool) -> BTreeSet<&Bytes> {
+fn keys_at_risk(updates: &[Update], is_blocked: impl Fn(&[u8]) -> bool) -> BTreeSet<Bytes> {
     let (mut pushed, mut at_risk) = (BTreeSet::new(), BTreeSet::new());
     for update in updates.iter().filter(|update| !update.action.has_script()) {
         let keys = update.keys.iter().filter(|key| is_blocked(key));
@@ -101,7 +146,7 @@ fn keys_at_risk(updates: &[Update], is_blocked: impl Fn(&[u8]) -> bool) -> BTree
         let only_pushes = update.has_one_key() || !matches!(update.action, Action::Command(_));
         match only_pushes && update.traits.contains(Traits::PUSH) {
             true => pushed.extend(keys),
-            false => at_risk.extend(keys.filter(|key| !pushed.contains(key))),
+            false => at_risk.extend(keys.filter(|key| !pushed.contains(key)).cloned()),
         }
     }
     at_risk
@@ -109,8 +154,12 @@ fn keys_at_risk(updates: &[Update], is_blocked: impl Fn(&[u8]) -> bool) -> BTree
 
 /// Whether this node keeps a key, and has no value for it.
 pub(super) fn is_empty_here(server: &Server, key: &[u8]) -> bool {
-    let replica = &server.replica;
-    let slot = Slot::of_key(key);
+    holds_here(server, key, |value| value.is_none())
+}
+
+/// Whether this node keeps a key, and its value there passes a test.
+fn holds_here(server: &Server, key: &[u8], test: impl FnOnce(Option<ValueRef<'_>>) -> bool) -> bool {
+    let (replica, slot) = (&server.replica, Slot::of_key(key));
     replica.topology.replicas(slot).contains(replica.number)
-        && replica.store.peek(slot, key, replica.wall.now()).is_none()
+        && test(replica.store.peek(slot, key, replica.wall.now()).as_ref().and_then(StoredRecord::value))
 }

@@ -16,6 +16,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::version::Version;
 
+use super::blocked_keys::blocked_name;
+
 /// How long the clients behind a wave wait for one of its clients to act. After that, those who have not are passed over.
 pub(super) const WAKE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -54,9 +56,6 @@ struct Queue {
     lines: BTreeMap<Awaited, Line>,
     /// The version of the key's value at the last [`WaitQueues::wake`]; `None` if it had none.
     seen: Option<Version>,
-    /// How often the key has had too few elements for its pops, and how many of the entries were there the last time.
-    shortages: u64,
-    blocked: usize,
     /// How many waves have begun, and for each follower how many had when it came.
     waves: u64,
     followers: Vec<(Follower, u64)>,
@@ -68,8 +67,6 @@ struct Entry {
     /// When it is dropped, unless it is renewed.
     expires_at: Instant,
     is_woken: bool,
-    /// [`Queue::shortages`] when it was added.
-    shortages_before: u64,
 }
 
 /// The clients that wait for the same thing.
@@ -81,6 +78,8 @@ struct Line {
     woken: BTreeSet<WaiterId>,
     /// How many these were when they were last counted, and until when the others wait for one more to act.
     patience: Option<(usize, Instant)>,
+    /// The last of those for which the key has had too few elements. The clients up to it are *blocked*.
+    last_blocked: Option<WaiterId>,
 }
 
 /// What has become of an entry that was to be renewed.
@@ -107,8 +106,8 @@ pub(super) struct Wakeup {
     pub(super) waves: Vec<Vec<WaiterId>>,
     /// The followers that may go on.
     pub(super) followers: Vec<Follower>,
-    /// Whether some clients are blocked for lack of elements, or else whether it is certain that no newcomer would overtake anybody.
-    pub(super) is_blocked: Option<bool>,
+    /// For the key and its groups, by [`blocked_name`]: true if clients are blocked, and false if elements are left over. Others are left out.
+    pub(super) blocked: Vec<(Bytes, bool)>,
     /// Whether no client waits for the key any more.
     pub(super) is_gone: bool,
 }
@@ -119,7 +118,7 @@ impl WaitQueues {
         let queue = self.by_key.entry(key).or_default();
         queue.remove(id);
         queue.lines.entry(wish.awaited.clone()).or_default().waiting.insert(id);
-        queue.entries.insert(id, Entry { wish, expires_at, is_woken: false, shortages_before: queue.shortages });
+        queue.entries.insert(id, Entry { wish, expires_at, is_woken: false });
     }
 
     /// Has [`Self::wake`] name a follower once the clients are served for which the key has elements now.
@@ -162,9 +161,10 @@ impl WaitQueues {
         self.by_key.keys().cloned().collect()
     }
 
-    /// Whether some clients of a key are blocked for lack of elements.
-    pub(super) fn is_blocked(&self, key: &[u8]) -> bool {
-        self.by_key.get(key).is_some_and(|queue| queue.blocked > 0)
+    /// The names under which clients of a key are blocked.
+    pub(super) fn blocked_names(&self, key: &Bytes) -> Vec<Bytes> {
+        let lines = self.by_key.get(key).into_iter().flat_map(|queue| &queue.lines);
+        lines.filter(|(_, line)| line.is_blocked()).map(|(awaited, _)| blocked_name(key, awaited.group())).collect()
     }
 
     /// Drops the entries of a key that were not renewed. Returns whether the key needs [`Self::wake`]: an entry was
@@ -184,36 +184,43 @@ impl WaitQueues {
         let mut wakeup = Wakeup::default();
         let Some(queue) = self.by_key.get_mut(key) else { return Wakeup { is_gone: true, ..wakeup } };
         queue.seen = current.map(|current| current.version);
-        let (mut is_short, mut is_serving) = (false, false);
+        let (mut are_pops_blocked, mut is_serving) = (false, false);
         for (awaited, line) in &mut queue.lines {
             line.pass_over_late(now);
-            let pops = awaited.popped_kind().is_some();
+            let (takes, mut elements) = (awaited.is_taken(), 0);
             if line.woken.is_empty() && !line.waiting.is_empty() {
-                let elements = awaited.elements_in(current.map(|current| current.value));
+                elements = awaited.elements_in(current.map(|current| current.value));
                 let (wave, left) = line.next_wave(awaited, elements, &mut queue.entries, now);
-                is_short |= pops && left == 0 && !line.waiting.is_empty();
+                if takes && left == 0 {
+                    line.last_blocked = line.last_blocked.max(line.waiting.last().copied());
+                }
                 if left > 0 && !line.waiting.is_empty() {
                     self.with_turns.insert(key.clone());
                 }
-                queue.waves += u64::from(pops && !wave.is_empty());
-                match awaited.is_taken() {
+                queue.waves += u64::from(takes && !wave.is_empty());
+                match takes {
                     true => wakeup.waves.extend((!wave.is_empty()).then_some(wave)),
                     false => wakeup.waves.extend(wave.into_iter().map(|id| vec![id])),
                 }
             }
             if !line.woken.is_empty() {
-                is_serving |= pops;
+                is_serving = true;
                 self.with_turns.insert(key.clone());
             }
+            match awaited.group() {
+                None => are_pops_blocked |= line.is_blocked(),
+                group if line.is_blocked() || elements > 0 => {
+                    wakeup.blocked.push((blocked_name(key, group), line.is_blocked()));
+                }
+                Some(_) => {}
+            }
         }
-        if is_short {
-            queue.shortages += 1;
-            queue.blocked = queue.entries.len();
+        if are_pops_blocked || current.is_some() {
+            wakeup.blocked.push((key.clone(), are_pops_blocked));
         }
         // The wave that was under way may have begun before the push, but not the next one.
         let is_over = |(_, waves_before): &mut (Follower, u64)| !is_serving || queue.waves >= *waves_before + 2;
         wakeup.followers = queue.followers.extract_if(.., is_over).map(|(follower, _)| follower).collect();
-        wakeup.is_blocked = if queue.blocked > 0 { Some(true) } else { current.map(|_| false) };
         wakeup.is_gone = queue.entries.is_empty() && queue.followers.is_empty();
         if wakeup.is_gone {
             self.by_key.remove(key);
@@ -224,8 +231,7 @@ impl WaitQueues {
 
 impl Queue {
     fn remove(&mut self, id: WaiterId) {
-        let Some(Entry { wish, shortages_before, .. }) = self.entries.remove(&id) else { return };
-        self.blocked -= usize::from(shortages_before < self.shortages);
+        let Some(Entry { wish, .. }) = self.entries.remove(&id) else { return };
         let Some(line) = self.lines.get_mut(&wish.awaited) else { return };
         line.waiting.remove(&id);
         if !is_on(Mutation::TurnOutlastsWaiter) {
@@ -238,6 +244,10 @@ impl Queue {
 }
 
 impl Line {
+    fn is_blocked(&self) -> bool {
+        self.waiting.first().into_iter().chain(self.woken.first()).any(|&id| Some(id) <= self.last_blocked)
+    }
+
     /// Stops waiting for the woken clients of silent nodes, and for all if none has acted for long.
     fn pass_over_late(&mut self, now: &Circumstances<'_>) {
         if !now.silent_nodes.is_empty() {
@@ -410,14 +420,28 @@ mod tests {
     #[test]
     fn a_key_is_blocked_until_those_who_have_found_it_empty_are_served_and_so_long_followers_wait() {
         let mut bench = Bench::new([(0, Awaited::List)]);
-        assert_eq!(bench.look(Duration::ZERO).is_blocked, Some(true));
+        assert_eq!(bench.look(Duration::ZERO).blocked, [(KEY, true)]);
         assert_eq!(bench.wake_after("RPUSH k a b c"), [0]);
         let follower = (NodeNumber(1), 7);
         bench.queues.add_follower(KEY, follower);
-        assert_eq!(bench.look(Duration::ZERO), Wakeup { is_blocked: Some(true), ..Wakeup::default() });
+        assert_eq!(bench.look(Duration::ZERO), Wakeup { blocked: vec![(KEY, true)], ..Wakeup::default() });
         bench.queues.remove(&KEY, id(0));
-        let served = Wakeup { waves: Vec::new(), followers: vec![follower], is_blocked: Some(false), is_gone: true };
+        let served =
+            Wakeup { waves: Vec::new(), followers: vec![follower], blocked: vec![(KEY, false)], is_gone: true };
         assert_eq!(bench.look(Duration::ZERO), served);
+    }
+
+    #[test]
+    fn each_group_of_a_stream_is_blocked_on_its_own() {
+        let [idle, busy] = ["idle", "busy"].map(Bytes::from);
+        let mut bench =
+            Bench::new([(0, Awaited::EntryForGroup(idle.clone())), (1, Awaited::EntryForGroup(busy.clone()))]);
+        for request in ["XADD k 1-0 f v", "XGROUP CREATE k idle $", "XGROUP CREATE k busy 0"] {
+            bench.node.ask(request);
+        }
+        let [idle, busy] = [idle, busy].map(|group| blocked_name(&KEY, Some(&group)));
+        assert_eq!(bench.look(Duration::ZERO).blocked, [(busy, false), (idle.clone(), true), (KEY, false)]);
+        assert_eq!(bench.queues.blocked_names(&KEY), [idle]);
     }
 
     #[test]

@@ -92,11 +92,6 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
 ) -> Option<EncodedReply> {
     // A deadline beyond the range of the clock is none.
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    if !command.waits() {
-        return Some(
-            read_streams(server, quorum, &command).await.into_reply().unwrap_or_else(|| nil(command.protocol)),
-        );
-    }
     // Its place in the queues does not depend on how long its first attempt takes.
     let last_began = &server.clients.blocked.last_began;
     last_began.fetch_max(server.replica.wall.now_micros(), Ordering::Relaxed);
@@ -106,6 +101,8 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         && let Some(reply) = try_first(server, quorum, &mut command).await
     {
         return Some(reply);
+    } else if !command.waits() {
+        return Some(nil(command.protocol));
     }
     let registration = Registration::new(server, client, began, command);
     let Wait { command, signals, unblocked, .. } = &*registration.wait;
@@ -252,7 +249,7 @@ async fn resolve_last_ids(server: &Server, quorum: Quorum, command: &mut Blockin
     let streams = command.keys.len();
     let keys: Vec<usize> =
         command.keys.clone().filter(|key| !command.writes() && command.words[key + streams] == "$").collect();
-    if keys.is_empty() {
+    if keys.is_empty() || !command.waits() {
         return Ok(());
     }
     let last_entry = |&key: &usize| {

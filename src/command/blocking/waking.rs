@@ -58,9 +58,10 @@ async fn sweep(server: &Server) {
                 queues.lock().sweep(key, version, at)
             };
             wake_all(server, keys.iter().filter(needs_look));
-            let blocked: Vec<_> = keys.iter().map(|key| &key[..]).filter(|key| queues.lock().is_blocked(key)).collect();
+            let blocked: Vec<_> = keys.iter().flat_map(|key| queues.lock().blocked_names(key)).collect();
             if !blocked.is_empty() {
-                Outbox::new(server).add_for_all(&WaitQueueRequest::Blocked(blocked));
+                Outbox::new(server)
+                    .add_for_all(&WaitQueueRequest::Blocked(blocked.iter().map(AsRef::as_ref).collect()));
             }
             yield_now().await;
         }
@@ -83,16 +84,17 @@ fn wake(server: &Server, key: &Bytes, circumstances: &Circumstances<'_>, outbox:
     let (store, blocked) = (&server.replica.store, &server.clients.blocked);
     let record = store.read(Slot::of_key(key), key, server.replica.wall.now(), |lookup| lookup.live().cloned());
     let mut queues = blocked.queues.lock();
-    let Wakeup { waves, followers, is_blocked, is_gone } =
+    let Wakeup { waves, followers, blocked: names, is_gone } =
         queues.wake(key, record.as_ref().and_then(CurrentValue::of), circumstances);
     if is_gone {
         store.awaited_keys.remove(key);
     }
     drop(queues);
-    match is_blocked.filter(|&is_blocked| is_blocked != blocked.keys.contains(key)) {
-        Some(true) => outbox.add_for_all(&WaitQueueRequest::Blocked(vec![key])),
-        Some(false) => outbox.add_for_all(&WaitQueueRequest::Unblocked(key)),
-        None => {}
+    for (name, is_blocked) in names.iter().filter(|(name, is_blocked)| *is_blocked != blocked.keys.contains(name)) {
+        outbox.add_for_all(&match is_blocked {
+            true => WaitQueueRequest::Blocked(vec![name]),
+            false => WaitQueueRequest::Unblocked(name),
+        });
     }
     for (node, number) in followers {
         outbox.add(node, WaitQueueRequest::Served(number));

@@ -69,6 +69,11 @@ impl Awaited {
         }
     }
 
+    /// The consumer group for which it reads, if it does.
+    pub(crate) fn group(&self) -> Option<&Bytes> {
+        if let Self::EntryForGroup(group) = self { Some(group) } else { None }
+    }
+
     /// Whether a client takes what it has waited for, so that others who wait for the same may find nothing.
     pub(crate) fn is_taken(&self) -> bool {
         !matches!(self, Self::EntryAbove(_))
