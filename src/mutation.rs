@@ -241,6 +241,8 @@ pub enum Mutation {
     SeriesGoesOnBehindWaiter,
     /// A command that may take elements does not wait until the blocked clients are served.
     CommandOvertakesWaiters,
+    /// A strict connection believes a wait queue whose node has not got the last push.
+    LaggingQueueIsBelieved,
     /// A blocking pop is tried at once although other clients are blocked on its key.
     NewcomerOvertakesWaiters,
     /// Nodes that are down count toward one limit for the whole cluster, whichever keys they keep.
@@ -473,6 +475,7 @@ impl Mutation {
         Self::WriteOvertakesMessage,
         Self::SeriesGoesOnBehindWaiter,
         Self::CommandOvertakesWaiters,
+        Self::LaggingQueueIsBelieved,
         Self::NewcomerOvertakesWaiters,
         Self::AllDeadNodesCount,
         Self::TombstoneGoesBeforeLedger,

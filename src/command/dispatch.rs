@@ -177,8 +177,8 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
     let flow = context.serve(spec, |context| {
         let flow = if context.is_notified_write(spec) {
             context.write_by_updates(spec)?
-        } else if context.is_reported_read(spec) {
-            context.read_with_report(spec)
+        } else if client::tracked_commands::is_reported_read(context, spec) {
+            client::tracked_commands::read_with_report(context, spec)
         } else {
             context.run(spec)?
         };

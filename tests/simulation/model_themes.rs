@@ -86,7 +86,7 @@ const LAGGING: Theme = Theme {
 const SINGLE_NODE: Theme =
     Theme { name: "model of a single node as a healthy cluster", weight: 1, clusters: &[(1, (1, 1, 1))], ..HEALTHY };
 
-pub(super) static MODEL_THEMES: [(Workload, Theme); 16] = [
+pub(super) static MODEL_THEMES: [(Workload, Theme); 17] = [
     (Workload::AllCommands, HEALTHY),
     (Workload::AllCommands, FAULTS),
     (Workload::AllCommands, SINGLE_FAILURES),
@@ -115,4 +115,8 @@ pub(super) static MODEL_THEMES: [(Workload, Theme); 16] = [
     (Workload::Notifications, Theme { name: "model of notifications under faults", clients: 5..8, ..FAULTS }),
     (Workload::Caches, Theme { name: "model of caches in a healthy cluster", weight: 1, ..LAGGING }),
     (Workload::Caches, Theme { name: "model of caches under faults", weight: 1, ..FAULTS }),
+    (
+        Workload::BlockedClients,
+        Theme { name: "model of blocked clients in a healthy cluster", skews_ms: &[1], requests: 2..4, ..HEALTHY },
+    ),
 ];

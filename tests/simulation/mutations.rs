@@ -160,6 +160,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::MessagesDieWithProposer
         | Mutation::MessagesAreDeliveredTwice
         | Mutation::ReplyOvertakesMessages => &["while one node fails"],
+        Mutation::LaggingQueueIsBelieved => &["model of blocked clients"],
         Mutation::WriteGoesKeyByKey => &["model of writes"],
         Mutation::UnconfirmedReplicaIsRead => &["model of node reads"],
         Mutation::DistributedWriteIsRead

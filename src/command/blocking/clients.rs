@@ -10,6 +10,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::peer::Place;
 use crate::ring::NodeNumber;
+use crate::version::Version;
 
 use super::blocked_keys::BlockedKeys;
 use super::command::BlockingCommand;
@@ -25,7 +26,7 @@ pub struct BlockedClients {
     pub(super) last_began: AtomicU64,
     pub(super) keys: BlockedKeys,
     /// The requests of this node that wait until blocked clients are served, by their numbers.
-    pub(super) followers: Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
+    pub(super) followers: Mutex<BTreeMap<u64, oneshot::Sender<Version>>>,
 }
 
 impl BlockedClients {

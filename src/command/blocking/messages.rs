@@ -105,7 +105,10 @@ pub(in crate::command) fn serve_peer(
             blocked.queues.lock().add_follower(key.clone(), (from, number));
             server.replica.store.awaited_keys.insert(&key);
         }
-        WaitQueueRequest::Served(number) => drop(blocked.followers.lock().remove(&number)),
+        WaitQueueRequest::Served(number, version) => {
+            // The request may have stopped waiting just now.
+            _ = blocked.followers.lock().remove(&number).map(|follower| follower.send(version));
+        }
     }
     Ok(())
 }

@@ -31,6 +31,7 @@ pub(super) use clients::Unblock;
 pub(crate) use command::BlockingCommand;
 pub(super) use messages::serve_peer;
 pub(crate) use pipelined::may_follow_blocking;
+pub(super) use pipelined::try_in_batch;
 pub(crate) use precedence::let_blocked_clients_go_first;
 pub(crate) use wait::serve_blocking;
 pub use waking::wake_clients;
@@ -46,7 +47,7 @@ impl Context<'_> {
             // It does not wait, or its handler says what is wrong with it.
             return self.update(spec).expect("a blocking command has a handler");
         };
-        Ok(match self.try_in_batch(&command) {
+        Ok(match try_in_batch(self, &command) {
             Some(flow) => flow,
             // The replies before it must not wait with it.
             None if !self.batch.is_empty() => Flow::Barrier,

@@ -23,34 +23,32 @@ use super::command::BlockingCommand;
 /// A shorter pipeline is about as quick one command after the other, and its client is in the wait queue sooner.
 const PIPELINE_MIN: usize = 4;
 
-impl Context<'_> {
-    /// Adds a command to the batch, if that may save round trips.
-    pub(in crate::command) fn try_in_batch(&mut self, command: &BlockingCommand) -> Option<Flow> {
-        let Self { server, batch, .. } = self;
-        let is_in_pipeline = batch.is_empty() || batch.order.goes_on;
-        if batch.take_was_taken_back() || batch.requests_left < PIPELINE_MIN || !is_in_pipeline {
-            return None;
-        }
-        let (positions, slots) = (command.spec.key_positions(&command.words), command.slots());
-        // A monitor would be shown twice what is taken back.
-        let may_join = server.replica.all_have(Release::Fifth)
-            && !server.metrics.monitors.any()
-            && (!command.waits() || command.blocked_keys(&server.clients.blocked.keys).is_empty())
-            && self.may_join_chain(&positions, &ascending_slots(slots.iter().copied()));
-        if !may_join {
-            return None;
-        }
-        let mut update = self.to_update(command.spec, slots[0], &positions);
-        update.traits.set(Traits::BLOCKS, command.waits());
-        update.traits.set(Traits::DIVIDED, command.is_divided(&self.server.coordinator));
-        self.batch.begin_tentative();
-        if self.join_batch(update, Route::AfterOperations) == Flow::Yield
-            || !command.writes() && self.count_large_reply() == Flow::Yield
-        {
-            self.batch.close_tentative();
-        }
-        Some(Flow::Tentative)
+/// Adds a command to the batch, if that may save round trips.
+pub(in crate::command) fn try_in_batch(context: &mut Context<'_>, command: &BlockingCommand) -> Option<Flow> {
+    let Context { server, batch, .. } = context;
+    let is_in_pipeline = batch.is_empty() || batch.order.goes_on;
+    if batch.take_was_taken_back() || batch.requests_left < PIPELINE_MIN || !is_in_pipeline {
+        return None;
     }
+    let (positions, slots) = (command.spec.key_positions(&command.words), command.slots());
+    // A monitor would be shown twice what is taken back.
+    let may_join = server.replica.all_have(Release::Fifth)
+        && !server.metrics.monitors.any()
+        && (!command.waits() || command.blocked_keys(&server.clients.blocked.keys).is_empty())
+        && context.may_join_chain(&positions, &ascending_slots(slots.iter().copied()));
+    if !may_join {
+        return None;
+    }
+    let mut update = context.to_update(command.spec, slots[0], &positions);
+    update.traits.set(Traits::BLOCKS, command.waits());
+    update.traits.set(Traits::DIVIDED, command.is_divided(&context.server.coordinator));
+    context.batch.begin_tentative();
+    if context.join_batch(update, Route::AfterOperations) == Flow::Yield
+        || !command.writes() && context.count_large_reply() == Flow::Yield
+    {
+        context.batch.close_tentative();
+    }
+    Some(Flow::Tentative)
 }
 
 /// Whether a request may follow a blocking command in its batch. It has to have no effect before its turn in the chain comes.

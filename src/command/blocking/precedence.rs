@@ -3,7 +3,7 @@
 //! Here a push is answered before they have popped. So while a key is known to have blocked clients, a new blocking command joins their
 //! queue without trying first, and any other command that may take elements waits until they are served.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -14,13 +14,14 @@ use tokio::time::{Instant, timeout_at};
 use crate::command::catalog::table;
 use crate::command::server::Server;
 use crate::command::updates::argument_error;
-use crate::coordinator::{Action, Operation, OperationKind, Traits, Update};
+use crate::coordinator::{Action, Operation, OperationKind, Outcome, Outcomes, Traits, Update};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Release, WaitQueueRequest};
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 use crate::topology::Quorum;
 use crate::value::ValueRef;
+use crate::version::Version;
 
 use super::attempt::Attempt;
 use super::command::BlockingCommand;
@@ -35,11 +36,13 @@ pub(super) enum Untried {
     Needless,
     /// It might take an element for which other clients have waited longer.
     WouldOvertake,
+    /// It is a consumer whose time may end before its first turn. A last attempt would count as a sign of life, so its queue is asked.
+    MayMissTurn,
 }
 
 /// Whether a command joins the wait queues at once. Nothing is taken from its keys, and they are read only if clients are blocked there.
 pub(super) async fn look_first(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Untried> {
-    let (coordinator, blocked) = (&server.coordinator, &server.clients.blocked.keys);
+    let blocked = &server.clients.blocked.keys;
     let blocked_keys = command.blocked_keys(blocked);
     if blocked_keys.is_empty() || is_on(Mutation::NewcomerOvertakesWaiters) {
         return None;
@@ -55,11 +58,7 @@ pub(super) async fn look_first(server: &Server, quorum: Quorum, command: &Blocki
     if is_refused(server, command) {
         return None;
     }
-    let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
-    let quorum = quorum.after_updates(coordinator.quorum());
-    let outcomes =
-        coordinator.start_with(quorum, keys.iter().map(read).collect(), server.replica.wall.now()).wait().await;
-    for (key, outcome) in keys.iter().zip(outcomes) {
+    for (key, outcome) in keys.iter().zip(read_briefly(server, quorum, keys).await) {
         if let Some(value) = outcome.into_read().ok()?.and_then(|record| record.value) {
             return (value.kind() == kind && blocked.contains(key)).then_some(Untried::WouldOvertake);
         }
@@ -72,7 +71,7 @@ async fn add_consumer(server: &Server, quorum: Quorum, command: &BlockingCommand
     let attempts =
         each_alone(server, quorum, command, command.keys.clone().map(|key| command.dry_read(key)).collect()).await;
     let is_short = command.timeout.is_some_and(|timeout| timeout < server.replica.config.request_timeout());
-    let untried = if is_short { Untried::WouldOvertake } else { Untried::Needless };
+    let untried = if is_short { Untried::MayMissTurn } else { Untried::Needless };
     attempts.iter().all(|attempt| matches!(attempt, Attempt::Found(_))).then_some(untried)
 }
 
@@ -94,6 +93,11 @@ pub(crate) async fn let_blocked_clients_go_first(server: &Server, updates: &[Upd
     await_queues(server, keys, is_strict).await;
 }
 
+/// Waits until the queues that a blocked command has joined have nothing left for their clients.
+pub(super) async fn await_own_queues(server: &Server, command: &BlockingCommand) {
+    await_queues(server, command.words[command.keys.clone()].iter().cloned().collect(), command.is_strict).await;
+}
+
 /// XREAD or XREADGROUP, if an update is one of these.
 fn stream_read_of(update: &Update) -> Option<BlockingCommand> {
     let words = || update.words().iter().map(|word| &**word);
@@ -111,29 +115,69 @@ fn streams_at_risk(server: &Server, command: &BlockingCommand, is_strict: bool) 
     keys.filter(|key| is_strict || !has_none(key)).collect()
 }
 
-/// Waits until the queues of these keys have served their clients.
+/// Waits until the queues of these keys have served their clients. The node of a queue may not have got the last push yet.
+/// So a strict connection also reads the keys, and asks again while that node lacks the version which a quorum has shown first.
 async fn await_queues(server: &Server, keys: BTreeSet<Bytes>, is_strict: bool) {
-    let Server { replica, clients, .. } = server;
-    if keys.is_empty() || is_on(Mutation::CommandOvertakesWaiters) {
-        return;
+    let deadline = Instant::now() + server.replica.config.request_timeout();
+    let mut awaited: BTreeMap<Bytes, Option<Version>> = keys.into_iter().map(|key| (key, None)).collect();
+    while !awaited.is_empty() && Instant::now() < deadline && !is_on(Mutation::CommandOvertakesWaiters) {
+        let keys: Vec<Bytes> = awaited.keys().cloned().collect();
+        let read = if is_strict && !is_on(Mutation::LaggingQueueIsBelieved) { &keys[..] } else { &[] };
+        let (seen, records) =
+            tokio::join!(ask_queues(server, &keys, deadline), read_briefly(server, server.coordinator.quorum(), read));
+        let is_behind = |((key, seen), outcome): ((Bytes, Option<Version>), Outcome)| {
+            let newest = outcome.into_read().ok()?.filter(|record| record.value.is_some())?.version;
+            (seen? < newest && awaited[&key].is_none_or(|first| first == newest)).then_some((key, Some(newest)))
+        };
+        awaited = keys.into_iter().zip(seen).zip(records).filter_map(is_behind).collect();
     }
-    let (silent, mut outbox, mut answers) = (silent_nodes(server), Outbox::new(server), Vec::new());
-    for key in keys {
+}
+
+/// A question to a queue, whose answer is awaited until this is dropped.
+struct Question<'a> {
+    server: &'a Server,
+    number: u64,
+}
+
+impl Drop for Question<'_> {
+    fn drop(&mut self) {
+        self.server.clients.blocked.followers.lock().remove(&self.number);
+    }
+}
+
+/// Asks the queue of each key once. Returns the version with which it has answered.
+async fn ask_queues(server: &Server, keys: &[Bytes], deadline: Instant) -> Vec<Option<Version>> {
+    let (replica, blocked) = (&server.replica, &server.clients.blocked);
+    let (silent, mut outbox) = (silent_nodes(server), Outbox::new(server));
+    let ask = |key: &Bytes| {
         let knows_request = |&node: &_| node == replica.number || replica.peer_has(node, Release::Fifth);
-        let Some(node) = queue_node(server, &silent, &key).filter(knows_request) else { continue };
-        let (number, (sender, answer)) =
-            (clients.blocked.last_began.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        clients.blocked.followers.lock().insert(number, sender);
-        outbox.add(node, WaitQueueRequest::Await(number, &key));
-        answers.push((node, number, answer));
-    }
+        let node = queue_node(server, &silent, key).filter(knows_request)?;
+        let (number, (sender, answer)) = (blocked.last_began.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        blocked.followers.lock().insert(number, sender);
+        outbox.add(node, WaitQueueRequest::Await(number, key));
+        Some((node, Question { server, number }, answer))
+    };
+    let questions: Vec<_> = keys.iter().map(ask).collect();
     drop(outbox);
-    let deadline = Instant::now() + replica.config.request_timeout();
-    for (node, number, answer) in answers {
+    let mut versions = vec![None; keys.len()];
+    for (version, question) in versions.iter_mut().zip(questions) {
+        let Some((node, _question, answer)) = question else { continue };
         // If no answer comes, the updates only overtake the blocked clients.
-        let _ = timeout_at(deadline, server.coordinator.silence().wait_for(node, answer)).await;
-        clients.blocked.followers.lock().remove(&number);
+        if let Ok(Some(Ok(seen))) = timeout_at(deadline, server.coordinator.silence().wait_for(node, answer)).await {
+            *version = Some(seen);
+        }
     }
+    versions
+}
+
+/// Reads keys so that every acknowledged update is found, without their long values.
+async fn read_briefly(server: &Server, quorum: Quorum, keys: &[Bytes]) -> Outcomes {
+    if keys.is_empty() {
+        return Outcomes::new();
+    }
+    let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
+    let quorum = quorum.after_updates(server.coordinator.quorum());
+    server.coordinator.start_with(quorum, keys.iter().map(read).collect(), server.replica.wall.now()).wait().await
 }
 
 /// The blocked keys that these updates use before one of them pushes there. Scripts do not count: the scripts of a job queue all

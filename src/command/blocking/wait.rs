@@ -24,7 +24,7 @@ use super::attempt::Attempt;
 use super::clients::{Signals, Turn, Unblock, Wait};
 use super::command::BlockingCommand;
 use super::messages::pass;
-use super::precedence::{Untried, is_empty_here, look_first};
+use super::precedence::{Untried, await_own_queues, is_empty_here, look_first};
 use super::queues::WaiterId;
 use super::{divided, entries};
 
@@ -107,11 +107,17 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     let registration = Registration::new(server, client, began, command);
     let Wait { command, signals, unblocked, .. } = &*registration.wait;
     let how = loop {
+        let may_miss_turn = untried == Some(Untried::MayMissTurn);
+        let has_had_turn = async {
+            until(deadline).await;
+            Box::pin(await_own_queues(server, command)).await;
+        };
         tokio::select! {
             biased;
             () = left() => return None,
-            () = until(deadline) => break Unblock::Timeout,
+            () = until(deadline), if !may_miss_turn => break Unblock::Timeout,
             () = registration.wait_for_signal() => {}
+            () = has_had_turn, if may_miss_turn => break Unblock::Timeout,
         }
         if let Some(how) = unblocked.lock().take() {
             break how;

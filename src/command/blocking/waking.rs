@@ -97,7 +97,10 @@ fn wake(server: &Server, key: &Bytes, circumstances: &Circumstances<'_>, outbox:
         });
     }
     for (node, number) in followers {
-        outbox.add(node, WaitQueueRequest::Served(number));
+        outbox.add(
+            node,
+            WaitQueueRequest::Served(number, record.as_ref().map(StoredRecord::version).unwrap_or_default()),
+        );
     }
     for clients in waves {
         if let [only] = clients[..] {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::command::batch::RequestBatch;
+use crate::command::blocking::try_in_batch;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
@@ -122,28 +123,26 @@ fn needs_closed_window(spec: &CommandSpec) -> bool {
     matches!(spec.id, Id::ClientTracking | Id::Reset | Id::Wait | Id::WaitAof | Id::Sync)
 }
 
-impl Context<'_> {
-    /// Whether the command only reads, and has to report that.
-    #[inline]
-    pub(in crate::command) fn is_reported_read(&self, spec: &CommandSpec) -> bool {
-        self.batch.own_writes.as_ref().is_some_and(|own| own.wanted.is_some())
-            && spec.flags.contains(Flags::READONLY)
-            && !spec.flags.contains(Flags::COUNTED_KEYS)
-    }
+/// Whether the command only reads, and has to report that.
+#[inline]
+pub(in crate::command) fn is_reported_read(context: &Context<'_>, spec: &CommandSpec) -> bool {
+    context.batch.own_writes.as_ref().is_some_and(|own| own.wanted.is_some())
+        && spec.flags.contains(Flags::READONLY)
+        && !spec.flags.contains(Flags::COUNTED_KEYS)
+}
 
-    /// Serves such a command as an update, or in the next batch.
-    #[cold]
-    pub(in crate::command) fn read_with_report(&mut self, spec: &'static CommandSpec) -> Flow {
-        if let Some(command) = spec.blocking.and_then(|blocking| self.command_with_own_way(spec, blocking)) {
-            return self.try_in_batch(&command).unwrap_or(Flow::Barrier);
+/// Serves such a command as an update, or in the next batch.
+#[cold]
+pub(in crate::command) fn read_with_report(context: &mut Context<'_>, spec: &'static CommandSpec) -> Flow {
+    if let Some(command) = spec.blocking.and_then(|blocking| context.command_with_own_way(spec, blocking)) {
+        return try_in_batch(context, &command).unwrap_or(Flow::Barrier);
+    }
+    let args: SmallVec<[&[u8]; 8]> = context.request.args().collect();
+    match &spec.key_positions(&args)[..] {
+        positions @ &[first, ..] if is_in_update(spec) && !spec.uses_unnamed_keys => {
+            context.follow_with(Slot::of_key(args[first]), positions)
         }
-        let args: SmallVec<[&[u8]; 8]> = self.request.args().collect();
-        match &spec.key_positions(&args)[..] {
-            positions @ &[first, ..] if is_in_update(spec) && !spec.uses_unnamed_keys => {
-                self.follow_with(Slot::of_key(args[first]), positions)
-            }
-            _ => Flow::Barrier,
-        }
+        _ => Flow::Barrier,
     }
 }
 

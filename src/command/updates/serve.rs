@@ -4,6 +4,7 @@ use smallvec::SmallVec;
 
 use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandSpec, Flags};
+use crate::command::client::tracked_commands::is_reported_read;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::coordinator::{Action, Keys, LocalResult, Traits, Update, UpdateRef};
@@ -135,7 +136,7 @@ impl Context<'_> {
         let others = positions[1..].iter().map(|&position| Slot::of_key(self.request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
         let may_follow = self.batch.order.goes_on && self.may_join_chain(positions, &slots);
-        let kind = if self.batch.is_strict || self.is_reported_read(spec) { Kind::Update } else { Kind::Follower };
+        let kind = if self.batch.is_strict || is_reported_read(self, spec) { Kind::Update } else { Kind::Follower };
         match route(kind, Place::Cluster, self.batch.earlier(|| Some(&slots))) {
             route @ (Route::WithBatch | Route::AfterOperations) if may_follow => {
                 let flow = self.join_batch(self.to_update(spec, slot, positions), route);

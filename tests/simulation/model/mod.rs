@@ -1,6 +1,7 @@
 //! Clients that expect of a cluster what one Redis would give them. Each of their *trials* has a few connections and keys of its
 //! own, so it can be judged alone.
 
+mod blocked_clients;
 mod caches;
 mod commands;
 mod histories;
@@ -34,6 +35,8 @@ pub(crate) enum Workload {
     Notifications,
     /// With R = 2, a client's cache keeps no old value.
     Caches,
+    /// With R = 2, blocked clients are served in their order, and before later commands.
+    BlockedClients,
 }
 
 /// What the trials of a seed share.
@@ -56,7 +59,7 @@ impl Workload {
 
     fn admits(self, command: &Command) -> bool {
         match self {
-            Self::AllCommands | Self::Notifications | Self::Caches => true,
+            Self::AllCommands | Self::Notifications | Self::Caches | Self::BlockedClients => true,
             Self::SimpleCommands if command.form == Form::Plain => command.keys().len() == 1,
             Self::SimpleCommands | Self::Writes => command.may_write(),
             Self::NodeReads => !command.is_watch(),
@@ -87,6 +90,7 @@ impl Model {
             Workload::NodeReads if rng.happens(25) => node_reads::count_together(&trial, rng, node).await,
             Workload::NodeReads => node_reads::take_turns(&trial, rng, node).await,
             Workload::Notifications => notifications::read_when_told(&trial, rng, node).await,
+            Workload::BlockedClients => blocked_clients::take_jobs(&trial, rng).await,
             Workload::Caches => self.caches.add(&trial, rng, node).await,
         };
     }

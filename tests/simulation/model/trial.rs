@@ -1,5 +1,6 @@
 //! A trial and its connections, which record all that they send and get.
 
+use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -106,8 +107,7 @@ impl Trial {
 impl Connection {
     /// Sends a request about the connection itself. Returns `None` if that is closed.
     pub(super) async fn prepare(&mut self, request: &str) -> Option<()> {
-        self.log(&format!("sends {request}"));
-        self.client.send(&[request]);
+        self.send(request);
         let reply = self.frame().await;
         if reply.as_ref().map_or(self.trial.is_healthy(), |reply| reply.starts_with('-')) {
             self.trial.fail("a connection cannot be prepared", &format!("{request}: {reply:?}"));
@@ -133,6 +133,19 @@ impl Connection {
             outcomes.push(self.receive(command.clone(), sent).await);
         }
         outcomes
+    }
+
+    /// Sends a request that the search for an order does not know.
+    pub(super) fn send(&mut self, request: &str) {
+        self.log(&format!("sends {request}"));
+        self.client.send(&[request]);
+    }
+
+    /// The reply to such a request.
+    pub(super) async fn reply(&mut self) -> Option<String> {
+        let reply = self.frame().await;
+        self.log(&format!("gets {reply:?}"));
+        reply
     }
 
     /// The next message or invalidation, on one line.
@@ -164,9 +177,14 @@ impl Connection {
     }
 
     fn log(&self, line: &str) -> Moment {
-        let Self { trial, number, node, .. } = self;
-        let history = &trial.simulation.history;
-        let event = history.log_event(format!("{}: connection {number} at node {node} {line}", trial.name));
+        let history = &self.trial.simulation.history;
+        let event = history.log_event(format!("{}: {self} {line}", self.trial.name));
         Moment { event, millis: history.millis(event) }
+    }
+}
+
+impl fmt::Display for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "connection {} at node {}", self.number, self.node)
     }
 }

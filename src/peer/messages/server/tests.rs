@@ -45,7 +45,7 @@ fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
         ("blocked", WaitQueueRequest::Blocked(vec![KEY, b"l"])),
         ("unblocked", WaitQueueRequest::Unblocked(KEY)),
         ("await", WaitQueueRequest::Await(8, KEY)),
-        ("served", WaitQueueRequest::Served(8)),
+        ("served", WaitQueueRequest::Served(8, Version::default())),
     ];
     let requests = requests.map(|(name, request)| (name, PeerRequest::Server(ServerRequest::WaitQueue(request))));
     assert_golden_requests(WAVES, "waves:", requests.into());

@@ -58,8 +58,8 @@ pub enum WaitQueueRequest<'a> {
     Unblocked(&'a [u8]),
     /// Asks to be told when the clients that a key can serve now have been served: `RBLOCK AWAIT number key`.
     Await(u64, &'a [u8]),
-    /// Tells that: `RBLOCK SERVED number`.
-    Served(u64),
+    /// Tells that, and the version of the value that the queue's node has; zero if it has none: `RBLOCK SERVED number version`.
+    Served(u64, Version),
 }
 
 impl<'a> WaitQueueRequest<'a> {
@@ -85,7 +85,9 @@ impl<'a> WaitQueueRequest<'a> {
             Self::Await(number, key) => {
                 encode(b"AWAIT", &[], &[itoa::Buffer::new().format(*number).as_bytes(), key], out);
             }
-            Self::Served(number) => encode(b"SERVED", &[], &[itoa::Buffer::new().format(*number).as_bytes()], out),
+            Self::Served(number, version) => {
+                encode(b"SERVED", &[], &[itoa::Buffer::new().format(*number).as_bytes(), &version.to_text()], out);
+            }
         }
     }
 
@@ -110,7 +112,10 @@ impl<'a> WaitQueueRequest<'a> {
             [b"BLOCKED", keys @ ..] => Ok(Self::Blocked(keys.to_vec())),
             [b"UNBLOCKED", key] => Ok(Self::Unblocked(key)),
             [b"AWAIT", number, key] => Ok(Self::Await(number_of("number", number)?, key)),
-            [b"SERVED", number] => number_of("number", number).map(Self::Served),
+            [b"SERVED", number, version] => Ok(Self::Served(
+                number_of("number", number)?,
+                Version::parse(version).ok_or_else(|| wrong_argument("version", version))?,
+            )),
             _ => Err(ParseError::WrongArguments(NAME)),
         }
     }
