@@ -169,3 +169,36 @@ async fn a_pop_from_a_key_with_blocked_clients_gets_its_errors_and_its_element()
     reply("RPUSH key a a").await;
     assert!(reply("BLPOP key 0.001").await.ends_with('a'));
 }
+
+/// Each takes a job from a backlog, reads it, and finishes it by a transaction that publishes to nobody. Both updates take one round,
+/// and a round trip to the proposer from another node.
+#[tokio::test(start_paused = true)]
+async fn a_job_takes_each_of_three_consumers_about_four_round_trips() {
+    const JOBS: u32 = 40;
+    const ROUND_TRIP: Duration = Duration::from_millis(2);
+    let cluster = distant_cluster(3, 1).await;
+    cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 1));
+    cluster.call(0, "HSET job data a").await;
+    cluster.call(0, &format!("LPUSH waiting{}", " job".repeat(1000))).await;
+    let mut consumers = JoinSet::new();
+    for node in cluster.indices() {
+        let mut client = cluster.connect(node);
+        consumers.spawn(async move {
+            let mut times = [Duration::ZERO; 3];
+            for job in 0..JOBS {
+                let add = format!("ZADD completed {job} {node}-{job}");
+                let finish = ["MULTI", "LREM active 1 job", &add, "PUBLISH completed job", "EXEC"];
+                for (time, step) in
+                    times.iter_mut().zip([&["BRPOPLPUSH waiting active 0"][..], &["HGET job data"], &finish])
+                {
+                    let began = Instant::now();
+                    client.pipeline(step).await;
+                    *time += began.elapsed();
+                }
+            }
+            times.map(|time| time.div_duration_f64(ROUND_TRIP * JOBS))
+        });
+    }
+    let round_trips = consumers.join_all().await;
+    assert!(round_trips.iter().all(|steps| steps.iter().sum::<f64>() < 4.5), "{round_trips:?}");
+}
