@@ -1,16 +1,10 @@
 //! Doubles as text, in the forms that C's `strtod` reads and `%.17g` writes, because Redis 7.0 uses both for scores.
 
-use crate::script::numbers::{EXACT_DIGITS, general};
+use crate::script::numbers::{EXACT_DIGITS, with_general};
 
-/// Calls `use_text` with the text of a number. Integers, which most scores are, need no allocation.
-#[expect(clippy::cast_possible_truncation, clippy::cast_precision_loss, reason = "the round trip is checked")]
+/// Calls `use_text` with the text of a number.
 pub(crate) fn with_text<T>(number: f64, use_text: impl FnOnce(&[u8]) -> T) -> T {
-    let integer = number as i64;
-    if number.abs() < 1e17 && (integer as f64).to_bits() == number.to_bits() {
-        use_text(itoa::Buffer::new().format(integer).as_bytes())
-    } else {
-        use_text(general(number, EXACT_DIGITS).as_bytes())
-    }
+    with_general(number, EXACT_DIGITS, use_text)
 }
 
 /// Parses a score: nothing may surround the number, and it must not overflow or vanish.
@@ -106,7 +100,6 @@ mod tests {
         let random = std::iter::repeat_with(|| f64::from_bits(rng.u64(..))).filter(|number| !number.is_nan());
         for number in random.take(1000).chain([0.0, -0.0, -7.0, 1e16, 1e17, 5e-324, f64::MAX, f64::NEG_INFINITY]) {
             assert_eq!(with_text(number, parse).map(f64::to_bits), Some(number.to_bits()), "{number}");
-            assert_eq!(with_text(number, <[u8]>::to_vec), general(number, EXACT_DIGITS).as_bytes());
         }
     }
 
