@@ -84,6 +84,7 @@ impl Encoder {
         match value {
             Value::String(ready) | Value::Flat(ready) => Self { ready, trees: None, remaining },
             Value::Tree(value) => Self { ready: Bytes::new(), trees: Some((value, Position::default())), remaining },
+            Value::Packed(_) => Self::new(value.as_ref().to_value()),
         }
     }
 

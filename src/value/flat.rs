@@ -22,6 +22,11 @@ pub(super) const SMALL_HASH_BYTES: usize = 8 * 1024;
 /// The most that the lengths of an entry take.
 const MAX_ENTRY_OVERHEAD: usize = 4;
 
+/// Whether a compact collection certainly stays flat if a new entry brings it to this size.
+pub(super) fn has_room_when_compact(bytes: usize) -> bool {
+    bytes + MAX_ENTRY_OVERHEAD <= MAX_COMPACT_BYTES
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Flat<'a>(Cow<'a, [u8]>);
 

@@ -29,15 +29,31 @@ impl Gaps<'_> {
         let mut before = 0;
         for (member, _) in set.iter() {
             let number = parse(member)?;
-            let mut gap = number.wrapping_sub(before).cast_unsigned();
-            while gap >= 0x80 {
-                out.push(gap.to_le_bytes()[0] | 0x80);
-                gap >>= 7;
-            }
-            out.push(gap.to_le_bytes()[0]);
+            put_gap(before, number, out);
             before = number;
         }
         Some(())
+    }
+
+    /// Appends the gaps after `number` was added if it is missing, or else removed.
+    pub(super) fn write_toggled(self, number: i64, out: &mut Vec<u8>) {
+        let (mut before, mut rest) = (0, self.0);
+        while let Some((member, after)) = next_member(before, rest).filter(|&(member, _)| member < number) {
+            (before, rest) = (member, after);
+        }
+        out.extend_from_slice(&self.0[..self.0.len() - rest.len()]);
+        let next = match next_member(before, rest) {
+            Some((member, after)) if member == number => next_member(member, after),
+            next => {
+                put_gap(before, number, out);
+                before = number;
+                next
+            }
+        };
+        if let Some((member, after)) = next {
+            put_gap(before, member, out);
+            out.extend_from_slice(after);
+        }
     }
 
     pub(super) fn len(self) -> usize {
@@ -61,13 +77,30 @@ impl Gaps<'_> {
     }
 
     fn numbers(self) -> impl Iterator<Item = i64> {
-        let mut number = 0_i64;
-        let mut shift = 0;
-        self.0.iter().filter_map(move |&byte| {
-            number = number.wrapping_add(i64::from(byte & 0x7f) << shift);
-            let is_last = byte < 0x80;
-            shift = if is_last { 0 } else { shift + 7 };
-            is_last.then_some(number)
-        })
+        std::iter::successors(next_member(0, self.0), |&(before, rest)| next_member(before, rest))
+            .map(|(number, _)| number)
     }
+}
+
+/// The member whose gap from `before` begins these bytes, and the bytes behind that gap.
+#[inline]
+fn next_member(before: i64, gaps: &[u8]) -> Option<(i64, &[u8])> {
+    let (mut number, mut bytes, mut shift) = (before, gaps.iter(), 0);
+    loop {
+        let byte = *bytes.next()?;
+        number = number.wrapping_add(i64::from(byte & 0x7f) << shift);
+        if byte < 0x80 {
+            return Some((number, bytes.as_slice()));
+        }
+        shift += 7;
+    }
+}
+
+fn put_gap(before: i64, number: i64, out: &mut Vec<u8>) {
+    let mut gap = number.wrapping_sub(before).cast_unsigned();
+    while gap >= 0x80 {
+        out.push(gap.to_le_bytes()[0] | 0x80);
+        gap >>= 7;
+    }
+    out.push(gap.to_le_bytes()[0]);
 }

@@ -74,6 +74,8 @@ pub enum Value {
     Flat(Bytes),
     /// A large collection, a stream, or a string in pages.
     Tree(Arc<TreeValue>),
+    /// A set of integers that was changed while it was packed.
+    Packed(Bytes),
 }
 
 impl Value {
@@ -85,6 +87,7 @@ impl Value {
             Self::String(bytes) => ValueRef::String(bytes),
             Self::Flat(bytes) => ValueRef::Flat(bytes),
             Self::Tree(value) => ValueRef::Tree(value),
+            Self::Packed(bytes) => ValueRef::Packed(Packed(bytes)),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Small collections as a record keeps them, where the form that commands work on would waste memory.
 //!
 //! A set of integers has texts for members, and a hash with an expiry has two trees of at least 1 KB each. A record
-//! *packs* these, and whoever opens the value unpacks it. Packed bytes never leave the process.
+//! *packs* these, and whoever opens the value unpacks it, except to add or remove an integer. Packed bytes never leave the process.
 //!
 //! ```text
 //! packed = tag  unpacked_size:u16le  body_size:u16le  body
@@ -12,7 +12,8 @@
 use std::sync::Arc;
 
 use super::flat::{self, Flat};
-use super::integers::Gaps;
+use super::integers::{self, Gaps};
+use super::limits::SET_INTEGERS;
 use super::storage::{Storage, Trees};
 use super::tree::TreeBuilder;
 use super::wire::{self, Reader};
@@ -27,7 +28,7 @@ const HEADER: usize = 5;
 
 /// A borrowed collection in packed form.
 #[derive(Clone, Copy, Debug)]
-pub struct Packed<'a>(&'a [u8]);
+pub struct Packed<'a>(pub(super) &'a [u8]);
 
 impl<'a> ValueRef<'a> {
     /// The packed form of the value, if it has one that takes less memory.
@@ -87,6 +88,20 @@ impl<'a> Packed<'a> {
     /// The members, if it is a set.
     pub(super) fn gaps(self) -> Option<Gaps<'a>> {
         (self.kind() == Kind::Set).then(|| Gaps(&self.0[HEADER..]))
+    }
+
+    /// The packed set with `member` added if that `is_new`, or else removed. `None` if the result has to take another form.
+    pub(super) fn with_toggled(self, member: &[u8], is_new: bool) -> Option<Vec<u8>> {
+        let (gaps, number, entry_bytes) = (self.gaps()?, integers::parse(member)?, 1 + member.len());
+        let byte_len = if is_new { self.byte_len() + entry_bytes } else { self.byte_len() - entry_bytes };
+        if is_new && (gaps.len() >= SET_INTEGERS.get() || !flat::has_room_when_compact(byte_len)) {
+            return None;
+        }
+        let write = |out: &mut Vec<u8>| {
+            gaps.write_toggled(number, out);
+            Some(())
+        };
+        with_header(SET, byte_len, write).filter(|packed| packed.len() < byte_len)
     }
 
     /// When no field is left, if it is a hash all of whose fields expire.

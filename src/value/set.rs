@@ -1,5 +1,6 @@
 //! A set: distinct members. A compact one holds only integers, in ascending order.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
 
@@ -19,8 +20,8 @@ pub struct Set<'a>(Form<'a>);
 #[derive(Clone, Debug)]
 enum Form<'a> {
     Open(Storage<'a>),
-    /// Members can be counted and looked up as they are. For all else they are unpacked, once.
-    Packed(Packed<'a>, OnceLock<Storage<'static>>),
+    /// Members can be counted, looked up, added and removed as they are. For all else they are unpacked, once.
+    Packed(Cow<'a, [u8]>, OnceLock<Storage<'static>>),
 }
 
 impl Default for Set<'_> {
@@ -36,7 +37,9 @@ impl<'a> Set<'a> {
     /// If the value is not a set.
     pub fn open(value: Option<ValueRef<'a>>) -> Result<Self, WrongType> {
         Ok(Self(match value {
-            Some(ValueRef::Packed(packed)) if packed.kind() == Kind::Set => Form::Packed(packed, OnceLock::new()),
+            Some(ValueRef::Packed(packed)) if packed.kind() == Kind::Set => {
+                Form::Packed(packed.0.into(), OnceLock::new())
+            }
             _ => Form::Open(Storage::open(value, &EMPTY)?),
         }))
     }
@@ -54,7 +57,7 @@ impl<'a> Set<'a> {
     pub fn into_value(self) -> Option<Value> {
         match self.0 {
             Form::Open(storage) => storage.into_value(),
-            Form::Packed(packed, _) => Some(packed.unpack()),
+            Form::Packed(bytes, _) => Some(Value::Packed(bytes.into_owned().into())),
         }
     }
 
@@ -103,6 +106,9 @@ impl<'a> Set<'a> {
 
     /// Adds `member`, and returns whether it is new.
     pub fn insert(&mut self, member: &[u8]) -> bool {
+        if let Some(is_new) = self.edit_packed(member, true) {
+            return is_new;
+        }
         let storage = self.storage_mut();
         match storage {
             Storage::Trees(trees) => trees.get_mut(BY_MEMBER).insert(&members::key_of(member), &[]),
@@ -124,26 +130,36 @@ impl<'a> Set<'a> {
 
     /// Removes `member`, and returns whether it was there.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        members::remove(self.storage_mut(), member)
+        self.edit_packed(member, false).unwrap_or_else(|| members::remove(self.storage_mut(), member))
     }
 
-    fn gaps(&self) -> Option<Gaps<'a>> {
-        match self.0 {
+    /// Adds or removes a member, and returns whether that was a change. `None` if the set is not packed, or cannot stay so.
+    fn edit_packed(&mut self, member: &[u8], adds: bool) -> Option<bool> {
+        let Form::Packed(bytes, _) = &self.0 else { return None };
+        let is_change = self.contains(member) != adds;
+        if is_change {
+            self.0 = Form::Packed(Packed(bytes).with_toggled(member, adds)?.into(), OnceLock::new());
+        }
+        Some(is_change)
+    }
+
+    fn gaps(&self) -> Option<Gaps<'_>> {
+        match &self.0 {
             Form::Open(_) => None,
-            Form::Packed(packed, _) => packed.gaps(),
+            Form::Packed(bytes, _) => Packed(bytes).gaps(),
         }
     }
 
     fn storage(&self) -> &Storage<'a> {
         match &self.0 {
             Form::Open(storage) => storage,
-            Form::Packed(packed, unpacked) => unpacked.get_or_init(|| packed.to_storage()),
+            Form::Packed(bytes, unpacked) => unpacked.get_or_init(|| Packed(bytes).to_storage()),
         }
     }
 
     fn storage_mut(&mut self) -> &mut Storage<'a> {
-        if let Form::Packed(packed, unpacked) = &mut self.0 {
-            self.0 = Form::Open(unpacked.take().unwrap_or_else(|| packed.to_storage()));
+        if let Form::Packed(bytes, unpacked) = &mut self.0 {
+            self.0 = Form::Open(unpacked.take().unwrap_or_else(|| Packed(bytes).to_storage()));
         }
         let Form::Open(storage) = &mut self.0 else { unreachable!("the set has been unpacked") };
         storage

@@ -82,7 +82,7 @@ impl Payload {
         match value {
             Value::String(bytes) => Self { format: Format::String, bytes: bytes.clone() },
             Value::Flat(bytes) => Self { format: Format::Collection, bytes: bytes.clone() },
-            Value::Tree(_) => {
+            Value::Tree(_) | Value::Packed(_) => {
                 let mut bytes = Vec::with_capacity(value.as_ref().byte_len());
                 value.as_ref().encode(&mut bytes);
                 Self { format: Format::of(value.as_ref()), bytes: bytes.into() }

@@ -29,7 +29,7 @@ pub enum NewValue<'a> {
     Copied(&'a [u8]),
     /// A string in a buffer that is kept as it is, with whatever else lies in its memory.
     Shared(&'a Bytes),
-    /// A flat collection, which is copied or packed.
+    /// A flat collection, which is copied or packed, or one that is packed already.
     Flat(&'a [u8]),
     /// A large collection or a string in pages, which is shared.
     Tree(&'a Arc<TreeValue>),
@@ -41,7 +41,7 @@ impl<'a> From<&'a Value> for NewValue<'a> {
         match value {
             Value::String(string) if string.len() >= LARGE_BULK_BYTES => Self::Shared(string),
             Value::String(string) => Self::Copied(string),
-            Value::Flat(flat) => Self::Flat(flat),
+            Value::Flat(flat) | Value::Packed(flat) => Self::Flat(flat),
             Value::Tree(tree) => Self::Tree(tree),
         }
     }

@@ -309,7 +309,7 @@ impl StoredRecord {
             }
             BlockHeader::External(external) => match &external.value {
                 Value::String(bytes) => Some(bytes),
-                Value::Flat(_) | Value::Tree(_) => None,
+                Value::Flat(_) | Value::Tree(_) | Value::Packed(_) => None,
             },
         }
     }

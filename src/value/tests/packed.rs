@@ -47,6 +47,42 @@ proptest! {
         assert_eq!(set.contains(other.to_string().as_bytes()), numbers.contains(&other));
         assert_eq!(set.insert(other.to_string().as_bytes()), !numbers.contains(&other));
     }
+
+    #[test]
+    fn a_packed_set_is_edited_as_a_flat_one(
+        numbers in prop::collection::btree_set(integer(), 20..60),
+        edits in prop::collection::vec((any::<bool>(), any::<prop::sample::Index>(), integer()), 1..150),
+    ) {
+        let texts: Vec<String> = numbers.iter().map(i64::to_string).collect();
+        let mut flat: Set<'_> = texts.iter().map(String::as_bytes).collect();
+        let bytes = flat.clone().into_value().unwrap().as_ref().pack().unwrap();
+        let mut packed = Set::open(Some(ValueRef::split_collection(&bytes).0)).unwrap();
+        for (adds, known, other) in edits {
+            let member = if other % 4 == 0 { other.to_string() } else { known.get(&texts).clone() };
+            let edit = |set: &mut Set<'_>| if adds { set.insert(member.as_bytes()) } else { set.remove(member.as_bytes()) };
+            assert_eq!(edit(&mut packed), edit(&mut flat));
+            match (packed.clone().into_value(), flat.clone().into_value()) {
+                (Some(value @ Value::Packed(_)), Some(expected)) => assert_alike(value.as_ref(), &expected),
+                (value, expected) => assert_eq!(value, expected),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_packed_set_leaves_its_form_where_a_flat_one_does() {
+    let texts: Vec<String> =
+        (0..crate::value::limits::SET_INTEGERS.get() - 1).map(|number| number.to_string()).collect();
+    let flat: Set<'_> = texts.iter().map(String::as_bytes).collect();
+    let bytes = flat.clone().into_value().unwrap().as_ref().pack().unwrap();
+    for added in [&["-1"][..], &["-1", "-2"], &["text"], &["-1", "007"]] {
+        let [packed, flat] =
+            [Set::open(Some(ValueRef::split_collection(&bytes).0)).unwrap(), flat.clone()].map(|mut set| {
+                assert!(added.iter().all(|member| set.insert(member.as_bytes())));
+                set.into_value().unwrap()
+            });
+        assert_eq!((&packed, packed.as_ref().encoding()), (&flat, flat.as_ref().encoding()), "{added:?}");
+    }
 }
 
 #[test]

@@ -247,7 +247,7 @@ fn encode(replica: &Replica, key: &mut RoundKey) -> usize {
     {
         bytes = delta.bytes.len();
         key.encoded = Some(Box::new(delta));
-    } else if matches!(value, Value::Tree(_)) && bytes <= BYTES_MAX {
+    } else if !matches!(value, Value::String(_) | Value::Flat(_)) && bytes <= BYTES_MAX {
         key.encoded = Some(Box::new(Payload::of(value)));
     }
     bytes
