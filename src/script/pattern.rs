@@ -4,7 +4,7 @@
 //! minutes, with 200,000 it overflows the stack and ends the process. This one looks at the clock and bounds its depth. The results
 //! and errors are those of Lua 5.1.
 
-use mlua::{Lua, LuaString, Value};
+use mlua::{Lua, Value};
 
 use super::limits::Limits;
 use super::{errors, numbers};
@@ -349,8 +349,7 @@ fn in_class(byte: u8, class: u8) -> bool {
 }
 
 /// Whether a text has no byte with a meaning in patterns.
-pub(super) fn is_plain(text: &LuaString) -> bool {
-    let text = text.as_bytes();
-    let text = memchr::memchr(0, &text).map_or(&*text, |end| &text[..end]);
+pub(super) fn is_plain(text: &[u8]) -> bool {
+    let text = memchr::memchr(0, text).map_or(text, |end| &text[..end]);
     !text.iter().any(|byte| b"^$*+?.([%-".contains(byte))
 }

@@ -3,9 +3,11 @@
 use std::rc::Rc;
 
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
+use smallvec::{SmallVec, smallvec};
 
 use super::arguments::{Arguments, number_text, type_name};
 use super::buffer::Buffer;
+use super::c_api::{SearchArguments, SearchResults};
 use super::limits;
 use super::pattern::{self, Matcher};
 use super::run_state::RunState;
@@ -21,14 +23,43 @@ pub(super) fn install(lua: &Lua, string: &Table, native: &Table, run: &Rc<RunSta
     native.raw_set("next_match", run.function(lua, next_match)?)
 }
 
-/// Where to begin, from an argument that counts from 1, or from the end if it is negative.
-fn start(args: &Arguments<'_>, number: usize, length: usize) -> mlua::Result<usize> {
-    let given = args.integer_or(number, 1)?;
-    let from_end = || length.saturating_sub(usize::try_from(given.unsigned_abs()).unwrap_or(usize::MAX));
-    Ok(match usize::try_from(given) {
-        Ok(given) => given.saturating_sub(1).min(length),
-        Err(_) => from_end(),
-    })
+/// What `find` and `match` look for, and where.
+#[derive(Clone, Copy)]
+struct Search<'a> {
+    subject: &'a [u8],
+    pattern: &'a [u8],
+    from: usize,
+    is_plain: bool,
+}
+
+impl<'a> Search<'a> {
+    /// `start` counts from 1, or from the end if it is negative.
+    fn new([subject, pattern]: [&'a [u8]; 2], start: i64, is_plain: bool) -> Self {
+        let from = match usize::try_from(start) {
+            Ok(start) => start.saturating_sub(1).min(subject.len()),
+            Err(_) => subject.len().saturating_sub(usize::try_from(start.unsigned_abs()).unwrap_or(usize::MAX)),
+        };
+        Self { subject, pattern, from, is_plain }
+    }
+}
+
+/// Calls `act` with the search that these arguments ask for.
+fn with_search(
+    lua: &Lua,
+    args: SearchArguments,
+    act: impl FnOnce(Search<'_>) -> mlua::Result<SearchResults>,
+) -> mlua::Result<SearchResults> {
+    match args {
+        SearchArguments::Usual(args) => {
+            act(Search::new(args.texts(), args.start.map_or(1, numbers::to_integer), args.is_plain))
+        }
+        SearchArguments::Other(args) => {
+            let args = Arguments::new(lua, args);
+            let (subject, pattern) = (args.string(1)?, args.string(2)?);
+            let is_plain = !matches!(args.get(4), None | Some(Value::Nil | Value::Boolean(false)));
+            act(Search::new([&subject.as_bytes(), &pattern.as_bytes()], args.integer_or(3, 1)?, is_plain))
+        }
+    }
 }
 
 /// A pattern without its anchor, and whether it has one.
@@ -40,42 +71,39 @@ fn position(index: usize) -> Value {
     Value::Number(numbers::from_integer(i64::try_from(index).unwrap_or(i64::MAX)))
 }
 
-fn find(lua: &Lua, run: &Rc<RunState>, args: MultiValue) -> mlua::Result<MultiValue> {
-    let args = Arguments::new(lua, args);
-    let (subject, pattern) = (args.string(1)?, args.string(2)?);
-    let from = start(&args, 3, subject.as_bytes().len())?;
-    let plain = !matches!(args.get(4), None | Some(Value::Nil | Value::Boolean(false)));
-    let (subject, text) = (subject.as_bytes(), pattern.as_bytes());
-    if plain || pattern::is_plain(&pattern) {
-        let Some(found) = memchr::memmem::find(&subject[from..], &text) else { return Ok(nil()) };
-        let start = from + found;
-        return Ok([position(start + 1), position(start + text.len())].into_iter().collect());
-    }
-    let (text, is_anchored) = anchored(&text);
-    let mut matcher = Matcher::new(lua, &run.limits, &subject, text);
-    let Some((start, end)) = matcher.find(from, is_anchored)? else { return Ok(nil()) };
-    let mut results: MultiValue = [position(start + 1), position(end)].into_iter().collect();
-    for index in 0..matcher.captures() {
-        results.push_back(matcher.value(index, start, end)?);
-    }
-    Ok(results)
+fn find(lua: &Lua, run: &Rc<RunState>, args: SearchArguments) -> mlua::Result<SearchResults> {
+    with_search(lua, args, |Search { subject, pattern, from, is_plain }| {
+        if is_plain || pattern::is_plain(pattern) {
+            let Some(found) = memchr::memmem::find(&subject[from..], pattern) else { return Ok(nil()) };
+            let start = from + found;
+            return Ok(SearchResults(smallvec![position(start + 1), position(start + pattern.len())]));
+        }
+        let (pattern, is_anchored) = anchored(pattern);
+        let mut matcher = Matcher::new(lua, &run.limits, subject, pattern);
+        let Some((start, end)) = matcher.find(from, is_anchored)? else { return Ok(nil()) };
+        let mut results = SearchResults(smallvec![position(start + 1), position(end)]);
+        for index in 0..matcher.captures() {
+            results.0.push(matcher.value(index, start, end)?);
+        }
+        Ok(results)
+    })
 }
 
-fn nil() -> MultiValue {
-    [Value::Nil].into_iter().collect()
+fn nil() -> SearchResults {
+    SearchResults(smallvec![Value::Nil])
 }
 
-fn first_match(lua: &Lua, run: &Rc<RunState>, args: MultiValue) -> mlua::Result<MultiValue> {
-    let args = Arguments::new(lua, args);
-    let (subject, pattern) = (args.string(1)?, args.string(2)?);
-    let from = start(&args, 3, subject.as_bytes().len())?;
-    let (subject, pattern) = (subject.as_bytes(), pattern.as_bytes());
-    let (pattern, is_anchored) = anchored(&pattern);
-    let mut matcher = Matcher::new(lua, &run.limits, &subject, pattern);
-    match matcher.find(from, is_anchored)? {
-        Some((start, end)) => matcher.all_values(start, end).map(MultiValue::from_vec),
-        None => Ok(nil()),
-    }
+fn first_match(lua: &Lua, run: &Rc<RunState>, args: SearchArguments) -> mlua::Result<SearchResults> {
+    with_search(lua, args, |Search { subject, pattern, from, .. }| {
+        let (pattern, is_anchored) = anchored(pattern);
+        let mut matcher = Matcher::new(lua, &run.limits, subject, pattern);
+        let Some((start, end)) = matcher.find(from, is_anchored)? else { return Ok(nil()) };
+        let mut results = SearchResults(SmallVec::new());
+        for index in 0..matcher.values() {
+            results.0.push(matcher.value(index, start, end)?);
+        }
+        Ok(results)
+    })
 }
 
 /// Returns `gmatch`, which checks its arguments and has `make_iterator` do the rest.

@@ -19,6 +19,7 @@ mod compiler;
 mod control;
 mod elements;
 mod frame;
+mod search;
 mod standard_functions;
 mod string_hash;
 
@@ -29,4 +30,5 @@ pub(super) use control::{
     collect_garbage, has_collected, has_room_for_call, has_stack_level, notice_next_collection, set_hook_interval,
 };
 pub(super) use elements::visit_texts;
+pub(super) use search::{SearchArguments, SearchResults};
 pub(super) use standard_functions::{Callbacks, create_pcall, create_script_caller, replace_standard_functions};
