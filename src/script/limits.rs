@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{Error, FromLua, Lua};
-use tokio::time::Instant;
 
 use super::c_api::{self, Builder};
 use super::errors::{self, Raised};
 use super::{CommandHost, ScriptOutcome, TimeLimit};
+use crate::util::stopwatch::{Counted, Stopwatch};
 
 /// Memory of one VM, unless the host of a run says otherwise.
 pub(super) const MEMORY_BYTES_DEFAULT: usize = 64 << 20;
@@ -51,7 +51,9 @@ pub(super) fn memory_max() -> usize {
 pub(super) struct Limits {
     /// How the run has ended, if it was not by itself.
     outcome: Cell<Option<ScriptOutcome>>,
-    started: Cell<Instant>,
+    stopwatch: RefCell<Stopwatch>,
+    /// What the host of the run counts.
+    counted: Cell<Counted>,
     time: Cell<Duration>,
     /// Once it is set, no time is left.
     kill_switch: RefCell<Option<Arc<AtomicBool>>>,
@@ -72,7 +74,8 @@ impl Limits {
         c_api::notice_next_collection(lua);
         Self {
             outcome: Cell::new(None),
-            started: Cell::new(Instant::now()),
+            stopwatch: RefCell::new(Stopwatch::start(Counted::Elapsed)),
+            counted: Cell::new(Counted::Elapsed),
             time: Cell::new(Duration::MAX),
             kill_switch: RefCell::new(None),
             steps_left: Cell::new(0),
@@ -85,14 +88,15 @@ impl Limits {
 
     pub(super) fn begin(&self, lua: &Lua, limit: TimeLimit) {
         self.outcome.set(None);
-        self.started.set(Instant::now());
+        self.stopwatch.replace(Stopwatch::start(self.counted.get()));
         self.time.set(limit.0);
         self.has_coroutines.set(false);
         self.adjust(lua);
     }
 
-    /// Takes what the host of the next run says of its memory and its end. Without a host, the last run has ended.
+    /// Takes what the host of the next run says of its time, its memory and its end. Without a host, the last run has ended.
     pub(super) fn follow(&self, lua: &Lua, host: Option<&mut dyn CommandHost>) {
+        self.counted.set(host.as_ref().map_or(Counted::Elapsed, |host| host.counted_time()));
         let Some(host) = host else { return drop(self.kill_switch.take()) };
         self.kill_switch.replace(host.kill_switch());
         let bytes = host.memory_bytes_max();
@@ -138,7 +142,7 @@ impl Limits {
         if self.kill_switch.borrow().as_ref().is_some_and(|switch| switch.load(Ordering::Relaxed)) {
             return Duration::ZERO;
         }
-        self.time.get().saturating_sub(self.started.get().elapsed())
+        self.time.get().saturating_sub(self.stopwatch.borrow().time())
     }
 
     /// Counts a turn of a loop whose length the script chooses.

@@ -54,6 +54,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::codec::Protocol;
+use crate::util::stopwatch::Counted;
 
 pub use outcome::{ScriptOutcome, TimeLimit};
 
@@ -78,6 +79,11 @@ pub trait CommandHost {
     /// How much memory the script may use.
     fn memory_bytes_max(&self) -> usize {
         limits::MEMORY_BYTES_DEFAULT
+    }
+
+    /// Which time counts towards the limit of the run.
+    fn counted_time(&self) -> Counted {
+        Counted::Elapsed
     }
 
     /// A switch that another thread may set. Then the script ends as if its time were over.

@@ -9,6 +9,7 @@ pub(crate) mod name_index;
 pub(crate) mod prefetch;
 pub(crate) mod rate_limiter;
 pub(crate) mod sort;
+pub mod stopwatch;
 pub mod task;
 pub mod vec_map;
 pub(crate) mod window;

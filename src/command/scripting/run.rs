@@ -21,6 +21,7 @@ use crate::coordinator::{ScriptCall, ScriptCode, ScriptMode};
 use crate::database::{Database, name_of};
 use crate::handler::UpdateContext;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
+use crate::util::stopwatch::Counted;
 
 pub(super) const WRITES_IN_READ_ONLY_CALL: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
@@ -226,6 +227,10 @@ impl CommandHost for ScriptHost<'_, '_> {
 
     fn memory_bytes_max(&self) -> usize {
         self.context.memory_bytes_max()
+    }
+
+    fn counted_time(&self) -> Counted {
+        self.context.counted_time()
     }
 
     fn kill_switch(&mut self) -> Option<Arc<AtomicBool>> {

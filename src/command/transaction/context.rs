@@ -21,7 +21,6 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tokio::time::Instant;
 
 use crate::codec::{Protocol, reply};
 use crate::command::admin::config_get;
@@ -40,6 +39,7 @@ use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
+use crate::util::stopwatch::Stopwatch;
 use crate::value::limits::in_place_bytes_max;
 use crate::value::{Value, ValueRef};
 use crate::version::Version;
@@ -73,8 +73,8 @@ pub(in crate::command) struct TransactionContext<'a> {
     messages: Vec<OwnedMessage>,
     published_bytes: usize,
     listed_bytes: usize,
-    /// When the first script began.
-    began: Option<Instant>,
+    /// It runs since the first script began.
+    stopwatch: Option<Stopwatch>,
     /// By which SCRIPT KILL ends its scripts.
     kill_switch: Option<Arc<AtomicBool>>,
     has_read_clock: bool,
@@ -118,7 +118,7 @@ impl<'a> TransactionContext<'a> {
             messages: Vec::new(),
             published_bytes: 0,
             listed_bytes: 0,
-            began: None,
+            stopwatch: None,
             kill_switch: None,
             has_read_clock: false,
             is_in_script: false,

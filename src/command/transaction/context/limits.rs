@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
 use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
 use crate::database::Database;
 use crate::handler::Interruption;
+use crate::util::stopwatch::{Counted, Stopwatch};
 
 use super::TransactionContext;
 
@@ -31,7 +30,13 @@ impl TransactionContext<'_> {
             Some(scope) if !scope.may_block => scope.replica.fast_paths.quick_run_max,
             _ => self.script_time(),
         };
-        limit.saturating_sub(self.began.get_or_insert_with(Instant::now).elapsed())
+        let counted = self.counted_time();
+        limit.saturating_sub(self.stopwatch.get_or_insert_with(|| Stopwatch::start(counted)).time())
+    }
+
+    /// A quick run whose thread was only preempted would gain nothing from being repeated on another one.
+    pub(in crate::command) fn counted_time(&self) -> Counted {
+        if self.may_block() { Counted::Elapsed } else { Counted::Processor }
     }
 
     /// Stops a transaction that has kept a thread from serving its clients for too long. On any other it has no limit.
