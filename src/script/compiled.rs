@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::c_api::{self, Compilation};
 use super::errors::{LIBRARY_CHUNK_NAME, SCRIPT_CHUNK_NAME};
 use super::library::Library;
-use super::shebang;
+use super::{ScriptDigest, shebang};
 
 /// How many functions a VM keeps.
 const FUNCTIONS_MAX: usize = 1000;
@@ -31,32 +31,45 @@ pub(super) enum CompileError {
     TimedOut,
 }
 
-/// Functions by their sources: to hash a source this way takes a tenth of its SHA1. They are in the VM's registry, since mlua can hold
-/// only 8000 values.
+/// Functions by their digests, or else by their sources: to hash a source this way takes a tenth of its SHA1. They are in the VM's
+/// registry, since mlua can hold only 8000 values.
 ///
 /// When the bounds are reached, all are dropped: an application has few scripts, and one that makes a new script for each call
 /// would fill any cache.
 #[derive(Default)]
 pub(super) struct CompiledScripts {
-    functions: HashMap<Box<[u8]>, RegistryKey, RandomState>,
+    by_digest: HashMap<ScriptDigest, RegistryKey, RandomState>,
+    by_source: HashMap<Box<[u8]>, RegistryKey, RandomState>,
     source_bytes: usize,
 }
 
 impl CompiledScripts {
     /// The function of a source, compiled within this time if it is new.
-    pub(super) fn get(&mut self, lua: &Lua, source: &[u8], time: Duration) -> Result<Function, CompileError> {
+    pub(super) fn get(
+        &mut self,
+        lua: &Lua,
+        source: &[u8],
+        digest: Option<ScriptDigest>,
+        time: Duration,
+    ) -> Result<Function, CompileError> {
         if source.len() > SOURCE_BYTES_MAX {
             return compile(lua, source, time);
         }
-        if let Some(key) = self.functions.get(source) {
+        if let Some(key) = digest.map_or_else(|| self.by_source.get(source), |digest| self.by_digest.get(&digest)) {
             return lua.registry_value(key).map_err(|error| invalid(&error));
         }
         let function = compile(lua, source, time)?;
-        if self.functions.len() == FUNCTIONS_MAX || self.source_bytes + source.len() > SOURCE_BYTES_MAX {
+        if self.by_digest.len() + self.by_source.len() == FUNCTIONS_MAX
+            || self.source_bytes + source.len() > SOURCE_BYTES_MAX
+        {
             *self = Self::default();
             lua.expire_registry_values();
         }
-        self.functions.insert(source.into(), lua.create_registry_value(&function).map_err(|error| invalid(&error))?);
+        let key = lua.create_registry_value(&function).map_err(|error| invalid(&error))?;
+        match digest {
+            Some(digest) => self.by_digest.insert(digest, key),
+            None => self.by_source.insert(source.into(), key),
+        };
         self.source_bytes += source.len();
         Ok(function)
     }

@@ -16,7 +16,6 @@ mod buffer;
 mod c_api;
 mod cache;
 mod compiled;
-mod digest;
 mod errors;
 mod from_reply;
 mod globals;
@@ -44,7 +43,6 @@ mod to_reply;
 mod vm;
 
 pub use cache::ScriptCache;
-pub use digest::ScriptDigest;
 pub(crate) use globals::uses_global;
 pub use library::{Library, LibraryFunction};
 pub use shebang::ScriptFlags;
@@ -54,8 +52,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::codec::Protocol;
-use crate::util::stopwatch::Counted;
 
+pub use crate::util::script_digest::ScriptDigest;
+pub use crate::util::stopwatch::Counted;
 pub use outcome::{ScriptOutcome, TimeLimit};
 
 /// The script ends at once and has no result; the host knows why.
@@ -114,7 +113,19 @@ pub fn run(
     host: &mut dyn CommandHost,
     out: &mut Vec<u8>,
 ) -> ScriptOutcome {
-    vm::with_vm(|vm| vm.run(script, None, protocol, limit, host, out))
+    run_with_digest(script, None, protocol, limit, host, out)
+}
+
+/// The same for a script whose digest may be known. Then its function is found without a pass over its text.
+pub(crate) fn run_with_digest(
+    script: &Script<'_>,
+    digest: Option<ScriptDigest>,
+    protocol: Protocol,
+    limit: TimeLimit,
+    host: &mut dyn CommandHost,
+    out: &mut Vec<u8>,
+) -> ScriptOutcome {
+    vm::with_vm(|vm| vm.run(script, vm::Code::Text(digest), protocol, limit, host, out))
 }
 
 /// As [`run`], for the function of a library with this name. It gets the keys and the arguments of `call`, whose text is not used.
@@ -126,7 +137,7 @@ pub fn run_function(
     host: &mut dyn CommandHost,
     out: &mut Vec<u8>,
 ) -> ScriptOutcome {
-    vm::with_vm(|vm| vm.run(call, Some(function), protocol, limit, host, out))
+    vm::with_vm(|vm| vm.run(call, vm::Code::Function(function.0, function.1), protocol, limit, host, out))
 }
 
 /// Runs the text of a library to learn its functions, which can take a second.

@@ -52,6 +52,15 @@ impl CurrentHost<'_> {
     }
 }
 
+/// What a run calls.
+#[derive(Clone, Copy)]
+pub(super) enum Code<'a> {
+    /// The text of its script, whose digest may be known.
+    Text(Option<ScriptDigest>),
+    /// The function of a library with this name.
+    Function(&'a Library, &'a str),
+}
+
 scoped_thread_local!(pub(super) static mut HOST: for<'a> CurrentHost<'a>);
 
 thread_local! {
@@ -127,7 +136,7 @@ impl Vm {
     }
 
     pub(super) fn check(&mut self, source: &[u8], time: Duration) -> Result<ScriptFlags, String> {
-        match self.compiled.get(&self.lua, source, time) {
+        match self.compiled.get(&self.lua, source, None, time) {
             Ok(_) | Err(CompileError::TimedOut) => shebang::parse(source).map(|(flags, _)| flags),
             Err(CompileError::Invalid(text)) => Err(text),
         }
@@ -176,19 +185,19 @@ impl Vm {
         self.lua.registry_value(key).map_err(|error| CompileError::Invalid(format!("ERR {}", errors::describe(&error))))
     }
 
-    /// Runs a script, or else this function with the script's keys and arguments.
+    /// Runs a script, or else a function with the script's keys and arguments.
     pub(super) fn run(
         &mut self,
         script: &Script<'_>,
-        function: Option<(&Library, &str)>,
+        called: Code<'_>,
         protocol: Protocol,
         limit: TimeLimit,
         host: &mut dyn CommandHost,
         out: &mut Vec<u8>,
     ) -> ScriptOutcome {
-        let code = match function {
-            None => self.compiled.get(&self.lua, script.source, limit.0),
-            Some((library, name)) => self.callback(library, name, limit.0),
+        let code = match called {
+            Code::Text(digest) => self.compiled.get(&self.lua, script.source, digest, limit.0),
+            Code::Function(library, name) => self.callback(library, name, limit.0),
         };
         let code = match code {
             Ok(code) => code,
@@ -201,7 +210,7 @@ impl Vm {
         self.state.limits.follow(&self.lua, Some(host));
         self.state.begin(&self.lua, limit, script.random_seed);
         let length = out.len();
-        let runner = if function.is_some() { &self.run_function } else { &self.run_script };
+        let runner = if matches!(called, Code::Function(..)) { &self.run_function } else { &self.run_script };
         let result = HOST.set(CurrentHost(host), || {
             runner.call::<(bool, Value)>((code, self.strings(script.keys)?, self.strings(script.args)?))
         });
@@ -216,9 +225,9 @@ impl Vm {
             out.truncate(length);
             return outcome;
         }
-        let origin = || match function {
-            None => (ScriptDigest::of(script.source).to_string(), errors::SCRIPT_CHUNK_NAME),
-            Some((_, name)) => (name.to_owned(), errors::LIBRARY_CHUNK_NAME),
+        let origin = || match called {
+            Code::Text(_) => (ScriptDigest::of(script.source).to_string(), errors::SCRIPT_CHUNK_NAME),
+            Code::Function(_, name) => (name.to_owned(), errors::LIBRARY_CHUNK_NAME),
         };
         match error {
             Ok(None) => {}

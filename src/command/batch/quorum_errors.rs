@@ -43,7 +43,11 @@ impl From<UpdateResult> for EncodedReply {
             UpdateResult::Done { .. } => false,
             UpdateResult::Unknown { .. } => true,
             UpdateResult::NotDone { reason, .. } => match reason {
-                Reason::Unavailable | Reason::Fenced(_) | Reason::InUseAt(_) | Reason::Contended => true,
+                Reason::Unavailable
+                | Reason::Fenced(_)
+                | Reason::InUseAt(_)
+                | Reason::Contended
+                | Reason::UnknownScript => true,
                 Reason::TooLarge | Reason::TooMuchAtOnce | Reason::Refused => false,
             },
         };

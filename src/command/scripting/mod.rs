@@ -206,11 +206,12 @@ fn prepare(
     words: Vec<Bytes>,
 ) -> Result<ScriptCall, CommandError> {
     use CommandId as Id;
-    let (code, key_count) = if matches!(command, Id::FCall | Id::FCallRo) {
-        find_function(server, script, parse_key_count(key_count, words.len()))?
+    let ((code, key_count), digest) = if matches!(command, Id::FCall | Id::FCallRo) {
+        (find_function(server, script, parse_key_count(key_count, words.len()))?, None)
     } else {
         let key_count = parse_key_count(key_count, words.len())?;
-        (find_script(server, command, script)?, key_count)
+        let (source, digest) = find_script(server, command, script)?;
+        ((ScriptCode::Text(source), key_count), Some(digest))
     };
     let is_read_only = matches!(command, Id::EvalRo | Id::EvalShaRo | Id::FCallRo);
     let mode = match (is_read_only, server.node.memory.is_any_node_full()) {
@@ -220,7 +221,7 @@ fn prepare(
     };
     let permissions = state.login.limits().map(|limits| limits.encode().into());
     let origin = Some(ScriptOrigin { node: server.replica.number, is_monitored: server.metrics.monitors.any() });
-    Ok(ScriptCall { code, mode, permissions, seed: fastrand::u32(..), database, key_count, words, origin })
+    Ok(ScriptCall { code, digest, mode, permissions, seed: fastrand::u32(..), database, key_count, words, origin })
 }
 
 fn parse_key_count(word: &[u8], words: usize) -> Result<usize, CommandError> {
@@ -229,20 +230,20 @@ fn parse_key_count(word: &[u8], words: usize) -> Result<usize, CommandError> {
     if key_count > words { Err(CommandError::TooFewKeys) } else { Ok(key_count) }
 }
 
-/// The text that EVAL or a variant gives or names.
-fn find_script(server: &Server, command: CommandId, script: &Bytes) -> Result<ScriptCode, CommandError> {
-    let source = if matches!(command, CommandId::Eval | CommandId::EvalRo) {
+/// The text that EVAL or a variant gives or names, and its digest.
+fn find_script(server: &Server, command: CommandId, script: &Bytes) -> Result<(Bytes, ScriptDigest), CommandError> {
+    let (source, digest) = if matches!(command, CommandId::Eval | CommandId::EvalRo) {
         script::flags(script).map_err(CommandError::Script)?;
-        server.scripts.insert_evaluated(script);
-        script.clone()
+        (script.clone(), server.scripts.insert_evaluated(script))
     } else {
-        ScriptDigest::parse(script).and_then(|digest| server.scripts.get(digest)).ok_or(CommandError::NoScript)?
+        let digest = ScriptDigest::parse(script).ok_or(CommandError::NoScript)?;
+        (server.scripts.get(digest).ok_or(CommandError::NoScript)?, digest)
     };
     let is_read_only = matches!(command, CommandId::EvalRo | CommandId::EvalShaRo);
     if is_read_only && source.starts_with(b"#!") && !script::flags(&source).map_err(CommandError::Script)?.no_writes {
         return Err(CommandError::text(run::WRITES_IN_READ_ONLY_CALL));
     }
-    Ok(ScriptCode::Text(source))
+    Ok((source, digest))
 }
 
 /// The function that FCALL names, and its number of keys. One that this node lacks is reported by its run, since a peer or

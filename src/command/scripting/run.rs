@@ -81,7 +81,7 @@ pub(in crate::command) fn execute(
     let limit = TimeLimit(time_left);
     let outcome = match &function {
         _ if time_left.is_zero() => ScriptOutcome::TimedOut,
-        None => script::run(&script, protocol, limit, &mut host, out),
+        None => script::run_with_digest(&script, call.digest, protocol, limit, &mut host, out),
         Some(found) => {
             script::run_function((&found.library, &found.function().name), &script, protocol, limit, &mut host, out)
         }

@@ -55,6 +55,7 @@ use forwarding::assigner::Assigner;
 use forwarding::batch_results::{BatchResults, Resolution};
 use forwarding::recent_proposers::RecentProposers;
 use forwarding::rewrites::Rewrites;
+use forwarding::scripts::ForwardedScripts;
 use one_round::MissedKeys;
 use proposer::key_limit::KEYS_IN_FLIGHT_MAX;
 use proposer::queue::{KeyQueues, UpdateGroup};
@@ -87,6 +88,7 @@ pub struct UpdateEngine {
     missed_keys: MissedKeys,
     waves: Mutex<Waves<QueuedUpdate>>,
     recent_proposers: RecentProposers,
+    scripts: ForwardedScripts,
     settling: Settling,
     /// For groups with open updates, for slow updates, and for settling. None of them waits for the others.
     open_keys: Arc<Admission>,
@@ -110,6 +112,7 @@ impl UpdateEngine {
             for_two_rounds: Mutex::default(),
             missed_keys: MissedKeys::default(),
             waves: Mutex::default(),
+            scripts: ForwardedScripts::default(),
             recent_proposers: RecentProposers::default(),
             queues: KeyQueues::default(),
             settling: Settling::default(),

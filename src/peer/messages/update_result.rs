@@ -12,11 +12,12 @@ const DONE: &[u8] = b"DONE";
 /// Stands before the number of a fence, in the same word.
 const FENCED: &str = "FENCED ";
 const UNKNOWN: &[u8] = b"UNKNOWN";
-const REASONS: [(Reason, &[u8]); 5] = [
+const REASONS: [(Reason, &[u8]); 6] = [
     (Reason::Unavailable, b"UNAVAILABLE"),
     (Reason::Contended, b"CONTENDED"),
     (Reason::TooLarge, b"LARGE"),
     (Reason::TooMuchAtOnce, b"DIVIDE"),
+    (Reason::UnknownScript, b"NOSCRIPT"),
     (Reason::Refused, b"REFUSED"),
 ];
 
@@ -60,6 +61,8 @@ pub enum Reason {
     TooLarge,
     /// It is a series whose members may succeed in smaller ones.
     TooMuchAtOnce,
+    /// It names a script by its digest, and its proposer lacks the text.
+    UnknownScript,
     /// Its id is not above this fence. It may be sent again with a later one.
     Fenced(Hlc),
     /// No proposer can carry it out.

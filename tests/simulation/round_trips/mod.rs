@@ -4,6 +4,7 @@
 mod blocking;
 mod examples;
 mod messages;
+mod scripts;
 mod trial;
 
 use ringkv::command::catalog::table;

@@ -13,11 +13,11 @@ use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::recovery::decision::Decision;
 use crate::coordinator::update::request::result::{KILLED, fenced, refused_with};
-use crate::coordinator::update::request::words;
+use crate::coordinator::update::request::words::{self, ScriptForm};
 use crate::coordinator::update::request::{RequestId, Traits, Update};
 use crate::coordinator::update::{UpdateEngine, recovery};
 use crate::peer::{
-    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason,
+    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason, Release,
     UpdateRequest, UpdateResult,
 };
 use crate::replica::PendingForward;
@@ -192,6 +192,7 @@ pub(in crate::coordinator::update) fn conclude(
         UpdateResult::Unknown { .. } if update.has_effect() => {
             update.keys.iter().for_each(|key| engine.coordinator.indeterminate_keys.insert(key));
         }
+        UpdateResult::NotDone { reason: Reason::UnknownScript, .. } => engine.scripts.forget_sent_to(proposer),
         // If the fence is too far ahead, the next id is fenced as well, and time runs out.
         UpdateResult::NotDone { reason: Reason::Fenced(fence), .. } => {
             _ = engine.replica.clock.observe(fence, engine.replica.wall.now());
@@ -222,7 +223,10 @@ impl<'a> Proposer<'a> {
     fn add(&mut self, update: &Update, id: Option<RequestId>, place_in_wave: Option<Place>, number: u64) -> usize {
         let replica = &self.engine.replica;
         self.engine.coordinator.count_forwarded(update.slot);
-        let mut words = update.to_words();
+        let mut words = update.to_words_with(&mut |digest, text| match replica.peer_has(self.node, Release::Fifth) {
+            true => self.engine.scripts.form_for(self.node, digest, text),
+            false => ScriptForm::Text,
+        });
         if let Some(id) = id {
             words::mark_id(words.to_mut(), id.version, &update.keys[id.key]);
         }

@@ -7,6 +7,7 @@ mod forward;
 mod query;
 pub(super) mod recent_proposers;
 pub(super) mod rewrites;
+pub(super) mod scripts;
 
 use std::collections::BTreeSet;
 
@@ -144,7 +145,11 @@ impl<'a> Forwarding<'a> {
 
     /// Notes the result of an update at a proposer.
     pub(super) fn answered(&mut self, position: usize, proposer: NodeNumber, result: UpdateResult) {
-        if let UpdateResult::NotDone { reason: reason @ (Reason::Unavailable | Reason::InUseAt(_)), .. } = result {
+        if let UpdateResult::NotDone {
+            reason: reason @ (Reason::Unavailable | Reason::InUseAt(_) | Reason::UnknownScript),
+            ..
+        } = result
+        {
             self.returned.push(position);
             if reason == Reason::Unavailable {
                 self.exclude(proposer);
@@ -255,6 +260,7 @@ mod tests {
             (Some(not_done(Reason::Unavailable)), true, None),
             (Some(not_done(Reason::InUseAt(NodeNumber(2)))), false, Some(to(2))),
             (Some(not_done(Reason::InUseAt(NodeNumber(7)))), false, Some(Target::StandIn { may_forward: false })),
+            (Some(not_done(Reason::UnknownScript)), false, Some(to(0))),
             (None, false, Some(to(1))),
             (None, true, Some(to(1))),
         ] {

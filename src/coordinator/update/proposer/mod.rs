@@ -24,7 +24,7 @@ use super::compute::slow;
 use super::forwarding::assigner::allows_one_round;
 use super::recovery::repair;
 use super::request::RequestId;
-use super::request::result::{failed, refused, refused_with, too_much_at_once};
+use super::request::result::{INTERRUPTED, failed, refused, refused_with, too_much_at_once};
 use super::request::words::{take_id, take_place, take_rewrite_mark};
 use super::two_rounds::driver;
 use super::two_rounds::proposal::{Host, Proposal};
@@ -164,9 +164,11 @@ impl UpdateEngine {
             traits = Traits::REWRITE;
         }
         let request = take_id(&mut words);
-        let parsed = Update::parse(words, protocol, &*self.executor)
+        let mut parsed = Update::parse(words, protocol, &*self.executor)
             .and_then(|update| Ok((request.map(|request| self.check_id(request, &update)).transpose()?, update)));
+        let lacks_script = parsed.as_mut().is_ok_and(|(_, update)| !self.scripts.complete(update));
         let result = match parsed {
+            _ if lacks_script => UpdateResult::NotDone { reason: Reason::UnknownScript, message: INTERRUPTED.into() },
             Ok((request, update)) => match self.answer_from_own_copy(&update) {
                 Some(reply) => UpdateResult::unchanged(reply),
                 None => {

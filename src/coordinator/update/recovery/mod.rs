@@ -136,7 +136,10 @@ fn refusal_for_disks(engine: &UpdateEngine, update: &Update) -> Option<&'static 
 }
 
 fn is_passing(reason: Reason) -> bool {
-    matches!(reason, Reason::Unavailable | Reason::InUseAt(_) | Reason::Contended | Reason::Fenced(_))
+    matches!(
+        reason,
+        Reason::Unavailable | Reason::InUseAt(_) | Reason::Contended | Reason::UnknownScript | Reason::Fenced(_)
+    )
 }
 
 /// Whether an update with this result can safely be sent again, and may succeed then.

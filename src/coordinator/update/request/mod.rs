@@ -16,6 +16,7 @@ use crate::database::Database;
 use crate::ledger::Doubt;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
+use crate::util::script_digest::ScriptDigest;
 use crate::version::Version;
 use word_list::{WordList, Words};
 
@@ -121,6 +122,8 @@ pub struct Query {
 pub struct ScriptCall {
     /// What it runs.
     pub code: ScriptCode,
+    /// The digest of its text, if that is known.
+    pub digest: Option<ScriptDigest>,
     /// What it may write.
     pub mode: ScriptMode,
     /// The encoded permissions of the client's user, if they are limited.

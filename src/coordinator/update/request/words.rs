@@ -5,6 +5,7 @@
 //! | command | as the client has sent them |
 //! | query | `RREAD version command` |
 //! | script | `REVAL mode[<tab>permissions] seed source "keys database[ origin monitored]" key... argument...` |
+//! | script by its digest | as a script, with `REVALSHA` and the 20 bytes of its digest, which its source may follow in the same word; only for nodes of 0.4.0 |
 //! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
@@ -34,10 +35,12 @@ use crate::database::Database;
 use crate::ledger::Doubt;
 use crate::peer::Place;
 use crate::ring::NodeNumber;
+use crate::util::script_digest::ScriptDigest;
 use crate::version::{Hlc, Version};
 
 const QUERY: &[u8] = b"RREAD";
 const SCRIPT: &[u8] = b"REVAL";
+const SCRIPT_BY_DIGEST: &[u8] = b"REVALSHA";
 const FUNCTION: &[u8] = b"RFCALL";
 const TRANSACTION: &[u8] = b"REXEC";
 const OPEN: &[u8] = b"ROPEN";
@@ -59,18 +62,36 @@ const MEMBER_MARKS: [(Traits, &[u8]); 2] = [(Traits::BLOCKS, b"RBLOCKS"), (Trait
 const SCRIPT_HEADER_WORDS: usize = 5;
 const MALFORMED: &str = "ERR syntax error";
 
+/// What stands for a script.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::coordinator::update) enum ScriptForm {
+    Text,
+    /// Its digest and its text, which the receiver keeps.
+    Both,
+    /// The receiver has kept its text. The parser leaves that empty.
+    Digest,
+}
+
+/// Chooses the form of a script with this digest and this text.
+type ChooseForm<'a> = dyn FnMut(ScriptDigest, &Bytes) -> ScriptForm + 'a;
+
 impl Update {
-    /// Its words.
+    /// Its words, with the texts of its scripts.
     pub(in crate::coordinator::update) fn to_words(&self) -> Cow<'_, [Bytes]> {
+        self.to_words_with(&mut |_, _| ScriptForm::Text)
+    }
+
+    /// Its words, with its scripts in these forms.
+    pub(in crate::coordinator::update) fn to_words_with(&self, form_of: &mut ChooseForm<'_>) -> Cow<'_, [Bytes]> {
         if let Action::Command(words) = &self.action {
             return words.into();
         }
         let mut words = Vec::new();
-        self.encode(&mut words);
+        self.encode(form_of, &mut words);
         words.into()
     }
 
-    fn encode(&self, words: &mut Vec<Bytes>) {
+    fn encode(&self, form_of: &mut ChooseForm<'_>, words: &mut Vec<Bytes>) {
         if self.is_open() && matches!(self.action, Action::Script(_) | Action::Transaction(_)) {
             let found = if self.traits.contains(Traits::FOUND_KEYS) { &self.keys[..] } else { &[] };
             words.extend([OPEN.into(), numbers([found.len()])]);
@@ -82,8 +103,8 @@ impl Update {
                 words.extend([QUERY.into(), Bytes::copy_from_slice(&query.version.to_text())]);
                 words.extend_from_slice(&query.words);
             }
-            Action::Script(call) => encode_script(call, words),
-            Action::Transaction(transaction) => encode_transaction(transaction, words),
+            Action::Script(call) => encode_script(call, form_of, words),
+            Action::Transaction(transaction) => encode_transaction(transaction, form_of, words),
             Action::Series(members) => {
                 words.extend([SERIES.into(), Bytes::new()]);
                 let header = words.len() - 1;
@@ -91,7 +112,7 @@ impl Update {
                     let before = words.len();
                     let marks = MEMBER_MARKS.into_iter().filter(|(marked, _)| member.traits.contains(*marked));
                     words.extend(marks.map(|(_, mark)| Bytes::from(mark)));
-                    member.encode(words);
+                    member.encode(form_of, words);
                     words.len() - before
                 }));
                 words[header] = lengths;
@@ -171,7 +192,7 @@ pub(in crate::coordinator::update) fn take_place(words: &mut Vec<Bytes>) -> Opti
     Some(place)
 }
 
-fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {
+fn encode_script(call: &ScriptCall, form_of: &mut ChooseForm<'_>, words: &mut Vec<Bytes>) {
     let mode = MODES.iter().find(|(mode, _)| *mode == call.mode).map(|(_, word)| *word).unwrap_or_default();
     let options = call.permissions.as_ref().map_or(mode.into(), |limits| [mode, limits].join(&b'\t').into());
     let (keys, database) = (call.key_count, call.database.number().into());
@@ -180,7 +201,11 @@ fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {
         None => numbers([keys, database]),
     };
     let (kind, code) = match &call.code {
-        ScriptCode::Text(source) => (SCRIPT, source.clone()),
+        ScriptCode::Text(source) => match call.digest.map(|digest| (form_of(digest, source), digest)) {
+            None | Some((ScriptForm::Text, _)) => (SCRIPT, source.clone()),
+            Some((ScriptForm::Both, digest)) => (SCRIPT_BY_DIGEST, [digest.as_bytes(), source].concat().into()),
+            Some((ScriptForm::Digest, digest)) => (SCRIPT_BY_DIGEST, Bytes::copy_from_slice(digest.as_bytes())),
+        },
         ScriptCode::Function { name, library: None } => (FUNCTION, name.clone()),
         ScriptCode::Function { name, library: Some((library, version)) } => {
             (FUNCTION, [name, library, &version.to_text()[..]].join(&b' ').into())
@@ -190,7 +215,7 @@ fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {
     words.extend_from_slice(&call.words);
 }
 
-fn encode_transaction(transaction: &Transaction, words: &mut Vec<Bytes>) {
+fn encode_transaction(transaction: &Transaction, form_of: &mut ChooseForm<'_>, words: &mut Vec<Bytes>) {
     let lengths = transaction.steps().map(|step| match step {
         StepRef::Command(words) => words.len(),
         StepRef::Script(call) => SCRIPT_HEADER_WORDS + call.words.len(),
@@ -203,7 +228,7 @@ fn encode_transaction(transaction: &Transaction, words: &mut Vec<Bytes>) {
     for step in transaction.steps() {
         match step {
             StepRef::Command(command) => words.extend(command.handles()),
-            StepRef::Script(call) => encode_script(call, words),
+            StepRef::Script(call) => encode_script(call, form_of, words),
         }
     }
 }
@@ -240,7 +265,7 @@ fn parse_single(mut words: Vec<Bytes>, protocol: Protocol, executor: &dyn Execut
 
 fn parse_action(mut words: Vec<Bytes>) -> Option<Action> {
     Some(match &**words.first()? {
-        SCRIPT | FUNCTION => Action::Script(Arc::new(parse_script(words)?)),
+        SCRIPT | SCRIPT_BY_DIGEST | FUNCTION => Action::Script(Arc::new(parse_script(words)?)),
         TRANSACTION => Action::Transaction(Arc::new(parse_transaction(words.into_iter())?)),
         QUERY if words.len() > 2 => {
             let version = Version::parse(&words[1])?;
@@ -262,9 +287,18 @@ fn parse_script(mut words: Vec<Bytes>) -> Option<ScriptCall> {
         }
         _ => return None,
     };
+    let (code, digest) = match &**kind {
+        SCRIPT => (ScriptCode::Text(code.clone()), None),
+        SCRIPT_BY_DIGEST => {
+            let (digest, source) = ScriptDigest::split_from(code)?;
+            (ScriptCode::Text(code.slice_ref(source)), Some(digest))
+        }
+        _ => (parse_function(code)?, None),
+    };
     Some(ScriptCall {
         origin,
-        code: if kind == SCRIPT { ScriptCode::Text(code.clone()) } else { parse_function(code)? },
+        code,
+        digest,
         mode: MODES.iter().find(|(_, word)| *word == mode)?.0,
         permissions,
         seed: parse_number(seed)?,
@@ -297,7 +331,7 @@ fn parse_transaction(mut words: IntoIter<Bytes>) -> Option<Transaction> {
         transaction.watched.push(WatchedKey { key, version });
     }
     for &length in lengths {
-        if matches!(&*words.as_slice()[0], SCRIPT | FUNCTION) {
+        if matches!(&*words.as_slice()[0], SCRIPT | SCRIPT_BY_DIGEST | FUNCTION) {
             transaction.push_script(parse_script(words.by_ref().take(length).collect())?);
         } else {
             transaction.push_command(words.by_ref().take(length));

@@ -16,6 +16,16 @@ impl ScriptDigest {
         Self(sha1_smol::Sha1::from(source).digest().bytes())
     }
 
+    /// Its 20 bytes.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Reads these from the start of `bytes`, and also returns the rest.
+    pub(crate) fn split_from(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        bytes.split_first_chunk().map(|(digest, rest)| (Self(*digest), rest))
+    }
+
     /// Reads 40 hex digits, small or capital; `None` for anything else.
     #[must_use]
     pub fn parse(digits: &[u8]) -> Option<Self> {
