@@ -21,11 +21,11 @@ use crate::store::StoredRecord;
 use crate::time::UnixMs;
 
 /// Keys that are compared at a time if their values are small.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 16;
 /// After larger values than this together, keys are compared one at a time.
 const SMALL_BYTES: usize = 1 << 20;
-/// The shortest pause between two comparisons.
-const PAUSE: Duration = Duration::from_millis(1);
+/// The shortest pause between two comparisons. So a node compares 1,000 keys a second at most, however much its clients read.
+const PAUSE: Duration = Duration::from_millis(16);
 /// Bytes of values that are compared per second.
 const BYTES_PER_SECOND: u64 = 16 << 20;
 /// How many keys to compare next, and how long to wait before, after values of so many bytes.
