@@ -69,23 +69,23 @@ impl Rebalancer {
     }
 }
 
-/// Relieves the busiest thread, if it needs that, of half of what it does more than the least busy one.
+/// Relieves the busiest thread that has sessions to give, if it needs that, of half of what it does more than the least busy one.
 fn relieve_busiest(loads: &[Load], max: usize) -> Option<Migration> {
-    let (from, busiest) = loads.iter().enumerate().max_by_key(|(_, load)| load.percent)?;
+    // The first thread has other work besides its sessions. On another one, a single session cannot get any faster.
+    let spare = |thread: usize| loads[thread].active.saturating_sub(usize::from(thread > 0));
+    let givers = loads.iter().enumerate().filter(|&(thread, _)| spare(thread) > 0);
+    let (from, busiest) = givers.max_by_key(|(_, load)| load.percent)?;
     let idlest = loads.iter().enumerate().min_by_key(|(index, load)| (load.percent, *index));
     let (to, least) = match idlest {
         Some((index, load)) if load.active == 0 || loads.len() >= max => (index, *load),
         _ => (loads.len(), Load::default()),
     };
-    // The first thread has other work besides its sessions. On another one, a single session cannot get any faster.
-    let spare = if from == 0 { busiest.active } else { busiest.active.saturating_sub(1) };
     let gap = busiest.percent.saturating_sub(least.percent);
     if !busiest.is_busy() || gap < GAP_PERCENT || from == to {
         return None;
     }
     let part = busiest.active * gap as usize / (2 * busiest.percent as usize);
-    let sessions = part.max(1).min(spare);
-    (sessions > 0).then_some(Migration { from, to, sessions })
+    Some(Migration { from, to, sessions: part.clamp(1, spare(from)) })
 }
 
 /// Moves the sessions of the last thread that has some to the least busy one before it, if the work of all would leave
@@ -135,6 +135,11 @@ mod tests {
         assert_eq!(after(&loads([(95, 50)]), 8), (BUSY_SAMPLES - 1, Some(moved(0, 1, 25))));
         assert_eq!(after(&loads([(95, 50)]), 1), (100, None), "there may be no other");
         assert_eq!(after(&loads([(95, 50), (0, 0)]), 8).1, Some(moved(0, 1, 25)), "it is there already");
+    }
+
+    #[test]
+    fn a_full_thread_with_nothing_to_give_does_not_keep_others_from_relief() {
+        assert_eq!(after(&loads([(100, 0), (90, 20), (99, 1)]), 8).1, Some(moved(1, 3, 10)));
     }
 
     #[test]
