@@ -8,7 +8,7 @@ use std::{fs, io, thread};
 
 use super::bank::Bank;
 use super::setup::{Redis, Transfer, ask, run};
-use crate::harness::{Cluster, Layout, Reply, members, ringkv_command, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, members, ringkv_command, wait_until};
 
 fn assert_backup_is_of_one_moment(bank: &Bank, port: u16) {
     let transfers = bank.work();
@@ -39,6 +39,24 @@ fn a_backup_of_keys_with_one_copy_has_the_right_total() {
     let bank = Bank::open(&[cluster.ports[0]; 2]);
     assert_backup_is_of_one_moment(&bank, cluster.ports[0]);
     bank.close();
+}
+
+#[test]
+fn a_backup_finds_its_moment_while_a_script_runs() {
+    let cluster = Cluster::start(&Layout::of(3));
+    let port = cluster.ports[0];
+    assert_eq!(ask(port, "CONFIG SET script-time-limit-ms 60000"), Reply::ok());
+    let script = "#!lua name=slow\nredis.register_function('slow', function(keys) redis.call('INCR', keys[1]) while true do end end)";
+    assert_eq!(RawClient::connect(port).ask(&["FUNCTION", "LOAD", script]), Reply::bulk("slow"));
+    let caller = thread::spawn(move || RawClient::connect(port).ask(&["FCALL", "slow", "1", "report"]));
+    wait_until("the script runs", || {
+        format!("{:?}", ask(port, "FUNCTION STATS")).contains(&format!("{:?}", Reply::bulk("duration_ms")))
+    });
+    let directory = tempfile::tempdir().unwrap();
+    let line = format!("backup --max-pause 5000 --retry-for 20 --to {}", directory.path().display());
+    Transfer::start(&line, cluster.ports[1]).expect(0, "Wrote");
+    assert_eq!(ask(port, "FUNCTION KILL"), Reply::ok());
+    assert!(matches!(caller.join().unwrap(), Reply::Error(_)));
 }
 
 /// Makes a backup that has to succeed with a warning and to hold `key`. Returns what it has said.

@@ -99,13 +99,21 @@ impl UpdateEngine {
     /// are queued.
     pub(in crate::coordinator::update) async fn run_round(
         &self,
-        proposals: Vec<Proposal>,
+        mut proposals: Vec<Proposal>,
         retries: &Retries,
         turn: Option<Ticket>,
     ) {
         let pause = proposals.iter().map(Proposal::pause).max().unwrap_or_default();
         if !pause.is_zero() {
             sleep(pause).await;
+        }
+        // A slow update is computed on own copies, which needs no permit. So a pause of the node does not have to wait for it.
+        let leaves = |proposal: &mut Proposal| {
+            proposal.is_slow() && !proposal.settles() && !driver::step(self, |context| proposal.find_keys(context))
+        };
+        proposals.extract_if(.., leaves).for_each(|proposal| self.leave_round(proposal, retries));
+        if proposals.is_empty() {
+            return;
         }
         let _permit = match self.coordinator.permit().await {
             Ok(permit) => permit,
@@ -138,6 +146,15 @@ impl UpdateEngine {
                 return;
             }
             round.handle_responses(began).await;
+        }
+    }
+
+    /// Queues a proposal whose attempt has not begun, or releases its keys if it has no update left.
+    fn leave_round(&self, proposal: Proposal, retries: &Retries) {
+        let settles = proposal.settles();
+        match proposal.is_empty() {
+            true => self.release_keys(&proposal.into_parts().0, settles),
+            false => retries.push(self, proposal),
         }
     }
 }
@@ -192,11 +209,7 @@ impl Round<'_> {
             !has_keys
         };
         for proposal in self.proposals.iter_mut().filter_map(|slot| slot.take_if(leaves)) {
-            let settles = proposal.settles();
-            match proposal.is_empty() {
-                true => self.engine.release_keys(&proposal.into_parts().0, settles),
-                false => self.retries.push(self.engine, proposal),
-            }
+            self.engine.leave_round(proposal, self.retries);
         }
         driver::step(self.engine, |context| {
             self.proposals.iter_mut().flatten().for_each(|proposal| proposal.begin_attempt(context));
