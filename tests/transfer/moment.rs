@@ -59,23 +59,24 @@ fn a_backup_finds_its_moment_while_a_script_runs() {
     assert!(matches!(caller.join().unwrap(), Reply::Error(_)));
 }
 
-/// Makes a backup that has to succeed with a warning and to hold `key`. Returns what it has said.
-fn back_up_without_a_moment(options: &str, port: u16) -> String {
+/// Makes a backup that has to warn and to hold `key`. Returns what it has said.
+fn back_up_without_a_moment(options: &str, exit_code: i32, port: u16) -> String {
     let directory = tempfile::tempdir().unwrap();
     let mut backup = Transfer::start(&format!("backup {options} --to {}", directory.path().display()), port);
-    backup.expect_warning("the file is not of one moment");
+    backup.expect(exit_code, "the file is not of one moment");
     let restored = Redis::start(Some(&fs::read(directory.path().join("dump.rdb")).unwrap()));
     assert_eq!(ask(restored.port, "GET key"), Reply::bulk("value"));
     backup.text()
 }
 
 #[test]
-fn a_backup_whose_pause_is_never_long_enough_goes_on_and_warns() {
+fn a_backup_whose_pause_is_never_long_enough_keeps_its_file_and_fails() {
     let cluster = Cluster::start(&Layout { has_proxies: true, ..Layout::of(2) });
     ask(cluster.ports[0], "SET key value");
     cluster.links.as_ref().unwrap().delay_one_way(0, 1, Duration::from_millis(30));
-    let text = back_up_without_a_moment("--max-pause 1 --retry-for 1", cluster.ports[0]);
+    let text = back_up_without_a_moment("--max-pause 1 --retry-for 1", 1, cluster.ports[0]);
     assert!(text.contains("trying again") && text.contains("raise --max-pause"), "{text}");
+    assert!(text.contains("add --allow-inconsistent"), "{text}");
     ask(cluster.ports[1], "SET key later");
 }
 
@@ -122,7 +123,7 @@ fn a_backup_that_keeps_losing_its_snapshot_begins_again_twice_and_then_warns() {
             thread::spawn(move || relay_without_pages(client?, port));
         }
     });
-    let text = back_up_without_a_moment("", relay_port);
+    let text = back_up_without_a_moment("--allow-inconsistent", 0, relay_port);
     assert_eq!(text.matches("beginning again").count(), 2, "{text}");
 }
 
@@ -143,7 +144,7 @@ fn export_around(layout: &Layout, meanwhile: impl FnOnce(&mut Cluster)) -> Strin
     meanwhile(&mut cluster);
     let output = export.wait_with_output().unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success(), "{text}");
+    assert_eq!(output.status.success(), !text.contains("not of one moment"), "{text}");
     file.extend(output.stdout);
     assert_eq!(ask(Redis::start(Some(&file)).port, "DEBUG DIGEST"), ask(redis.port, "DEBUG DIGEST"));
     text
@@ -171,7 +172,7 @@ fn a_snapshot_keeps_values_that_their_only_replica_would_change_in_place() {
 }
 
 #[test]
-fn an_export_that_loses_its_snapshot_reads_the_rest_and_warns() {
+fn an_export_that_loses_its_snapshot_reads_the_rest_and_fails() {
     let text = export_around(&Layout::of(3), |cluster| {
         members::run(cluster.ports[0], "set write_quorum=3").unwrap();
     });

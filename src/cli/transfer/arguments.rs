@@ -162,6 +162,9 @@ pub struct ExportArguments {
     /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments
     #[arg(long, value_name = "MILLISECONDS", default_value = DEFAULT_PAUSE_MS, conflicts_with = "follow")]
     pub(super) max_pause: u32,
+    /// Exit with 0 also if the keys could not be read at one moment, so that the file may have parts of transactions
+    #[arg(long, conflicts_with = "follow")]
+    pub(super) allow_inconsistent: bool,
     #[arg(
         long,
         value_name = "URL",
@@ -234,6 +237,9 @@ pub struct BackupArguments {
     /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments
     #[arg(long, value_name = "MILLISECONDS", default_value = DEFAULT_PAUSE_MS)]
     pub(super) max_pause: u32,
+    /// Exit with 0 also if the keys could not be read at one moment, so that the file may have parts of transactions
+    #[arg(long)]
+    pub(super) allow_inconsistent: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArguments,
 }

@@ -14,8 +14,10 @@ const READ_KEY_BYTES: usize = 256 << 10;
 
 /// Why a capture was not read to its end.
 pub(super) enum CaptureError {
-    /// Some node has an earlier release, the user lacks the permission, or no pause was long enough.
+    /// Some node has an earlier release, or no pause was long enough.
     Refused(String),
+    /// The user lacks the permission, so no attempt can succeed.
+    Forbidden(String),
     /// What was read is sound, but the rest cannot be had. A new capture may succeed.
     Lost(String),
     Failed(Failure),
@@ -30,7 +32,9 @@ impl From<Failure> for CaptureError {
 impl From<CaptureError> for Failure {
     fn from(error: CaptureError) -> Self {
         match error {
-            CaptureError::Refused(reason) | CaptureError::Lost(reason) => failure(reason),
+            CaptureError::Refused(reason) | CaptureError::Forbidden(reason) | CaptureError::Lost(reason) => {
+                failure(reason)
+            }
             CaptureError::Failed(failure) => failure,
         }
     }
@@ -153,7 +157,8 @@ fn call<T>(cluster: &mut Client, words: &[&[u8]], parse: impl FnOnce(Reply) -> O
     match reply.error_code() {
         None => Ok(parse(reply).ok_or_else(|| cluster.unexpected("CAPTURE", &Reply::Null))?),
         Some("NOCAPTURE") => Err(CaptureError::Lost(reply.problem().to_owned())),
-        Some("ERR" | "NOPERM") => Err(CaptureError::Refused(reply.problem().to_owned())),
+        Some("ERR") => Err(CaptureError::Refused(reply.problem().to_owned())),
+        Some("NOPERM") => Err(CaptureError::Forbidden(reply.problem().to_owned())),
         Some(_) => Err(cluster.unexpected("CAPTURE", &reply).into()),
     }
 }

@@ -46,6 +46,25 @@ struct Attempt {
     is_last: bool,
 }
 
+/// A file that is complete.
+struct Written {
+    summary: Summary,
+    /// Whether it was to be of one moment, and is not.
+    is_inconsistent: bool,
+}
+
+impl Written {
+    /// A scheduler sees only the exit code, so such a file must not pass for a good one.
+    fn check(&self, allows_inconsistent: bool) -> Result<(), Failure> {
+        if self.is_inconsistent && !allows_inconsistent {
+            return Err(failure(
+                "the file is kept, but its keys are from different moments. Try again, or add --allow-inconsistent.",
+            ));
+        }
+        Ok(())
+    }
+}
+
 /// The keys that have lost something in the file.
 #[derive(Default)]
 struct Losses {
@@ -81,9 +100,9 @@ pub(in crate::cli) fn export(arguments: &ExportArguments, config: Option<&Path>)
     // What has gone to standard output cannot be taken back.
     let attempt = Attempt { pause_ms_max: arguments.max_pause, is_last: true };
     let mut cluster = connect(&arguments.cluster, config)?;
-    let summary = write_file(&mut cluster, target, arguments.stream_format, attempt, &mut io::stdout().lock())?;
-    progress::note(format!("Exported {summary}").trim_end());
-    Ok(())
+    let written = write_file(&mut cluster, target, arguments.stream_format, attempt, &mut io::stdout().lock())?;
+    progress::note(format!("Exported {}", written.summary).trim_end());
+    written.check(arguments.allow_inconsistent)
 }
 
 /// Writes the file into a directory, where it appears whole or not at all.
@@ -103,7 +122,7 @@ pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>)
     }
     let file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).map_err(unwritable)?;
-    let summary = write_backup(&mut cluster, arguments.max_pause, &file).inspect_err(|_| {
+    let written = write_backup(&mut cluster, arguments.max_pause, &file).inspect_err(|_| {
         if let Err(error) = fs::remove_file(&partial) {
             progress::note(format!("cannot remove {}: {error}", partial.display()));
         }
@@ -112,7 +131,8 @@ pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>)
         .and_then(|()| fs::rename(&partial, &path))
         .and_then(|()| sync_directory(&handle))
         .map_err(unwritable)?;
-    print(&format!("Wrote {} with {summary}", path.display()))
+    print(&format!("Wrote {} with {}", path.display(), written.summary))?;
+    written.check(arguments.allow_inconsistent)
 }
 
 fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client, Failure> {
@@ -126,7 +146,7 @@ fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client
     Ok(cluster)
 }
 
-fn write_backup(cluster: &mut Client, pause_ms_max: u32, mut file: &File) -> Result<Summary, Failure> {
+fn write_backup(cluster: &mut Client, pause_ms_max: u32, mut file: &File) -> Result<Written, Failure> {
     for _ in 1..ATTEMPTS_MAX {
         match write_file(cluster, Target::Backup, None, Attempt { pause_ms_max, is_last: false }, &mut file) {
             Err(CaptureError::Lost(reason)) => progress::note(format!("{reason}; beginning again")),
@@ -141,22 +161,27 @@ fn unwritable(error: impl std::fmt::Display) -> Failure {
     failure(format!("cannot write the file: {error}"))
 }
 
-/// Visits all keys and libraries. Where no snapshot is offered, as during an upgrade, a file with a warning is better than none.
+/// Visits all keys and libraries. Without a snapshot, a file with a warning is better than none.
+/// Returns whether a user who may have a snapshot has asked for one in vain.
 fn read(
     mut scan: Scan<'_>,
     Attempt { pause_ms_max, is_last }: Attempt,
     warnings: &Warnings,
     visit: &mut dyn FnMut(Item) -> Result<(), Failure>,
-) -> Result<(), CaptureError> {
+) -> Result<bool, CaptureError> {
+    let mut has_failed = false;
     if pause_ms_max > 0 {
-        let reason = match scan.read_moment(pause_ms_max, visit) {
-            Err(CaptureError::Refused(reason)) => reason,
-            Err(CaptureError::Lost(reason)) if is_last => reason,
-            outcome => return outcome,
+        let reason;
+        (reason, has_failed) = match scan.read_moment(pause_ms_max, visit) {
+            Err(CaptureError::Forbidden(reason)) => (reason, false),
+            Err(CaptureError::Refused(reason)) => (reason, true),
+            Err(CaptureError::Lost(reason)) if is_last => (reason, true),
+            outcome => return outcome.map(|()| false),
         };
         warnings.add(format!("the file is not of one moment, so it may have parts of transactions ({reason})"));
     }
-    Ok(scan.read_cluster(visit)?)
+    scan.read_cluster(visit)?;
+    Ok(has_failed)
 }
 
 fn write_file(
@@ -165,7 +190,7 @@ fn write_file(
     stream_format: Option<StreamFormat>,
     attempt: Attempt,
     sink: &mut dyn Write,
-) -> Result<Summary, CaptureError> {
+) -> Result<Written, CaptureError> {
     let sink = BufWriter::with_capacity(BUFFER_BYTES, sink);
     let now = WallClock::System.now();
     let writer = match target {
@@ -179,7 +204,7 @@ fn write_file(
     let scan = Scan::new(cluster, &warnings)?;
     let (total, mut done, mut lost_libraries) = (scan.total(), 0, 0);
     let (mut hashes, mut streams) = (Losses::default(), Losses::default());
-    read(scan, attempt, &warnings, &mut |item| {
+    let is_inconsistent = read(scan, attempt, &warnings, &mut |item| {
         let (database, key, expires_at, value) = match item {
             Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
                 if unsupported.is_empty() =>
@@ -226,7 +251,7 @@ fn write_file(
     }
     hashes.warn(version, "the expiries of hash fields");
     streams.warn(version, "the counters of streams");
-    Ok(summary)
+    Ok(Written { summary, is_inconsistent })
 }
 
 /// Warns of a library that uses Valkey's name for `redis`.

@@ -49,7 +49,7 @@ pub(super) fn follow(mut cluster: Client, target: &Endpoint, arguments: &ExportA
                     "{reason}. The target is out of date; export again with --flush-target, which begins anew in such cases"
                 )));
             }
-            Err(CaptureError::Refused(reason)) => {
+            Err(CaptureError::Refused(reason) | CaptureError::Forbidden(reason)) => {
                 return Err(failure(format!("--follow needs this release on all nodes, and +capture +sync: {reason}")));
             }
             Err(CaptureError::Failed(failure)) => return Err(failure),
