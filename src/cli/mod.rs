@@ -65,11 +65,17 @@ pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Ex
         Err(error) => {
             // Help and version are "errors" that belong on standard output.
             let exit_code = if error.use_stderr() { ExitCode::from(USAGE_ERROR) } else { ExitCode::SUCCESS };
-            write_final(move || error.print());
+            let text = error.render().to_string();
+            let shown = secrets::without_logins(text.clone(), std::env::args_os());
+            write_final(move || if shown == text { error.print() } else { write!(io::stderr(), "{shown}") });
             return exit_code;
         }
     };
-    outcome.map_or_else(Failure::report, ExitCode::from)
+    let report = |mut failure: Failure| {
+        failure.message = secrets::without_logins(failure.message, std::env::args_os());
+        failure.report()
+    };
+    outcome.map_or_else(report, ExitCode::from)
 }
 
 fn warn(warnings: Vec<String>) {

@@ -130,3 +130,12 @@ fn what_the_target_cannot_keep_ends_the_export() {
     ask(target.port, "CONFIG SET maxmemory 1");
     follow(target.port, "--rdb-version 10 --flush-target", &cluster).expect(1, "OOM");
 }
+
+#[test]
+fn a_url_in_the_wrong_place_is_shown_without_its_password() {
+    for command in ["export", "import --dry-run", "status --addr"] {
+        let mut tool = Transfer::start_in(&[], &format!("{command} redis://ann:se@cret@127.0.0.1:1"));
+        assert_ne!(tool.exit_code(), Some(0));
+        assert!(!tool.text().contains("cret"), "{}", tool.text());
+    }
+}
