@@ -139,3 +139,52 @@ fn a_url_in_the_wrong_place_is_shown_without_its_password() {
         assert!(!tool.text().contains("cret"), "{}", tool.text());
     }
 }
+
+#[test]
+fn a_target_that_has_lost_keys_or_is_a_replica_is_not_said_to_have_every_write() {
+    let (target, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    run(cluster.ports[0], &["SET a v", "SET b v EX 9000"]);
+    for (command, error) in
+        [("FLUSHALL", "has 0 of 2"), ("DEL b", "has 1 of 2"), ("REPLICAOF 127.0.0.1 1", "has become a replica")]
+    {
+        ask(target.port, "FLUSHALL");
+        let mut export = follow(target.port, "", &cluster);
+        export.wait_for("Following the cluster");
+        ask(target.port, command);
+        export.interrupt();
+        export.expect(1, error);
+    }
+}
+
+#[test]
+fn a_target_that_refuses_writes_for_a_moment_is_waited_for() {
+    let cluster = Cluster::start(&Layout::of(1));
+    for (begin, end) in [
+        ("REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE"),
+        ("CONFIG SET min-replicas-to-write 1", "CONFIG SET min-replicas-to-write 0"),
+    ] {
+        let target = Redis::start(None);
+        let mut export = follow(target.port, "", &cluster);
+        export.wait_for("Following the cluster");
+        ask(target.port, begin);
+        ask(cluster.ports[0], "INCR counter");
+        export.wait_for("trying again");
+        ask(target.port, end);
+        switch_over(export);
+        target.assert_equals(cluster.ports[0]);
+    }
+}
+
+#[test]
+fn a_key_that_is_too_large_for_the_target_is_named_and_so_is_a_library_that_it_cannot_run() {
+    let (target, cluster) =
+        (Redis::start_with(None, "--client-query-buffer-limit 1mb"), Cluster::start(&Layout::of(1)));
+    let source = "#!lua name=modern\nredis.register_function('f', function() return server.call('PING') end)";
+    let value: String = std::iter::repeat_with(fastrand::alphanumeric).take(4 << 20).collect();
+    let mut client = RawClient::connect(cluster.ports[0]);
+    assert_eq!(client.ask(&["FUNCTION", "LOAD", source]), Reply::bulk("modern"));
+    assert_eq!(client.ask(&["SET", "large", &value]), Reply::ok());
+    let mut export = follow(target.port, "--retry-for 1", &cluster);
+    export.expect(1, "key 'large' of database 0");
+    assert!(export.text().contains("the function library modern uses `server`"), "{}", export.text());
+}

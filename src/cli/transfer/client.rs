@@ -178,7 +178,7 @@ impl Client {
                     pending.push(index);
                     continue;
                 };
-                match replies.iter().find_map(Reply::transient_error) {
+                match replies.iter().find_map(|reply| self.passing_error(reply)) {
                     Some(text) => {
                         reason = format!("{}: {text}", self.address());
                         if replies.iter().any(|reply| reply.error_code() == Some("TRYAGAIN")) {
@@ -208,6 +208,13 @@ impl Client {
             self.endpoints.rotate_left(1);
         }
         Ok(())
+    }
+
+    /// The error in a reply, if it may pass by itself. The target of an export also refuses writes for a moment during a failover.
+    fn passing_error<'r>(&self, reply: &'r Reply) -> Option<&'r str> {
+        let is_failing_over =
+            self.endpoint().role == Role::Destination && matches!(reply.error_code(), Some("READONLY" | "NOREPLICAS"));
+        if is_failing_over { reply.error() } else { reply.transient_error() }
     }
 
     /// Sends requests that must not be repeated. Where the replies are `None`, the outcome is unknown.

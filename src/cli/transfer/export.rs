@@ -9,13 +9,14 @@ use super::arguments::ClusterArguments;
 use super::capture::CaptureError;
 use super::client::Client;
 use super::follow::follow;
+use super::libraries::check_for_redis;
 use super::progress::{self, Progress, Warnings, bar};
 use super::scan::Scan;
 use super::summary::{Summary, keys, libraries};
 use super::{BackupArguments, ExportArguments, describe_key, failure};
 use crate::cli::{Failure, print};
 use crate::rdb::{Decoded, Entry, Item, RdbVersion, StreamFormat, Writer};
-use crate::script::{self, Library};
+use crate::script::Library;
 use crate::time::WallClock;
 use crate::util::fsync::sync_directory;
 use crate::value::Kind;
@@ -218,7 +219,7 @@ fn write_file(
             Item::Library(source) => {
                 let name = Library::name_in(&source).map_err(failure)?;
                 if !matches!(target, Target::Backup | Target::Version(RdbVersion::Valkey9)) {
-                    check_for_redis(&name, &source, &warnings);
+                    check_for_redis(&source, &warnings)?;
                 }
                 summary.libraries.insert(name);
                 return writer.library(&source).map_err(unwritable);
@@ -252,18 +253,6 @@ fn write_file(
     hashes.warn(version, "the expiries of hash fields");
     streams.warn(version, "the counters of streams");
     Ok(Written { summary, is_inconsistent })
-}
-
-/// Warns of a library that uses Valkey's name for `redis`.
-fn check_for_redis(name: &str, source: &[u8], warnings: &Warnings) {
-    match script::uses_global(source, "server") {
-        Ok(false) => {}
-        Ok(true) => warnings.add(format!(
-            "the function library {name} uses `server`, which Valkey has and Redis lacks, so Redis cannot load this file \
-             or cannot run the functions; for Redis, load the library with `redis` in its place and export again"
-        )),
-        Err(error) => warnings.add(format!("cannot tell whether Redis can load the function library {name}: {error}")),
-    }
 }
 
 fn needs_version(database: u64, key: &[u8]) -> Failure {

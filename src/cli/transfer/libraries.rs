@@ -102,3 +102,17 @@ pub(super) fn mirror(
     }
     Ok(omitted)
 }
+
+/// Warns of a library that uses Valkey's name for `redis`.
+pub(super) fn check_for_redis(source: &[u8], warnings: &Warnings) -> Result<(), Failure> {
+    let name = Library::name_in(source).map_err(failure)?;
+    match script::uses_global(source, "server") {
+        Ok(false) => {}
+        Ok(true) => warnings.add(format!(
+            "the function library {name} uses `server`, which Valkey has and Redis lacks, so Redis cannot load it or cannot run \
+             its functions; for Redis, load the library with `redis` in its place and export again"
+        )),
+        Err(error) => warnings.add(format!("cannot tell whether Redis can load the function library {name}: {error}")),
+    }
+    Ok(())
+}

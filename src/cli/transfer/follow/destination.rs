@@ -1,17 +1,24 @@
 //! The Redis or Valkey that is kept equal to the cluster: the checks of it, and the writes to it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::written_keys::WrittenKeys;
 use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
 use crate::cli::transfer::capture::{CaptureError, Captured};
 use crate::cli::transfer::client::Client;
 use crate::cli::transfer::endpoint::Endpoint;
 use crate::cli::transfer::progress::Warnings;
-use crate::cli::transfer::scan::unreadable;
-use crate::cli::transfer::{ExportArguments, describe_key, failure, libraries};
+use crate::cli::transfer::scan::{Dumped, unreadable};
+use crate::cli::transfer::{ExportArguments, describe_key, failure, libraries, with_advice};
 use crate::rdb::{self, Payload, RdbVersion, StreamFormat};
+use crate::time::WallClock;
 use crate::value::Kind;
+
+/// How often the keys of the target are counted.
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
+/// A server may refuse a request from this size on by closing the connection.
+const LARGE_BYTES: usize = 1 << 20;
 
 pub(super) struct Destination {
     server: Client,
@@ -24,6 +31,8 @@ pub(super) struct Destination {
     stream_format: Option<StreamFormat>,
     /// The texts of the libraries that it was given, sorted.
     libraries: Vec<Vec<u8>>,
+    written: WrittenKeys,
+    counted_at: Instant,
     warnings: Warnings,
 }
 
@@ -45,6 +54,8 @@ impl Destination {
             accepts_losses: arguments.rdb_version.is_some(),
             stream_format: arguments.stream_format,
             libraries: Vec::new(),
+            written: WrittenKeys::default(),
+            counted_at: Instant::now(),
             warnings: warnings.clone(),
         })
     }
@@ -75,8 +86,9 @@ impl Destination {
         Ok(!libraries::read(&mut self.server, &self.warnings)?.is_empty())
     }
 
-    /// Fails if the server may have lost something that it was given.
-    pub(super) fn check(&mut self) -> Result<(), CaptureError> {
+    /// Fails if the server may have lost something that it was given. If the check `is_last`, it has to take writes, too.
+    pub(super) fn check(&mut self, is_last: bool) -> Result<(), CaptureError> {
+        let now = WallClock::System.now();
         let info = require(&mut self.server, &[b"INFO"])?;
         let address = self.server.address();
         if info.info_field("run_id") != self.info.info_field("run_id") {
@@ -85,6 +97,21 @@ impl Destination {
         // CONFIG RESETSTAT sets the count to 0.
         if ![self.info.info_field("evicted_keys"), Some("0")].contains(&info.info_field("evicted_keys")) {
             return Err(failure(format!("the target {address} has evicted keys; raise its maxmemory")).into());
+        }
+        // A replica without a link still has its keys, and may be made a master again.
+        if info.info_field("role") == Some("slave") && (is_last || info.info_field("master_link_status") == Some("up"))
+        {
+            return Err(failure(format!("the target {address} has become a replica; name its master")).into());
+        }
+        // A server that is loading shows no keys.
+        if is_last || self.counted_at.elapsed() >= COUNT_INTERVAL && info.info_field("loading") != Some("1") {
+            self.counted_at = Instant::now();
+            let (expected, found) = (self.written.count(now), key_count(&info));
+            if found < expected {
+                return Err(CaptureError::Lost(format!(
+                    "the target {address} has lost keys: it has {found} of {expected}"
+                )));
+            }
         }
         Ok(())
     }
@@ -97,24 +124,31 @@ impl Destination {
                 return Err(failure(format!("the target has no database {database}; raise its setting `databases`")));
             }
             let requests: Vec<_> = entries.iter().map(|entry| self.request(entry)).collect::<Result<_, _>>()?;
-            self.server.run(database, &requests, |index, replies| match replies[0].error() {
-                None => Ok(()),
-                Some(error) => Err(failure(format!(
-                    "the target refuses {}: {error}",
-                    describe_key(database, entries[index].name())
-                ))),
-            })?;
+            let mut is_answered = vec![false; entries.len()];
+            let written = self.server.run(database, &requests, |index, replies| {
+                is_answered[index] = true;
+                let refusal =
+                    |error| format!("the target refuses {}: {error}", describe_key(database, entries[index].name()));
+                replies[0].error().map_or(Ok(()), |error| Err(failure(refusal(error))))
+            });
+            let unanswered = entries.iter().zip(is_answered).filter(|(_, is_answered)| !is_answered);
+            written.map_err(|failure| with_largest_key(failure, unanswered.map(|(entry, _)| entry)))?;
         }
         Ok(())
     }
 
     fn request(&mut self, entry: &Captured) -> Result<Request, Failure> {
         let (database, name) = (entry.database(), entry.name());
+        self.written.remove(&entry.key);
         let Some(dumped) = entry.dumped() else { return Ok(Request::new(&[b"UNLINK", name])) };
         let expiry = dumped.expires_at.map_or(0, |at| at.0).to_string();
         let restore =
             |payload: &[u8]| Request::new(&[b"RESTORE", name, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
         let payload = Payload::parse(dumped.payload).map_err(|error| unreadable(database, name, error))?;
+        // A hash with expiring fields may vanish before its key expires.
+        if payload.is_read_by(RdbVersion::Redis7) {
+            self.written.insert(&entry.key, dumped.expires_at);
+        }
         let streams = if StreamFormat::may_matter_for(payload) { self.stream_format()? } else { StreamFormat::Old };
         if payload.is_read_by(self.version) && streams == StreamFormat::Old {
             return Ok(restore(dumped.payload));
@@ -158,6 +192,9 @@ impl Destination {
         if self.version == RdbVersion::Redis5 {
             self.lose("libraries of functions", "the cluster")?;
         } else {
+            if self.info.info_field("valkey_version").is_none() {
+                sources.iter().try_for_each(|source| libraries::check_for_redis(source, &self.warnings))?;
+            }
             let payload = rdb::dump_libraries(sources.iter().map(Vec::as_slice));
             require(&mut self.server, &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"])?;
         }
@@ -184,6 +221,28 @@ fn require(server: &mut Client, words: &[&[u8]]) -> Result<Reply, Failure> {
         Some(_) => Err(server.unexpected(&String::from_utf8_lossy(words[0]), &reply)),
         None => Ok(reply),
     }
+}
+
+/// Names the largest of the keys that a server has not taken, if its size may be the reason.
+fn with_largest_key<'a>(failure: Failure, entries: impl Iterator<Item = &'a Captured>) -> Failure {
+    let largest = entries.filter_map(Captured::dumped).max_by_key(|dumped| dumped.payload.len());
+    let Some(Dumped { database, key, payload, .. }) = largest.filter(|dumped| dumped.payload.len() >= LARGE_BYTES)
+    else {
+        return failure;
+    };
+    let (key, bytes) = (describe_key(database, key), payload.len());
+    with_advice(
+        failure,
+        &format!(
+            "The {key} has {bytes} bytes. The target's proto-max-bulk-len and client-query-buffer-limit have to be above that."
+        ),
+    )
+}
+
+/// The keys of all databases in a reply to INFO.
+fn key_count(info: &Reply) -> u64 {
+    let count = |line: &str| line.strip_prefix("db")?.split_once(":keys=")?.1.split(',').next()?.parse::<u64>().ok();
+    info.text().map_or(0, |text| text.lines().filter_map(count).sum())
 }
 
 /// The newest version that a server with this reply to INFO reads, or why it cannot be a target.

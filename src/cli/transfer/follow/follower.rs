@@ -76,11 +76,16 @@ impl<'a> Follower<'a> {
         if began >= self.libraries_due_at && self.copy_libraries()? {
             pass = pass.min(Pass::Copied);
         }
-        self.destination.check()?;
+        self.destination.check(false)?;
         if pass != Pass::Behind {
             self.complete_at = began;
         }
         Ok(pass)
+    }
+
+    /// Fails unless the target still has what it was given, and takes writes.
+    pub(super) fn verify_at_end(&mut self) -> Result<(), CaptureError> {
+        self.destination.check(true)
     }
 
     /// Returns whether the libraries had changed.

@@ -5,6 +5,7 @@
 
 mod destination;
 mod follower;
+mod written_keys;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -126,7 +127,7 @@ fn finish(follower: &mut Follower<'_>) -> Result<(), CaptureError> {
         thread::sleep(PASS_INTERVAL);
         let is_last = Instant::now() >= deadline;
         if follower.pass(&mut progress)? == Pass::Equal && !follower.copy_libraries()? {
-            return Ok(());
+            return follower.verify_at_end();
         }
         if is_last {
             return Err(failure("the cluster still takes writes, and the target lacks the last of them").into());
