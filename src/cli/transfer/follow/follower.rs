@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use super::destination::Destination;
+use super::large_keys::LargeKeys;
 use crate::cli::transfer::capture::{Capture, CaptureError, Captured};
 use crate::cli::transfer::client::Client;
 use crate::cli::transfer::libraries;
@@ -22,7 +23,7 @@ const LIBRARIES_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum Pass {
     /// The nodes have more changes.
     Behind,
-    /// All changes from before the pass were copied.
+    /// All changes from before the pass were copied, unless they are of large keys that rest.
     Copied,
     /// There were none, but a transaction has not ended.
     Waiting,
@@ -36,7 +37,10 @@ pub(super) struct Follower<'a> {
     destination: &'a mut Destination,
     /// The keys that the next pass copies.
     due: HashSet<Vec<u8>>,
-    /// The target has all writes from before this time.
+    large_keys: LargeKeys,
+    /// Whether the export is about to end, so that no key rests.
+    pub(super) is_finishing: bool,
+    /// The target has all writes from before this time, except those of the large keys that wait.
     complete_at: Instant,
     libraries_due_at: Instant,
     /// How many changed keys were copied.
@@ -46,7 +50,17 @@ pub(super) struct Follower<'a> {
 impl<'a> Follower<'a> {
     pub(super) fn new(cluster: &'a mut Client, capture: &'a mut Capture, destination: &'a mut Destination) -> Self {
         let now = Instant::now();
-        Self { cluster, capture, destination, due: HashSet::new(), complete_at: now, libraries_due_at: now, changes: 0 }
+        Self {
+            cluster,
+            capture,
+            destination,
+            due: HashSet::new(),
+            large_keys: LargeKeys::default(),
+            is_finishing: false,
+            complete_at: now,
+            libraries_due_at: now,
+            changes: 0,
+        }
     }
 
     /// Copies every key once, and returns how many there were. `total` is an estimate of that.
@@ -95,27 +109,31 @@ impl<'a> Follower<'a> {
     }
 
     pub(super) fn lag_line(&self) -> String {
-        format!("Lag: {:.1} s; {} changes copied", self.complete_at.elapsed().as_secs_f64(), self.changes)
+        let complete_at = self.large_keys.complete_at().unwrap_or(self.complete_at);
+        format!("Lag: {:.1} s; {} changes copied", complete_at.elapsed().as_secs_f64(), self.changes)
     }
 
     /// Makes the changed keys due, and says how the pass ends once they are copied.
     fn take_changes(&mut self) -> Result<Pass, CaptureError> {
+        self.due.extend(self.large_keys.take_rested((!self.is_finishing).then(Instant::now)));
         for _ in 0..PASS_BATCHES_MAX {
             let changes = self.capture.next_changes(self.cluster)?;
             self.due.extend(changes.keys);
             if changes.is_last {
-                return Ok(match (self.due.is_empty(), changes.has_intents) {
-                    (false, _) => Pass::Copied,
-                    (true, true) => Pass::Waiting,
-                    (true, false) => Pass::Equal,
-                });
+                return Ok(
+                    match (self.due.is_empty() && self.large_keys.complete_at().is_none(), changes.has_intents) {
+                        (false, _) => Pass::Copied,
+                        (true, true) => Pass::Waiting,
+                        (true, false) => Pass::Equal,
+                    },
+                );
             }
         }
         Ok(Pass::Behind)
     }
 
     fn copy_due(&mut self, mut report: impl FnMut(&Self)) -> Result<(), CaptureError> {
-        let due: Vec<_> = self.due.drain().collect();
+        let due: Vec<_> = self.due.drain().filter(|key| !self.large_keys.holds_back(key, self.complete_at)).collect();
         let mut left = due.as_slice();
         while !left.is_empty() {
             let entries = self.capture.read(self.cluster, left)?;
@@ -129,6 +147,13 @@ impl<'a> Follower<'a> {
 
     fn write(&mut self, entries: Vec<Captured>) -> Result<(), CaptureError> {
         self.destination.write(&entries)?;
+        for entry in &entries {
+            self.large_keys.note_copy(
+                &entry.key,
+                entry.dumped().map_or(0, |dumped| dumped.payload.len()),
+                Instant::now(),
+            );
+        }
         self.due.extend(entries.into_iter().filter(|entry| !entry.is_stable).map(|entry| entry.key));
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 mod destination;
 mod follower;
+mod large_keys;
 mod written_keys;
 
 use std::sync::Arc;
@@ -121,6 +122,7 @@ fn follow_until(follower: &mut Follower<'_>, is_stopping: &AtomicBool) -> Result
 /// Copies what is left, until a pass finds nothing.
 fn finish(follower: &mut Follower<'_>) -> Result<(), CaptureError> {
     let mut progress = Progress::new();
+    follower.is_finishing = true;
     while follower.pass(&mut progress)? == Pass::Behind {}
     let deadline = Instant::now() + LAST_WRITES_TIME;
     loop {
