@@ -33,8 +33,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::ring::NodeNumber;
@@ -95,7 +95,9 @@ pub struct Subscriptions {
     /// The nodes that are told the numbers of subscribers, for their scripts.
     pub(crate) followers: Followers,
     /// The other way: what this node has been told.
-    pub(crate) peer_counts: watch::Sender<VecMap<NodeNumber, PeerCounts>>,
+    pub(crate) peer_counts: RwLock<VecMap<NodeNumber, PeerCounts>>,
+    /// Notified when a peer has reported all of them. A `watch` would wake its waiters in a random order, which no simulation can repeat.
+    pub(crate) peer_has_reported: Notify,
 }
 
 #[derive(Debug, Default)]

@@ -35,7 +35,7 @@ pub(crate) struct RemoteReceivers {
 
 /// Counts them at the nodes to which the message would be sent.
 pub(crate) fn count(coordinator: &ConsistentHashingKvStore, message: Message<'_>) -> RemoteReceivers {
-    let (all, mut receivers) = (coordinator.node.subscriptions.peer_counts.borrow(), RemoteReceivers::default());
+    let (all, mut receivers) = (coordinator.node.subscriptions.peer_counts.read(), RemoteReceivers::default());
     for node in coordinator.linked_nodes() {
         match counts_of(coordinator, &all, node).filter(|counts| counts.is_complete) {
             Some(counts) => receivers.known += counts.receivers(message),
@@ -56,15 +56,25 @@ fn counts_of<'a>(
 
 /// Follows the nodes that have not reported yet, and waits for their reports, but not for long.
 pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
-    let mut all = coordinator.node.subscriptions.peer_counts.subscribe();
+    let subscriptions = &coordinator.node.subscriptions;
     let nodes: Vec<_> = peers::alive(coordinator).collect();
-    for &node in nodes.iter().filter(|&&node| counts_of(coordinator, &all.borrow(), node).is_none()) {
+    for &node in nodes.iter().filter(|&&node| counts_of(coordinator, &subscriptions.peer_counts.read(), node).is_none())
+    {
         // If it is lost, the next script asks again.
         drop(coordinator.peers.exchange(node, ServerRequest::Follow(FollowRequest::Start).into()));
     }
-    let reported = all.wait_for(|all| {
-        nodes.iter().all(|&node| counts_of(coordinator, all, node).is_some_and(|counts| counts.is_complete))
-    });
+    let has_reported = |&node: &NodeNumber| {
+        counts_of(coordinator, &subscriptions.peer_counts.read(), node).is_some_and(|counts| counts.is_complete)
+    };
+    let reported = async {
+        loop {
+            let next_report = subscriptions.peer_has_reported.notified();
+            if nodes.iter().all(has_reported) {
+                break;
+            }
+            next_report.await;
+        }
+    };
     if timeout(patience(coordinator), reported).await.is_err() {
         tracing::debug!("a node has not reported its subscribers in time");
     }
@@ -141,7 +151,7 @@ pub(crate) fn serve_peer(coordinator: &Arc<ConsistentHashingKvStore>, peer: Node
     let subscriptions = &coordinator.node.subscriptions;
     // Without a CLEAR before it, a report is meant for an earlier process of this node.
     let change = |change: &dyn Fn(&mut PeerCounts)| {
-        subscriptions.peer_counts.send_if_modified(|all| all.get_mut(&peer).map(change).is_some());
+        subscriptions.peer_counts.write().get_mut(&peer).into_iter().for_each(change);
     };
     match request {
         FollowRequest::Start => {
@@ -149,15 +159,19 @@ pub(crate) fn serve_peer(coordinator: &Arc<ConsistentHashingKvStore>, peer: Node
                 tokio::spawn(task::boxed(keep_reporting(Arc::downgrade(coordinator), peer, follower)));
             }
         }
-        FollowRequest::Clear => subscriptions.peer_counts.send_modify(|all| {
+        FollowRequest::Clear => {
+            let mut all = subscriptions.peer_counts.write();
             all.retain(|&node, _| coordinator.replica.topology.member(node).is_some());
             all.insert(peer, PeerCounts::new(coordinator.peers.incarnation(peer)));
-        }),
+        }
         FollowRequest::Set(numbers) => change(&|counts| {
             for (kind, key, count) in &numbers {
                 counts.set(*kind, key, *count);
             }
         }),
-        FollowRequest::Complete => change(&|counts| counts.is_complete = true),
+        FollowRequest::Complete => {
+            change(&|counts| counts.is_complete = true);
+            subscriptions.peer_has_reported.notify_waiters();
+        }
     }
 }

@@ -87,7 +87,7 @@ impl ConsistentHashingKvStore {
         if !self.replica.slow_nodes.contains(node) {
             return None;
         }
-        let all = self.node.subscriptions.peer_counts.borrow();
+        let all = self.node.subscriptions.peer_counts.read();
         all.get(&node)
             .filter(|counts| counts.is_complete && counts.incarnation == self.peers.incarnation(node))
             .and_then(read)

@@ -118,7 +118,7 @@ fn baseline(local: &Node, answers: &Answers) -> Baseline {
 fn follow_slow_peers(local: &Node, peers: &dyn NodeCommunicator) {
     let replica = &local.replica;
     for peer in peers.linked(replica.slow_nodes.all().into_iter(), replica.number) {
-        let followed = local.subscriptions.peer_counts.borrow().get(&peer).map(|counts| counts.incarnation);
+        let followed = local.subscriptions.peer_counts.read().get(&peer).map(|counts| counts.incarnation);
         if followed != Some(peers.incarnation(peer)) {
             // If it is lost, it is sent again after the next sample.
             drop(peers.exchange(peer, ServerRequest::Follow(FollowRequest::Start).into()));
