@@ -1,7 +1,7 @@
 //! Whether a node can stop without taking the quorum from any key.
 //!
-//! The node's own view decides, because it needs no name to be resolved. A stop is not held up where waiting would not
-//! help: if all others count, as with W = N, if the keys have lost their quorum already, or if all nodes are being stopped.
+//! The node's own view counts, which needs no name to be resolved, and so does that of each other node that answers: one of them
+//! may not reach a node that this one does. A stop is not held up where waiting would not help: if all others count, as with W = N, if the keys have lost their quorum already, or if all nodes are being stopped.
 
 use std::collections::BTreeSet;
 
@@ -29,23 +29,32 @@ pub(crate) fn awaited_before_stop<'a>(
     let is_impaired = |report: &&NodeReport| report.slots_syncing > 0 || report.disk_trouble.is_some();
     let impaired: BTreeSet<&str> = survey.reports.values().filter(is_impaired).map(|report| &*report.id).collect();
     let ids: BTreeSet<&str> = own.names().collect();
-    // A node that is slow or catching up is expected to count soon, but is not relied on.
-    let is_up: Vec<bool> = ids.iter().map(|id| own.view_of(id) != Some(NodeState::Down)).collect();
     let goes_first = |id: &str| stopping.contains(id) && id > own.id.as_str();
-    let stays = |id: &str| {
-        id != own.id && own.view_of(id) == Some(NodeState::Alive) && !impaired.contains(id) && !goes_first(id)
-    };
-    let stays_by_row: Vec<bool> = ids.iter().map(|id| stays(id)).collect();
-    let own_row = ids.iter().position(|id| *id == own.id);
+    let may_stay = |id: &str| id != own.id && !impaired.contains(id) && !goes_first(id);
+    let (own_row, ring) = (ids.iter().position(|id| *id == own.id), ring(own, &ids));
     let needed = usize::from(own.write_quorum.max(own.read_quorum));
     let has_quorum = |rows: &[usize], counts: &[bool]| rows.iter().filter(|&&row| counts[row]).count() >= needed;
-    let loses_quorum = |rows: &[usize]| {
-        own_row.is_some_and(|row| rows.contains(&row)) && has_quorum(rows, &is_up) && !has_quorum(rows, &stays_by_row)
+    let missed_by = |viewer: &NodeReport| {
+        // A node that is slow or catching up is expected to count soon, but is not relied on.
+        let is_up: Vec<bool> = ids.iter().map(|id| viewer.view_of(id) != Some(NodeState::Down)).collect();
+        let stays = |id: &str| may_stay(id) && (id == viewer.id || viewer.view_of(id) == Some(NodeState::Alive));
+        let stays_by_row: Vec<bool> = ids.iter().map(|id| stays(id)).collect();
+        let loses_quorum = |rows: &[usize]| {
+            own_row.is_some_and(|row| rows.contains(&row))
+                && has_quorum(rows, &is_up)
+                && !has_quorum(rows, &stays_by_row)
+        };
+        if ring.as_ref().is_some_and(|ring| count_slots(ring, loses_quorum) == 0) {
+            return Vec::new();
+        }
+        ids.iter().copied().filter(|id| *id != own.id && !stays(id)).collect()
     };
-    if impaired.contains(&*own.id) || ring(own, &ids).is_some_and(|ring| count_slots(&ring, loses_quorum) == 0) {
+    if impaired.contains(&*own.id) {
         return Vec::new();
     }
-    ids.iter().copied().filter(|id| *id != own.id && !stays(id)).collect()
+    let others = survey.reports.values().filter(|report| report.epoch == own.epoch && may_stay(&report.id));
+    let awaited: BTreeSet<&str> = others.chain([own]).flat_map(missed_by).collect();
+    awaited.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -56,7 +65,7 @@ mod tests {
     /// What node-1 of three waits for, with this view of the others and more lines in its own and the second one's INFO.
     fn awaited([second, third]: [&str; 2], own_lines: &str, second_lines: &str) -> String {
         let own = NodeReport::parse(&(info(1, &[(2, second), (3, third)]) + own_lines)).unwrap();
-        let other = NodeReport::parse(&(info(2, &[]) + second_lines)).unwrap();
+        let other = NodeReport::parse(&(info(2, &[(1, "alive"), (3, third)]) + second_lines)).unwrap();
         let survey = Survey {
             reports: [("1".to_owned(), own.clone()), ("2".to_owned(), other)].into_iter().collect(),
             ..Survey::default()
@@ -71,6 +80,16 @@ mod tests {
         }
         assert_eq!(awaited(["syncing", "down"], "", ""), "node-2,node-3");
         assert_eq!(awaited(["alive", "alive"], "", "disk_unwell:1\n"), "node-2");
+    }
+
+    #[test]
+    fn a_node_waits_while_another_one_needs_it_for_its_quorum() {
+        let own = NodeReport::parse(&info(1, &[(2, "alive"), (3, "alive")])).unwrap();
+        for (third, expected) in [("down", &["node-3"][..]), ("alive", &[])] {
+            let other = NodeReport::parse(&info(2, &[(1, "alive"), (3, third)])).unwrap();
+            let survey = Survey { reports: [("2".to_owned(), other)].into_iter().collect(), ..Survey::default() };
+            assert_eq!(awaited_before_stop(&own, &survey, &BTreeSet::new()), expected);
+        }
     }
 
     #[test]
@@ -89,7 +108,7 @@ mod tests {
     #[test]
     fn a_node_does_not_wait_where_that_saves_no_quorum() {
         assert_eq!(awaited(["alive", "alive"], "", ""), "");
-        assert_eq!(awaited(["down", "down"], "", ""), "");
+        assert_eq!(awaited(["down", "down"], "", "slots_syncing:9\n"), "");
         assert_eq!(awaited(["alive", "down"], "slots_syncing:9\n", ""), "");
         assert_eq!(awaited(["alive", "alive"], "write_quorum:3\n", ""), "");
     }
