@@ -215,6 +215,8 @@ pub enum Mutation {
     FloorsAreIgnored,
     /// Entries are not kept for a node that only other nodes can reach.
     FloorIsNotPassedOn,
+    /// Entries are not kept for a node that sends requests, but whose floor has not arrived lately.
+    SendingNodeIsAbsent,
     /// A node that has to raise its incarnation goes on with ids of forwarded updates that an earlier process has used.
     ForwardIdsAreReused,
     /// A process that its peers dial first keeps an incarnation that an earlier process has had.
@@ -462,6 +464,7 @@ impl Mutation {
         Self::ForgottenHasNoEffect,
         Self::FloorsAreIgnored,
         Self::FloorIsNotPassedOn,
+        Self::SendingNodeIsAbsent,
         Self::ForwardIdsAreReused,
         Self::DialledProcessKeepsIncarnation,
         Self::ProposerWithoutQuorumRetries,

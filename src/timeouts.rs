@@ -24,7 +24,7 @@ pub(crate) const RENEWALS_PER_TIMEOUT: u32 = 8;
 /// A claim expires when so many renewals are missing.
 pub(crate) const CLAIM_RENEWALS: u32 = 3;
 
-/// The ledger keeps its entries for a node that answers nobody for so long.
+/// The ledger keeps its entries for so long for a node that answers nobody and sends nothing.
 pub(crate) const LEDGER_ABSENCE_TIMEOUTS: u32 = REPLY_TIMEOUTS;
 
 const _: () = {

@@ -142,6 +142,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ForgottenHasNoEffect
         | Mutation::FloorsAreIgnored
         | Mutation::FloorIsNotPassedOn
+        | Mutation::SendingNodeIsAbsent
         | Mutation::ForwardIdsAreReused
         | Mutation::DialledProcessKeepsIncarnation
         | Mutation::ProposerWithoutQuorumRetries

@@ -17,6 +17,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{LedgerRequest, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
+use crate::time::UnixMs;
 use crate::timeouts::LEDGER_ABSENCE_TIMEOUTS;
 use crate::version::Hlc;
 
@@ -47,8 +48,9 @@ impl Drop for FloorGuard<'_> {
 #[derive(Default)]
 struct KnownFloor {
     floor: Hlc,
-    /// When it was first asked without an answer so far.
+    /// When it was first asked without an answer or a request of its own so far.
     asked_at: Option<Instant>,
+    last_request_at: Option<UnixMs>,
 }
 
 /// Runs until it is dropped.
@@ -79,7 +81,15 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
         }
         let (direct, passed_on) = tokio::join!(biased; ask_directly(&coordinator, own), ask_for_unlinked(&coordinator));
         for (node, floor) in passed_on.into_iter().chain(direct) {
-            known.insert(node, KnownFloor { floor, asked_at: None });
+            known.insert(node, KnownFloor { floor, asked_at: None, last_request_at: None });
+        }
+        // Its link may have been down at each round, and up in between.
+        for (&node, peer) in &mut known {
+            let last_request_at = replica.last_request_at(node);
+            let has_sent = peer.last_request_at.replace(last_request_at).is_some_and(|at| at != last_request_at);
+            if has_sent && !is_on(Mutation::SendingNodeIsAbsent) {
+                peer.asked_at = None;
+            }
         }
         let counts =
             |peer: &&KnownFloor| peer.asked_at.is_none_or(|at| began - at < request_timeout * LEDGER_ABSENCE_TIMEOUTS);

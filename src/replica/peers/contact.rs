@@ -41,6 +41,8 @@ pub(in crate::replica) struct PeerInfo {
     is_linked: AtomicBool,
     /// When its last request has arrived, in milliseconds of the wall clock; 0 if a connection with it has ended since.
     heard_at: AtomicU64,
+    /// The last such time before the end of a connection.
+    heard_earlier_at: AtomicU64,
 }
 
 impl PeerInfo {
@@ -145,7 +147,19 @@ impl Replica {
 
     /// Notes that a connection to or from `peer` has ended. It counts as silent until its next request.
     pub(crate) fn note_disconnection(&self, peer: NodeNumber) {
-        self.peers[peer.as_usize()].heard_at.store(0, Ordering::Relaxed);
+        let info = &self.peers[peer.as_usize()];
+        if let heard_at @ 1.. = info.heard_at.swap(0, Ordering::Relaxed) {
+            info.heard_earlier_at.store(heard_at, Ordering::Relaxed);
+        }
+    }
+
+    /// When the last request of `peer` has arrived, also on a connection that has ended.
+    pub(crate) fn last_request_at(&self, peer: NodeNumber) -> UnixMs {
+        let info = &self.peers[peer.as_usize()];
+        UnixMs(match info.heard_at.load(Ordering::Relaxed) {
+            0 => info.heard_earlier_at.load(Ordering::Relaxed),
+            heard_at => heard_at,
+        })
     }
 
     /// For how long a node has sent this one no request.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::steps::{
     TIMEOUT_MS, attempt, crash, drop_entries, increment_across, majorities, mute, resume, start, unlink,
 };
-use crate::support::cluster::{ClientReply, Setup};
+use crate::support::cluster::{ClientReply, Setup, index};
 
 /// The replicas ask for the floors several times before the origin gives up on the proposer.
 #[tokio::test(start_paused = true)]
@@ -26,6 +26,24 @@ pub(super) async fn an_entry_stays_for_a_node_that_only_others_reach() {
         cluster.until_linked().await;
     };
     assert_eq!(increment_across(&cluster, [origin, proposer, holder], broken_link).await, ":1");
+}
+
+/// No question for the origin's floor is answered, as with links that are down whenever it is asked.
+#[tokio::test(start_paused = true)]
+pub(super) async fn an_entry_stays_for_a_node_that_still_sends_requests() {
+    let (cluster, [proposer, holder, third, origin]) = start(majorities(4, 3)).await;
+    let has_entries = || cluster.node(holder).replica().store.ledger.bytes() > 0;
+    for replica in [proposer, holder, third] {
+        cluster.network.block_link(index(replica), index(origin));
+    }
+    assert_eq!(cluster.call(proposer, "INCR k").await, ClientReply::value(":1"));
+    cluster.sleep_ms(8 * TIMEOUT_MS).await;
+    assert!(has_entries());
+
+    cluster.network.heal_all();
+    cluster.until_linked().await;
+    cluster.sleep_ms(TIMEOUT_MS).await;
+    assert!(!has_entries());
 }
 
 #[tokio::test(start_paused = true)]

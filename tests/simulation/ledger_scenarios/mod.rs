@@ -36,6 +36,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::ReservedBaseIsReverted => plain_writes::a_write_that_a_transaction_has_only_read_is_not_reverted,
         Mutation::MarkIgnoresFence => plain_writes::a_slow_read_does_not_return_a_write_that_is_being_repeated,
         Mutation::ForgottenHasNoEffect => dropping::an_update_whose_entry_was_dropped_is_not_repeated,
+        Mutation::SendingNodeIsAbsent => dropping::an_entry_stays_for_a_node_that_still_sends_requests,
         Mutation::FloorIsNotPassedOn => dropping::an_entry_stays_for_a_node_that_only_others_reach,
         Mutation::ForwardIdsAreReused => decisions::an_update_is_no_duplicate_of_one_of_an_earlier_process,
         Mutation::DialledProcessKeepsIncarnation => decisions::a_process_that_is_dialled_first_gets_its_own_incarnation,
