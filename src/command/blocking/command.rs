@@ -134,7 +134,8 @@ impl BlockingCommand {
 
     /// The same for the keys at these positions.
     pub(super) fn for_keys(&self, keys: Range<usize>) -> Vec<Bytes> {
-        let mut words = self.words[..self.keys.start].to_vec();
+        let mut words = Vec::with_capacity(self.words.len() - self.keys.len() + keys.len());
+        words.extend_from_slice(&self.words[..self.keys.start]);
         if self.finds_keys_by(KeySearch::Counted) {
             words[self.keys.start - 1] = keys.len().to_string().into();
         }

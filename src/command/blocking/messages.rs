@@ -90,9 +90,10 @@ pub(in crate::command) fn serve_peer(
         }
         WaitQueueRequest::Renew(entries) => renew(server, from, entries),
         WaitQueueRequest::Done(entry) => {
-            let key = Bytes::copy_from_slice(entry.key);
-            blocked.queues.lock().remove(&key, waiter(entry, from));
-            server.replica.store.awaited_keys.insert(&key);
+            let needs_look = blocked.queues.lock().remove(entry.key, waiter(entry, from));
+            if needs_look {
+                server.replica.store.awaited_keys.insert(&Bytes::copy_from_slice(entry.key));
+            }
         }
         WaitQueueRequest::Wake(entry) => wake(server, entry, None),
         WaitQueueRequest::WakeInWave(entry, proposer, place) => wake(server, entry, Some((proposer, place))),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use tokio::time::Instant;
 
 use crate::command::catalog::spec::Awaited;
@@ -22,7 +23,7 @@ use super::blocked_keys::blocked_name;
 pub(super) const WAKE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Identifies one wait of a client, and orders it among the others.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct WaiterId {
     /// When it began, in microseconds.
     pub(super) began: u64,
@@ -52,7 +53,7 @@ pub(super) struct WaitQueues {
 /// The clients that wait for one key.
 #[derive(Debug, Default)]
 struct Queue {
-    entries: BTreeMap<WaiterId, Entry>,
+    entries: HashMap<WaiterId, Entry>,
     lines: BTreeMap<Awaited, Line>,
     /// The version of the key's value at the last [`WaitQueues::wake`]; `None` if it had none.
     seen: Option<Version>,
@@ -140,11 +141,13 @@ impl WaitQueues {
         }
     }
 
-    /// Removes an entry. The queue itself goes with the next [`Self::wake`].
-    pub(super) fn remove(&mut self, key: &[u8], id: WaiterId) {
-        if let Some(queue) = self.by_key.get_mut(key) {
-            queue.remove(id);
-        }
+    /// Removes an entry. Returns whether the key needs [`Self::wake`], with which the queue itself goes.
+    /// It does not if a client leaves a line that stays blocked, and in which nobody has a turn.
+    pub(super) fn remove(&mut self, key: &[u8], id: WaiterId) -> bool {
+        let Some(queue) = self.by_key.get_mut(key) else { return true };
+        let unwoken = queue.remove(id).filter(|entry| !entry.is_woken);
+        let line = unwoken.and_then(|entry| queue.lines.get(&entry.wish.awaited));
+        !line.is_some_and(|line| line.woken.is_empty() && line.is_blocked())
     }
 
     pub(super) fn has_turns(&self) -> bool {
@@ -230,16 +233,17 @@ impl WaitQueues {
 }
 
 impl Queue {
-    fn remove(&mut self, id: WaiterId) {
-        let Some(Entry { wish, .. }) = self.entries.remove(&id) else { return };
-        let Some(line) = self.lines.get_mut(&wish.awaited) else { return };
+    fn remove(&mut self, id: WaiterId) -> Option<Entry> {
+        let entry = self.entries.remove(&id)?;
+        let Some(line) = self.lines.get_mut(&entry.wish.awaited) else { return Some(entry) };
         line.waiting.remove(&id);
         if !is_on(Mutation::TurnOutlastsWaiter) {
             line.woken.remove(&id);
         }
         if line.waiting.is_empty() && line.woken.is_empty() {
-            self.lines.remove(&wish.awaited);
+            self.lines.remove(&entry.wish.awaited);
         }
+        Some(entry)
     }
 }
 
@@ -268,7 +272,7 @@ impl Line {
         &mut self,
         awaited: &Awaited,
         mut elements: usize,
-        entries: &mut BTreeMap<WaiterId, Entry>,
+        entries: &mut HashMap<WaiterId, Entry>,
         now: &Circumstances<'_>,
     ) -> (Vec<WaiterId>, usize) {
         let (mut wave, mut expired) = (Vec::new(), Vec::new());
@@ -429,6 +433,18 @@ mod tests {
         let served =
             Wakeup { waves: Vec::new(), followers: vec![follower], blocked: vec![(KEY, false)], is_gone: true };
         assert_eq!(bench.look(Duration::ZERO), served);
+    }
+
+    #[test]
+    fn a_client_that_leaves_needs_a_look_unless_the_others_stay_blocked() {
+        let mut bench = Bench::new([0, 1, 2, 3].map(|began| (began, Awaited::List)));
+        assert_eq!(bench.wake(Duration::ZERO), Some(Vec::new()));
+        assert!(!bench.queues.remove(&KEY, id(1)));
+        assert_eq!(bench.wake_after("RPUSH k a"), [0]);
+        assert!(bench.queues.remove(&KEY, id(0)), "it has had a turn");
+        assert_eq!(bench.wake_after("DEL k"), [0; 0]);
+        assert!(!bench.queues.remove(&KEY, id(2)));
+        assert!(bench.queues.remove(&KEY, id(3)), "it is the last");
     }
 
     #[test]
