@@ -514,12 +514,11 @@ impl Session {
             match flow {
                 Flow::Defer(deferred) => break BatchEnd::Deferred(deferred),
                 Flow::Block(command) => break BatchEnd::Blocked(command),
-                Flow::Next | Flow::Tentative if self.state.reply_mode != ReplyMode::Skipping => {
-                    self.requests.advance(store);
-                }
+                Flow::Next if self.state.reply_mode != ReplyMode::Skipping => self.requests.advance(store),
                 flow => {
                     self.requests.advance(store);
                     break match flow {
+                        Flow::Tentative if self.state.reply_mode != ReplyMode::Skipping => continue,
                         Flow::Wait(wait_request) => BatchEnd::Wait(wait_request),
                         Flow::Sync => BatchEnd::Sync,
                         Flow::Close => BatchEnd::Close,

@@ -163,12 +163,17 @@ impl SlotTable {
         clock: impl FnOnce(Version) -> Version,
     ) -> (Version, Prior) {
         let (mut version, is_delete) = (Version::default(), record.is_tombstone());
-        let prior = self.put(key, context, |newest_version, newest| {
-            version = clock(newest_version);
-            assert!(version > newest_version, "the clock must draw above {newest_version}, not {version}");
-            observe_deleted(newest, is_delete);
-            Some(record.stamped(version))
-        });
+        let prior = self.put(
+            key,
+            context,
+            #[inline(always)]
+            |newest_version, newest| {
+                version = clock(newest_version);
+                assert!(version > newest_version, "the clock must draw above {newest_version}, not {version}");
+                observe_deleted(newest, is_delete);
+                Some(record.stamped(version))
+            },
+        );
         (version, prior.unwrap_or_default())
     }
 
