@@ -22,10 +22,13 @@ const ENTRIES_PER_MESSAGE: usize = 512;
 /// How often a node looks for silent peers, as a fraction of `request_timeout`.
 const SILENCE_CHECK_DIVISOR: u32 = 16;
 
-/// Adds the entries of a client, each in the wait queue of its key, and has them renewed from now on.
+/// Adds the entries of a client, each in the wait queue of its key, and has them renewed from now on. Nothing happens if they are already.
 pub(super) fn add(server: &Server, wait: &Wait) {
-    let (mut entries, silent) = (wait.entries.lock(), silent_nodes(server));
-    let mut outbox = Outbox::new(server);
+    let mut entries = wait.entries.lock();
+    if entries.are_renewed {
+        return;
+    }
+    let (silent, mut outbox) = (silent_nodes(server), Outbox::new(server));
     for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
         place(&mut outbox, wait, position, node, queue_node(server, &silent, &wait.command.words[position]));
     }

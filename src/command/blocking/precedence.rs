@@ -40,9 +40,25 @@ pub(super) enum Untried {
     MayMissTurn,
 }
 
-/// Whether a command joins the wait queues at once. Nothing is taken from its keys, and they are read only if clients are blocked there.
-pub(super) async fn look_first(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Untried> {
+/// Whether a command is a pop that finds clients blocked on all its keys. So it goes through their queues, unless it gets an error.
+pub(super) fn has_to_join(server: &Server, command: &BlockingCommand) -> bool {
+    !command.reads_streams()
+        && command.blocked_keys(&server.clients.blocked.keys).len() == command.keys.len()
+        && !is_refused(server, command)
+        && !is_on(Mutation::NewcomerOvertakesWaiters)
+}
+
+/// Whether a command waits without an attempt. Nothing is taken from its keys, and they are read only if clients are blocked there.
+pub(super) async fn look_first(
+    server: &Server,
+    quorum: Quorum,
+    command: &BlockingCommand,
+    has_joined: bool,
+) -> Option<Untried> {
     let blocked = &server.clients.blocked.keys;
+    if has_joined {
+        return look_at_keys(server, quorum, command, |_| true).await;
+    }
     let blocked_keys = command.blocked_keys(blocked);
     if blocked_keys.is_empty() || is_on(Mutation::NewcomerOvertakesWaiters) {
         return None;
@@ -52,15 +68,24 @@ pub(super) async fn look_first(server: &Server, quorum: Quorum, command: &Blocki
         // Its other streams may have a backlog, for which it must not go through a queue.
         await_queues(server, streams_at_risk(server, command, command.is_strict), command.is_strict).await;
         return None;
-    }
-    let keys = &command.words[command.keys.clone()];
-    let kind = command.awaited()?.popped_kind()?;
-    if is_refused(server, command) {
+    } else if is_refused(server, command) {
         return None;
     }
+    look_at_keys(server, quorum, command, |key| blocked.contains(key)).await
+}
+
+/// Reads the keys of a pop. It waits if they are empty, or if the first element is in a key that is served through its queue.
+async fn look_at_keys(
+    server: &Server,
+    quorum: Quorum,
+    command: &BlockingCommand,
+    has_queue: impl Fn(&[u8]) -> bool,
+) -> Option<Untried> {
+    let keys = &command.words[command.keys.clone()];
+    let kind = command.awaited()?.popped_kind()?;
     for (key, outcome) in keys.iter().zip(read_briefly(server, quorum, keys).await) {
         if let Some(value) = outcome.into_read().ok()?.and_then(|record| record.value) {
-            return (value.kind() == kind && blocked.contains(key)).then_some(Untried::WouldOvertake);
+            return (value.kind() == kind && has_queue(key)).then_some(Untried::WouldOvertake);
         }
     }
     Some(Untried::Needless)

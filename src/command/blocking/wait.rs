@@ -1,6 +1,7 @@
 //! A blocking command at its client's node: tries it, waits to be woken, and tries again.
 
 use std::future::{pending, ready};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use super::attempt::Attempt;
 use super::clients::{Signals, Turn, Unblock, Wait};
 use super::command::BlockingCommand;
 use super::messages::pass;
-use super::precedence::{Untried, await_own_queues, is_empty_here, look_first};
+use super::precedence::{Untried, await_own_queues, has_to_join, is_empty_here, look_first};
 use super::queues::WaiterId;
 use super::{divided, entries};
 
@@ -47,10 +48,14 @@ impl<'a> Registration<'a> {
         Self { server, client, wait }
     }
 
-    /// Adds the entries and waits for the signal.
-    async fn wait_for_signal(&self) {
+    fn join_queues(&self) {
         self.wait.signals.lock().is_idle = true;
         entries::add(self.server, &self.wait);
+    }
+
+    /// Joins the queues, and waits for the signal.
+    async fn wait_for_signal(&self) {
+        self.join_queues();
         self.wait.signal.notified().await;
         self.wait.entries.lock().are_renewed = false;
         if self.server.pause.scope().is_some_and(|scope| scope == PauseScope::All || self.wait.command.writes()) {
@@ -87,24 +92,15 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     server: &Server,
     client: &Client,
     quorum: Quorum,
-    mut command: BlockingCommand,
+    command: BlockingCommand,
     left: impl Fn() -> F,
 ) -> Option<EncodedReply> {
     // A deadline beyond the range of the clock is none.
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    // Its place in the queues does not depend on how long its first attempt takes.
-    let last_began = &server.clients.blocked.last_began;
-    last_began.fetch_max(server.replica.wall.now_micros(), Ordering::Relaxed);
-    let began = last_began.fetch_add(1, Ordering::Relaxed);
-    let mut untried = look_first(server, quorum, &command).await;
-    if untried.is_none()
-        && let Some(reply) = try_first(server, quorum, &mut command).await
-    {
-        return Some(reply);
-    } else if !command.waits() {
-        return Some(nil(command.protocol));
-    }
-    let registration = Registration::new(server, client, began, command);
+    let (registration, mut untried) = match begin(server, client, quorum, command).await {
+        ControlFlow::Continue(waiting) => waiting,
+        ControlFlow::Break(reply) => return Some(reply),
+    };
     let Wait { command, signals, unblocked, .. } = &*registration.wait;
     let how = loop {
         let may_miss_turn = untried == Some(Untried::MayMissTurn);
@@ -176,6 +172,31 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         Unblock::Timeout => nil(command.protocol),
         Unblock::Error => reply::encoded_error("UNBLOCKED client unblocked via CLIENT UNBLOCK").into(),
     })
+}
+
+/// Ends with the reply of a command that need not wait. Otherwise registers it, and tells why it was not tried, if so.
+async fn begin<'a>(
+    server: &'a Server,
+    client: &'a Client,
+    quorum: Quorum,
+    mut command: BlockingCommand,
+) -> ControlFlow<EncodedReply, (Registration<'a>, Option<Untried>)> {
+    // Its place in the queues does not depend on how long its first attempt takes.
+    let last_began = &server.clients.blocked.last_began;
+    last_began.fetch_max(server.replica.wall.now_micros(), Ordering::Relaxed);
+    let began = last_began.fetch_add(1, Ordering::Relaxed);
+    // Its entries then share their messages with the read of its keys.
+    let joined = has_to_join(server, &command).then(|| Registration::new(server, client, began, command.clone()));
+    joined.iter().for_each(Registration::join_queues);
+    let untried = look_first(server, quorum, &command, joined.is_some()).await;
+    if untried.is_none()
+        && let Some(reply) = try_first(server, quorum, &mut command).await
+    {
+        return ControlFlow::Break(reply);
+    } else if !command.waits() {
+        return ControlFlow::Break(nil(command.protocol));
+    }
+    ControlFlow::Continue((joined.unwrap_or_else(|| Registration::new(server, client, began, command)), untried))
 }
 
 /// Tries a command that was woken for the key at `position`. Also returns the position of the key that the outcome is about.
