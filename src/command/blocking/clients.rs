@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use crate::peer::Place;
 use crate::ring::NodeNumber;
@@ -49,6 +50,11 @@ impl BlockedClients {
     /// CLIENT UNBLOCK: ends the wait of a client. False if it does not wait.
     pub(in crate::command) fn unblock(&self, client: u64, how: Unblock) -> bool {
         self.clients.lock().get(&client).map(|wait| wait.unblock(how)).is_some()
+    }
+
+    /// Whether this wait of a client goes on.
+    pub(super) fn has(&self, id: WaiterId) -> bool {
+        self.clients.lock().get(&id.client).is_some_and(|wait| wait.id.began == id.began)
     }
 
     /// Lets a client try `key`, if one is given, and then add its entries again. Nothing happens if its wait is over.
@@ -94,6 +100,8 @@ pub(in crate::command) enum Unblock {
 pub(super) struct Wait {
     pub(super) id: WaiterId,
     pub(super) command: BlockingCommand,
+    /// When its entries end by themselves.
+    pub(super) ends_at: Option<Instant>,
     /// It is locked while messages about the entries are sent, so that none follows those that remove them.
     pub(super) entries: Mutex<Entries>,
     pub(super) signals: Mutex<Signals>,
@@ -111,9 +119,17 @@ pub(super) struct Entries {
 }
 
 impl Wait {
-    pub(super) fn new(id: WaiterId, command: BlockingCommand) -> Self {
+    pub(super) fn new(id: WaiterId, command: BlockingCommand, ends_at: Option<Instant>) -> Self {
         let entries = Mutex::new(Entries { nodes: vec![None; command.keys.len()], are_renewed: false });
-        Self { id, command, entries, signals: Mutex::default(), unblocked: Mutex::default(), signal: Notify::new() }
+        Self {
+            id,
+            command,
+            ends_at,
+            entries,
+            signals: Mutex::default(),
+            unblocked: Mutex::default(),
+            signal: Notify::new(),
+        }
     }
 
     fn unblock(&self, how: Unblock) {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use tokio::task::yield_now;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::command::server::Server;
 use crate::peer::{Health, QueueEntry, WaitQueueRequest};
@@ -35,13 +35,17 @@ pub(super) fn add(server: &Server, wait: &Wait) {
     entries.are_renewed = true;
 }
 
-/// Removes the entries of a client.
-pub(super) fn remove(server: &Server, wait: &Wait) {
+/// Removes the entries of a client. Those that have ended by themselves need no message, unless a queue waits for the woken client.
+pub(super) fn remove(server: &Server, wait: &Wait, is_woken: bool) {
     let mut entries = wait.entries.lock();
-    entries.are_renewed = false;
+    // They are not renewed while the client acts.
+    let is_idle = std::mem::take(&mut entries.are_renewed) && !is_woken;
+    let have_ended = is_idle && wait.ends_at.is_some_and(|ends_at| ends_at <= Instant::now());
     let mut outbox = Outbox::new(server);
     for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
-        place(&mut outbox, wait, position, node, None);
+        if !have_ended || node.is_some_and(|node| !outbox.knows_all_requests(node)) {
+            place(&mut outbox, wait, position, node, None);
+        }
     }
 }
 
@@ -113,6 +117,11 @@ fn place(outbox: &mut Outbox<'_>, wait: &Wait, position: usize, node: &mut Optio
     }
     if let Some(to) = to {
         let command = wait.command.for_key(position);
-        outbox.add(to, WaitQueueRequest::Wait(entry(wait.id, key), command.iter().map(AsRef::as_ref).collect()));
+        let (entry, command) = (entry(wait.id, key), command.iter().map(AsRef::as_ref).collect());
+        let request = match wait.ends_at.filter(|_| outbox.knows_all_requests(to)) {
+            Some(ends_at) => WaitQueueRequest::WaitFor(entry, ends_at - Instant::now(), command),
+            None => WaitQueueRequest::Wait(entry, command),
+        };
+        outbox.add(to, request);
     }
 }

@@ -45,6 +45,11 @@ impl<'a> Outbox<'a> {
         }
     }
 
+    /// Whether a node knows more requests than those of 0.3.0.
+    pub(super) fn knows_all_requests(&self, node: NodeNumber) -> bool {
+        node == self.server.replica.number || self.server.replica.peer_has(node, Release::Fifth)
+    }
+
     /// Adds a request for all nodes that know it.
     pub(super) fn add_for_all(&mut self, request: &WaitQueueRequest<'_>) {
         let Server { replica, coordinator, .. } = self.server;
@@ -81,12 +86,9 @@ pub(in crate::command) fn serve_peer(
 ) -> Result<(), CommandError> {
     let blocked = &server.clients.blocked;
     match request {
-        WaitQueueRequest::Wait(entry, command) => {
-            let blocking = table::resolve(command.iter().copied())?.blocking.ok_or(CommandError::Syntax)?;
-            let wish = Wish { awaited: (blocking.awaited)(&command)?, takes: (blocking.takes)(&command) };
-            let key = Bytes::copy_from_slice(entry.key);
-            blocked.queues.lock().insert(key.clone(), waiter(entry, from), wish, entry_expiry(server));
-            server.replica.store.awaited_keys.insert(&key);
+        WaitQueueRequest::Wait(entry, command) => enter(server, from, entry, None, &command)?,
+        WaitQueueRequest::WaitFor(entry, time, command) => {
+            enter(server, from, entry, Instant::now().checked_add(time), &command)?;
         }
         WaitQueueRequest::Renew(entries) => renew(server, from, entries),
         WaitQueueRequest::Done(entry) => {
@@ -95,8 +97,8 @@ pub(in crate::command) fn serve_peer(
                 server.replica.store.awaited_keys.insert(&Bytes::copy_from_slice(entry.key));
             }
         }
-        WaitQueueRequest::Wake(entry) => wake(server, entry, None),
-        WaitQueueRequest::WakeInWave(entry, proposer, place) => wake(server, entry, Some((proposer, place))),
+        WaitQueueRequest::Wake(entry) => wake(server, from, entry, None),
+        WaitQueueRequest::WakeInWave(entry, proposer, place) => wake(server, from, entry, Some((proposer, place))),
         WaitQueueRequest::Lost(entry) => _ = blocked.signal(waiter(entry, server.replica.number), None, None),
         WaitQueueRequest::Pass(place) => server.updates.pass_place(place),
         WaitQueueRequest::Blocked(keys) => blocked.keys.insert(&keys, entry_expiry(server)),
@@ -114,9 +116,29 @@ pub(in crate::command) fn serve_peer(
     Ok(())
 }
 
-fn wake(server: &Server, entry: QueueEntry<'_>, turn: Option<Turn>) {
-    let id = waiter(entry, server.replica.number);
-    pass(server, server.clients.blocked.signal(id, Some(&Bytes::copy_from_slice(entry.key)), turn));
+/// Adds an entry of a client of `node` to this node's queues.
+fn enter(
+    server: &Server,
+    node: NodeNumber,
+    entry: QueueEntry<'_>,
+    ends_at: Option<Instant>,
+    command: &[&[u8]],
+) -> Result<(), CommandError> {
+    let blocking = table::resolve(command.iter().copied())?.blocking.ok_or(CommandError::Syntax)?;
+    let wish = Wish { awaited: (blocking.awaited)(command)?, takes: (blocking.takes)(command), ends_at };
+    let (key, queues) = (Bytes::copy_from_slice(entry.key), &server.clients.blocked.queues);
+    queues.lock().insert(key.clone(), waiter(entry, node), wish, entry_expiry(server));
+    server.replica.store.awaited_keys.insert(&key);
+    Ok(())
+}
+
+/// Wakes a client for the queue at `node`. If its wait has timed out, the queue has not heard of that.
+fn wake(server: &Server, node: NodeNumber, entry: QueueEntry<'_>, turn: Option<Turn>) {
+    let (id, blocked) = (waiter(entry, server.replica.number), &server.clients.blocked);
+    pass(server, blocked.signal(id, Some(&Bytes::copy_from_slice(entry.key)), turn));
+    if !blocked.has(id) {
+        send(server, node, WaitQueueRequest::Done(entry));
+    }
 }
 
 /// Renews the entries that the clients of `node` have in this node's queues, and tells it of those that are lost.

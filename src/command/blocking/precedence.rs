@@ -16,7 +16,7 @@ use crate::command::server::Server;
 use crate::command::updates::argument_error;
 use crate::coordinator::{Action, Operation, OperationKind, Outcome, Outcomes, Traits, Update};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Release, WaitQueueRequest};
+use crate::peer::WaitQueueRequest;
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 use crate::topology::Quorum;
@@ -172,11 +172,10 @@ impl Drop for Question<'_> {
 
 /// Asks the queue of each key once. Returns the version with which it has answered.
 async fn ask_queues(server: &Server, keys: &[Bytes], deadline: Instant) -> Vec<Option<Version>> {
-    let (replica, blocked) = (&server.replica, &server.clients.blocked);
+    let blocked = &server.clients.blocked;
     let (silent, mut outbox) = (silent_nodes(server), Outbox::new(server));
     let ask = |key: &Bytes| {
-        let knows_request = |&node: &_| node == replica.number || replica.peer_has(node, Release::Fifth);
-        let node = queue_node(server, &silent, key).filter(knows_request)?;
+        let node = queue_node(server, &silent, key).filter(|&node| outbox.knows_all_requests(node))?;
         let (number, (sender, answer)) = (blocked.last_began.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         blocked.followers.lock().insert(number, sender);
         outbox.add(node, WaitQueueRequest::Await(number, key));

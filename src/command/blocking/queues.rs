@@ -37,6 +37,8 @@ pub(super) struct Wish {
     pub(super) awaited: Awaited,
     /// How many elements it takes at most.
     pub(super) takes: usize,
+    /// When its wait times out, if the queue is not going to be told.
+    pub(super) ends_at: Option<Instant>,
 }
 
 /// A request that waits until blocked clients are served: its node, and its number there.
@@ -68,6 +70,12 @@ struct Entry {
     /// When it is dropped, unless it is renewed.
     expires_at: Instant,
     is_woken: bool,
+}
+
+impl Entry {
+    fn is_over(&self, now: Instant) -> bool {
+        self.expires_at <= now || self.wish.ends_at.is_some_and(|ends_at| ends_at <= now)
+    }
 }
 
 /// The clients that wait for the same thing.
@@ -170,11 +178,11 @@ impl WaitQueues {
         lines.filter(|(_, line)| line.is_blocked()).map(|(awaited, _)| blocked_name(key, awaited.group())).collect()
     }
 
-    /// Drops the entries of a key that were not renewed. Returns whether the key needs [`Self::wake`]: an entry was
+    /// Drops the entries of a key that have timed out or were not renewed. Returns whether the key needs [`Self::wake`]: an entry was
     /// dropped, or the key's `version` has changed without a report.
     pub(super) fn sweep(&mut self, key: &[u8], version: Option<Version>, at: Instant) -> bool {
         let Some(queue) = self.by_key.get_mut(key) else { return false };
-        let expired = queue.entries.iter().filter(|(_, entry)| entry.expires_at <= at);
+        let expired = queue.entries.iter().filter(|(_, entry)| entry.is_over(at));
         let expired: Vec<WaiterId> = expired.map(|(&id, _)| id).collect();
         for &id in &expired {
             queue.remove(id);
@@ -266,7 +274,7 @@ impl Line {
         }
     }
 
-    /// Wakes the first clients until they have taken so many elements, or all if they take nothing. Those whose entries have expired
+    /// Wakes the first clients until they have taken so many elements, or all if they take nothing. Those whose entries are over
     /// are passed over. Also returns how many elements are left.
     fn next_wave(
         &mut self,
@@ -283,7 +291,7 @@ impl Line {
         {
             let entry = entries.get_mut(&id).expect("a client in a line has an entry");
             entry.is_woken = true;
-            if entry.expires_at <= now.at {
+            if entry.is_over(now.at) {
                 expired.push(id);
                 continue;
             }
@@ -325,7 +333,7 @@ mod tests {
         fn new(waiters: impl IntoIterator<Item = (u64, Awaited)>) -> Self {
             let (mut queues, start) = (WaitQueues::default(), Instant::now());
             for (began, awaited) in waiters {
-                queues.insert(KEY, id(began), Wish { awaited, takes: 1 }, start + LIFE);
+                queues.insert(KEY, id(began), Wish { awaited, takes: 1, ends_at: None }, start + LIFE);
             }
             Self { node: TestBench::single_node(), queues, start, silent_nodes: Vec::new() }
         }
@@ -395,15 +403,27 @@ mod tests {
         assert_eq!(renewals, [Renewal::Lost, Renewal::Renewed, Renewal::Renewed, Renewal::Lost]);
         assert_eq!(bench.queues.renew(b"other", id(3), later), Renewal::Lost);
         assert_eq!(bench.wake(LIFE), Some(vec![3]), "the entry before it has expired");
-        bench.queues.insert(KEY, id(0), Wish { awaited: Awaited::List, takes: 1 }, later);
+        bench.queues.insert(KEY, id(0), Wish { awaited: Awaited::List, takes: 1, ends_at: None }, later);
         bench.queues.remove(&KEY, id(3));
         assert_eq!(bench.wake(LIFE), Some(vec![0]), "a client that was passed over keeps its place");
     }
 
     #[test]
+    fn an_entry_that_has_timed_out_is_neither_woken_nor_kept() {
+        let mut bench = Bench::new([(2, Awaited::List)]);
+        for (began, lasts) in [(0, Duration::ZERO), (1, WAKE_TIMEOUT)] {
+            let wish = Wish { awaited: Awaited::List, takes: 1, ends_at: Some(bench.start + lasts) };
+            bench.queues.insert(KEY, id(began), wish, bench.start + LIFE);
+        }
+        assert_eq!(bench.wake_after("RPUSH k a b c"), [1, 2]);
+        assert!(bench.queues.sweep(&KEY, None, bench.start + WAKE_TIMEOUT));
+        assert_eq!(bench.queues.by_key[&KEY].entries.keys().collect::<Vec<_>>(), [&id(2)]);
+    }
+
+    #[test]
     fn a_wave_has_as_many_clients_as_the_elements_serve() {
         let mut bench = Bench::new([0, 1, 3, 4, 5].map(|began| (began, Awaited::List)));
-        bench.queues.insert(KEY, id(2), Wish { awaited: Awaited::List, takes: 3 }, bench.start + LIFE);
+        bench.queues.insert(KEY, id(2), Wish { awaited: Awaited::List, takes: 3, ends_at: None }, bench.start + LIFE);
         assert_eq!(bench.wake_after("RPUSH k a b c d e f"), [0, 1, 2, 3]);
         bench.queues.remove(&KEY, id(0));
         assert_eq!(bench.wake(WAKE_TIMEOUT), Some(vec![]), "one of the wave has acted");
@@ -466,7 +486,12 @@ mod tests {
         assert_eq!(bench.wake_after("RPUSH k a"), [0]);
         bench.queues.add_follower(KEY, (NodeNumber(1), 7));
         let followers = [1, 2].map(|began| {
-            bench.queues.insert(KEY, id(began), Wish { awaited: Awaited::List, takes: 1 }, bench.start + LIFE);
+            bench.queues.insert(
+                KEY,
+                id(began),
+                Wish { awaited: Awaited::List, takes: 1, ends_at: None },
+                bench.start + LIFE,
+            );
             bench.queues.remove(&KEY, id(began - 1));
             bench.look(Duration::ZERO).followers.len()
         });

@@ -40,9 +40,15 @@ struct Registration<'a> {
 }
 
 impl<'a> Registration<'a> {
-    fn new(server: &'a Server, client: &'a Client, began: u64, command: BlockingCommand) -> Self {
+    fn new(
+        server: &'a Server,
+        client: &'a Client,
+        began: u64,
+        command: BlockingCommand,
+        ends_at: Option<Instant>,
+    ) -> Self {
         let (replica, blocked) = (&server.replica, &server.clients.blocked);
-        let wait = Arc::new(Wait::new(WaiterId { began, node: replica.number, client: client.id }, command));
+        let wait = Arc::new(Wait::new(WaiterId { began, node: replica.number, client: client.id }, command, ends_at));
         blocked.clients.lock().insert(client.id, Arc::clone(&wait));
         client.update_info(|info| info.is_blocked = true);
         Self { server, client, wait }
@@ -66,9 +72,9 @@ impl<'a> Registration<'a> {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        entries::remove(self.server, &self.wait);
         self.server.clients.blocked.clients.lock().remove(&self.client.id);
-        let turn = self.wait.signals.lock().turn.take();
+        let Signals { keys: woken_for, turn, .. } = std::mem::take(&mut *self.wait.signals.lock());
+        entries::remove(self.server, &self.wait, !woken_for.is_empty());
         pass(self.server, turn);
         self.client.update_info(|info| info.is_blocked = false);
     }
@@ -97,7 +103,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
 ) -> Option<EncodedReply> {
     // A deadline beyond the range of the clock is none.
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let (registration, mut untried) = match begin(server, client, quorum, command).await {
+    let (registration, mut untried) = match begin(server, client, quorum, command, deadline).await {
         ControlFlow::Continue(waiting) => waiting,
         ControlFlow::Break(reply) => return Some(reply),
     };
@@ -180,13 +186,15 @@ async fn begin<'a>(
     client: &'a Client,
     quorum: Quorum,
     mut command: BlockingCommand,
+    deadline: Option<Instant>,
 ) -> ControlFlow<EncodedReply, (Registration<'a>, Option<Untried>)> {
     // Its place in the queues does not depend on how long its first attempt takes.
     let last_began = &server.clients.blocked.last_began;
     last_began.fetch_max(server.replica.wall.now_micros(), Ordering::Relaxed);
     let began = last_began.fetch_add(1, Ordering::Relaxed);
     // Its entries then share their messages with the read of its keys.
-    let joined = has_to_join(server, &command).then(|| Registration::new(server, client, began, command.clone()));
+    let joined =
+        has_to_join(server, &command).then(|| Registration::new(server, client, began, command.clone(), deadline));
     joined.iter().for_each(Registration::join_queues);
     let untried = look_first(server, quorum, &command, joined.is_some()).await;
     if untried.is_none()
@@ -196,7 +204,11 @@ async fn begin<'a>(
     } else if !command.waits() {
         return ControlFlow::Break(nil(command.protocol));
     }
-    ControlFlow::Continue((joined.unwrap_or_else(|| Registration::new(server, client, began, command)), untried))
+    let ends_at = deadline.filter(|_| untried != Some(Untried::MayMissTurn));
+    ControlFlow::Continue((
+        joined.unwrap_or_else(|| Registration::new(server, client, began, command, ends_at)),
+        untried,
+    ))
 }
 
 /// Tries a command that was woken for the key at `position`. Also returns the position of the key that the outcome is about.

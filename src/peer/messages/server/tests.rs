@@ -44,6 +44,7 @@ fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
         ("pass", WaitQueueRequest::Pass(place)),
         ("blocked", WaitQueueRequest::Blocked(vec![KEY, b"l"])),
         ("unblocked", WaitQueueRequest::Unblocked(KEY)),
+        ("wait-for", WaitQueueRequest::WaitFor(entry, Duration::from_millis(1500), vec![b"BLPOP", KEY, b"2"])),
         ("await", WaitQueueRequest::Await(8, KEY)),
         ("served", WaitQueueRequest::Served(8, Version::default())),
     ];
@@ -149,6 +150,7 @@ fn reports_of_slowness_keep_their_golden_bytes() {
 fn errors_name_what_is_malformed() {
     for (line, error) in [
         ("RBLOCK WAIT 1 2 k", "wrong arguments for 'RBLOCK'"),
+        ("RBLOCK WAITFOR 1 2 k 3", "wrong arguments for 'RBLOCK'"),
         ("RBLOCK RENEW 1 2 k 3", "wrong arguments for 'RBLOCK'"),
         ("RBLOCK PASS 1 2", "wrong arguments for 'RBLOCK'"),
         ("RBLOCK WAVE 1 2 k 0 wave 0 2", "'wave' is not a version"),

@@ -1,5 +1,7 @@
 //! `RBLOCK`: what the node of a blocked client and the node with a wait queue tell each other.
 
+use std::time::Duration;
+
 use crate::codec::reply;
 use crate::peer::messages::wire::{
     ParseError, begin_request, bulk_number, bulk_version, bulk_words, number_of, wrong_argument,
@@ -48,6 +50,8 @@ pub enum WaitQueueRequest<'a> {
     Wake(QueueEntry<'a>),
     /// Tells the client's node that an entry which it has renewed has to be added again: `RBLOCK LOST entry`.
     Lost(QueueEntry<'a>),
+    /// As `Wait`, for an entry that ends by itself after so many microseconds: `RBLOCK WAITFOR entry time word [word ..]`.
+    WaitFor(QueueEntry<'a>, Duration, Vec<&'a [u8]>),
     /// As `Wake`, for one of several clients, whose pops this proposer puts in order: `RBLOCK WAVE entry proposer place`.
     WakeInWave(QueueEntry<'a>, NodeNumber, Place),
     /// Tells that proposer that no pop comes for a place: `RBLOCK PASS place`.
@@ -70,6 +74,12 @@ impl<'a> WaitQueueRequest<'a> {
             Self::Done(entry) => encode(b"DONE", &[*entry], &[], out),
             Self::Wake(entry) => encode(b"WAKE", &[*entry], &[], out),
             Self::Lost(entry) => encode(b"LOST", &[*entry], &[], out),
+            Self::WaitFor(entry, time, command) => {
+                begin_request(&[NAME.as_bytes(), b"WAITFOR"], ENTRY_WORDS + 1 + command.len(), out);
+                encode_entry(entry, out);
+                bulk_number(time.as_micros().try_into().unwrap_or(u64::MAX), out);
+                bulk_words(command, out);
+            }
             Self::WakeInWave(entry, proposer, place) => {
                 begin_request(&[NAME.as_bytes(), b"WAVE"], ENTRY_WORDS + 1 + PLACE_WORDS, out);
                 encode_entry(entry, out);
@@ -103,6 +113,11 @@ impl<'a> WaitQueueRequest<'a> {
             [b"DONE", entry @ ..] => parse_entry(entry).map(Self::Done),
             [b"WAKE", entry @ ..] => parse_entry(entry).map(Self::Wake),
             [b"LOST", entry @ ..] => parse_entry(entry).map(Self::Lost),
+            [b"WAITFOR", began, client, key, time, command @ ..] if !command.is_empty() => Ok(Self::WaitFor(
+                parse_entry(&[began, client, key])?,
+                Duration::from_micros(number_of("time", time)?),
+                command.to_vec(),
+            )),
             [b"WAVE", began, client, key, proposer, place @ ..] => Ok(Self::WakeInWave(
                 parse_entry(&[began, client, key])?,
                 NodeNumber(number_of("node", proposer)?),
