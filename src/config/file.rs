@@ -146,14 +146,13 @@ impl Document<'_> {
         let up_to = |max, meaning| Ok(self.number(entry, &NumericSetting::node_count(key, max, meaning))?.to_string());
         match (setting.kind, entry.get_ref()) {
             (Kind::Share, Value::Float(share)) => Ok(share.to_string()),
-            (Kind::Number(_) | Kind::Share, Value::Integer(_))
-            | (Kind::Boolean, Value::Boolean(_))
+            // Tools that write the file, such as Helm, often have only text.
+            (Kind::Number(_) | Kind::Share, Value::Integer(_) | Value::String(_))
             | (Kind::Memory | Kind::Switch | Kind::Choice(_) | Kind::SaveRules | Kind::Text(_), _) => {
                 self.word(key, entry)
             }
             (Kind::Number(number), _) => Err(self.wrong_type(key, entry, &number.range_error(Source::File))),
             (Kind::Share, _) => Err(self.wrong_type(key, entry, Kind::SHARE_ADVICE)),
-            (Kind::Boolean, _) => Err(self.wrong_type(key, entry, Kind::BOOLEAN_ADVICE)),
             (Kind::Replicas, _) => up_to(node_count(&config.cluster), "the number of nodes"),
             (Kind::Quorum, _) => up_to(config.cluster.replication_factor, "the replication factor"),
             (Kind::Path, _) => quoted("/path"),

@@ -161,7 +161,7 @@ server_settings! {
     maxmemory_clients: MaxmemoryClients = MaxmemoryClients::Bytes(0),
         Text::new("BYTES", "bytes, or a share of `maxmemory` such as \"10%\""), effect(Live);
     /// Whether a node without a password serves only clients on its own machine.
-    protected_mode: bool = true, Kind::Boolean, effect(Live), heading(SERVING);
+    protected_mode: bool = true, Kind::Switch, effect(Live), heading(SERVING);
     /// A Unix socket for clients; with `--port 0` they are served on nothing else. A socket that a dead process has left
     /// there is replaced. Nodes on one machine need different paths.
     unixsocket: Option<PathBuf> = None, Kind::Path, heading(SERVING);
@@ -178,7 +178,7 @@ server_settings! {
         in_redis("io-threads"), flag("threads"), of_machine(), heading(SERVING), by_default("one per processor");
     /// Whether INFO says `cluster_enabled:1`, which `redis-cli --cluster check` requires. CLUSTER commands work either
     /// way. A `client_view` other than `mixed` overrides this setting.
-    cluster_enabled: bool = false, Kind::Boolean, unlike_redis(), flag("cluster_enabled"), effect(MixedView);
+    cluster_enabled: bool = false, Kind::Switch, unlike_redis(), flag("cluster_enabled"), effect(MixedView);
     /// Which changes of keys are published. CONFIG SET changes it on all nodes.
     notify_keyspace_events: EventClasses = EventClasses::default(), Text::new("CLASSES", "the letters of Redis, such as KEA"),
         effect(Events), heading(SERVING), page("notifications.md");

@@ -403,6 +403,17 @@ fn the_password_is_the_default_secret() {
 }
 
 #[test]
+fn a_value_in_quotes_is_read_as_a_flag_is() {
+    let text = "[cluster]\nread_repair_chance = '0.1'\n[server]\ntimeout = '300'\nhint_bytes_max = '1mb'\nprotected_mode = 'off'";
+    let config = three_nodes(text).unwrap();
+    assert_eq!(
+        (config.server.timeout, config.server.hint_bytes_max, config.server.protected_mode),
+        (300, 1 << 20, false)
+    );
+    assert_eq!(config.cluster.read_repair_chance.to_string(), "0.1");
+}
+
+#[test]
 fn settings_for_client_connections_are_checked() {
     let text = "[server]\nprotected_mode = false\ntimeout = 30\ntcp_keepalive = 0\n\
                 client_output_buffer_limit = \"normal 1mb 0 0\"";
@@ -410,7 +421,8 @@ fn settings_for_client_connections_are_checked() {
     assert_eq!((server.protected_mode, server.timeout, server.tcp_keepalive), (false, 30, 0));
     assert_eq!(server.client_output_buffer_limit.normal().hard_bytes, 1 << 20);
     for (line, parts) in [
-        ("protected_mode = \"no\"", ["`protected_mode` is text", "true or false"]),
+        ("protected_mode = \"maybe\"", ["`protected_mode` is \"maybe\"", "true or false"]),
+        ("timeout = \"1kb\"", ["`timeout` is \"1kb\"", "whole number from 0"]),
         ("timeout = -1", ["`timeout` is -1", "whole number from 0"]),
         ("tcp_keepalive = 32768", ["`tcp_keepalive` is 32768", "32767"]),
         ("client_output_buffer_limit = \"1mb\"", ["is \"1mb\"", "`normal 256mb 64mb 60`"]),

@@ -43,9 +43,7 @@ pub(crate) enum Kind {
     Memory,
     /// From 0.0 to 1.0.
     Share,
-    /// On or off: true or false in cluster.toml, and yes or no elsewhere.
-    Boolean,
-    /// The same, but cluster.toml may say "yes" or "no" as well.
+    /// Yes or no. cluster.toml may also say true or false, and on or off.
     Switch,
     /// One of these words.
     Choice(&'static [&'static str]),
@@ -69,7 +67,7 @@ pub(crate) struct Number {
     is_clamped: bool,
 }
 
-/// Whether a number outside of cluster.toml may end in a unit such as `kb`.
+/// Whether a number may end in a unit such as `kb`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Units {
     Refused,
@@ -90,7 +88,7 @@ pub(crate) struct Text {
 
 impl Kind {
     pub(in crate::config) const SHARE_ADVICE: &str = "write a share from 0.0 to 1.0 instead";
-    pub(in crate::config) const BOOLEAN_ADVICE: &str = "write true or false instead";
+    const BOOLEAN_ADVICE: &str = "write true or false instead";
 
     /// Checks a value, and returns it in the form that its field takes.
     pub(super) fn check(self, value: &[u8], source: Source) -> Result<Vec<u8>, String> {
@@ -108,7 +106,7 @@ impl Kind {
             Self::Number(number) => number.parse(text, source)?.to_string(),
             Self::Memory => memory(text, source)?.to_string(),
             Self::Share => share(text)?.to_string(),
-            Self::Boolean | Self::Switch => switch(text, source)?.to_string(),
+            Self::Switch => switch(text, source)?.to_string(),
             Self::Choice(words) => choice(words, text, source)?.to_owned(),
             Self::Password => password(value, source)?.reveal().to_owned(),
             Self::Name => check_name(text).map(|()| text.to_owned())?,
@@ -145,7 +143,7 @@ impl Kind {
 
     /// Whether cluster.toml usually has the value in quotes.
     pub(in crate::config) fn is_quoted(self) -> bool {
-        !matches!(self, Self::Number(_) | Self::Replicas | Self::Quorum | Self::Share | Self::Boolean | Self::Switch)
+        !matches!(self, Self::Number(_) | Self::Replicas | Self::Quorum | Self::Share | Self::Switch)
     }
 
     /// What stands for the value in `--help`.
@@ -154,7 +152,7 @@ impl Kind {
             Self::Memory | Self::Number(Number { units: Units::Expected, .. }) => "BYTES",
             Self::Number(_) | Self::Replicas | Self::Quorum => "N",
             Self::Share => "SHARE",
-            Self::Boolean | Self::Switch => "yes|no",
+            Self::Switch => "yes|no",
             Self::Choice(_) => "WORD",
             Self::Path => "PATH",
             Self::Password => "PASSWORD",
@@ -174,7 +172,7 @@ impl Kind {
             Self::Quorum => "1 to N".to_owned(),
             Self::Memory => "bytes, or such as \"4gb\"".to_owned(),
             Self::Share => "0.0 to 1.0".to_owned(),
-            Self::Boolean | Self::Switch => "yes, no".to_owned(),
+            Self::Switch => "yes, no".to_owned(),
             Self::Choice(words) => words.join(", "),
             Self::Path => "a path".to_owned(),
             Self::Password => format!("1 to {SECRET_BYTES_MAX} bytes"),
@@ -219,6 +217,7 @@ impl Number {
         let is_bounded = self.max < i64::MAX;
         let not_whole = |error| format!("{error}; write a whole number");
         let number: i128 = match (self.units, parse_bytes(text), source) {
+            (Units::Allowed | Units::Expected, Some(number), Source::File) => number.into(),
             (_, _, Source::File) => text.parse().map_err(|_| self.range_error(source))?,
             (Units::Expected, ..) => memory(text, source)?.into(),
             (Units::Allowed, Some(number), _) if is_bounded || i64::try_from(number).is_ok() => number.into(),
@@ -282,8 +281,8 @@ fn share(text: &str) -> Result<f64, &'static str> {
 
 fn switch(text: &str, source: Source) -> Result<bool, String> {
     match (text.to_ascii_lowercase().as_str(), source) {
-        ("yes", _) => Ok(true),
-        ("no", _) => Ok(false),
+        ("yes", _) | ("true" | "on", Source::File) => Ok(true),
+        ("no", _) | ("false" | "off", Source::File) => Ok(false),
         (_, Source::File) => Err(Kind::BOOLEAN_ADVICE.to_owned()),
         _ => Err(source.error("write yes or no", "argument must be 'yes' or 'no'")),
     }
