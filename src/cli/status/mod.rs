@@ -63,7 +63,7 @@ pub struct StatusArguments {
     /// With --ready and --config: which of the file's nodes to ask
     #[arg(long, value_name = "ID", env = "RINGKV_NODE")]
     pub node: Option<String>,
-    /// With --ready and without a file: the port to ask [default: 6379]
+    /// With --ready, for a node that no file lists: the port to ask [default: 6379]
     #[arg(long, value_name = "PORT", env = "RINGKV_PORT")]
     pub port: Option<u16>,
     /// Show one line of JSON instead, for programs

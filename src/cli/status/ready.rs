@@ -25,10 +25,14 @@ pub(super) fn address(arguments: &StatusArguments, config: Option<&Path>) -> Res
             let cluster = arguments.login.access.cluster(file)?;
             let shown = file.display();
             let bound = match (&arguments.node, cluster.nodes.as_slice()) {
-                (Some(id), nodes) => {
-                    let node = cluster.node(id).map_err(|error| Failure::usage_error(format!("{shown}: {error}")))?;
-                    &nodes[node.as_usize()].addr
-                }
+                (Some(id), nodes) => match (cluster.node(id), arguments.port) {
+                    (Ok(node), _) => &nodes[node.as_usize()].addr,
+                    (Err(_), Some(_)) => return address(arguments, None),
+                    (Err(error), None) => {
+                        let advice = "for a node that has joined, give its --port (RINGKV_PORT)";
+                        return Err(Failure::usage_error(format!("{shown}: {error}; {advice}")));
+                    }
+                },
                 (None, [node]) => &node.addr,
                 (None, nodes) => {
                     let advice = "say which one to ask with --node (RINGKV_NODE) or --addr";
@@ -80,6 +84,8 @@ mod tests {
         assert_eq!(of(None, Some(&file)).unwrap(), "127.0.0.1:7001");
         std::fs::write(&file, node("a") + &node("b")).unwrap();
         assert_eq!(of(Some("b"), Some(&file)).unwrap(), "127.0.0.1:7001");
+        let joined = StatusArguments { node: Some("c".to_owned()), port: Some(7), ..arguments(&[]) };
+        assert_eq!(address(&joined, Some(&file)).unwrap(), "127.0.0.1:7");
         for (node, part) in [(None, "--node"), (Some("c"), "one of a, b")] {
             let failure = of(node, Some(&file)).unwrap_err();
             assert!(failure.exit_code == 2 && failure.message.contains(part), "{failure:?}");
