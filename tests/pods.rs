@@ -117,6 +117,28 @@ fn the_members_follow_the_number_of_pods() {
 }
 
 #[test]
+fn pods_with_empty_volumes_wait_for_the_one_with_the_data() {
+    let set = StatefulSet::new();
+    let config = fs::read_to_string(set.path("cluster.toml")).unwrap();
+    fs::write(set.path("cluster.toml"), config.replace("[cluster]", "[cluster]\nsync_timeout_ms = 200")).unwrap();
+    let mut pods = [0, 1, 2].map(|pod| set.spawn("run", pod));
+    set.wait_for_members(3);
+    assert_eq!(pods[2].client().ask(&["SET", "key", "kept"]), Reply::ok());
+    wait_until("the last pod has the key", || pods[2].info("keys_held").as_deref() == Some("1"));
+    pods.iter_mut().for_each(NodeProcess::kill);
+
+    for pod in [0, 1] {
+        fs::remove_dir_all(set.path(&format!("volume-{pod}"))).unwrap();
+        pods[pod] = set.spawn("run", pod);
+    }
+    wait_until("the pods wait", || pods[..2].iter().all(|pod| pod.log().contains("no node that answers has data")));
+    assert!(pods[0].client().ask(&["SET", "key", "lost"]).text().starts_with("NOQUORUM"));
+    pods[2] = set.spawn("run", 2);
+    set.wait_for_members(3);
+    assert_eq!(pods[0].client().ask(&["GET", "key"]).text(), "kept");
+}
+
+#[test]
 fn a_pod_that_waits_for_the_founders_can_be_stopped() {
     let set = StatefulSet::new();
     let mut pod = set.spawn("run", 3);

@@ -95,6 +95,9 @@ pub struct ClusterConfig {
     /// For how many milliseconds a node that has restarted empty waits for enough peers to catch up from, before it goes
     /// on with those that it reached. 0 waits for ever, which is safest. 0 to 86400000; 30000 by default.
     pub sync_timeout_ms: u64,
+    /// Whether that time has no limit while the node has met nobody with data of the cluster. It is set for pods, whose volumes may
+    /// be lost without an operator's doing.
+    pub waits_for_data: bool,
     /// For how many milliseconds a coordinator keeps a hint for a replica that missed a write. More leaves less to
     /// anti-entropy after an absence; tombstones are kept at least as long. 1000 to 86400000; 600000 by default.
     pub hint_ttl_ms: u64,
@@ -187,6 +190,7 @@ impl ClusterConfig {
             ports: VecMap::new(),
             zones: VecMap::new(),
             move_rate: defaults::MOVE_RATE,
+            waits_for_data: false,
             maxmemory_policy: MaxmemoryPolicy::default(),
             users: Vec::new(),
             acl_pubsub_default: AclPubsubDefault::default(),

@@ -36,11 +36,20 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
     let mut state = CatchUpState::new(&local, Arc::clone(&peers));
     state.wait_for_writes_in_flight(began).await;
     let timeout = replica.config.sync_timeout();
+    let (mut awaits_data, mut is_reported) = (replica.config.waits_for_data, false);
     while replica.syncing.count() > 0 {
+        awaits_data = awaits_data && state.has_met_no_data();
+        if awaits_data && !is_reported && timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
+            is_reported = true;
+            tracing::warn!(
+                "no node that answers has data, so this one waits for the others, which may have them; start those, \
+                 with empty volumes if theirs are lost"
+            );
+        }
         let awaits_upgrade = replica.awaited_upgrade().is_some();
         let changed = !awaits_upgrade && state.round().await;
         // A node that waits to be registered is refused by replicas that are there.
-        if awaits_upgrade || replica.topology.is_paused() {
+        if awaits_data || awaits_upgrade || replica.topology.is_paused() {
             state.progress_at = Instant::now();
         } else if replica.syncing.count() > 0 && timeout.is_some_and(|timeout| state.progress_at.elapsed() >= timeout) {
             state.give_up_waiting();
@@ -242,6 +251,12 @@ impl CatchUpState {
         if is_in_sync(&sources, needed) {
             replica.syncing.set_in_sync(slot);
         }
+    }
+
+    /// Whether nobody that this node has met has data. Such nodes would serve an empty cluster, and their writes would then keep
+    /// out the node that has the data.
+    fn has_met_no_data(&self) -> bool {
+        self.local.history.cluster_id().is_none() && self.replica.store.counts().keys == 0
     }
 
     /// Marks all slots as in sync: too few nodes were reachable for too long.
