@@ -139,6 +139,38 @@ fn pods_with_empty_volumes_wait_for_the_one_with_the_data() {
 }
 
 #[test]
+fn copies_of_the_volumes_make_a_cluster_of_their_own() {
+    let [original, copy] = [StatefulSet::new(), StatefulSet::new()];
+    original.scale(4);
+    copy.scale(4);
+    let pods = [0, 1, 2, 3].map(|pod| original.spawn("run", pod));
+    original.wait_for_members(4);
+    let keys: Vec<String> = (0..20).map(|key| key.to_string()).collect();
+    assert!(keys.iter().all(|key| pods[0].client().ask(&["SET", key, "original"]) == Reply::ok()));
+    for (number, pod) in pods.iter().enumerate() {
+        let volume = format!("volume-{number}");
+        wait_until("the addresses are saved", || original.path(&volume).join("addresses.json").exists());
+        pod.signal(Signal::Stop);
+        let copied = Command::new("cp").arg("-r").args([original.path(&volume), copy.path(&volume)]).status();
+        pod.signal(Signal::Continue);
+        assert!(copied.unwrap().success());
+    }
+
+    let mut alone = ringkv_command(None);
+    alone.args(["--port", &copy.ports.numbers[3].to_string(), "--dir"]).arg(copy.path("volume-3"));
+    let refused = alone.args(["--announce", &format!("127.0.0.1:{}", copy.ports.numbers[3])]).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("node-3 still runs at"), "{refused:?}");
+
+    let copies = [0, 1, 2, 3].map(|pod| copy.spawn("run", pod));
+    copy.wait_for_members(4);
+    for key in &keys {
+        assert_eq!(copies[3].client().ask(&["SET", key, "copy", "GET"]).text(), "original");
+        assert_eq!(pods[3].client().ask(&["SET", key, "again", "GET"]).text(), "original");
+    }
+    assert!(pods.iter().all(|pod| !pod.log().contains("has moved")));
+}
+
+#[test]
 fn a_pod_that_waits_for_the_founders_can_be_stopped() {
     let set = StatefulSet::new();
     let mut pod = set.spawn("run", 3);

@@ -12,6 +12,7 @@ mod join;
 mod manual;
 mod membership;
 pub(crate) mod network;
+mod original;
 mod output;
 mod pod;
 mod redis_conf;
@@ -86,8 +87,11 @@ fn warn(warnings: Vec<String>) {
 
 fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Result<u8, Failure> {
     let file = cli.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
-    let (config, serve) =
-        (cli.config.as_deref(), |options| serve(options).map_err(|error| Failure::from_error(error.as_ref())));
+    let config = cli.config.as_deref();
+    let serve = |options| {
+        original::check_has_stopped(&options)?;
+        serve(options).map_err(|error| Failure::from_error(error.as_ref()))
+    };
     match cli.command {
         None => {
             let files: Vec<&Path> =

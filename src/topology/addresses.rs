@@ -9,6 +9,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::MemberState;
 use super::file::{read_file, replace_file};
 use crate::config::check_announced;
 use crate::ring::NodeNumber;
@@ -120,6 +121,23 @@ pub struct AddressFile {
 }
 
 impl AddressFile {
+    /// Replaces the address of `member`, until any statement of its own is heard.
+    pub fn assume(&mut self, member: &MemberState, address: &str) {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let known = self.members.get(member.number());
+        let tls_address = known.map_or(&member.tls_address, |known| &known.tls_address);
+        let tls_port = tls_address.as_ref().and_then(|address| address.rsplit_once(':')).map(|(_, port)| port);
+        let assumed = MemberAddress {
+            name: member.name.clone(),
+            incarnation: 0,
+            address: address.to_owned(),
+            tls_address: tls_port.map(|port| format!("{host}:{port}")),
+            has_moved: true,
+            key: known.map(|known| known.key).unwrap_or_default(),
+        };
+        self.members.0.insert(member.number(), assumed);
+    }
+
     /// Whether `directory` has such a file. Every member of a cluster writes one, since 0.2.0.
     pub(crate) fn is_in(directory: &Path) -> bool {
         directory.join(FILE).exists()

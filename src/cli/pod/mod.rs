@@ -6,6 +6,7 @@
 
 mod api;
 mod arguments;
+mod copied_volume;
 mod plan;
 mod reconcile;
 mod start;

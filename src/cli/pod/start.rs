@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::plan::{Members, Step};
 use super::this_pod::Pod;
-use super::{reconcile, volume};
+use super::{copied_volume, reconcile, volume};
 use crate::cli::ServeArguments;
 use crate::cli::join::JoinArguments;
 use crate::cli::membership::{SURVEY_TIMEOUT, block_on};
@@ -27,6 +27,11 @@ pub(super) fn prepare(pod: &Pod) -> Result<ServeOptions, Failure> {
     let mut shown = String::new();
     loop {
         let volume = volume::inspect(&pod.dir, &pod.name)?;
+        if let Some(former) = copied_volume::adopt(pod)? {
+            let note =
+                format!("ringkv: the volume was that of {former}; its members are now the pods of this StatefulSet");
+            report(note, &mut shown);
+        }
         let access = pod.access()?;
         let found = block_on(async { Ok(survey(&pod.serve.seeds, &access, SURVEY_TIMEOUT).await) })?;
         let latest = found.reports.values().max_by_key(|report| report.epoch);
