@@ -90,6 +90,14 @@ groups:
           summary: "{{ $labels.instance }} is at its maxmemory and cannot evict"
           description: "Writes to its keys are refused. Raise the limit or delete keys."
 
+      - alert: RingkvChangeRefused
+        expr: ringkv_topology_refused == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Nodes cannot leave or join, because the keys would not fit"
+          description: "Pods that are scaled away will stop all the same. Set their number back, or raise the limit of memory. `ringkv status` has the figures."
+
       - alert: RingkvClientsNearLimit
         expr: redis_connected_clients{job="ringkv"} / redis_max_clients > 0.9
         for: 5m

@@ -51,6 +51,8 @@ pub(crate) struct NodeReport {
     pub(crate) epoch: u64,
     /// Whether members or settings are being changed.
     pub(crate) is_changing: bool,
+    /// Why it has just refused a change for lack of memory.
+    pub(crate) refusal: Option<String>,
     /// How much of its next slots it has copied for that change.
     pub(crate) copied_percent: Option<u8>,
     /// Changes when the node restarts.
@@ -146,6 +148,7 @@ impl NodeReport {
             epoch: number(&fields, "topology_epoch").unwrap_or(0),
             copied_percent: number(&fields, "topology_copied_percent"),
             is_changing: number(&fields, "topology_changing") == Some(1),
+            refusal: fields.get("topology_refusal").map(|text| sanitize(text)),
             incarnation: number(&fields, "start_number"),
             keys_held: number(&fields, "keys_held"),
             slots_owned: number(&fields, "slots_owned"),

@@ -131,6 +131,7 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
         .chain(rows.iter().filter_map(|row| slow_warning(&reports, row)))
         .chain(settings::warnings(&settings))
         .chain(damage_warning(&reports))
+        .chain(refusal_warning(&reports))
         .collect();
     Some(Assessment { cluster: first.cluster.clone(), quorum, rows, warnings, verdict })
 }
@@ -211,6 +212,11 @@ fn slow_warning(reports: &[&NodeReport], Row { id, .. }: &Row) -> Option<String>
         None => reports.iter().find_map(|report| report.peers.get(id)?.slow_cause.as_ref()),
     }?;
     Some(format!("{id} is slow because of its {cause}; the other nodes avoid waiting for it, but its own clients wait"))
+}
+
+fn refusal_warning(reports: &[&NodeReport]) -> Option<String> {
+    let error = reports.iter().find_map(|report| report.refusal.as_ref())?;
+    Some(format!("a change was refused: {error}. If pods were scaled away, set their number back before they stop"))
 }
 
 fn damage_warning(reports: &[&NodeReport]) -> Option<String> {

@@ -292,3 +292,11 @@ fn a_slow_node_is_named_by_its_own_report_or_else_by_those_of_others() {
         assert_eq!(warnings.iter().filter_map(|warning| warning.split(';').next()).collect::<Vec<_>>(), expected);
     }
 }
+
+#[test]
+fn a_refused_change_is_a_warning_that_says_what_to_do() {
+    let mut replies = all(["alive"; 2], ["alive"; 2], ["alive"; 2]);
+    replies[1].1.push_str("topology_refusal:OOM node-1 would go above its maxmemory\r\n");
+    let [warning] = &assessed(&replies).warnings[..] else { panic!("not one warning") };
+    assert!(warning.contains("OOM node-1") && warning.contains("set their number back"), "{warning}");
+}

@@ -291,6 +291,11 @@ impl<'a> Report<'a> {
         if let Some(percent) = node.membership.copied_percent() {
             self.field("topology_copied_percent", percent);
         }
+        let refusal = node.membership.refusal();
+        self.field("topology_refused", u8::from(refusal.is_some()));
+        if let Some(error) = refusal {
+            self.field("topology_refusal", error);
+        }
         self.counter("records_moved", &replica.convergence.records_moved);
         self.field("ring_fingerprint", replica.topology.ring.fingerprint());
         if state.epoch > 0 || !state.settings.zones.is_empty() {

@@ -62,6 +62,7 @@ pub(super) const NODE: &[Mapping] = &[
     ("slots_syncing", "ringkv_slots_syncing", "Slots on which this node has not caught up."),
     ("topology_epoch", "ringkv_topology_epoch", "The epoch of the members and quorums."),
     ("topology_changing", "ringkv_topology_changing", "Whether a change of the members or quorums is under way."),
+    ("topology_refused", "ringkv_topology_refused", "Whether a change was just refused for lack of memory."),
     ("topology_copied_percent", "ringkv_topology_copied_percent", "How much of its next slots this node has copied."),
     ("records_moved", "ringkv_records_moved_total", "Records copied to this node for such changes."),
     ("keys_held", "ringkv_keys_held", "Keys on this node."),

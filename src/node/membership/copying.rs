@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::capacity;
 use super::driver::POLL_INTERVAL;
 use super::feeds::{Pull, awaits_transactions};
 use super::messages::Request;
@@ -116,7 +117,7 @@ pub(super) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, stat
         peers: &*peers,
         fetcher,
         began: (change.began, state.epoch),
-        is_forced: change.is_forced,
+        is_forced: capacity::may_exceed(&state, replica.number),
         limiter: RateLimiter::new(BURST, now),
         was_delayed: false,
         meter: Meter::new(slots_left(&sources), now),

@@ -99,7 +99,7 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
         Step::Pause => _ = view.paused_at.get_or_insert_with(Instant::now),
         Step::Finish => view.is_finishing = view.paused_at.is_some(),
     });
-    let forecast = if let Step::Forecast(next) = step { forecast(&local.replica, next) } else { Forecast::new() };
+    let forecast = if let Step::Forecast(next) = step { forecast(local, next) } else { Forecast::new() };
     let others = local.replica.topology.numbers().filter(|&node| node != local.replica.number);
     let linked = others.filter(|&node| local.replica.is_linked(node)).map(|node| node.0).collect();
     let view = local.membership.view.lock();

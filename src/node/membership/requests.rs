@@ -126,14 +126,15 @@ impl Proposer<'_> {
         if let ChangeRequest::Join(new) = request {
             limits.extend(next.named(&new.name).map(|member| (member.number(), new.maxmemory)));
         }
-        limits.retain(|_, limit| *limit > 0);
-        let is_checked = next.change.as_ref().is_some_and(|change| change.began == next.epoch && !change.is_forced);
+        limits.retain(|&node, limit| *limit > 0 && !capacity::may_exceed(next, node));
+        let is_checked = next.change.as_ref().is_some_and(|change| change.began == next.epoch);
         if limits.is_empty() || !is_checked {
             return Ok(());
         }
         let replies =
             self.ask(state, Step::Forecast(Box::new(next.clone())), Instant::now() + self.timeout(), |_| false).await;
-        capacity::check(next, &limits, &replies.into_iter().map(|(node, status)| (node, status.forecast)).collect())
+        let forecasts = replies.into_iter().map(|(node, status)| (node, status.forecast)).collect();
+        capacity::check(next, &limits, &forecasts).inspect_err(|error| self.node.membership.note_refusal(error))
     }
 
     /// One line about the change that is under way. It begins with `stable` if there is none.

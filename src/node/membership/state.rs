@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use serde::Serialize;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::exclusions::Exclusions;
 use super::stage::Stage;
@@ -22,6 +24,9 @@ use crate::util::vec_map::VecMap;
 const LATER_EPOCH: u8 = 1;
 /// Another one: some peer is refused until its next handshake.
 const BARRED_PEERS: u8 = 2;
+
+/// Several times as long as a pod waits before it repeats its request.
+const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(15);
 
 /// What a node knows of its cluster's epochs, and of the members that are excluded.
 pub struct Membership {
@@ -65,6 +70,16 @@ impl Membership {
     /// The epoch that is installed here.
     pub fn state(&self) -> Arc<ClusterState> {
         Arc::clone(&self.view.lock().state)
+    }
+
+    pub(super) fn note_refusal(&self, error: &str) {
+        self.view.lock().refusal = Some((Instant::now(), error.to_owned()));
+    }
+
+    /// Why this node has just refused a change for lack of memory. A pod repeats its request, and has no client to tell.
+    pub fn refusal(&self) -> Option<String> {
+        let view = self.view.lock();
+        view.refusal.as_ref().filter(|(at, _)| at.elapsed() < REFUSAL_REPORTED_FOR).map(|(_, error)| error.clone())
     }
 
     /// How much of its next slots this node has copied; `None` without a change, or while it catches up or is full.

@@ -45,6 +45,8 @@ pub(super) struct View {
     pub(super) speed: Option<Speed>,
     /// The change for which it has cleared the slots that it does not keep.
     pub(super) prepared_for: Option<u64>,
+    /// When it has last refused a change of this epoch for lack of memory, and the error.
+    pub(super) refusal: Option<(Instant, String)>,
 }
 
 impl View {
@@ -60,6 +62,7 @@ impl View {
             stage: Stage::Copying(0),
             speed: None,
             prepared_for: None,
+            refusal: None,
         }
     }
 
@@ -77,7 +80,7 @@ impl View {
     /// Moves on to `state`. Votes and pauses belong to the epoch before.
     pub(super) fn install(&mut self, state: &Arc<ClusterState>) {
         self.offered.take_if(|offered| offered.epoch <= state.epoch);
-        (self.state, self.acceptor) = (Arc::clone(state), Acceptor::default());
+        (self.state, self.acceptor, self.refusal) = (Arc::clone(state), Acceptor::default(), None);
         (self.paused_at, self.is_finishing) = (None, false);
         self.stage = self.stage.min(Stage::Copied);
     }

@@ -1,6 +1,6 @@
 //! Zones, times, the secret, `move_rate` and `maxmemory` in a running cluster.
 
-use ringkv::config::{AppendFsync, Secret};
+use ringkv::config::{AppendFsync, MaxmemoryPolicy, Secret};
 use ringkv::peer::HandshakeError;
 use ringkv::topology::{ChangeOptions, NewMember};
 
@@ -93,6 +93,35 @@ async fn copies_keep_to_the_rate_which_can_be_raised_meanwhile() {
     assert_eq!(cluster.state().change_began(), began);
     cluster.sleep_ms(200).await;
     assert_eq!((cluster.state().change_began(), cluster.node(3).replica().store.counts().keys), (None, 3040));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_cluster_can_grow() {
+    let (cluster, value) = (filled(5, (3, 2, 1)).await, "v".repeat(10_000));
+    set_all(&cluster, 0, Some(&value)).await;
+    (0..5).for_each(|node| cluster.node(node).local().memory.set_limit(100 << 10));
+    cluster.sleep_ms(500).await;
+    assert!(cluster.node(0).local().memory.is_full());
+    cluster.change(join(5, None)).await;
+    assert_placed(&cluster, Some(&value));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_shrinks_by_evicting_and_any_other_cluster_reports_the_refusal() {
+    let cluster = filled(4, (3, 2, 1)).await;
+    set_all(&cluster, 0, Some(&"v".repeat(10_000))).await;
+    let configure =
+        |policy| (0..4).for_each(|node| cluster.node(node).local().memory.configure(Some(380 << 10), Some(policy)));
+    let refusal = || cluster.node(0).local().membership.refusal();
+    // No key has an expiry.
+    configure(MaxmemoryPolicy::VolatileLru);
+    assert_eq!(cluster.request(0, &leave(3)).await.err(), refusal());
+    assert!(refusal().is_some());
+    configure(MaxmemoryPolicy::AllKeysLru);
+    cluster.change(leave(3)).await;
+    assert_eq!(refusal(), None);
+    cluster.sleep_ms(2000).await;
+    assert!(cluster.node(1).replica().store.used_bytes() <= 380 << 10);
 }
 
 #[tokio::test(start_paused = true)]
