@@ -59,7 +59,9 @@ spec:
   serviceName: ringkv-nodes
   replicas: 3 # The nodes of cluster.toml.
   podManagementPolicy: Parallel # One node alone never gets ready.
-  updateStrategy: { type: RollingUpdate } # It may stop a node while another one is down, which preStop holds up.
+  updateStrategy:
+    type: RollingUpdate # It may stop a node while another one is down, which preStop holds up.
+    rollingUpdate: { partition: 0 } # A pod that is deleted before its turn gets the new values, too.
   minReadySeconds: 10 # The others have to hear that a node counts again before the next one is replaced.
   selector: { matchLabels: { app.kubernetes.io/name: ringkv } }
   template:

@@ -25,6 +25,12 @@ labels:
   {{- include "ringkv.labels" $root | nindent 2 }}
 {{- end -}}
 
+{{/* The annotations of an object that is no part of a revision. So neither a rollback nor an uninstall touches it. */}}
+{{- define "ringkv.createdOnce" -}}
+helm.sh/hook: pre-install,pre-upgrade
+helm.sh/resource-policy: keep
+{{- end -}}
+
 {{/* What follows the name of a pod in the DNS. */}}
 {{- define "ringkv.podDomain" -}}
 {{ include "ringkv.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

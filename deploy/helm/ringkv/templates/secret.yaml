@@ -1,14 +1,15 @@
 {{- if not .Values.auth.existingSecret }}
 {{- $kept := (lookup "v1" "Secret" .Release.Namespace (include "ringkv.authSecret" .)).data | default dict }}
+{{- if not (and (hasKey $kept .Values.auth.passwordKey) (hasKey $kept .Values.auth.secretKey)) }}
 apiVersion: v1
 kind: Secret
 metadata:
   {{- include "ringkv.metadata" (list . "") | nindent 2 }}
   annotations:
-    # It stays with the volumes, so clients keep their password over a new install.
-    helm.sh/resource-policy: keep
+    {{- include "ringkv.createdOnce" . | nindent 4 }}
 data:
   {{- range list .Values.auth.passwordKey .Values.auth.secretKey | uniq }}
-  {{ . }}: {{ get $kept . | default (randAlphaNum 32 | b64enc) | quote }}
+  {{ quote . }}: {{ get $kept . | default (randAlphaNum 32 | b64enc) | quote }}
   {{- end }}
+{{- end }}
 {{- end }}

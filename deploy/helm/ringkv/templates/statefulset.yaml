@@ -13,7 +13,8 @@ spec:
   replicas: {{ .Values.replicaCount }}
   # One node alone never gets ready.
   podManagementPolicy: Parallel
-  updateStrategy: { type: RollingUpdate }
+  # Without the partition, a pod that is deleted before its turn comes back with the former values.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels:
