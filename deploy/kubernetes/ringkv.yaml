@@ -1,4 +1,6 @@
 # Three nodes with a volume each. They need the image and the secret that docs/installing.md describes.
+# The label managed-by tells these pods from those of the chart. Pods of the manifest of 0.3.0 need it before you apply this one:
+#   kubectl label pod ringkv-0 ringkv-1 ringkv-2 app.kubernetes.io/managed-by=kubectl
 apiVersion: v1
 kind: ConfigMap
 metadata: { name: ringkv }
@@ -34,7 +36,7 @@ metadata: { name: ringkv-nodes }
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: { app.kubernetes.io/name: ringkv }
+  selector: { app.kubernetes.io/name: ringkv, app.kubernetes.io/managed-by: kubectl }
   ports: [{ name: redis, port: 6379 }, { name: http, port: 8001 }, { name: sentinel, port: 26379 }]
 ---
 # For clients: the nodes that are ready.
@@ -42,7 +44,7 @@ apiVersion: v1
 kind: Service
 metadata: { name: ringkv }
 spec:
-  selector: { app.kubernetes.io/name: ringkv }
+  selector: { app.kubernetes.io/name: ringkv, app.kubernetes.io/managed-by: kubectl }
   ports: [{ name: redis, port: 6379 }, { name: http, port: 8001 }, { name: sentinel, port: 26379 }]
 ---
 apiVersion: policy/v1
@@ -50,7 +52,7 @@ kind: PodDisruptionBudget
 metadata: { name: ringkv }
 spec:
   maxUnavailable: 1 # N - W
-  selector: { matchLabels: { app.kubernetes.io/name: ringkv } }
+  selector: { matchLabels: { app.kubernetes.io/name: ringkv, app.kubernetes.io/managed-by: kubectl } }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -65,7 +67,7 @@ spec:
   minReadySeconds: 10 # The others have to hear that a node counts again before the next one is replaced.
   selector: { matchLabels: { app.kubernetes.io/name: ringkv } }
   template:
-    metadata: { labels: { app.kubernetes.io/name: ringkv } }
+    metadata: { labels: { app.kubernetes.io/name: ringkv, app.kubernetes.io/managed-by: kubectl } }
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -78,7 +80,7 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
-          labelSelector: { matchLabels: { app.kubernetes.io/name: ringkv } }
+          labelSelector: { matchLabels: { app.kubernetes.io/name: ringkv, app.kubernetes.io/managed-by: kubectl } }
       containers:
         - name: ringkv
           image: ringkv:0.4.0

@@ -8,16 +8,20 @@ image:
   repository: ringkv
   # The chart's appVersion by default.
   tag: ""
+  # Such as sha256:..., to pin the image.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 # The name of the Service and the StatefulSet. By default that of the release, with "-ringkv" unless it contains that word.
+# An alias of the chart, or nameOverride, takes the place of that word. Another name is another cluster, with other volumes.
 fullnameOverride: ""
+nameOverride: ""
 clusterDomain: cluster.local
 # Write "::" if the pods have only IPv6 addresses.
 bindAddress: 0.0.0.0
 
-# Settings of each node, with their keys and types in cluster.toml. A change restarts the nodes one by one.
+# Settings of each node, with their keys in cluster.toml. A change restarts the nodes one by one.
 # The quorums are N = 3, W = 2 and R = 2, and only `ringkv set` changes them.
 settings:
   # The Service is a balancer. For clients in cluster mode, write "cluster".
@@ -37,6 +41,7 @@ tls:
   # Whether clients need a certificate.
   authClients: false
 
+# A request above its limit is lowered to it.
 resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 1Gi }
@@ -90,6 +95,7 @@ stopWaitSeconds: 86400
 
 podSecurityContext:
   runAsNonRoot: true
+  # The group of the image. On OpenShift it is left out.
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }

@@ -35,7 +35,10 @@ tls_key_file = "/etc/ringkv/tls/tls.key"
 tls_ca_cert_file = "/etc/ringkv/tls/ca.crt"
 {{- end }}
 {{- range $key, $value := .Values.settings }}
-{{- if not (has $key $inClusterTable) }}
+{{- /* YAML reads `off` as false. */}}
+{{- if and (eq $key "loglevel") (eq (toString $value) "false") }}
+loglevel = "off"
+{{- else if not (has $key $inClusterTable) }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}
 {{- end }}

@@ -10,7 +10,7 @@ metadata:
   {{- include "ringkv.metadata" (list . "") | nindent 2 }}
 rules:
   # The number of replicas tells a pod that is scaled away from one that restarts.
-  - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get] }
+  - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ quote $name }}], verbs: [get] }
   {{- if .Values.zones.enabled }}
   - { apiGroups: [""], resources: [pods], verbs: [get] }
   {{- end }}
@@ -19,16 +19,16 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   {{- include "ringkv.metadata" (list . "") | nindent 2 }}
-roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }} }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ quote $name }} }
 subjects:
-  - { kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }} }
+  - { kind: ServiceAccount, name: {{ quote $name }}, namespace: {{ .Release.Namespace | quote }} }
 {{- if .Values.zones.enabled }}
 {{- $globalName := printf "%s.%s" $name .Release.Namespace }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ $globalName }}
+  name: {{ quote $globalName }}
   labels:
     {{- include "ringkv.labels" . | nindent 4 }}
 rules:
@@ -37,10 +37,10 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ $globalName }}
+  name: {{ quote $globalName }}
   labels:
     {{- include "ringkv.labels" . | nindent 4 }}
-roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $globalName }} }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ quote $globalName }} }
 subjects:
-  - { kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }} }
+  - { kind: ServiceAccount, name: {{ quote $name }}, namespace: {{ .Release.Namespace | quote }} }
 {{- end }}

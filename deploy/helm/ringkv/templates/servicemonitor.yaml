@@ -8,7 +8,7 @@ metadata:
     {{- end }}
 spec:
   # The alert rules of ringkv expect the job `ringkv`.
-  jobLabel: app.kubernetes.io/name
+  jobLabel: app.kubernetes.io/part-of
   selector:
     matchLabels:
       {{- include "ringkv.selector" . | nindent 6 }}

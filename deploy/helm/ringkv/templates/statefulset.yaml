@@ -35,12 +35,12 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      serviceAccountName: {{ $name }}
+      serviceAccountName: {{ quote $name }}
       enableServiceLinks: false
       # The time that preStop may take, and time to stop.
       terminationGracePeriodSeconds: {{ add .Values.stopWaitSeconds .Values.drainSeconds 120 }}
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "ringkv.podSecurityContext" . | nindent 8 }}
       {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
       {{- if $value }}
       {{- dict $key $value | toYaml | nindent 6 }}
@@ -57,7 +57,7 @@ spec:
             matchLabels:
               {{- include "ringkv.selector" . | nindent 14 }}
         {{- if .Values.zones.enabled }}
-        - topologyKey: {{ .Values.zones.label }}
+        - topologyKey: {{ quote .Values.zones.label }}
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
@@ -67,12 +67,13 @@ spec:
         {{- end }}
       containers:
         - name: ringkv
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "ringkv.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [ringkv, pod, run]
           env:
             - { name: RINGKV_NODE, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: RINGKV_ANNOUNCE, value: "$(RINGKV_NODE).{{ include "ringkv.podDomain" . }}:6379" }
+            - { name: RINGKV_PORT, value: "6379" }
             - { name: RINGKV_DEFAULT_BIND, value: {{ quote .Values.bindAddress }} }
             - { name: RINGKV_CONFIG, value: /etc/ringkv/config/cluster.toml }
             - { name: RINGKV_DIR, value: /data/ringkv }
@@ -97,7 +98,7 @@ spec:
             - { name: sentinel, containerPort: 26379 }
             {{- end }}
           resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+            {{- include "ringkv.resources" . | nindent 12 }}
           securityContext:
             {{- toYaml .Values.securityContext | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
