@@ -54,6 +54,35 @@ persistence:
   # The default class if empty.
   storageClass: ""
 
+backup:
+  # A CronJob writes backups, checks them, and keeps the newest.
+  enabled: false
+  schedule: "0 3 * * *"
+  keep: 7
+  # A place that rclone reaches, such as ":s3:BUCKET/PATH". Without it, the backups go to a volume.
+  remote: ""
+  # A Secret whose keys are variables for rclone, such as RCLONE_S3_ACCESS_KEY_ID.
+  existingSecret: ""
+  rcloneImage: rclone/rclone:1.73
+  # An account of your own, as for the identities of a cloud.
+  serviceAccountName: ""
+  # That volume. By default the chart creates the claim NAME-backups, and never deletes it.
+  existingClaim: ""
+  size: 16Gi
+  # That of `persistence` if empty.
+  storageClass: ""
+  # How long writers may wait while a backup begins. Nodes that are far apart need more.
+  maxPauseMs: 150
+  # After this time a job counts as failed, so that the next one can begin.
+  deadlineSeconds: 21600
+  resources: {}
+
+restore:
+  # Fills a new cluster from the place that `backup` names, once. Until then the Services lead to no node.
+  enabled: false
+  # The newest good backup by default.
+  name: ""
+
 zones:
   # Pods are spread over machines where that is possible. With `enabled` they have to be spread over the zones, and so
   # are the copies of each key. That takes a ClusterRole, which may read the Kubernetes nodes.

@@ -117,7 +117,8 @@ spec:
             failureThreshold: 6
             terminationGracePeriodSeconds: 60
           readinessProbe:
-            httpGet: { path: /health/ready, port: http }
+            # Clients stay away until a restore has ended.
+            httpGet: { path: /health/{{ if (.Values.restore).enabled }}restored{{ else }}ready{{ end }}, port: http }
             periodSeconds: 2
             timeoutSeconds: 2
           volumeMounts:
