@@ -18,7 +18,9 @@ PORT = 6443
 NAMESPACE = "trial"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 ZONES = "abc"
-CONTROLLERS = "statefulset,garbagecollector,endpointslice,disruption,persistentvolume-binder,pvc-protection,root-ca-cert-publisher"
+CONTROLLERS = (
+    "statefulset,cronjob,job,garbagecollector,endpointslice,disruption,persistentvolume-binder,pvc-protection,root-ca-cert-publisher"
+)
 
 
 class ControlPlane:
@@ -74,8 +76,8 @@ class ControlPlane:
         os.environ["KUBECACHEDIR"] = str(self.state / "cache")
 
     def _start_servers(self) -> None:
-        self._start("etcd", "--data-dir=etcd")
-        self._start(
+        self.start("etcd", "--data-dir=etcd")
+        self.start(
             "kube-apiserver",
             f"--etcd-servers=http://127.0.0.1:2379 --bind-address={HOST} --advertise-address={HOST} --secure-port={PORT} "
             "--tls-cert-file=api.crt --tls-private-key-file=api.key --token-auth-file=tokens --authorization-mode=RBAC "
@@ -84,10 +86,10 @@ class ControlPlane:
         )
         wait_until("the API server answers", self._is_up)
         common = "--kubeconfig=kubeconfig --leader-elect=false --secure-port=0"
-        self._start("kube-controller-manager", f"{common} --controllers={CONTROLLERS} --root-ca-file=api.crt --pvclaimbinder-sync-period=1s")
-        self._start("kube-scheduler", common)
+        self.start("kube-controller-manager", f"{common} --controllers={CONTROLLERS} --root-ca-file=api.crt --pvclaimbinder-sync-period=1s")
+        self.start("kube-scheduler", common)
 
-    def _start(self, program: str, arguments: str) -> None:
+    def start(self, program: str, arguments: str) -> None:
         with (self.state / f"{program}.log").open("w") as log:
             subprocess.Popen([program, *arguments.split()], cwd=self.state, stdout=log, stderr=log)
 

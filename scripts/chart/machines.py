@@ -5,16 +5,23 @@ from pathlib import Path
 
 from .basics import in_background
 from .control_plane import CORE, NAMESPACE, ControlPlane
+from .job_pod import JobPod
 from .pod import Pod
 
 Address = tuple[str, int]
 
 
 class Machines:
-    def __init__(self, api: ControlPlane, binary: Path) -> None:
+    def __init__(self, api: ControlPlane, binary: Path, previous_binary: Path) -> None:
         self.api = api
         self.binary = binary
+        self.previous_binary = previous_binary
         self.pods: dict[str, Pod] = {}
+        # Those of jobs, also after they are gone.
+        self.job_pods: dict[str, JobPod] = {}
+        # For so long, the pods with the number 0 still get the former answers of the DNS.
+        self.stale_seconds = 0
+        self._answers: list[tuple[float, dict[str, str]]] = []
         # The addresses to which each port of each Service leads.
         self.endpoints: dict[tuple[str, str], list[Address]] = {}
         self.hosts: dict[str, str] = {}
@@ -55,20 +62,31 @@ class Machines:
                 [ip] = endpoint["addresses"]
                 for port in part["ports"]:
                     endpoints.setdefault((service, port["name"]), []).append((ip, port["port"]))
+                # Without a proxy, the name of a Service stands for one of its pods.
+                hosts[f"{service}.{NAMESPACE}.svc.cluster.local"] = ip
                 if "hostname" in endpoint:
                     hosts[f"{endpoint['hostname']}.{service}.{NAMESPACE}.svc.cluster.local"] = ip
         self.endpoints = endpoints
         self.hosts = hosts
-        (self._dns / "next").write_text("".join(f"{ip} {name}\n" for name, ip in hosts.items()))
-        (self._dns / "next").replace(self._dns / "hosts")
+        now = time.monotonic()
+        self._answers = [(at, answer) for at, answer in self._answers if at > now - self.stale_seconds] + [(now, hosts)]
+        for file, answer in [("hosts", hosts), ("stale-hosts", self._answers[0][1])]:
+            (self._dns / "next").write_text("".join(f"{ip} {name}\n" for name, ip in answer.items()))
+            (self._dns / "next").replace(self._dns / file)
 
     def _follow_pods(self) -> None:
         pods = {}
         for described in self.api.items(f"{CORE}/pods?fieldSelector=spec.nodeName!="):
             metadata = described["metadata"]
+            binary = self.previous_binary if described["spec"]["containers"][0]["image"].endswith(":0.3.0") else self.binary
+            if described["spec"]["restartPolicy"] == "Never":
+                if metadata["name"] not in self.job_pods:
+                    self.job_pods[metadata["name"]] = job_pod = JobPod(self.api, described, binary)
+                    in_background(job_pod.run)
+                continue
             pod = self.pods.get(metadata["name"])
             if pod is None or pod.uid != metadata["uid"]:
-                pod = Pod(self.api, described, self.binary)
+                pod = Pod(self.api, described, binary)
                 in_background(pod.run)
             if "deletionTimestamp" in metadata:
                 pod.deleted.set()

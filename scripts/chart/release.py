@@ -9,6 +9,7 @@ from pathlib import Path
 
 from .basics import Json, run, wait_until
 from .control_plane import NAMESPACE
+from .job_pod import JobPod
 from .machines import Address, Machines
 from .pod import Pod
 
@@ -41,24 +42,40 @@ class Client:
 
 
 class Release:
-    def __init__(self, machines: Machines, name: str, values: Json) -> None:
+    def __init__(self, machines: Machines, name: str, values: Json, chart: str = CHART) -> None:
         self.machines = machines
         self.api = machines.api
         self.name = name
         self.values = {"replicaCount": 3, "minReadySeconds": 3, **values}
-        self.apply({})
+        self.apply({}, chart)
         # Clients keep these, so they notice if an upgrade generates others.
         self.password = self.api.secret(values.get("auth.existingSecret", name))["password"]
         self._tls = self._read_certificates() if values.get("tls.enabled") else None
 
-    def apply(self, values: Json) -> None:
+    def apply(self, values: Json, chart: str = CHART) -> None:
         """Installs or upgrades it, with these values beside the former ones."""
         self.values.update(values)
-        run("helm", "upgrade", "--install", self.name, CHART, *flags(self.values))
+        run("helm", "upgrade", "--install", self.name, chart, *flags(self.values))
 
     def uninstall(self) -> None:
         run("helm", "uninstall", self.name)
         wait_until("all pods are gone", lambda: not self.machines.pods)
+
+    def run_backup(self) -> JobPod:
+        """Does what `kubectl create job --from` does with the CronJob, and waits for the end of the first attempt."""
+        jobs = f"/apis/batch/v1/namespaces/{NAMESPACE}"
+        spec = self.api.call("GET", f"{jobs}/cronjobs/{self.name}-backup")["spec"]["jobTemplate"]["spec"]
+        job = self.api.call("POST", f"{jobs}/jobs", {"metadata": {"generateName": "backup-"}, "spec": {**spec, "backoffLimit": 0}})
+        return self.wait_for_job(job["metadata"]["name"])
+
+    def wait_for_job(self, prefix: str) -> JobPod:
+        """The first pod with such a name that has ended."""
+
+        def ended() -> list[JobPod]:
+            return [pod for pod in list(self.machines.job_pods.values()) if pod.name.startswith(prefix) and pod.exit_code is not None]
+
+        wait_until(f"the job {prefix} has ended", ended)
+        return ended()[0]
 
     def pod(self, number: int) -> Pod:
         return self.machines.pods[f"{self.name}-{number}"]

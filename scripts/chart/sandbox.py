@@ -23,11 +23,15 @@ class Sandbox:
         self.ip = f"{SUBNET}.{number}"
         self._network = f"pod{number}"
         self._connect()
-        self._options = [*self._image(binary), *self._mounts(), "--remount-ro", "/", *self._environment()]
+        self._directories = {volume["name"]: self._directory(volume) for volume in pod["spec"]["volumes"]}
+        self._options = {
+            one["name"]: [*self._image(one, binary), *self._mounts(one), "--remount-ro", "/", *self._environment(one)]
+            for one in [*pod["spec"].get("initContainers", []), self.container]
+        }
 
-    def command(self, words: list[str]) -> list[str]:
+    def command(self, words: list[str], container: Json | None = None) -> list[str]:
         """Runs `words` in the pod, as the first process of a namespace and as the only child of this command."""
-        isolated = ["bwrap", "--unshare-pid", "--as-pid-1", *self._options]
+        isolated = ["bwrap", "--unshare-pid", "--as-pid-1", *self._options[(container or self.container)["name"]]]
         unprivileged = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups"]
         return ["nsenter", f"--net=/run/netns/{self._network}", *isolated, *unprivileged, *words]
 
@@ -46,18 +50,20 @@ class Sandbox:
         ]:
             run("ip", *line.split())
 
-    def _image(self, binary: Path) -> list[str]:
+    def _image(self, container: Json, binary: Path) -> list[str]:
         system = [word for path in ["/usr", "/lib", "/lib64"] for word in ["--ro-bind-try", path, path]]
-        names = [word for name in ["hosts", "nsswitch.conf"] for word in ["--symlink", f"/dns/{name}", f"/etc/{name}"]]
+        if container["image"].startswith("rclone/rclone:"):
+            system += ["--tmpfs", "/usr/local/bin", "--ro-bind", str(shutil.which("rclone")), "/usr/local/bin/rclone"]
+        hosts = "stale-hosts" if self._pod["metadata"]["name"].endswith("-0") else "hosts"
+        names = ["--symlink", f"/dns/{hosts}", "/etc/hosts", "--symlink", "/dns/nsswitch.conf", "/etc/nsswitch.conf"]
         own = ["--dir", "/image", "--ro-bind", str(binary), "/image/ringkv", "--ro-bind", str(self._api.state / "dns"), "/dns"]
         return [*system, *own, "--dir", "/etc", *names, "--proc", "/proc", "--dev", "/dev"]
 
-    def _mounts(self) -> list[str]:
-        volumes = {volume["name"]: volume for volume in self._pod["spec"]["volumes"]}
+    def _mounts(self, container: Json) -> list[str]:
         options = []
-        for mount in self.container["volumeMounts"]:
+        for mount in container["volumeMounts"]:
             kind = "--ro-bind" if mount.get("readOnly") else "--bind"
-            options += ["--dir", mount["mountPath"], kind, str(self._directory(volumes[mount["name"]])), mount["mountPath"]]
+            options += ["--dir", mount["mountPath"], kind, str(self._directories[mount["name"]]), mount["mountPath"]]
         return options
 
     def _directory(self, volume: Json) -> Path:
@@ -70,6 +76,9 @@ class Sandbox:
             return directory
         directory = self._api.state / f"{self._network}-{volume['name']}"
         directory.mkdir()
+        if "emptyDir" in volume:
+            directory.chmod(0o777)
+            return directory
         for source in volume["projected"]["sources"] if "projected" in volume else [volume]:
             for name, text in self._files(source).items():
                 (directory / name).write_text(text)
@@ -92,9 +101,11 @@ class Sandbox:
                 return {path: granted["status"]["token"]}
         raise AssertionError(f"unknown kind of volume: {source}")
 
-    def _environment(self) -> list[str]:
-        values = {"PATH": "/image:/usr/bin", "KUBERNETES_SERVICE_HOST": HOST, "KUBERNETES_SERVICE_PORT": str(PORT)}
-        for variable in self.container["env"]:
+    def _environment(self, container: Json) -> list[str]:
+        values = {"PATH": "/image:/usr/local/sbin:/usr/bin", "KUBERNETES_SERVICE_HOST": HOST, "KUBERNETES_SERVICE_PORT": str(PORT)}
+        for source in container.get("envFrom", []):
+            values.update(self._api.secret(source["secretRef"]["name"]))
+        for variable in container.get("env", []):
             if "valueFrom" in variable:
                 values[variable["name"]] = self._value(variable["valueFrom"])
             else:

@@ -2,47 +2,12 @@
 
 import base64
 import http.client
-import subprocess
 
-from .basics import Json, run, wait_until
+from .basics import run, wait_until
 from .control_plane import CORE, NAMESPACE, ZONES, ControlPlane
 from .load import Load
 from .machines import Machines
-from .release import CHART, Client, Release, flags
-
-UNUSUAL_VALUES: Json = {
-    "bindAddress": "::",
-    "resources": None,
-    "settings": {"maxmemory": 4_000_000_000, "appendonly": False, "save": "60 1", "read_repair_chance": 0.5},
-    "sentinel.enabled": False,
-    "service": {"type": "LoadBalancer", "port": 7000, "annotations": {"a": "b"}},
-    "persistence.storageClass": "fast",
-    "podLabels": {"a": "b"},
-    "podAnnotations": {"a": "b"},
-    "imagePullSecrets": [{"name": "registry"}],
-    "tolerations": [{"operator": "Exists"}],
-    "nodeSelector": {"a": "b"},
-}
-
-
-def values(machines: Machines) -> None:
-    run("helm", "lint", "--strict", CHART)
-    version = run(str(machines.binary), "--version").split()[1]
-    assert f"ringkv:{version}" in run("helm", "template", CHART), "appVersion is not the version of the binary"
-    expect_refusal("ringkv", {"replicaCount": 2}, "replicaCount")
-    expect_refusal("ringkv", {"replicas": 5}, "replicas")
-    expect_refusal("ringkv", {"settings.write_quorum": 3}, "ringkv set write_quorum=")
-    expect_refusal("ringkv", {"settings.requirepass": "x"}, "the chart sets it")
-
-    longest_name = 53 * "x"
-    run("helm", "install", longest_name, CHART, *flags({**UNUSUAL_VALUES, "replicaCount": 0}))
-    [installed] = machines.api.items(f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets")
-    file = machines.api.state / "cluster.toml"
-    text = installed["spec"]["template"]["metadata"]["annotations"]["ringkv/cluster.toml"]
-    file.write_text(text.replace("[server]", "[server]\ndir = 'data'"))
-    run(str(machines.binary), "check", str(file))
-    expect_refusal(longest_name, {"tls.enabled": True}, "tls.enabled cannot change")
-    run("helm", "uninstall", longest_name)
+from .release import CHART, Client, Release
 
 
 def plain(machines: Machines) -> None:
@@ -59,6 +24,7 @@ def plain(machines: Machines) -> None:
         release.apply({"replicaCount": 5})
     expect_setting(release, "timeout", "900")
     expect_setting(release, "read-quorum", "2")
+    run(*release.pod(4).sandbox.command(["ringkv", "status", "--ready"]))
     with load.during("5 to 3 nodes"):
         release.apply({"replicaCount": 3})
     assert machines.pods == founders and all(pod.starts == 1 for pod in founders.values()), "scaling has restarted a node"
@@ -110,7 +76,27 @@ def secure(machines: Machines) -> None:
         release.settle()
     with load.during("after a stop of all, 5 to 3 nodes together with an upgrade"):
         release.apply({"replicaCount": 3, "image.tag": "next"})
+    release.apply({"backup.enabled": True, "backup.schedule": "* * * * *"})
+    job = release.wait_for_job("ringkv-secure-backup-")
+    assert job.exit_code == 0 and "last_backup_age_seconds" in release.status(), job.log.read_text()
     expect_sentinel(release)
+    release.uninstall()
+
+
+def upgrade(machines: Machines) -> None:
+    release = Release(machines, "ringkv-old", {"replicaCount": 4}, str(machines.api.state / "previous"))
+    release.settle()
+    load = Load(release)
+    with load.during("an upgrade from the chart of 0.3.0"):
+        # These values lack all that is new in the chart.
+        run("helm", "upgrade", release.name, CHART, "--reuse-values")
+    assert all("ringkv_version:0.3" not in str(release.connect(address).call("INFO")) for address in release.endpoints())
+    with load.during("4 to 3 nodes"):
+        release.apply({"replicaCount": 3})
+    machines.stale_seconds = 30
+    with load.during("a rollout while the DNS of one pod is stale"):
+        release.apply({"image.tag": "next"})
+    machines.stale_seconds = 0
     release.uninstall()
 
 
@@ -124,11 +110,6 @@ def lose_volume(release: Release, number: int) -> None:
     release.api.call("DELETE", f"{CORE}/persistentvolumeclaims/data-{old.name}")
     release.api.call("DELETE", f"{CORE}/pods/{old.name}")
     wait_until("a new pod is ready", lambda: (new := release.machines.pods.get(old.name, old)) is not old and new.is_ready)
-
-
-def expect_refusal(name: str, wrong: Json, reason: str) -> None:
-    done = subprocess.run(["helm", "upgrade", "--install", name, CHART, *flags(wrong)], capture_output=True, text=True, check=False)
-    assert done.returncode != 0 and reason in done.stderr, f"{wrong}: {done.stderr}"
 
 
 def expect_setting(release: Release, name: str, value: str) -> None:

@@ -1,0 +1,96 @@
+"""What the chart accepts and refuses, and what it makes of names. No pod runs."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+from .basics import Json, run
+from .control_plane import CORE, NAMESPACE
+from .machines import Machines
+from .release import CHART, flags
+
+SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
+UNUSUAL_VALUES: Json = {
+    "bindAddress": "::",
+    "resources": None,
+    "settings": {"maxmemory": 4_000_000_000, "appendonly": False, "save": "60 1", "read_repair_chance": "0.1", "loglevel": False},
+    "settings.timeout": "300",
+    "settings.hint_bytes_max": "64mb",
+    "backup.enabled": True,
+    "sentinel.enabled": False,
+    "service": {"type": "LoadBalancer", "port": 7000, "annotations": {"a": "b"}},
+    "persistence.storageClass": "fast",
+    "podLabels": {"a": "b"},
+    "podAnnotations": {"a": "b"},
+    "imagePullSecrets": [{"name": "registry"}],
+    "tolerations": [{"operator": "Exists"}],
+    "nodeSelector": {"a": "b"},
+}
+
+
+def check(machines: Machines) -> None:
+    run("helm", "lint", "--strict", CHART)
+    version = run(str(machines.binary), "--version").split()[1]
+    assert f"ringkv:{version}" in run("helm", "template", CHART), "appVersion is not the version of the binary"
+    expect_refusal("ringkv", {"replicaCount": 2}, "replicaCount")
+    expect_refusal("ringkv", {"replicas": 5}, "replicas")
+    expect_refusal("ringkv", {"settings.write_quorum": 3}, "ringkv set write_quorum=")
+    expect_refusal("ringkv", {"settings.requirepass": "x"}, "the chart sets it")
+
+    expect_refusal("ringkv", {"backup": {"enabled": True, "remote": ":s3,secret_access_key=x:bucket"}}, "backup.existingSecret")
+
+    longest_name = 53 * "x"
+    run("helm", "install", longest_name, CHART, *flags({**UNUSUAL_VALUES, "replicaCount": 0}))
+    [installed] = machines.api.items(SETS)
+    file = machines.api.state / "cluster.toml"
+    text = installed["spec"]["template"]["metadata"]["annotations"]["ringkv/cluster.toml"]
+    file.write_text(text.replace("[server]", "[server]\ndir = 'data'"))
+    run(str(machines.binary), "check", str(file))
+    expect_refusal(longest_name, {"tls.enabled": True}, "tls.enabled cannot change")
+    run("helm", "uninstall", longest_name)
+    check_names_and_image(machines)
+    check_rollback(machines)
+    check_aliases(machines)
+
+
+def check_names_and_image(machines: Machines) -> None:
+    digest = "sha256:" + 64 * "0"
+    values = {"fullnameOverride": "no", "nameOverride": "on", "zones.enabled": True, "resources.limits": {"memory": "512Mi", "cpu": 0.25}}
+    run("helm", "install", "text", CHART, *flags({**values, "image.tag": 20261231, "image.digest": digest, "replicaCount": 0}))
+    [container] = machines.api.call("GET", f"{SETS}/no")["spec"]["template"]["spec"]["containers"]
+    assert container["image"] == f"ringkv:20261231@{digest}"
+    assert container["resources"]["requests"] == {"memory": "512Mi", "cpu": "250m"}
+    run("helm", "uninstall", "text")
+    assert "fsGroup:" not in run("helm", "template", CHART, "--api-versions", "security.openshift.io/v1")
+
+
+def check_rollback(machines: Machines) -> None:
+    run("helm", "install", "back", CHART, "--set", "replicaCount=0")
+    machines.api.call("PATCH", f"{CORE}/secrets/back-ringkv", {"stringData": {"password": "changed"}})
+    run("helm", "upgrade", "back", CHART, "--reuse-values", "--set", "image.tag=next")
+    run("helm", "rollback", "back", "1")
+    assert machines.api.secret("back-ringkv")["password"] == "changed"
+    run("helm", "uninstall", "back")
+
+
+def check_aliases(machines: Machines) -> None:
+    """An application has used the chart of 0.3.0 under one alias, and adds a second one."""
+    parent, present = machines.api.state / "shop", (Path(CHART), ["cache", "queue"])
+    for chart, aliases in [(machines.api.state / "previous", ["cache"]), present, present]:
+        shutil.rmtree(parent, ignore_errors=True)
+        shutil.copytree(chart, parent / "charts/ringkv")
+        uses = [{"name": "ringkv", "version": "*", "alias": alias} for alias in aliases]
+        (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": uses}))
+        run("helm", "upgrade", "--install", "shop", str(parent), *flags({f"{alias}.replicaCount": 0 for alias in aliases}))
+    labels = {found["metadata"]["name"]: found["spec"]["template"]["metadata"]["labels"] for found in machines.api.items(SETS)}
+    assert set(labels) == {"shop-ringkv", "shop-queue"}
+    for service in machines.api.items(f"{CORE}/services"):
+        [selected] = [name for name, own in labels.items() if service["spec"]["selector"].items() <= own.items()]
+        assert service["metadata"]["name"].startswith(selected)
+    run("helm", "uninstall", "shop")
+
+
+def expect_refusal(name: str, wrong: Json, reason: str) -> None:
+    done = subprocess.run(["helm", "upgrade", "--install", name, CHART, *flags(wrong)], capture_output=True, text=True, check=False)
+    assert done.returncode != 0 and reason in done.stderr, f"{wrong}: {done.stderr}"
