@@ -237,6 +237,7 @@ main() {
     require_redis
     require_tool openssl openssl
     require_tool chrt util-linux
+    require_tool rclone rclone
     TEMP=$(mktemp -d)
     if [[ -n $QUICK ]]; then run_quick_stages; else run_all_stages; fi
     if (($#)); then

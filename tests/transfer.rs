@@ -20,6 +20,8 @@ mod live;
 mod moment;
 #[path = "transfer/omissions.rs"]
 mod omissions;
+#[path = "transfer/scheduled.rs"]
+mod scheduled;
 #[path = "transfer/setup.rs"]
 mod setup;
 #[path = "transfer/shards.rs"]

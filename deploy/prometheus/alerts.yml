@@ -74,6 +74,22 @@ groups:
           summary: "{{ $labels.instance }} could not write its last snapshot"
           description: "The log of the node says why."
 
+      - alert: RingkvBackupFailed
+        expr: max without (instance, pod) (ringkv_last_backup_status) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last scheduled backup has failed"
+          description: "The log of its job says why. The earlier backups are whole."
+
+      - alert: RingkvBackupTooOld
+        expr: min without (instance, pod) (ringkv_last_backup_age_seconds) > 26 * 3600
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The last good backup is more than a day old"
+          description: "See whether its job still runs, and reaches the cluster."
+
       - alert: RingkvMemoryNearLimit
         expr: redis_memory_used_dataset_bytes{job="ringkv"} / ringkv_memory_max_dataset_bytes > 0.9 and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m

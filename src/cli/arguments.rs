@@ -18,7 +18,7 @@ use super::set::SetArguments;
 use super::setting_flags::SettingFlags;
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
-use super::transfer::{BackupArguments, ExportArguments, ImportArguments};
+use super::transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -142,8 +142,10 @@ pub enum Command {
     Import(ImportArguments),
     /// Write all keys of a cluster to standard output, as an RDB file that Redis loads, or keep a running Redis equal to it
     Export(ExportArguments),
-    /// Save one moment of a running cluster in a directory, from which `import` restores them
+    /// Save one moment of a running cluster in a directory, or at a remote of rclone
     Backup(BackupArguments),
+    /// Fill an empty cluster from the newest of the backups that `backup --keep` has written
+    Restore(RestoreArguments),
     /// Print the script that completes these arguments in a shell
     Completions {
         /// The shell.

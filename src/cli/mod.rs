@@ -48,7 +48,7 @@ pub use serve::ServeOptions;
 pub use set::SetArguments;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
-pub use transfer::{BackupArguments, ExportArguments, ImportArguments};
+pub use transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
 
 /// The file that `check` and `ring` read where none is named.
 const DEFAULT_FILE: &str = "cluster.toml";
@@ -121,6 +121,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Import(arguments)) => transfer::import(&arguments, config)?,
         Some(Command::Export(arguments)) => transfer::export(&arguments, config)?,
         Some(Command::Backup(arguments)) => transfer::backup(&arguments, config)?,
+        Some(Command::Restore(arguments)) => transfer::restore(&arguments, config)?,
         Some(Command::Status(arguments)) => return status::run(&arguments, cli.config.as_deref()),
     }
     Ok(0)

@@ -74,6 +74,7 @@ pub use self::{
 pub use crate::deprecated::command::*;
 
 pub(crate) use acl::{confirm_peer, replicate_users};
+pub(crate) use admin::backup_state::is_restored;
 pub(crate) use admin::cluster::{hex_node_id, is_wildcard, split_address};
 pub(crate) use admin::cluster_settings::{disk_settings, load_settings, replicate_settings};
 pub(crate) use admin::live_settings::{apply_settings, on_log_level};

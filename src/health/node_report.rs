@@ -71,6 +71,7 @@ pub(crate) struct NodeReport {
     /// Whether it is at its `maxmemory` and cannot evict.
     pub(crate) is_full: bool,
     pub(crate) settings: ReportedSettings,
+    pub(crate) backups: Option<Backups>,
     /// The members that are kept out because they have taken writes as a cluster of their own. It may be among them.
     pub(crate) separate_nodes: Vec<String>,
     /// The members that it refuses for their release.
@@ -79,6 +80,14 @@ pub(crate) struct NodeReport {
     pub(crate) is_unsupported: bool,
     /// The other nodes by their ids.
     pub(crate) peers: VecMap<String, PeerView>,
+}
+
+/// What is known of a cluster's scheduled backups.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Backups {
+    pub(crate) has_last_failed: bool,
+    /// That of the last good one.
+    pub(crate) age_seconds: Option<u64>,
 }
 
 /// What a node reports of its clock.
@@ -161,6 +170,10 @@ impl NodeReport {
             has_found_damage: number::<u64>(&fields, "disk_damage_found").is_some_and(|count| count > 0),
             is_full: number(&fields, "maxmemory_reached") == Some(1),
             settings: ReportedSettings::of(&fields, sanitize),
+            backups: fields.get("last_backup_status").map(|status| Backups {
+                has_last_failed: status.trim() != "ok",
+                age_seconds: number(&fields, "last_backup_age_seconds"),
+            }),
             separate_nodes: fields.get("separate_nodes").unwrap_or(&"").split_whitespace().map(sanitize).collect(),
             unsupported_nodes: fields
                 .get("unsupported_nodes")

@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::node_report::{NodeReport, NodeState, ReportedClock, sanitize};
+use super::node_report::{Backups, NodeReport, NodeState, ReportedClock, sanitize};
 use super::order::natural_key;
 use super::ring::{Ring, count_slots, ring};
 use super::{Survey, settings};
@@ -31,6 +31,7 @@ pub(crate) struct Assessment {
     /// N, W and R.
     pub(crate) quorum: (u16, u16, u16),
     pub(crate) rows: Vec<Row>,
+    pub(crate) backups: Option<Backups>,
     /// Problems that fail no request but should be fixed.
     pub(crate) warnings: Vec<String>,
     pub(crate) verdict: Verdict,
@@ -126,14 +127,22 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
         .filter(|report| report.is_unsupported)
         .map(|report| format!("{} {UNSUPPORTED_RELEASE}", report.id));
     let settings: Vec<_> = reports.iter().map(|report| (report.id.as_str(), &report.settings)).collect();
+    // A node that was cut off may have missed the last report.
+    let backups = reports
+        .iter()
+        .filter_map(|report| report.backups)
+        .min_by_key(|backups| backups.age_seconds.unwrap_or(u64::MAX));
+    let has_failed = backups.is_some_and(|backups| backups.has_last_failed);
     let warnings = clock_warnings
         .chain(release_warnings)
         .chain(rows.iter().filter_map(|row| slow_warning(&reports, row)))
         .chain(settings::warnings(&settings))
         .chain(damage_warning(&reports))
         .chain(refusal_warning(&reports))
+        .chain(has_failed.then(|| "the last scheduled backup has failed; see its log".to_owned()))
+        .chain(recovery_advice(&verdict, &rows))
         .collect();
-    Some(Assessment { cluster: first.cluster.clone(), quorum, rows, warnings, verdict })
+    Some(Assessment { cluster: first.cluster.clone(), quorum, rows, backups, warnings, verdict })
 }
 
 /// How many slots have too few replicas for writes and for reads.
@@ -212,6 +221,18 @@ fn slow_warning(reports: &[&NodeReport], Row { id, .. }: &Row) -> Option<String>
         None => reports.iter().find_map(|report| report.peers.get(id)?.slow_cause.as_ref()),
     }?;
     Some(format!("{id} is slow because of its {cause}; the other nodes avoid waiting for it, but its own clients wait"))
+}
+
+/// What to do if the quorum is lost with nodes that do not come back.
+fn recovery_advice(verdict: &Verdict, rows: &[Row]) -> Option<String> {
+    let down: Vec<&str> = rows.iter().filter(|row| row.state == NodeState::Down).map(|row| row.id.as_str()).collect();
+    (matches!(verdict, Verdict::Unavailable(_)) && !down.is_empty()).then(|| {
+        format!(
+            "start the nodes that are down. If they are lost for good, save what is left with `ringkv backup --without-quorum --to DIR`, \
+             and go on with `ringkv recover --dead {}`",
+            down.join(",")
+        )
+    })
 }
 
 fn refusal_warning(reports: &[&NodeReport]) -> Option<String> {

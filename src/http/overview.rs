@@ -121,7 +121,7 @@ fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, 
         }
         fields.extend(info.as_deref().ok().map(|info| (node.id.as_str(), Fields::of_info(info))));
     }
-    let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict } =
+    let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict, .. } =
         assess(&survey).ok_or_else(|| HttpError::internal("no node has reported its state"))?;
     let internal = table::everything().filter(|spec| spec.is_internal()).map(|spec| spec.name).collect();
     let nodes: Value =

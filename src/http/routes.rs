@@ -12,7 +12,7 @@ use super::kv::{KeyRequest, Operation};
 use super::local_client::LocalClient;
 use super::response::{HttpError, Response, with_body, with_json};
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service, guards, metrics, overview};
-use crate::command::{Server, not_ready_reason};
+use crate::command::{Server, is_restored, not_ready_reason};
 use crate::config::TlsAuthClients;
 
 /// Up to this size a body that is too large is still received, because many clients read no response before they have
@@ -20,6 +20,7 @@ use crate::config::TlsAuthClients;
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
 const PROTECTED: &str = "DENIED this node is in protected mode and serves only its own machine; set a password, or \
                          switch protected mode off";
+const NOT_RESTORED: &str = "LOADING this cluster waits for `ringkv restore`";
 const NEEDS_CERTIFICATE: &str = "this node serves only clients with a certificate; use https:// and present one, or log in as a user with a password";
 
 /// What a path stands for.
@@ -27,6 +28,8 @@ const NEEDS_CERTIFICATE: &str = "this node serves only clients with a certificat
 enum Route {
     Live,
     Ready,
+    /// Ready, and filled from a backup.
+    Restored,
     /// A file of the dashboard, with its content type. It holds no data.
     File(&'static str, &'static str),
     Overview,
@@ -39,6 +42,7 @@ impl Route {
         Some(match path {
             "/health/live" => Self::Live,
             "/health/ready" => Self::Ready,
+            "/health/restored" => Self::Restored,
             "/" => Self::File("text/html; charset=utf-8", include_str!("page/index.html")),
             "/dashboard.css" => Self::File("text/css; charset=utf-8", include_str!("page/dashboard.css")),
             "/dashboard.js" => Self::File("text/javascript; charset=utf-8", include_str!("page/dashboard.js")),
@@ -78,8 +82,11 @@ pub(super) async fn respond(
     }
     let client = log_in(service, endpoints, &head.headers);
     match route {
-        Route::Ready if let Some(reason) = not_ready_reason(server) => Err(HttpError::unavailable(reason)),
-        Route::Live | Route::Ready => Ok(with_json(&json!({ "ok": true }))),
+        Route::Ready | Route::Restored if let Some(reason) = not_ready_reason(server) => {
+            Err(HttpError::unavailable(reason))
+        }
+        Route::Restored if !is_restored(server) => Err(HttpError::unavailable(NOT_RESTORED.to_owned())),
+        Route::Live | Route::Ready | Route::Restored => Ok(with_json(&json!({ "ok": true }))),
         Route::File(content_type, content) => client.await.map(|_| with_body(content_type, content)),
         Route::Overview => Ok(with_json(&overview::get(service, client.await?).await?)),
         Route::Metrics => {

@@ -174,7 +174,7 @@ impl Session {
     /// Serves SYNC, no faster than the client reads. A file that cannot be completed lacks its end.
     pub(super) async fn sync(&mut self, killed: &KillToken) -> BatchEnd {
         let (coordinator, began) = (Arc::clone(&self.server.coordinator), Instant::now());
-        let (mut file, mut has_begun) = (RdbStream::new(&self.server).await, false);
+        let (mut file, mut has_begun) = (RdbStream::new(&self.server, self.state.sync_options).await, false);
         let sent = async {
             while let Some(piece) = file.next(&coordinator).await? {
                 if let Some(hold) = coordinator.node.persistence.hold_replies(began)

@@ -22,6 +22,8 @@ struct ClusterStatus<'a> {
     warnings: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_backup_age_seconds: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -52,7 +54,7 @@ struct Unavailable<'a> {
 
 /// The cluster at a glance, with the line about the `change` that is under way.
 pub(super) fn text(assessment: &Assessment, change: Option<&str>) -> String {
-    let Assessment { cluster, quorum, rows, warnings, verdict } = assessment;
+    let Assessment { cluster, quorum, rows, backups, warnings, verdict } = assessment;
     let (n, w, r) = *quorum;
     line(&ClusterStatus {
         verdict: verdict.word(),
@@ -65,6 +67,7 @@ pub(super) fn text(assessment: &Assessment, change: Option<&str>) -> String {
         nodes: rows.iter().map(node).collect(),
         warnings,
         change,
+        last_backup_age_seconds: backups.and_then(|backups| backups.age_seconds),
     })
 }
 
@@ -119,7 +122,7 @@ mod tests {
         };
         let verdict = Verdict::Degraded("node-2 is down".to_owned());
         let (cluster, warnings) = ("a \"b\"".to_owned(), vec!["late".to_owned()]);
-        let assessment = Assessment { cluster, quorum: (3, 2, 1), rows: vec![row], warnings, verdict };
+        let assessment = Assessment { cluster, quorum: (3, 2, 1), rows: vec![row], backups: None, warnings, verdict };
         let expected = "{\"verdict\":\"degraded\",\"reason\":\"node-2 is down\",\"exit_code\":1,\"cluster\":\"a \\\"b\\\"\",\
                         \"n\":3,\"w\":2,\"r\":1,\"nodes\":[{\"id\":\"node-2\",\"address\":\"h:7002\",\"state\":\"down\",\
                         \"answered\":false,\"keys_held\":null,\"slots_owned\":16384,\"sync_percent\":null,\

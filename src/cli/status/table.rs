@@ -16,14 +16,19 @@ const TEXT_COLUMNS: usize = 3;
 
 /// The cluster at a glance, with the line about the `change` that is under way.
 pub(super) fn text(assessment: &Assessment, change: Option<&str>) -> String {
-    let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict } = assessment;
+    let Assessment { cluster, quorum: (n, w, r), rows, backups, warnings, verdict } = assessment;
     let mut lines = vec![HEADS.map(str::to_owned)];
     lines.extend(rows.iter().map(cells));
     let table = aligned(&lines);
     let warnings: String = warnings.iter().flat_map(|warning| ["warning: ", warning, "\n"]).collect();
     let change = change.map(|line| format!("{line}\n")).unwrap_or_default();
+    let age = backups.and_then(|backups| backups.age_seconds).map(|seconds| duration(seconds.saturating_mul(1000)));
+    let backup = age.map(|age| format!("last good backup: {age} ago\n")).unwrap_or_default();
     let verdict = format!("{}: {}", verdict.word(), verdict.reason());
-    format!("cluster {cluster}: nodes = {}, N={n}, W={w}, R={r}\n\n{table}\n{change}{warnings}{verdict}\n", rows.len())
+    format!(
+        "cluster {cluster}: nodes = {}, N={n}, W={w}, R={r}\n\n{table}\n{backup}{change}{warnings}{verdict}\n",
+        rows.len()
+    )
 }
 
 /// If no node replied: what to do, and the addresses asked.
@@ -129,7 +134,8 @@ mod tests {
         };
         let verdict = Verdict::Degraded("b is down".to_owned());
         let (rows, warnings) = (vec![known, unknown], vec!["a clock is wrong".to_owned()]);
-        let assessment = Assessment { cluster: "test".to_owned(), quorum: (3, 2, 1), rows, warnings, verdict };
+        let assessment =
+            Assessment { cluster: "test".to_owned(), quorum: (3, 2, 1), rows, backups: None, warnings, verdict };
         let expected = "\
 cluster test: nodes = 2, N=3, W=2, R=1
 

@@ -1,4 +1,4 @@
-//! The arguments of import, export and backup.
+//! The arguments of import and export, and those for the cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::loader::Mode;
 use crate::cli::connection::Access;
 
 /// With this pause, a write that meets it still ends within 0.2 s.
-const DEFAULT_PAUSE_MS: &str = "150";
+pub(super) const DEFAULT_PAUSE_MS: &str = "150";
 
 /// How to reach the cluster.
 #[derive(Args, Debug)]
@@ -226,20 +226,4 @@ fn stream_format(text: &str) -> Result<StreamFormat, &'static str> {
         "new" => Ok(StreamFormat::New),
         _ => Err("write old or new"),
     }
-}
-
-/// Arguments of `ringkv backup`.
-#[derive(Args, Debug)]
-pub struct BackupArguments {
-    /// The directory for the backup; it is created, and must not hold a backup already
-    #[arg(long, value_name = "DIR")]
-    pub(super) to: PathBuf,
-    /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments
-    #[arg(long, value_name = "MILLISECONDS", default_value = DEFAULT_PAUSE_MS)]
-    pub(super) max_pause: u32,
-    /// Exit with 0 also if the keys could not be read at one moment, so that the file may have parts of transactions
-    #[arg(long)]
-    pub(super) allow_inconsistent: bool,
-    #[command(flatten)]
-    pub(super) cluster: ClusterArguments,
 }

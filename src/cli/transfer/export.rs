@@ -1,8 +1,6 @@
-//! `ringkv export` and `ringkv backup`: all keys and libraries of a running cluster as one RDB file.
+//! `ringkv export`, and what backups share with it: all keys and libraries of a running cluster as one RDB file.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, IsTerminal, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
 
 use super::arguments::ClusterArguments;
@@ -13,24 +11,18 @@ use super::libraries::check_for_redis;
 use super::progress::{self, Progress, Warnings, bar};
 use super::scan::Scan;
 use super::summary::{Summary, keys, libraries};
-use super::{BackupArguments, ExportArguments, describe_key, failure};
-use crate::cli::{Failure, print};
+use super::{ExportArguments, describe_key, failure};
+use crate::cli::Failure;
 use crate::rdb::{Decoded, Entry, Item, RdbVersion, StreamFormat, Writer};
 use crate::script::Library;
 use crate::time::WallClock;
-use crate::util::fsync::sync_directory;
 use crate::value::Kind;
 
-const BACKUP_FILE: &str = "dump.rdb";
-/// The name of a backup until it is complete and on disk.
-const PARTIAL_FILE: &str = "dump.rdb.partial";
 const BUFFER_BYTES: usize = 256 << 10;
-/// How often a backup begins whose snapshot is lost.
-const ATTEMPTS_MAX: usize = 3;
 
 /// What a file is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Target {
+pub(super) enum Target {
     /// A backup, which loses nothing.
     Backup,
     /// Any server from Redis 7.0 on. The export fails if these cannot all load the data.
@@ -41,23 +33,35 @@ enum Target {
 
 /// How a file gets the keys of one moment.
 #[derive(Clone, Copy)]
-struct Attempt {
-    pause_ms_max: u32,
+pub(super) struct Attempt {
+    pub(super) pause_ms_max: u32,
     /// If so, the keys that a lost snapshot still owes are read as they are by then.
-    is_last: bool,
+    pub(super) is_last: bool,
 }
 
 /// A file that is complete.
-struct Written {
-    summary: Summary,
-    /// Whether it was to be of one moment, and is not.
-    is_inconsistent: bool,
+pub(super) struct Written {
+    pub(super) summary: Summary,
+    pub(super) moment: Moment,
 }
+
+/// Whether the keys of a file are those of one moment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    /// They are, or that was not asked for.
+    AsAsked,
+    /// The user may not have a snapshot.
+    Forbidden,
+    Missed,
+}
+
+/// Is called with each key and library.
+pub(super) type Visit<'a> = &'a mut dyn FnMut(Item) -> Result<(), Failure>;
 
 impl Written {
     /// A scheduler sees only the exit code, so such a file must not pass for a good one.
-    fn check(&self, allows_inconsistent: bool) -> Result<(), Failure> {
-        if self.is_inconsistent && !allows_inconsistent {
+    pub(super) fn check(&self, allows_inconsistent: bool) -> Result<(), Failure> {
+        if self.moment == Moment::Missed && !allows_inconsistent {
             return Err(failure(
                 "the file is kept, but its keys are from different moments. Try again, or add --allow-inconsistent.",
             ));
@@ -106,37 +110,7 @@ pub(in crate::cli) fn export(arguments: &ExportArguments, config: Option<&Path>)
     written.check(arguments.allow_inconsistent)
 }
 
-/// Writes the file into a directory, where it appears whole or not at all.
-pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>) -> Result<(), Failure> {
-    let directory = &arguments.to;
-    let (path, partial) = (directory.join(BACKUP_FILE), directory.join(PARTIAL_FILE));
-    let unwritable = |error: io::Error| failure(format!("cannot write to {}: {error}", directory.display()));
-    let mut cluster = connect(&arguments.cluster, config)?;
-    fs::create_dir_all(directory).map_err(unwritable)?;
-    let handle = File::open(directory).map_err(unwritable)?;
-    // Some network file systems cannot lock a directory, which is no reason to go without a backup.
-    if matches!(handle.try_lock(), Err(fs::TryLockError::WouldBlock)) {
-        return Err(failure(format!("another backup is being written to {}", directory.display())));
-    }
-    if path.try_exists().map_err(unwritable)? {
-        return Err(failure(format!("{} exists already; name another directory", path.display())));
-    }
-    let file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).map_err(unwritable)?;
-    let written = write_backup(&mut cluster, arguments.max_pause, &file).inspect_err(|_| {
-        if let Err(error) = fs::remove_file(&partial) {
-            progress::note(format!("cannot remove {}: {error}", partial.display()));
-        }
-    })?;
-    file.sync_all()
-        .and_then(|()| fs::rename(&partial, &path))
-        .and_then(|()| sync_directory(&handle))
-        .map_err(unwritable)?;
-    print(&format!("Wrote {} with {}", path.display(), written.summary))?;
-    written.check(arguments.allow_inconsistent)
-}
-
-fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client, Failure> {
+pub(super) fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client, Failure> {
     let mut cluster = arguments.target(config)?.connect()?;
     if !cluster.raise_read_quorum()? {
         return Err(failure(format!(
@@ -147,50 +121,52 @@ fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client
     Ok(cluster)
 }
 
-fn write_backup(cluster: &mut Client, pause_ms_max: u32, mut file: &File) -> Result<Written, Failure> {
-    for _ in 1..ATTEMPTS_MAX {
-        match write_file(cluster, Target::Backup, None, Attempt { pause_ms_max, is_last: false }, &mut file) {
-            Err(CaptureError::Lost(reason)) => progress::note(format!("{reason}; beginning again")),
-            outcome => return Ok(outcome?),
-        }
-        file.set_len(0).and_then(|()| file.rewind()).map_err(unwritable)?;
-    }
-    Ok(write_file(cluster, Target::Backup, None, Attempt { pause_ms_max, is_last: true }, &mut file)?)
-}
-
-fn unwritable(error: impl std::fmt::Display) -> Failure {
+pub(super) fn unwritable(error: impl std::fmt::Display) -> Failure {
     failure(format!("cannot write the file: {error}"))
 }
 
 /// Visits all keys and libraries. Without a snapshot, a file with a warning is better than none.
-/// Returns whether a user who may have a snapshot has asked for one in vain.
 fn read(
     mut scan: Scan<'_>,
     Attempt { pause_ms_max, is_last }: Attempt,
     warnings: &Warnings,
-    visit: &mut dyn FnMut(Item) -> Result<(), Failure>,
-) -> Result<bool, CaptureError> {
-    let mut has_failed = false;
+    visit: Visit<'_>,
+) -> Result<Moment, CaptureError> {
+    let mut moment = Moment::AsAsked;
     if pause_ms_max > 0 {
         let reason;
-        (reason, has_failed) = match scan.read_moment(pause_ms_max, visit) {
-            Err(CaptureError::Forbidden(reason)) => (reason, false),
-            Err(CaptureError::Refused(reason)) => (reason, true),
-            Err(CaptureError::Lost(reason)) if is_last => (reason, true),
-            outcome => return outcome.map(|()| false),
+        (reason, moment) = match scan.read_moment(pause_ms_max, visit) {
+            Err(CaptureError::Forbidden(reason)) => (reason, Moment::Forbidden),
+            Err(CaptureError::Refused(reason)) => (reason, Moment::Missed),
+            Err(CaptureError::Lost(reason)) if is_last => (reason, Moment::Missed),
+            outcome => return outcome.map(|()| moment),
         };
         warnings.add(format!("the file is not of one moment, so it may have parts of transactions ({reason})"));
     }
     scan.read_cluster(visit)?;
-    Ok(has_failed)
+    Ok(moment)
 }
 
-fn write_file(
+pub(super) fn write_file(
     cluster: &mut Client,
     target: Target,
     stream_format: Option<StreamFormat>,
     attempt: Attempt,
     sink: &mut dyn Write,
+) -> Result<Written, CaptureError> {
+    let warnings = Warnings::default();
+    let scan = Scan::new(cluster, &warnings)?;
+    write_items(target, stream_format, scan.total(), &warnings, sink, |visit| read(scan, attempt, &warnings, visit))
+}
+
+/// Writes a file of what `read` visits, which is about `total` keys.
+pub(super) fn write_items(
+    target: Target,
+    stream_format: Option<StreamFormat>,
+    total: u64,
+    warnings: &Warnings,
+    sink: &mut dyn Write,
+    read: impl FnOnce(Visit<'_>) -> Result<Moment, CaptureError>,
 ) -> Result<Written, CaptureError> {
     let sink = BufWriter::with_capacity(BUFFER_BYTES, sink);
     let now = WallClock::System.now();
@@ -201,11 +177,9 @@ fn write_file(
     };
     let mut writer = writer.map_err(unwritable)?.with_streams(stream_format.unwrap_or_default());
     let version = writer.version();
-    let (mut summary, warnings, mut progress) = (Summary::default(), Warnings::default(), Progress::new());
-    let scan = Scan::new(cluster, &warnings)?;
-    let (total, mut done, mut lost_libraries) = (scan.total(), 0, 0);
+    let (mut summary, mut progress, mut done, mut lost_libraries) = (Summary::default(), Progress::new(), 0, 0);
     let (mut hashes, mut streams) = (Losses::default(), Losses::default());
-    let is_inconsistent = read(scan, attempt, &warnings, &mut |item| {
+    let moment = read(&mut |item| {
         let (database, key, expires_at, value) = match item {
             Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
                 if unsupported.is_empty() =>
@@ -219,7 +193,7 @@ fn write_file(
             Item::Library(source) => {
                 let name = Library::name_in(&source).map_err(failure)?;
                 if !matches!(target, Target::Backup | Target::Version(RdbVersion::Valkey9)) {
-                    check_for_redis(&source, &warnings)?;
+                    check_for_redis(&source, warnings)?;
                 }
                 summary.libraries.insert(name);
                 return writer.library(&source).map_err(unwritable);
@@ -252,7 +226,7 @@ fn write_file(
     }
     hashes.warn(version, "the expiries of hash fields");
     streams.warn(version, "the counters of streams");
-    Ok(Written { summary, is_inconsistent })
+    Ok(Written { summary, moment })
 }
 
 fn needs_version(database: u64, key: &[u8]) -> Failure {

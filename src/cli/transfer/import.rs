@@ -45,7 +45,7 @@ fn from_files(files: &Files<'_>, arguments: &ImportArguments, target: &Target) -
 }
 
 /// Reads the files before anything is written, since their checksums come last. Returns the number of keys.
-fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u64, Failure> {
+pub(super) fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u64, Failure> {
     let (mut progress, mut omissions, mut count) = (Progress::new(), Omissions::default(), 0);
     files.for_each_item(&mut |item| {
         omissions.inspect(&item, databases);
@@ -56,7 +56,7 @@ fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u
     omissions.check(skips_unsupported).map(|()| count)
 }
 
-fn load(files: &Files<'_>, loader: &mut Loader, skipped: u64, total: u64) -> Result<(), Failure> {
+pub(super) fn load(files: &Files<'_>, loader: &mut Loader, skipped: u64, total: u64) -> Result<(), Failure> {
     let (mut progress, mut to_skip) = (Progress::new(), skipped);
     files.for_each_item(&mut |item| {
         let done = skipped + loader.done();

@@ -1,9 +1,10 @@
-//! `ringkv import`, `export` and `backup`: data from Redis into a cluster, and from a cluster into an RDB file or a running Redis.
+//! `ringkv import`, `export`, `backup` and `restore`: data from Redis into a cluster, and from a cluster into an RDB file or a running Redis.
 //!
 //! These are ordinary clients, so every key is read and written with a quorum, and the size of the cluster does not
 //! matter. Each works through one pipelined batch at a time for each server, with blocking I/O, which also bounds its memory.
 
 mod arguments;
+mod backup;
 mod capture;
 mod client;
 mod dry_run;
@@ -18,6 +19,7 @@ mod live;
 mod loader;
 mod progress;
 mod scan;
+mod seen;
 mod servers;
 mod shards;
 mod signals;
@@ -27,8 +29,10 @@ mod summary;
 
 use super::{FAILURE, Failure};
 
-pub use arguments::{BackupArguments, ExportArguments, ImportArguments};
-pub(super) use export::{backup, export};
+pub use arguments::{ExportArguments, ImportArguments};
+pub use backup::{BackupArguments, RestoreArguments};
+pub(super) use backup::{backup, restore};
+pub(super) use export::export;
 pub(super) use import::import;
 
 /// How much of a key is shown in a message.

@@ -1,20 +1,16 @@
 //! Reads every key and library of a running server once: with SCAN and DUMP, or with the CAPTURE or SYNC of ringkv.
 
-use std::collections::HashSet;
-
-use ring::digest::{Context, SHA256};
-
 use super::capture::{Capture, CaptureError, Captured};
 use super::client::Client;
 use super::loader::DATABASES;
 use super::progress::{self, Progress, Warnings};
+use super::seen::Seen;
 use super::snapshot::{Snapshot, SnapshotError};
 use super::summary::{Omissions, keys};
 use super::{describe_key, failure, libraries};
 use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
 use crate::rdb::{Entry, Item, Payload};
-use crate::script::Library;
 use crate::time::{UnixMs, WallClock};
 
 const PAGE_KEYS: &[u8] = b"256";
@@ -94,9 +90,7 @@ pub(super) fn databases(server: &mut Client) -> Result<Vec<(u64, u64)>, Failure>
 pub(super) struct Scan<'a> {
     server: &'a mut Client,
     databases: Vec<(u64, u64)>,
-    /// A digest of each key that was visited, since SCAN may repeat keys.
-    seen: HashSet<[u8; 16]>,
-    seen_libraries: HashSet<String>,
+    seen: Seen,
     warnings: &'a Warnings,
 }
 
@@ -118,7 +112,7 @@ impl<'a> Scan<'a> {
                 databases.len() - 1
             ));
         }
-        Ok(Self { server, databases, seen: HashSet::new(), seen_libraries: HashSet::new(), warnings })
+        Ok(Self { server, databases, seen: Seen::default(), warnings })
     }
 
     /// About how many keys there are.
@@ -141,13 +135,13 @@ impl<'a> Scan<'a> {
         };
         let read = || {
             for source in libraries {
-                if self.is_new_library(&source) {
+                if self.seen.is_new_library(&source) {
                     visit(Item::Library(source))?;
                 }
             }
             while let Some(page) = capture.next_page(self.server)? {
                 for dumped in page.iter().filter_map(Captured::dumped) {
-                    if self.is_new(dumped.database, dumped.key) {
+                    if self.seen.is_new(dumped.database, dumped.key) {
                         visit(dumped.decode()?)?;
                     }
                 }
@@ -163,11 +157,7 @@ impl<'a> Scan<'a> {
     /// costs them one for each database. SCAN reads the rest if the node refuses or fails, since it can be continued.
     pub(super) fn read_cluster(mut self, visit: &mut dyn FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
         let outcome = match Snapshot::of_ringkv(self.server.endpoint()) {
-            Ok(snapshot) => snapshot.read(&mut |item| match &item {
-                Item::Library(source) if !self.is_new_library(source) => Ok(()),
-                Item::Entry(entry) if !self.is_new(entry.database, &entry.key) => Ok(()),
-                _ => visit(item),
-            }),
+            Ok(snapshot) => snapshot.read(&mut |item| if self.seen.is_new_item(&item) { visit(item) } else { Ok(()) }),
             Err(error) => Err(SnapshotError::Interrupted(error.to_string())),
         };
         match outcome {
@@ -184,7 +174,7 @@ impl<'a> Scan<'a> {
     /// Visits the keys of any server, with SCAN and DUMP.
     pub(super) fn read_server(mut self, visit: &mut dyn FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
         for source in libraries::read(self.server, self.warnings)? {
-            if self.is_new_library(&source) {
+            if self.seen.is_new_library(&source) {
                 visit(Item::Library(source))?;
             }
         }
@@ -197,7 +187,7 @@ impl<'a> Scan<'a> {
             let mut cursor = b"0".to_vec();
             loop {
                 let mut keys = next_page(self.server, database, &mut cursor)?;
-                keys.retain(|key| self.is_new(database, key));
+                keys.retain(|key| self.seen.is_new(database, key));
                 dump_keys(self.server, database, keys, query, &mut |dumped| visit(dumped.decode()?))?;
                 if cursor == b"0" {
                     break;
@@ -205,19 +195,6 @@ impl<'a> Scan<'a> {
             }
         }
         Ok(())
-    }
-
-    /// Whether this is the first visit of a library. Redis refuses a file that has one twice.
-    fn is_new_library(&mut self, source: &[u8]) -> bool {
-        Library::name_in(source).map_or(true, |name| self.seen_libraries.insert(name))
-    }
-
-    /// Whether this is the first visit of a key.
-    fn is_new(&mut self, database: u64, key: &[u8]) -> bool {
-        let mut digest = Context::new(&SHA256);
-        digest.update(&database.to_le_bytes());
-        digest.update(key);
-        digest.finish().as_ref().first_chunk().is_some_and(|digest| self.seen.insert(*digest))
     }
 }
 

@@ -37,7 +37,17 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// Asks a node of ringkv for all keys of its cluster.
     pub(super) fn of_ringkv(endpoint: &Endpoint) -> io::Result<Self> {
+        Self::ask(endpoint.connect()?)
+    }
+
+    /// Asks a node for the keys that it holds itself, which needs no quorum.
+    pub(super) fn of_own_copy(endpoint: &Endpoint) -> io::Result<Self> {
         let mut connection = endpoint.connect()?;
+        connection.require(&[b"REPLCONF", b"own-copy", b"1"])?;
+        Self::ask(connection)
+    }
+
+    fn ask(mut connection: Connection) -> io::Result<Self> {
         connection.require(&[b"REPLCONF", b"capa", b"eof", b"rdb-only", b"1"])?;
         connection.send([&Request::new(&[b"SYNC"])])?;
         Self::begin(connection)

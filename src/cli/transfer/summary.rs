@@ -26,6 +26,11 @@ pub(super) struct Summary {
 }
 
 impl Summary {
+    /// How many keys were transferred.
+    pub(super) fn keys(&self) -> u64 {
+        self.by_type.values().sum()
+    }
+
     /// Counts a key that was transferred.
     pub(super) fn add(&mut self, kind: Kind) {
         *self.by_type.entry(kind.name()).or_default() += 1;
@@ -44,7 +49,7 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", keys(self.by_type.values().sum()))?;
+        writeln!(f, "{}", keys(self.keys()))?;
         for (name, count) in &self.by_type {
             writeln!(f, "  {name:<6} {count:>10}")?;
         }

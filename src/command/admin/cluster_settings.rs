@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::live_settings;
 use super::settings_change::{MemoryChange, SettingsChange};
 use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable};
 use super::settings_trial::Trial;
+use super::{backup_state, live_settings};
 use crate::codec::reply;
 use crate::command::context::Flow;
 use crate::command::errors::CommandError;
@@ -137,7 +137,7 @@ pub(crate) async fn replicate_settings(server: Arc<Server>) {
 pub(super) fn info_fields(server: &Server, with_values: bool) -> Vec<(String, String)> {
     let config = live_settings::current(server);
     let applied = server.runtime_config.of_cluster.applied.borrow();
-    let of_cluster = applied.entries.iter().filter(|(_, entry)| entry.value.is_some());
+    let of_cluster = applied.entries.iter().filter(|(key, entry)| entry.value.is_some() && !backup_state::owns(key));
     let of_cluster: Vec<&str> = of_cluster.map(|(key, _)| key.as_str()).collect();
     let compared = Setting::all().filter(|setting| with_values && !setting.is_of_machine && !setting.names.is_empty());
     let mut fields = vec![(OF_CLUSTER_FIELD.to_owned(), of_cluster.join(" "))];
@@ -146,7 +146,7 @@ pub(super) fn info_fields(server: &Server, with_values: bool) -> Vec<(String, St
     fields
 }
 
-fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, table: &'a Arc<SettingsTable>) -> Sharing<'a> {
+pub(super) fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, table: &'a Arc<SettingsTable>) -> Sharing<'a> {
     Sharing { table, replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 

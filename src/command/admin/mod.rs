@@ -1,5 +1,6 @@
 //! Commands for operators: the state of the node and of the cluster, and their settings.
 
+pub(super) mod backup_state;
 pub(super) mod cluster;
 pub(super) mod cluster_settings;
 pub(super) mod config_get;

@@ -84,10 +84,19 @@ impl SettingsTable {
 
     /// Makes a change at `node`. It outranks all that this node knows, even if `now_ms` is before their times.
     pub(super) fn assign(&self, assignments: Vec<Assignment>, node: NodeNumber, now_ms: u64) {
+        self.insert(
+            assignments.into_iter().map(|Assignment { setting, value }| (setting.key, value)).collect(),
+            node,
+            now_ms,
+        );
+    }
+
+    /// The same for any keys.
+    pub(super) fn insert(&self, values: Vec<(&str, Option<String>)>, node: NodeNumber, now_ms: u64) {
         let mut entries = self.entries.lock();
         let changed_at = entries.values().map(|entry| entry.changed_at.saturating_add(1)).fold(now_ms, u64::max);
-        for Assignment { setting, value } in assignments {
-            entries.insert(setting.key.to_owned(), Entry { changed_at, node, value });
+        for (key, value) in values {
+            entries.insert(key.to_owned(), Entry { changed_at, node, value });
         }
         self.generation.send_modify(|generation| *generation += 1);
     }
@@ -105,6 +114,10 @@ impl SettingsTable {
             self.generation.send_modify(|generation| *generation += 1);
         }
         Ok(())
+    }
+
+    pub(super) fn value(&self, key: &str) -> Option<String> {
+        self.entries.lock().get(key)?.value.clone()
     }
 
     /// The generation and its entries.

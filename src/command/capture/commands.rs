@@ -12,6 +12,7 @@ use super::moment;
 use super::values::{self, Entry};
 use crate::codec::reply;
 use crate::command::acl;
+use crate::command::admin::backup_state;
 use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::{DeferredContext, infallible};
@@ -34,10 +35,14 @@ enum Action {
     Close,
 }
 
-/// CAPTURE SNAPSHOT milliseconds | FOLLOW | PAGE id position | CHANGES id cursor | READ id key \[key ...\] | CLOSE id.
+/// CAPTURE SNAPSHOT milliseconds | FOLLOW | PAGE id position | CHANGES id cursor | READ id key \[key ...\] | CLOSE id | REPORT what.
 pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     // It shows all keys, so a user who is kept from SYNC must not get it by a category.
     acl::check(context, table::resolve([&b"SYNC"[..]].into_iter())?)?;
+    if context.request.arg(1).eq_ignore_ascii_case(b"REPORT") {
+        let words: Vec<&[u8]> = context.request.args().skip(2).collect();
+        return backup_state::report(context.server, &words).ok_or(CommandError::Syntax);
+    }
     let (id, action) = parse(context).ok_or(CommandError::Syntax)?;
     context.client.update_info(|client_info| client_info.no_evict = true);
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {

@@ -153,6 +153,8 @@ impl SessionState {
 pub(crate) struct SyncOptions {
     pub(crate) supports_eof_marker: bool,
     pub(crate) wants_file_only: bool,
+    /// Whether the file is to have what this node holds, and not what quorums do.
+    pub(crate) wants_own_copy: bool,
 }
 
 /// The replies that a client gets, as set by CLIENT REPLY.

@@ -3,6 +3,7 @@
 //! A node that catches up serves clients, yet reports `loading:1`, so that monitoring sees that its copies do not count
 //! yet. A snapshot is what Redis calls both a save and a rewrite of the log, so it shows under both names.
 
+use crate::command::admin::backup_state;
 use crate::disk::{Disk, DiskStatus, Health};
 use crate::peer::SlowCause;
 use crate::time::UnixMs;
@@ -16,6 +17,9 @@ impl Report<'_> {
         self.field("loading", u8::from(syncing > 0));
         self.field("async_loading", 0);
         self.add_disk(node.persistence.disk().map(|disk| &**disk));
+        for (name, value) in backup_state::info_fields(self.server, self.now) {
+            self.field(name, value);
+        }
         if syncing > 0 {
             let (progress, percent) = (node.repairs.sync_progress(), sync_percent(owned, syncing));
             self.field("loading_start_time", progress.began.0 / 1000);

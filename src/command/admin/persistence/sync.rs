@@ -16,7 +16,8 @@ use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange};
 use crate::database::{Database, name_of};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::rdb;
-use crate::ring::Slot;
+use crate::replica::Replica;
+use crate::ring::{ScanPosition, Slot};
 use crate::time::UnixMs;
 use crate::util::sort;
 use crate::value::Value;
@@ -44,6 +45,7 @@ pub(crate) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError>
         match name.as_slice() {
             b"capa" => options.supports_eof_marker |= value == b"eof",
             b"rdb-only" => options.wants_file_only = value == b"1",
+            b"own-copy" => options.wants_own_copy = value == b"1",
             _ => return Err(CommandError::text(NO_REPLICAS)),
         }
     }
@@ -52,7 +54,7 @@ pub(crate) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError>
 
 /// SYNC.
 pub(crate) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    if context.state.sync_options != (SyncOptions { supports_eof_marker: true, wants_file_only: true }) {
+    if !matches!(context.state.sync_options, SyncOptions { supports_eof_marker: true, wants_file_only: true, .. }) {
         return Err(CommandError::text(NO_REPLICAS));
     }
     context.client.update_info(|client_info| client_info.no_evict = true);
@@ -60,8 +62,9 @@ pub(crate) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(if context.batch.is_empty() { Flow::Sync } else { Flow::Barrier })
 }
 
-/// The reply to SYNC, piece by piece. It has every write that was acknowledged before it began.
+/// The reply to SYNC, piece by piece. It has every write that was acknowledged before it began, unless it is the node's own copy.
 pub(crate) struct RdbStream {
+    is_own_copy: bool,
     /// `None` after the last piece.
     writer: Option<rdb::Writer<Vec<u8>>>,
     mark: String,
@@ -77,7 +80,7 @@ type Found = (Bytes, Option<UnixMs>, Value);
 
 impl RdbStream {
     /// Begins the file with the libraries of functions.
-    pub(crate) async fn new(server: &Server) -> Self {
+    pub(crate) async fn new(server: &Server, options: SyncOptions) -> Self {
         replication::catch_up(server).await;
         let mark: String = std::iter::repeat_with(|| fastrand::digit(16)).take(MARK_BYTES).collect();
         let writer = rdb::Writer::new(format!("$EOF:{mark}\r\n").into_bytes(), server.replica.wall.now());
@@ -86,6 +89,7 @@ impl RdbStream {
             writer.library(&library.source).expect("a vector takes any bytes");
         }
         Self {
+            is_own_copy: options.wants_own_copy,
             writer: Some(writer),
             mark,
             unlisted: Some(ScanRange::ALL),
@@ -101,12 +105,22 @@ impl RdbStream {
             let Some(range) = self.unlisted else {
                 return Ok(Some([&writer.finish()?, self.mark.as_bytes()].concat()));
             };
-            let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
-            (self.listed, self.unlisted) = (page.keys, page.next.map(|next| range.from(next)));
+            let next;
+            (self.listed, next) = if self.is_own_copy {
+                tokio::task::yield_now().await;
+                own_page(&coordinator.replica, range.from)
+            } else {
+                let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
+                (page.keys, page.next)
+            };
+            self.unlisted = next.map(|next| range.from(next));
             self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
             sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
         }
-        let found = self.read_some(coordinator).await.map_err(io::Error::other)?;
+        let found = match self.is_own_copy {
+            true => self.read_own(&coordinator.replica),
+            false => self.read_some(coordinator).await.map_err(io::Error::other)?,
+        };
         let bytes: usize = found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
         self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
         let now = coordinator.replica.wall.now();
@@ -120,6 +134,22 @@ impl RdbStream {
         };
         let writer = if bytes < SLOW_BYTES { encode() } else { crate::util::task::spawn_blocking(encode).await? }?;
         Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
+    }
+
+    /// Reads some of the listed keys as this node has them, also if their writes may still be reverted.
+    fn read_own(&mut self, replica: &Replica) -> Vec<Found> {
+        let (mut found, mut bytes, now) = (Vec::new(), 0, replica.wall.now());
+        while bytes < PIECE_BYTES
+            && let Some((key, _)) = self.listed.pop()
+        {
+            let record = replica.store.peek(Slot::of_key(&key), &key, now);
+            if let Some((expires_at, value)) = record.and_then(|record| Some((record.expires_at(), record.to_value()?)))
+            {
+                bytes += key.len() + value.as_ref().byte_len();
+                found.push((key, expires_at, value));
+            }
+        }
+        found
     }
 
     /// Reads some of the listed keys. The list has their newest versions among N - W + 1 replicas, so a key that this node
@@ -151,4 +181,16 @@ impl RdbStream {
         }
         Ok(found)
     }
+}
+
+/// Keys that this node holds of one slot, and where the next page begins. What is left of slots that it has handed over may be outdated.
+fn own_page(replica: &Replica, from: ScanPosition) -> (Vec<(Bytes, Version)>, Option<ScanPosition>) {
+    let slot = from.slot();
+    let next_slot = Slot::new(slot.number() + 1).map(|next| ScanPosition::new(next, 0));
+    if !replica.topology.replicas(slot).contains(replica.number) {
+        return (Vec::new(), next_slot);
+    }
+    let page = replica.store.scan(slot, None, from.hash(), LISTED_KEYS, replica.wall.now());
+    let keys = page.keys.into_iter().filter(|entry| !entry.is_gone).map(|entry| (entry.key, entry.version));
+    (keys.collect(), if page.end < ScanPosition::HASHES { Some(ScanPosition::new(slot, page.end)) } else { next_slot })
 }

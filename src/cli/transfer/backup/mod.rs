@@ -1,0 +1,76 @@
+//! `ringkv backup` and `ringkv restore`. A backup is a directory with one RDB file, which appears whole or not at all.
+
+mod arguments;
+mod file;
+mod names;
+mod restore;
+mod scheduled;
+mod store;
+mod survivors;
+
+use std::fs::File;
+use std::io::Seek;
+use std::path::Path;
+
+use super::capture::CaptureError;
+use super::client::Client;
+use super::export::{Attempt, Target, Written, connect, unwritable, write_file};
+use super::progress;
+use crate::cli::connection::Reply;
+use crate::cli::{Failure, print};
+use store::Store;
+
+pub use arguments::{BackupArguments, RestoreArguments};
+pub(in crate::cli) use restore::restore;
+
+/// How often a backup begins whose snapshot is lost.
+const ATTEMPTS_MAX: usize = 3;
+
+pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>) -> Result<(), Failure> {
+    let (directory, written) = match (Store::new(arguments.to.as_deref(), arguments.remote.as_deref())?, arguments.keep)
+    {
+        (store, Some(keep)) => {
+            return scheduled::run(&mut connect(&arguments.cluster, config)?, &store, keep, arguments);
+        }
+        (Store::Remote(_), None) => unreachable!("--remote requires --keep"),
+        (Store::Directory(directory), None) if arguments.without_quorum => {
+            let target = arguments.cluster.target(config)?;
+            let written = file::create(&directory, |file| survivors::write(&target, file))?;
+            (directory, written)
+        }
+        (Store::Directory(directory), None) => {
+            let mut cluster = connect(&arguments.cluster, config)?;
+            let written = file::create(&directory, |file| write_moment(&mut cluster, arguments.max_pause, file))?;
+            (directory, written)
+        }
+    };
+    print(&format!("Wrote {} with {}", directory.join(file::NAME).display(), written.summary))?;
+    written.check(arguments.allow_inconsistent)
+}
+
+/// Writes the keys of one moment, and begins again if the nodes lose track of it.
+fn write_moment(cluster: &mut Client, pause_ms_max: u32, mut file: &File) -> Result<Written, Failure> {
+    for _ in 1..ATTEMPTS_MAX {
+        match write_file(cluster, Target::Backup, None, Attempt { pause_ms_max, is_last: false }, &mut file) {
+            Err(CaptureError::Lost(reason)) => progress::note(format!("{reason}; beginning again")),
+            outcome => return Ok(outcome?),
+        }
+        file.set_len(0).and_then(|()| file.rewind()).map_err(unwritable)?;
+    }
+    Ok(write_file(cluster, Target::Backup, None, Attempt { pause_ms_max, is_last: true }, &mut file)?)
+}
+
+/// Tells the cluster how a backup or a restore has gone.
+fn report(cluster: &mut Client, words: &[&[u8]]) -> Result<(), Failure> {
+    match cluster.call(0, &[&[&b"CAPTURE"[..], b"REPORT"], words].concat())? {
+        Reply::Simple(_) => Ok(()),
+        other => Err(cluster.unexpected("CAPTURE REPORT", &other)),
+    }
+}
+
+/// A field of INFO, unless the node leaves it out.
+fn info_field(cluster: &mut Client, section: &str, name: &str) -> Result<Option<String>, Failure> {
+    let reply = cluster.call(0, &[b"INFO", section.as_bytes()])?;
+    let text = reply.text().filter(|_| reply.error().is_none()).ok_or_else(|| cluster.unexpected("INFO", &reply))?;
+    Ok(text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::to_owned))
+}
