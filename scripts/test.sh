@@ -16,7 +16,7 @@
 #                 random tests run a tenth of their seeds, and the tests of faults a quarter of their time.
 #   --list        print the names of the stages that would run
 #
-# Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, haproxy,
+# Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, rclone, haproxy,
 # chromium and valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the
 # first stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq, Celery and RQ into
 # target/job_queues; the previous release is built once, in target/upgrade.
