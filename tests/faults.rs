@@ -33,7 +33,7 @@ const SHOWN_MAX: usize = 20;
 
 /// Three nodes that keep every key.
 fn layout(read_quorum: usize) -> Layout {
-    Layout { read_quorum, request_timeout_ms: REQUEST_TIMEOUT_MS, ..Layout::of(3) }
+    Layout { read_quorum, request_timeout_ms: REQUEST_TIMEOUT_MS, uses_all_threads: true, ..Layout::of(3) }
 }
 
 #[allow(clippy::print_stdout, reason = "a figure for whoever reads the test's output")]

@@ -27,6 +27,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::pubsub::Subscriptions;
 use crate::replica::Replica;
 use crate::topology::TopologyFile;
+use crate::util::threads::Threads;
 
 pub use addresses::Addresses;
 pub use history::NodeHistory;
@@ -61,6 +62,8 @@ pub struct Node {
     pub history: NodeHistory,
     /// How far it agrees with the other replicas.
     pub repairs: Repairs,
+    /// The threads that share its links and rounds.
+    pub(crate) threads: Arc<Threads>,
     /// The large values that it fetches, and those that peers fetch from it.
     pub(crate) large_values: LargeValues,
     /// How late it is, beside the others.
@@ -111,6 +114,7 @@ impl Node {
             membership: Membership::new(Arc::clone(&replica)),
             addresses: Addresses::new(Arc::clone(&replica)),
             repairs: Repairs::new(Arc::clone(&replica)),
+            threads: Arc::default(),
             large_values: LargeValues::new(Arc::clone(&replica)),
             pace: Pace::new(Arc::clone(&replica)),
             password_change: PasswordChange::new(Arc::clone(&replica)),

@@ -105,6 +105,7 @@ impl Instance {
         let link_options = LinkOptions {
             tls: if settings.tls_replication { options.tls.clone() } else { None },
             users: Some(runtime_config.users.clone()),
+            threads: Arc::clone(&node.threads),
             ..LinkOptions::new(node.replica.config.request_timeout(), clock)
         };
         let peers = Arc::new(connect(&node, &mut options, &link_options)?);

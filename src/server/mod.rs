@@ -145,7 +145,8 @@ impl RunningNode {
     /// Starts the background work that is about the machine: its threads, open files, certificates and addresses.
     fn start_tasks(&self, seeds: Vec<String>) {
         let Self { server, instance, .. } = self;
-        let (workers, incoming) = Workers::new(server.settings.worker_threads, instance.sessions.clone());
+        let (workers, incoming) =
+            Workers::new(server.settings.worker_threads, instance.sessions.clone(), Arc::clone(&server.node.threads));
         instance.spawn_background(incoming.serve());
         instance.spawn_background(rates::sample(Arc::clone(server), workers));
         instance.spawn_background(membership::reserve_files_for_new_members(Arc::clone(server)));

@@ -69,6 +69,14 @@ impl Rebalancer {
     }
 }
 
+/// The threads that share the work which belongs to no session: the first, and those with active sessions. There are none while the
+/// first could do all with room to spare, so that a session which is active now and then draws no link to its thread.
+pub(super) fn sharing_threads(loads: &[Load]) -> Vec<usize> {
+    let in_use: Vec<usize> = (0..loads.len()).filter(|&thread| thread == 0 || loads[thread].active > 0).collect();
+    let all = loads.iter().map(|load| load.percent).fold(0, u32::saturating_add);
+    if in_use.len() > 1 && all > QUIET_PERCENT { in_use } else { Vec::new() }
+}
+
 /// Relieves the busiest thread that has sessions to give, if it needs that, of half of what it does more than the least busy one.
 fn relieve_busiest(loads: &[Load], max: usize) -> Option<Migration> {
     // The first thread has other work besides its sessions. On another one, a single session cannot get any faster.
@@ -151,6 +159,13 @@ mod tests {
             Some(moved(0, 1, 14)),
             "one that is in use is no other"
         );
+    }
+
+    #[test]
+    fn other_work_is_shared_only_by_threads_that_are_needed() {
+        assert_eq!(sharing_threads(&loads([(90, 0), (0, 0), (40, 3)])), [0, 2]);
+        assert_eq!(sharing_threads(&loads([(100, 9), (30, 0)])), [0; 0]);
+        assert_eq!(sharing_threads(&loads([(30, 9), (1, 1)])), [0; 0]);
     }
 
     #[test]

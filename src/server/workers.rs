@@ -1,4 +1,5 @@
-//! The threads that serve sessions: the first, which does everything else as well, and more when they are needed.
+//! The threads that serve sessions: the first, which does everything else as well, and more when they are needed. Those share the
+//! links and the rounds of updates, too.
 
 use std::fs::File;
 use std::io;
@@ -11,8 +12,12 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use super::rebalance::{Load, Migration, Rebalancer};
+use super::rebalance::{Load, Migration, Rebalancer, sharing_threads};
 use crate::session::{IncomingSessions, Worker, note_idle};
+use crate::util::threads::{Thread, Threads};
+
+/// For tests: with this variable, any work counts as a full load, so that a small machine uses all its `worker_threads`.
+const ALL_THREADS_VARIABLE: &str = "RINGKV_TEST_ALL_THREADS";
 
 /// The threads of a node.
 pub(super) struct Workers {
@@ -22,6 +27,8 @@ pub(super) struct Workers {
     /// By number. The first is the thread that the node was started on.
     threads: Vec<WorkerThread>,
     rebalancer: Rebalancer,
+    shared: Arc<Threads>,
+    uses_all: bool,
     measured_at: Instant,
     /// Total idle time of this machine's processors at `measured_at`, if a thread was busy and the system reports it.
     idle: Option<Duration>,
@@ -29,6 +36,7 @@ pub(super) struct Workers {
 
 struct WorkerThread {
     worker: Arc<Worker>,
+    runtime: Handle,
     clock: ProcessorClock,
     /// What the clock showed at the last sample.
     last_cpu_time: Duration,
@@ -37,10 +45,11 @@ struct WorkerThread {
 impl Workers {
     /// Makes the current thread the first, and returns the sessions that will come back to it. `sessions` counts them
     /// all.
-    pub(super) fn new(max: usize, sessions: TaskTracker) -> (Self, IncomingSessions) {
+    pub(super) fn new(max: usize, sessions: TaskTracker, shared: Arc<Threads>) -> (Self, IncomingSessions) {
         let (first, incoming) = WorkerThread::here(sessions.clone());
         let (threads, rebalancer, measured_at) = (vec![first], Rebalancer::default(), Instant::now());
-        (Self { sessions, max, threads, rebalancer, measured_at, idle: None }, incoming)
+        let uses_all = std::env::var_os(ALL_THREADS_VARIABLE).is_some();
+        (Self { sessions, max, threads, rebalancer, shared, uses_all, measured_at, idle: None }, incoming)
     }
 
     /// The processor time that the threads have used.
@@ -55,9 +64,15 @@ impl Workers {
         }
         let now = Instant::now();
         let elapsed = now - std::mem::replace(&mut self.measured_at, now);
-        let loads: Vec<Load> = self.threads.iter_mut().map(|thread| thread.measure_load(elapsed)).collect();
+        let elapsed_for_loads = if self.uses_all { elapsed / 1000 } else { elapsed };
+        let loads: Vec<Load> = self.threads.iter_mut().map(|thread| thread.measure_load(elapsed_for_loads)).collect();
+        let shared = sharing_threads(&loads).into_iter().map(|number| {
+            let WorkerThread { worker, runtime, .. } = &self.threads[number];
+            Thread { number, runtime: runtime.clone(), life: Arc::<Worker>::clone(worker) }
+        });
+        self.shared.set(shared.collect());
         // On a large machine this takes a while to read, and it matters only if a thread is busy.
-        let idle = if loads.iter().any(|load| load.is_busy()) { idle_time() } else { None };
+        let idle = if loads.iter().any(|load| load.is_busy()) && !self.uses_all { idle_time() } else { None };
         let idle_percent = match (std::mem::replace(&mut self.idle, idle), idle) {
             (Some(before), Some(now)) => percent(now.saturating_sub(before), elapsed),
             // The next sample will tell.
@@ -89,6 +104,7 @@ impl Workers {
 /// Drops the workers' references to each other: a thread ends once no other can send it a session.
 impl Drop for Workers {
     fn drop(&mut self) {
+        self.shared.set(Vec::new());
         for thread in &self.threads {
             thread.worker.next_round();
         }
@@ -98,7 +114,15 @@ impl Drop for Workers {
 impl WorkerThread {
     fn here(sessions: TaskTracker) -> (Self, IncomingSessions) {
         let (worker, incoming) = Worker::new(sessions);
-        (Self { worker, clock: ProcessorClock::of_this_thread(), last_cpu_time: Duration::ZERO }, incoming)
+        (
+            Self {
+                worker,
+                runtime: Handle::current(),
+                clock: ProcessorClock::of_this_thread(),
+                last_cpu_time: Duration::ZERO,
+            },
+            incoming,
+        )
     }
 
     /// Starts the thread with this number.
@@ -196,7 +220,7 @@ mod tests {
     async fn sessions_move_to_another_thread_and_back_with_all_their_state() {
         let node = start().await;
         // Sessions that begin from now on belong to these threads, not to the node's own.
-        let (mut workers, incoming) = Workers::new(2, node.instance.sessions.clone());
+        let (mut workers, incoming) = Workers::new(2, node.instance.sessions.clone(), Arc::default());
         tokio::spawn(incoming.serve());
         let mut clients = Vec::new();
         for number in 0..CLIENTS {

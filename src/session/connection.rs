@@ -5,13 +5,11 @@
 
 use std::future::{Future, poll_fn};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use crate::command::{ClientCharge, KillToken, RuntimeConfig};
@@ -70,14 +68,11 @@ impl Connection {
         }
     }
 
-    /// Registers the socket with the runtime of this thread. If that fails, the runtime of the previous thread keeps
-    /// watching the socket, which costs a wake of this thread each time.
+    /// Registers the socket with the runtime of this thread.
     pub(super) fn reregister(&mut self) {
         self.kill_waker_registered = false;
-        let Some(socket) = self.transport.socket_mut() else { return };
-        match socket.as_fd().try_clone_to_owned().and_then(|descriptor| TcpStream::from_std(descriptor.into())) {
-            Ok(here) => *socket = here,
-            Err(error) => tracing::debug!(%error, "a connection stays with the runtime that it comes from"),
+        if let Some(socket) = self.transport.socket_mut() {
+            crate::util::threads::watch_here(socket);
         }
     }
 

@@ -12,5 +12,6 @@ pub(crate) mod script_digest;
 pub(crate) mod sort;
 pub(crate) mod stopwatch;
 pub mod task;
+pub(crate) mod threads;
 pub mod vec_map;
 pub(crate) mod window;

@@ -33,6 +33,8 @@ pub(crate) struct Layout {
     pub(crate) has_proxies: bool,
     /// How many nodes, from the first on, have a Sentinel port.
     pub(crate) sentinels: usize,
+    /// Whether each node soon uses four threads, as one in production does under load.
+    pub(crate) uses_all_threads: bool,
     /// The limit of open files of each node; `None` for that of the test.
     pub(crate) open_files: Option<usize>,
 }
@@ -51,6 +53,7 @@ impl Layout {
             server: String::new(),
             has_proxies: false,
             sentinels: 0,
+            uses_all_threads: false,
             open_files: None,
         }
     }
@@ -290,6 +293,9 @@ impl Cluster {
         let id = format!("node-{}", index + 1);
         let mut ringkv = ringkv_command(self.layout.open_files);
         ringkv.args(self.sentinel_ports.get(index).map(|port| format!("--sentinel-port={port}")));
+        if self.layout.uses_all_threads {
+            ringkv.env("RINGKV_TEST_ALL_THREADS", "1").arg("--threads=4");
+        }
         self.nodes[index] = Some(NodeProcess::spawn_with(ringkv, &self.config_of(index), &id, self.ports[index]));
     }
 

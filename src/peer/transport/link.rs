@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
-use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::backoff::Backoff;
@@ -23,6 +22,7 @@ use super::dial::{Connection, dial, dial_back};
 use super::health::TICKS_PER_TIMEOUT;
 use super::link_status::LinkStatusCell;
 use super::links::PeerLink;
+use super::moving_stream::MovingStream;
 use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply};
 use super::ticker::Ticker;
 use super::write_buffer::WriteBuffer;
@@ -37,6 +37,7 @@ use crate::peer::{
 use crate::ring::NodeNumber;
 use crate::time::WallClock;
 use crate::tls::Tls;
+use crate::util::threads::Threads;
 
 /// How many times the writer yields to other tasks while they still add messages.
 const COALESCE_ROUNDS_MAX: usize = 3;
@@ -60,6 +61,8 @@ pub struct LinkOptions {
     pub tls: Option<Arc<Tls>>,
     /// Takes the users of a peer before the link to it is up.
     pub users: Option<Arc<dyn UserDirectory>>,
+    /// Where the links run.
+    pub(crate) threads: Arc<Threads>,
 }
 
 impl LinkOptions {
@@ -70,7 +73,15 @@ impl LinkOptions {
     #[must_use]
     pub fn new(request_timeout: Duration, clock: WallClock) -> Self {
         let limits = DecodeLimits::between_nodes();
-        Self { request_timeout, queue_bytes_max: Self::QUEUE_BYTES_MAX, limits, clock, tls: None, users: None }
+        Self {
+            request_timeout,
+            queue_bytes_max: Self::QUEUE_BYTES_MAX,
+            limits,
+            clock,
+            tls: None,
+            users: None,
+            threads: Arc::default(),
+        }
     }
 
     /// The timeout in force.
@@ -143,13 +154,11 @@ impl TcpLink {
 
     /// Transports messages until something fails. Then it discards what the socket still holds: the kernel would go on
     /// for minutes to send what has already failed here, and nothing may arrive that late.
-    async fn serve(&self, Connection { mut stream, reader, .. }: Connection) -> LinkFault {
-        let (fault, socket) = match &mut stream {
-            Either::Left(socket) => (self.transport(socket.split(), reader).await, &*socket),
-            Either::Right(stream) => (self.transport(tokio::io::split(&mut *stream), reader).await, stream.get_ref().0),
-        };
+    async fn serve(&self, Connection { stream, reader, .. }: Connection) -> LinkFault {
+        let mut stream = MovingStream::new(stream);
+        let fault = self.transport(tokio::io::split(&mut stream), reader).await;
         // This fails only if the connection is gone already.
-        let _ = socket.set_zero_linger();
+        let _ = stream.socket().set_zero_linger();
         fault
     }
 
@@ -398,6 +407,10 @@ impl PeerLink for TcpLink {
 
     fn is_fetching_value(&self) -> bool {
         self.transfers.is_fetching()
+    }
+
+    fn threads(&self) -> Option<Arc<Threads>> {
+        Some(Arc::clone(&self.options.threads))
     }
 
     /// Keeps the link up until `cancel`.

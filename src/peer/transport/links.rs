@@ -16,6 +16,7 @@ use crate::peer::{
 use crate::ring::NodeNumber;
 use crate::topology::{Member, Versioned};
 use crate::util::task;
+use crate::util::threads::Threads;
 use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
@@ -65,6 +66,11 @@ pub trait PeerLink: Send + Sync + 'static {
         None
     }
 
+    /// The threads that the link may move to. A link in memory stays where it is started.
+    fn threads(&self) -> Option<Arc<Threads>> {
+        None
+    }
+
     /// Keeps the link up until `cancel`, or until this node has crashed.
     fn run(&self, cancel: CancellationToken) -> impl Future<Output = ()> + Send;
 }
@@ -91,7 +97,12 @@ impl LinkTasks {
     fn spawn(&mut self, link: Arc<impl PeerLink>) {
         let cancel = self.cancel_all.child_token();
         self.cancel_one.insert(link.status_cell().peer(), cancel.clone());
-        self.tracker.spawn(task::boxed(async move { link.run(cancel).await }));
+        let threads = link.threads();
+        let work = task::boxed(async move { link.run(cancel).await });
+        self.tracker.spawn(match threads {
+            Some(threads) => task::boxed(threads.follow(work)),
+            None => work,
+        });
     }
 }
 

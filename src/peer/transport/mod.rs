@@ -7,6 +7,7 @@ pub(super) mod health;
 pub(super) mod link;
 pub(super) mod link_status;
 pub(super) mod links;
+mod moving_stream;
 pub(super) mod pipeline;
 pub(super) mod resp;
 pub(super) mod ticker;

@@ -57,6 +57,7 @@ const WAVE_PATIENCE: Duration = Duration::from_millis(250);
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
     let refreshes = Admission::with_limit(REFRESHES_MAX);
+    let threads = &engine.coordinator.node.threads;
     loop {
         let forwarded = engine.replica.forwarded.drain();
         let single = engine.replica.forwarded.drain_refreshes(refreshes.free());
@@ -67,7 +68,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         engine.queues.submit(single.into_iter().map(counted).collect());
         let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
         if allows_one_round(&engine.replica) {
-            one_round::schedule(&engine);
+            threads.on_any(|| one_round::schedule(&engine));
         } else {
             groups.append(&mut engine.queues.next(engine.group_keys_max()));
         }
@@ -118,7 +119,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             }
             if !proposals.is_empty() {
                 let (engine, retries) = (Arc::clone(&engine), retries.clone());
-                tasks.spawn(async move { engine.run_round(proposals, &retries, None).await });
+                threads.on_any(|| _ = tasks.spawn(async move { engine.run_round(proposals, &retries, None).await }));
             }
         }
         for (key, repair) in engine.replica.forwarded.begin_repairs() {
