@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Measures how cost grows with the number of nodes and of keys: processor time per operation and memory per key of 3, 5 and 9 nodes,
-# and of one node with 10^4 to 10^7 keys, compared with one redis-server in the same run. Also prints the properties of hash rings
+# Measures how cost grows with the number of keys: processor time per operation and memory per key of
+# one node with 10^4 to 10^7 keys, compared with one redis-server in the same run. Also prints the properties of hash rings
 # of up to a thousand nodes (ringkv ring --simulate). All servers share one core; the load generator (bench/generators/load.rs) has another.
 # Prints the tables and writes them as Markdown.
 #
 # Usage: scripts/growth.sh [--quick] [--pairs COUNT] [--out FILE]
 #
-#   --quick        fewer and shorter runs, and no 10^7 keys: about two minutes instead of ten
+#   --quick        fewer and shorter runs, and no 10^7 keys
 #   --pairs COUNT  how many pairs of runs per figure
 #   --out FILE     the Markdown file (default: target/bench/growth.md)
 #   --help         this text

@@ -1,4 +1,4 @@
-"""The measurements of scripts/growth.sh: the same loads with more and more nodes, and with more and more keys. Each run is paired
+"""The measurements of scripts/growth.sh: the same loads with more and more keys. Each run is paired
 with one of redis-server, so that changes of the machine's speed do not affect the ratios."""
 
 import argparse
@@ -8,32 +8,17 @@ import signal
 import statistics
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 from measure.basics import CLIENTS, VALUE_BYTES, machine, redis_version
 from measure.load import Load, LoadGenerator, Run, chosen_slots
 from measure.results import markdown_table, publish, spread
 from measure.rows import ALONE, ONE
-from measure.servers import Ringkv, Server, Servers
+from measure.servers import Server, Servers
 
 PIPELINE = 16
-NODES = (3, 5, 9)
 SIMULATED = "3..1000"
 SIMULATION_SECONDS_MAX = 120
-
-NODES_TEXT = """N=3 W=2 R=1. "At any node": the clients are spread over all nodes, and each asks its node for keys of all slots, as clients do
-that know no slots. "At its first node": one node is asked, for keys that it is asked first for, as clients do that know the slots.
-Idle: processor time of a node that nobody asks anything.
-
-What grows, and why: 3 of n nodes keep a key, so the node that a client happens to ask has it with probability 3/n (100 %, 60 %,
-33 %). Otherwise the request is passed on, and both nodes spend a message on it. Messages also become shorter: the requests of a
-pipeline part over n - 1 links, and fewer clients share each. This second part is the larger one: where one node is asked for
-all (see "Through a node without a copy" in the results of `scripts/bench.sh`), passing every request on costs less than passing on some of
-them does here. A SET sends two messages where the asked node has a copy and three where it has none, so it grows by less
-than GET, which sends none or one. At a key's first node nothing is passed on. What is left to grow there is that the
-copies of a pipeline go to more nodes in shorter messages, and that the time of all nodes is counted, idle ones included. Memory per
-key does not depend on the number of nodes."""
 
 KEYS_TEXT = """One node, all keys drawn at random. The ratios are to redis-server with as many keys. 10^4 keys are so few that their memory
 per key says more about what else a process maps.
@@ -53,7 +38,7 @@ that one who comes or goes pushes slots on between others: movement exceeds the 
 
 
 class Growth:
-    """The settings, and the measurements by number of nodes and of keys."""
+    """The settings, and the measurements by number of keys."""
 
     def __init__(self, arguments: argparse.Namespace, servers: Servers) -> None:
         self.servers = servers
@@ -67,46 +52,8 @@ class Growth:
         ratios = [ours.cpu_us / theirs.cpu_us for theirs, ours in pairs]
         return [median_cpu([ours for _, ours in pairs]), spread(ratios)]
 
-    def nodes(self) -> str:
-        """Measures the table by number of nodes."""
-        keys = 200_000 if self.quick else 1_000_000
-        peer = self.servers.get(ALONE)
-        self.generator.fill(peer, Load("set", 1, keys), [])
-        rows = []
-        for nodes in NODES:
-            kind = Ringkv(nodes, 3, 2, 1)
-            self.servers.stop_all_except(kind, ALONE)
-            ringkv = self.servers.get(kind)
-            idle = self.idle_percent(ringkv)
-            empty = ringkv.resident_bytes()
-            self.generator.fill(ringkv, Load("set", 1, keys, at_all_nodes=True), [])
-            memory = (ringkv.resident_bytes() - empty) / keys / kind.copies
-            cells = [str(nodes)]
-            for command in ("set", "get"):
-                cells += self.pair(peer, ringkv, Load(command, PIPELINE, keys, at_all_nodes=True))
-            # Only some of the keys are in the slots of which the node is the first replica. The load uses half of the expected number,
-            # so that all of them exist.
-            for command in ("set", "get"):
-                cells += self.pair(peer, ringkv, Load(command, PIPELINE, keys // max(NODES) // 2, slots="first"))
-            rows.append(cells + [f"{memory:.0f}", f"{empty / nodes / 1e6:.1f}", f"{idle:.2f}"])
-            print(f"{nodes} nodes: " + ", ".join(rows[-1][1:]), flush=True)
-        headings = [
-            "nodes", "SET at any node: CPU, µs", "to redis-server", "GET at any node: CPU, µs", "to redis-server",
-            "SET at its first node: CPU, µs", "to redis-server", "GET at its first node: CPU, µs", "to redis-server", "memory per key and copy, bytes",
-            "empty node, MB", "idle node, % of a core",
-        ]
-        return markdown_table(headings, rows)
-
-    def idle_percent(self, ringkv: Server) -> float:
-        """Percent of a core that a node uses on average while it gets no requests."""
-        seconds = 3 if self.quick else 10
-        before, began = ringkv.cpu_seconds(), time.monotonic()
-        time.sleep(seconds)
-        return 100 * (ringkv.cpu_seconds() - before) / (time.monotonic() - began) / len(ringkv.pids)
-
     def keys(self) -> str:
         """Measures the table by number of keys."""
-        self.servers.stop_all_except()
         peer, ringkv = self.servers.get(ALONE), self.servers.get(ONE)
         empty = [server.resident_bytes() for server in (peer, ringkv)]
         rows = []
@@ -166,7 +113,7 @@ Written by `{arguments.command}`.
 * {datetime.date.today().isoformat()}
 * {CLIENTS} clients, {PIPELINE} requests per pipeline, 16-byte keys, {VALUE_BYTES}-byte values. Medians of {growth.pairs} pairs of runs of
   {growth.generator.seconds:g} s, redis-server and ringkv in turn; in brackets the smallest and the largest ratio. CPU: user and
-  system time of all nodes together, per operation. Memory: how much more is resident than before the first key."""
+  system time per operation. Memory: how much more is resident than before the first key."""
     return "\n\n".join([head] + [f"## {title}\n\n{text}\n\n{table}" for title, (text, table) in tables.items()]) + "\n"
 
 
@@ -189,7 +136,7 @@ def main() -> int:
     arguments = parse_arguments()
     with Servers(arguments.directory, arguments.server_core, threads=1) as servers:
         growth = Growth(arguments, servers)
-        tables = {"By nodes": (NODES_TEXT, growth.nodes()), "By keys": (KEYS_TEXT, growth.keys())}
+        tables = {"By keys": (KEYS_TEXT, growth.keys())}
         servers.stop_all_except()
         tables["Rings of other sizes"] = (RING_TEXT, ring(arguments.ringkv))
     publish(document(arguments, growth, tables), arguments.out)
