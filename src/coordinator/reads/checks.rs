@@ -9,7 +9,7 @@ use super::check_groups::Group;
 use crate::coordinator::batch::message_builder::SHARED_BYTES_MAX;
 use crate::coordinator::writes::write_coalescer::gather;
 use crate::coordinator::{ConsistentHashingKvStore, Operation};
-use crate::peer::{CheckedKey, Difference, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{CheckedKey, Difference, Health, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 
@@ -34,12 +34,43 @@ pub(super) fn choose_peer(
     if !keeps_all(replica.number) {
         return None;
     }
+    with_ranking(coordinator, now, |ranking| {
+        ranking.iter().copied().find(|&node| keeps_all(node) && coordinator.is_healthy(node, reads[0].slot))
+    })
+}
+
+/// Two replicas for each key, which are this node and the quickest healthy peers. Returns the positions of the keys by
+/// their nodes; `None` if a key has too few of these.
+pub(super) fn choose_pairs(
+    coordinator: &ConsistentHashingKvStore,
+    reads: &[Operation],
+    now: UnixMs,
+) -> Option<Vec<(NodeNumber, Vec<usize>)>> {
+    let replica = &coordinator.replica;
+    let is_alive =
+        |&node: &NodeNumber| coordinator.peers.health(node) == Health::Alive && !replica.slow_nodes.contains(node);
+    let peers = with_ranking(coordinator, now, <[NodeNumber]>::to_vec).into_iter().filter(is_alive);
+    let mut by_node: Vec<_> = std::iter::once(replica.number).chain(peers).map(|node| (node, Vec::new())).collect();
+    for (position, read) in reads.iter().enumerate() {
+        let replicas = replica.topology.replicas(read.slot);
+        let mut chosen = by_node.iter_mut().filter(|(node, _)| replicas.contains(*node));
+        for _ in 0..2 {
+            chosen.next()?.1.push(position);
+        }
+    }
+    by_node.retain(|(_, positions)| !positions.is_empty());
+    Some(by_node)
+}
+
+/// Calls `act` with the peers, the quickest first.
+#[inline]
+fn with_ranking<T>(coordinator: &ConsistentHashingKvStore, now: UnixMs, act: impl FnOnce(&[NodeNumber]) -> T) -> T {
     let mut state = coordinator.checks.0.lock();
     if now.0.abs_diff(state.ranked_at.0) >= RANKING_MS {
         state.ranking = rank_peers(coordinator);
         state.ranked_at = now;
     }
-    state.ranking.iter().copied().find(|&node| keeps_all(node) && coordinator.is_healthy(node, reads[0].slot))
+    act(&state.ranking)
 }
 
 #[cold]

@@ -4,13 +4,14 @@
 //! like any key, by the records of a quorum.
 //!
 //! Keys are of *one moment* if they have not changed between two reads of them all. A check can be both: the peer goes through the
-//! keys twice, and this node looks at its copies before and after.
+//! keys twice, and this node looks at its copies before and after. Otherwise the second read is a check by two replicas of each key.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::checks::{check, choose_peer};
+use super::checks::{check, choose_pairs, choose_peer};
 use crate::coordinator::batch::convert::copy_record;
 use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes};
@@ -18,7 +19,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{CheckedKey, Difference, ReadRecord, ReadValue};
 use crate::replica::Replica;
 use crate::time::UnixMs;
-use crate::topology::Quorum;
+use crate::topology::{Permit, Quorum};
 use crate::version::Base;
 
 /// The most keys that are checked or read at a time.
@@ -70,15 +71,72 @@ impl<'a> StrictReads<'a> {
             return None;
         }
         let replica = &self.coordinator.replica;
-        let brief = |read: &Operation| Operation { kind: OperationKind::ReadBrief, ..read.clone() };
-        let reads: Vec<_> = self.reads.iter().map(brief).collect();
-        let again = StrictReads::new(self.coordinator, self.quorum, &reads).read(false, replica.wall.now()).await;
+        let mut states: Vec<_> = outcomes.iter().map(state_of).collect();
+        let unchecked = || (0..outcomes.len()).map(|position| Difference { position, shown: None }).collect();
+        let differences = self.check_in_pairs(outcomes).await.unwrap_or_else(unchecked);
+        let is_newer = |&Difference { position, shown }: &Difference| {
+            shown.zip(states[position]).is_some_and(|(shown, first)| shown.version > first.version)
+        };
+        // Beside a writer, a third read would only cost a round trip. A replica that is behind tells nothing.
+        let has_changed = differences.iter().any(is_newer);
+        let left: BTreeSet<usize> = differences.iter().map(|difference| difference.position).collect();
+        if has_changed {
+            for position in left {
+                states[position] = None;
+            }
+        } else if !left.is_empty() {
+            let brief =
+                |&position: &usize| Operation { kind: OperationKind::ReadBrief, ..self.reads[position].clone() };
+            let reads: Vec<_> = left.iter().map(brief).collect();
+            let again = StrictReads::new(self.coordinator, self.quorum, &reads).read(false, replica.wall.now()).await;
+            left.into_iter().zip(&again).for_each(|(position, outcome)| states[position] = state_of(outcome));
+        }
         // A key that was written and deleted shows no trace of that once its tombstone is gone.
         let may_lack_tombstones = replica.topology.generation_after_present_permits() != self.generation;
-        outcomes.iter().zip(&again).position(|(first, second)| {
-            state_of(first)
-                .is_some_and(|state| state_of(second) != Some(state) || !state.is_live && may_lack_tombstones)
+        outcomes.iter().zip(states).position(|(first, second)| {
+            state_of(first).is_some_and(|state| second != Some(state) || !state.is_live && may_lack_tombstones)
         })
+    }
+
+    /// Has two replicas of each key check its outcome, with one request for each node. Returns what they do not confirm;
+    /// `None` if there was no check.
+    async fn check_in_pairs(&self, outcomes: &[Outcome]) -> Option<Vec<Difference>> {
+        let Self { coordinator, reads, .. } = *self;
+        let (replica, now) = (&*coordinator.replica, coordinator.replica.wall.now());
+        let _permit = self.permit_to_check()?;
+        let (mut differences, mut checks) = (Vec::new(), Vec::new());
+        for (node, positions) in choose_pairs(coordinator, reads, now)? {
+            if node == replica.number {
+                let own = |position: usize| Difference {
+                    position,
+                    shown: replica.checked_state(reads[position].slot, &reads[position].key, now),
+                };
+                differences.extend(
+                    positions.into_iter().map(own).filter(|own| own.shown != state_of(&outcomes[own.position])),
+                );
+            } else {
+                let keys = positions.iter().map(|&position| checked_key((&reads[position], &outcomes[position])));
+                checks.push((check(coordinator, node, keys), positions));
+            }
+        }
+        for (reply, positions) in checks {
+            match reply.await {
+                Ok(found) => differences
+                    .extend(found.into_iter().map(|one| Difference { position: positions[one.position], ..one })),
+                Err(_) => {
+                    differences.extend(positions.into_iter().map(|position| Difference { position, shown: None }));
+                }
+            }
+        }
+        Some(differences)
+    }
+
+    /// Keeps the quorums as they are, if two replicas make a quorum and the keys fit into one check.
+    #[inline]
+    fn permit_to_check(&self) -> Option<Permit<'a>> {
+        let permit = self.coordinator.replica.topology.try_permit()?;
+        let quorum = permit.fit(self.quorum).for_read(self.coordinator.quorum());
+        (quorum.read == 2 && quorum.write == 2 && self.reads.len() <= KEYS_AT_ONCE).then_some(permit)
     }
 
     /// Whether they are so many that a transaction of their keys would take much longer than reading them again.
@@ -107,11 +165,7 @@ impl<'a> StrictReads<'a> {
     ) -> Option<Vec<Difference>> {
         let Self { coordinator, reads, .. } = *self;
         let replica = &*coordinator.replica;
-        let permit = replica.topology.try_permit()?;
-        let quorum = permit.fit(self.quorum).for_read(coordinator.quorum());
-        if quorum.read != 2 || quorum.write != 2 || reads.len() > KEYS_AT_ONCE {
-            return None;
-        }
+        let permit = self.permit_to_check()?;
         let peer = choose_peer(coordinator, reads, now)?;
         for read in reads {
             outcomes.push(own_copy(replica, read, now)?);
