@@ -155,6 +155,27 @@ async fn a_query_whose_proposer_hangs_is_answered_by_another_replica() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_query_of_keys_with_different_replicas_is_computed_where_the_large_value_is() {
+    for read_quorum in [1, 2] {
+        let cluster = Setup::new(5, (3, 2, read_quorum)).without_anti_entropy().start().await;
+        let (large, small) = (cluster.key_on(&[0, 1, 2]), cluster.key_kept_by(&[2, 3, 4]));
+        let members = (0..20_000).fold(String::new(), |words, member| format!("{words} member{member}"));
+        cluster.call(0, &format!("SADD {large}{members}")).await;
+        cluster.call(4, &format!("SADD {small} member7 other")).await;
+        cluster.sleep_ms(100).await;
+        let sent_bytes = Arc::new(std::sync::Mutex::new(0));
+        let counted = Arc::clone(&sent_bytes);
+        cluster.network.watch(move |bytes| *counted.lock().unwrap() += bytes.len());
+        for node in 0..5 {
+            assert_eq!(cluster.call(node, &format!("SINTERCARD 2 {small} {large}")).await, ClientReply::value(":1"));
+        }
+        assert!(*sent_bytes.lock().unwrap() < 20_000, "{sent_bytes:?}");
+        cluster.crash(0);
+        assert_eq!(cluster.call(4, &format!("SINTERCARD 2 {small} {large}")).await, ClientReply::value(":1"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_query_of_several_keys_needs_no_more_replicas_than_a_read() {
     let (cluster, key) = with_a_list_elsewhere().await;
     let members = (0..2000).fold(String::new(), |words, member| format!("{words} member{member}"));

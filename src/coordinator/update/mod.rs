@@ -209,7 +209,7 @@ impl UpdateEngine {
         let mut updates = [update];
         let rewrites = Rewrites::plan(&self.coordinator, &mut updates);
         let _floor = FloorGuard::new(&self.coordinator);
-        let results = forward_first_to(self, &updates, Target::Wave(proposer, place)).await;
+        let results = forward_first_to(self, &updates, vec![Some(Target::Wave(proposer, place))]).await;
         rewrites.finish(results).pop().unwrap_or_else(|| self.unknown_outcome(proposer))
     }
 

@@ -88,10 +88,21 @@ impl UpdateEngine {
         updates: &[Update],
         deadline: &mut Deadline,
     ) -> Vec<UpdateResult> {
+        self.make_attempts(updates, self.begin_forwarding(updates), deadline).await
+    }
+
+    /// Refuses the updates whose keys cannot be updated at once, and leaves the others to the first attempt.
+    pub(in crate::coordinator::update) fn begin_forwarding<'a>(&self, updates: &'a [Update]) -> Forwarding<'a> {
         let refusal = |update: &Update| {
             Some(refused(&self.coordinator.check_transaction(&update.slots()).err()?, &update.action))
         };
-        self.make_attempts(updates, Forwarding::new(updates, updates.iter().map(refusal).collect()), deadline).await
+        Forwarding::new(updates, updates.iter().map(refusal).collect())
+    }
+
+    /// The replica of a slot that is asked first for its values.
+    pub(super) fn best_replica(&self, slot: Slot) -> Option<NodeNumber> {
+        let (slow, behind) = (self.replica.slow_nodes.all(), self.replica.behind.all());
+        self.preferred_proposer(slot, false, &[], &slow, |node| behind.contains(&(slot, node)))
     }
 
     /// Makes the attempts that are left for these updates.

@@ -53,15 +53,15 @@ pub(super) struct Forwarding<'a> {
     /// Those that a proposer has accepted in this attempt and has not done.
     returned: Vec<usize>,
     refused_by: SmallVec<[NodeNumber; 4]>,
-    /// Where the first attempt goes, if that is given.
-    pub(super) first_target: Option<Target>,
+    /// Where the first attempt of each update goes, as far as that is given.
+    pub(super) first_targets: Vec<Option<Target>>,
 }
 
 impl<'a> Forwarding<'a> {
     /// Begins with the results of the updates that cannot be carried out at all.
     pub(super) fn new(updates: &'a [Update], results: Vec<Option<UpdateResult>>) -> Self {
         let left = (0..updates.len()).filter(|&position| results[position].is_none()).collect();
-        Self { updates, results, left, returned: Vec::new(), refused_by: SmallVec::new(), first_target: None }
+        Self { updates, results, left, returned: Vec::new(), refused_by: SmallVec::new(), first_targets: Vec::new() }
     }
 
     /// Begins after an attempt in which one proposer has given these results.
@@ -93,7 +93,8 @@ impl<'a> Forwarding<'a> {
         let named: Vec<(Slot, NodeNumber)> = left.iter().filter_map(named).collect();
         let mut targets = Vec::with_capacity(left.len());
         for position in left {
-            match self.first_target.take().or_else(|| self.target_of(&self.updates[position], &named, proposers)) {
+            let given = self.first_targets.get_mut(position).and_then(Option::take);
+            match given.or_else(|| self.target_of(&self.updates[position], &named, proposers)) {
                 Some(target) => targets.push((position, target)),
                 None => _ = self.results[position].get_or_insert_with(|| proposers.none_left()),
             }

@@ -4,24 +4,27 @@
 //! is answered here. Of a large value only a summary comes, and then the command travels to the value:
 //! it is forwarded like an update, with the version. The proposer answers from its own copy if that has the version
 //! that was read; otherwise the key is being updated, and the command shares the next round. If that fails with R = 1,
-//! the value travels after all.
+//! the value travels after all. A query of keys with different replicas travels only to a value that is larger than all its others.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::coordinator::deadline::Deadline;
-use crate::coordinator::update::recovery::forward_until_done;
+use super::Target;
+use crate::coordinator::update::recovery::forward_first_to;
 use crate::coordinator::update::request::Query;
 use crate::coordinator::update::request::result::failed;
 use crate::coordinator::update::{Action, Executor, Update, UpdateEngine};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::peer::{ReadRecord, ReadValue, Reason, UpdateResult};
-use crate::ring::Slot;
+use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::util::task::off_thread;
+
+/// A shorter value is fetched sooner than its replica reads the other keys of a query, which takes a round.
+const STAYING_BYTES_MIN: usize = 64 << 10;
 
 /// What a query has computed: its reply, unless it needs these further keys.
 type Evaluation = (Vec<u8>, Vec<Bytes>);
@@ -52,7 +55,9 @@ impl UpdateEngine {
         }
         if !left.is_empty() {
             let forwarded: Vec<_> = left.iter().map(|(_, query, outcomes)| with_version(query, outcomes)).collect();
-            let answers = forward_until_done(self, &forwarded, &mut Deadline::default()).await;
+            let holders =
+                left.iter().map(|(_, query, outcomes)| self.holder_of_most(query, outcomes).map(Target::Proposer));
+            let answers = forward_first_to(self, &forwarded, holders.collect()).await;
             for ((place, ..), result) in left.iter().zip(answers) {
                 results[*place] = result;
             }
@@ -65,6 +70,22 @@ impl UpdateEngine {
             results[place] = result_of(self.answer_here(quorum, &mut query, outcomes, false).await);
         }
         results
+    }
+
+    /// If the keys of a query have different replicas: the node with a value that this one lacks, and that is most of their bytes.
+    fn holder_of_most(&self, query: &Update, outcomes: &[Outcome]) -> Option<NodeNumber> {
+        let found = query.keys.iter().zip(outcomes).filter_map(|(key, outcome)| {
+            let Outcome::Read(Some(ReadRecord { version, value: Some(value), .. })) = outcome else { return None };
+            Some((value.summary().map_or_else(|| value.byte_len(), |summary| summary.bytes), value, key, *version))
+        });
+        let all: usize = found.clone().map(|(bytes, ..)| bytes).sum();
+        let (bytes, value, key, version) = found.max_by_key(|(bytes, ..)| *bytes)?;
+        let stays = value.summary().is_some()
+            && bytes >= STAYING_BYTES_MIN.max(all - bytes)
+            && self.replica.known_value(Slot::of_key(key), key, version).is_none()
+            && !self.coordinator.supports_transaction(&query.slots())
+            && self.coordinator.check_transaction(&query.slots()).is_ok();
+        stays.then(|| self.best_replica(Slot::of_key(key)))?
     }
 
     /// The reply to a query; `None` if it is to be forwarded to its values, provided that it `may_forward`.
@@ -83,7 +104,12 @@ impl UpdateEngine {
                 };
                 match self.replica.known_value(Slot::of_key(key), key, *version) {
                     Some(own) => *value = ReadValue::Whole(own),
-                    None if may_forward && self.coordinator.supports_transaction(&query.slots()) => return Ok(None),
+                    None if may_forward
+                        && (self.coordinator.supports_transaction(&query.slots())
+                            || self.holder_of_most(query, outcomes).is_some()) =>
+                    {
+                        return Ok(None);
+                    }
                     None => {
                         let fetched = self.coordinator.fetch_whole(key, *version).await?;
                         // No quorum has shown a newer value.

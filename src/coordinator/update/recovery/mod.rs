@@ -44,14 +44,14 @@ pub(super) async fn forward_until_done(
     repeat(engine, updates, results, deadline).await
 }
 
-/// The same for one update whose first attempt has this target.
+/// The same for updates whose first attempts may have these targets.
 pub(super) async fn forward_first_to(
     engine: &UpdateEngine,
-    updates: &[Update; 1],
-    target: Target,
+    updates: &[Update],
+    targets: Vec<Option<Target>>,
 ) -> Vec<UpdateResult> {
-    let (mut forwarding, mut deadline) = (Forwarding::new(updates, vec![None]), Deadline::default());
-    forwarding.first_target = Some(target);
+    let (mut forwarding, mut deadline) = (engine.begin_forwarding(updates), Deadline::default());
+    forwarding.first_targets = targets;
     let results = engine.make_attempts(updates, forwarding, &mut deadline).await;
     repeat(engine, updates, results, &mut deadline).await
 }
