@@ -95,7 +95,7 @@ pub struct ClusterConfig {
     /// For how many milliseconds a node that has restarted empty waits for enough peers to catch up from, before it goes
     /// on with those that it reached. 0 waits for ever, which is safest. 0 to 86400000; 30000 by default.
     pub sync_timeout_ms: u64,
-    /// Whether that time has no limit while the node has met nobody with data of the cluster. It is set for pods, whose volumes may
+    /// Whether that time has no limit while the node has fetched from nobody with data of the cluster. It is set for pods, whose volumes may
     /// be lost without an operator's doing.
     pub waits_for_data: bool,
     /// For how many milliseconds a coordinator keeps a hint for a replica that missed a write. More leaves less to

@@ -1,5 +1,7 @@
 //! Restarted nodes, which start empty.
 
+use ringkv::config::AppendFsync;
+use ringkv::disk::SimulatedDirectory;
 use ringkv::record::Record;
 
 use super::*;
@@ -83,6 +85,28 @@ async fn a_node_that_cannot_catch_up_goes_on_after_the_sync_timeout_with_what_it
 
     assert!(began.elapsed() >= Duration::from_secs(3));
     assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
+}
+
+/// Node 2 dials the empty nodes long before they can dial it, so they know of its cluster and cannot fetch from it yet.
+#[tokio::test(start_paused = true)]
+async fn nodes_that_wait_for_data_wait_until_they_have_fetched_them() {
+    let setup = three().with(|config| (config.sync_timeout_ms, config.waits_for_data) = (200, true));
+    let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+    assert!(cluster.set(2, "k", "v").await.is_done());
+    cluster.sleep_ms(1_000).await;
+    for node in [0, 1] {
+        cluster.replace_directory(node, Some(SimulatedDirectory::default()));
+        cluster.network.block_link(index(node), index(2));
+    }
+    (0..2).for_each(|node| cluster.start(node));
+
+    cluster.sleep_ms(10_000).await;
+    assert!(cluster.node(0).local().history.cluster_id().is_some());
+    assert!(cluster.is_syncing(0) && cluster.is_syncing(1));
+
+    cluster.network.heal_all();
+    cluster.until_in_sync().await;
+    assert_eq!(cluster.value_at(0, "k").as_deref(), Some("v"));
 }
 
 /// Nodes 0 and 1 acknowledge "old" while node 2 is cut off. Node 0 restarts. While it catches up, nodes 0 and 1 get a newer,

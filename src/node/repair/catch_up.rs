@@ -38,7 +38,7 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
     let timeout = replica.config.sync_timeout();
     let (mut awaits_data, mut is_reported) = (replica.config.waits_for_data, false);
     while replica.syncing.count() > 0 {
-        awaits_data = awaits_data && state.has_met_no_data();
+        awaits_data = awaits_data && state.has_no_data();
         if awaits_data && !is_reported && timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
             is_reported = true;
             tracing::warn!(
@@ -253,10 +253,13 @@ impl CatchUpState {
         }
     }
 
-    /// Whether nobody that this node has met has data. Such nodes would serve an empty cluster, and their writes would then keep
-    /// out the node that has the data.
-    fn has_met_no_data(&self) -> bool {
-        self.local.history.cluster_id().is_none() && self.replica.store.counts().keys == 0
+    /// Whether this node has neither loaded data nor fetched from a node that may have some. Such nodes would serve an empty
+    /// cluster, and their writes would then keep out the node that has the data. A handshake with that node is not enough: it may
+    /// have dialled this one, whose own link comes up later.
+    fn has_no_data(&self) -> bool {
+        !self.replica.syncing.is_loaded()
+            && self.local.repairs.sync_progress().records_fetched == 0
+            && !self.sources.contains(&SourceState::Merged)
     }
 
     /// Marks all slots as in sync: too few nodes were reachable for too long.
