@@ -11,7 +11,7 @@ use super::node::{Node, Subtree};
 use super::{Entry, Iter, Tree};
 use crate::value::flat::SMALL_HASH_BYTES;
 
-/// How far ahead an element of a list is sought before it counts as removed.
+/// How far ahead an entry that shares its key with others is sought before it counts as removed.
 const LOOKAHEAD: usize = 32;
 
 /// The entries at the positions `removed` of the base give way to those at the positions `inserted` of the new tree.
@@ -183,9 +183,12 @@ fn are_aligned(base: &[Subtree], new: &[Subtree]) -> bool {
 
 /// Whether an entry of the base is gone, if the new tree goes on with `entry` and the `later` ones.
 fn is_removed(old: Entry<'_>, entry: Entry<'_>, later: &Iter<'_>) -> bool {
-    // Lists have no keys to merge by.
-    let comes_later = || old.0.is_empty() && later.clone().take(LOOKAHEAD).any(|later| is_same(old, later));
-    !is_same(old, entry) && old.0 <= entry.0 && !comes_later()
+    // The elements of a list or an array share one key, so they cannot be merged by it.
+    let with_same_key = || later.clone().take(LOOKAHEAD).take_while(|later| later.0 == old.0);
+    match old.0.cmp(entry.0) {
+        Ordering::Equal => !is_same(old, entry) && !with_same_key().any(|later| is_same(old, later)),
+        order => order.is_lt(),
+    }
 }
 
 fn children<'a>(nodes: &[&'a Subtree]) -> SmallVec<[&'a Subtree; 32]> {

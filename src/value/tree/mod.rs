@@ -1,7 +1,7 @@
 //! A persistent, counted B+-tree of byte strings.
 //!
 //! A clone shares all nodes, and a write copies the shared nodes on its path. Entries are found by position, or by key
-//! if the keys ascend; a list has empty keys and uses positions alone. Every operation takes logarithmic time.
+//! if the keys ascend; the elements of a list or an array share a key and use positions. Every operation takes logarithmic time.
 
 mod builder;
 mod diff;
