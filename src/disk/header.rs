@@ -16,13 +16,16 @@ use crate::version::Incarnation;
 
 /// The formats that this release reads. Each only adds to the one before: 2 has snapshots in parts, 3 has flush markers of
 /// databases, and the later ones are those of [`DiskFormat`].
-const FORMATS: RangeInclusive<u8> = 1..=DiskFormat::ExtendedDatabases as u8;
+const FORMATS: RangeInclusive<u8> = 1..=DiskFormat::Documents as u8;
 /// A directory gets one of these formats only with the first entry that needs it, so that earlier releases can load it until then.
 ///
 /// Each has a *marker*: a file that holds only a header. Files that were begun in an earlier format may get such entries once it
 /// is on disk. Earlier releases take it for a file with data, read its header, and refuse the directory. It is never removed.
-pub(super) const FORMAT_MARKERS: [(DiskFormat, FileName); 2] =
-    [(DiskFormat::FieldExpiries, FileName::Log(0)), (DiskFormat::ExtendedDatabases, FileName::Snapshot(0))];
+pub(super) const FORMAT_MARKERS: [(DiskFormat, FileName); 3] = [
+    (DiskFormat::FieldExpiries, FileName::Log(0)),
+    (DiskFormat::ExtendedDatabases, FileName::Snapshot(0)),
+    (DiskFormat::Documents, FileName::Part { number: 0, first: 0, end: 0 }),
+];
 /// Ends the name of a file that is not complete yet.
 pub(super) const TEMPORARY: &str = ".tmp";
 

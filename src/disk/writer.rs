@@ -378,7 +378,9 @@ impl Writer {
 
 /// The format that the contents of a store need.
 fn format_of(store: &LocalKvStore) -> DiskFormat {
-    if store.has_extended_databases() {
+    if store.has_documents() {
+        DiskFormat::Documents
+    } else if store.has_extended_databases() {
         DiskFormat::ExtendedDatabases
     } else if store.counts().expiring_hashes > 0 {
         DiskFormat::FieldExpiries

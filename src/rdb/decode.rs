@@ -4,7 +4,7 @@ use super::format::{FIRST_VALKEY_VERSION, value_type as types};
 use super::input::{Input, parse};
 use super::packed::Encoding::{self, Intset, Listpack, Ziplist, Zipmap};
 use super::packed::Packed;
-use super::{RdbError, Unsupported, skip, stream};
+use super::{RdbError, Unsupported, module, skip, stream};
 use crate::time::UnixMs;
 use crate::value::{Hash, List, Set, SortedSet, Value};
 
@@ -44,7 +44,7 @@ pub(super) fn value(input: &mut Input<'_>, value_type: u8, version: u16) -> Resu
         types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_4 | types::STREAM_5 => {
             return stream::decode(input, value_type);
         }
-        types::MODULE => return nothing(Unsupported::ModuleValue(skip::module(input)?)),
+        types::MODULE => return module::decode(input),
         types::ARRAY => return nothing(skip::array(input)?),
         types::KEYDB_CRON_JOB => return nothing(skip::cron_job(input)?),
         _ => return Err(RdbError::UnknownType(value_type)),

@@ -1,7 +1,8 @@
 //! Encodes values in the plainest record type of their kind. A server that loads them packs them as it likes.
 
 use super::format::{FIELD_EXPIRY_MAX, RdbVersion, value_type};
-use super::{StreamFormat, output, stream};
+use super::{StreamFormat, module, output, stream};
+use crate::value::json::Document;
 use crate::value::{Hash, Kind, List, Set, SortedSet, Stream, ValueRef, WrongType};
 
 /// The oldest of Redis' versions that hold all of a value.
@@ -57,6 +58,7 @@ fn by_kind(
             value_type::SORTED_SET
         }
         Kind::Stream => stream::encode(out, &Stream::open(Some(value))?, version, streams),
+        Kind::Json => module::encode(out, &Document::open(value)?),
     })
 }
 

@@ -42,6 +42,9 @@ pub enum Unsupported {
     /// A value of the named module type.
     #[error("a value of the module type {0}")]
     ModuleValue(String),
+    /// A JSON document that is not read, for this reason.
+    #[error("a JSON document that cannot be read ({0})")]
+    Document(String),
     /// Data of the named module type that belong to no key.
     #[error("global data of the module type {0}")]
     ModuleData(String),

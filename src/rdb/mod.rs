@@ -13,6 +13,7 @@ mod error;
 mod format;
 mod input;
 mod lzf;
+mod module;
 mod output;
 mod packed;
 mod payload;

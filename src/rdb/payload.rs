@@ -2,9 +2,9 @@
 //! FUNCTION DUMP have the records of libraries in place of the type and the value.
 
 use super::decode::{self, Decoded};
-use super::format::{RdbVersion, opcode};
+use super::format::{RdbVersion, opcode, value_type};
 use super::input::Input;
-use super::{RdbError, StreamFormat, crc64, encode, output};
+use super::{RdbError, StreamFormat, crc64, encode, module, output};
 use crate::value::ValueRef;
 
 /// Room for the type, a length, the version and the checksum.
@@ -91,6 +91,13 @@ impl<'a> Payload<'a> {
     #[must_use]
     pub fn is_read_by(self, version: RdbVersion) -> bool {
         self.version == version as u16 || self.version <= (version as u16).min(RdbVersion::Redis7 as u16)
+    }
+
+    /// Whether these bytes begin as the payload of a JSON document does.
+    #[must_use]
+    pub fn is_of_document(bytes: &[u8]) -> bool {
+        let Some((&value_type::MODULE, mut body)) = bytes.split_first() else { return false };
+        Input::new(&mut body).length().is_ok_and(module::is_document)
     }
 
     /// The value. As in Redis, bytes behind it are ignored.

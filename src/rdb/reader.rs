@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use super::decode::{self, Decoded};
 use super::format::{FIRST_VALKEY_VERSION, FIRST_VERSION_WITH_CHECKSUM, opcode};
 use super::input::{Input, parse};
-use super::{RdbError, Unsupported, crc64, skip};
+use super::{RdbError, Unsupported, crc64, module, skip};
 use crate::time::UnixMs;
 
 /// A key with all that a file says about it.
@@ -111,7 +111,7 @@ impl<R: Read> Reader<R> {
                     _ => {}
                 },
                 opcode::FUNCTIONS => return Ok(Some(Item::Library(input.string()?))),
-                opcode::MODULE_DATA => break Unsupported::ModuleData(skip::module(input)?),
+                opcode::MODULE_DATA => break Unsupported::ModuleData(module::name_of(skip::module(input)?)),
                 opcode::VALKEY_SLOT_IMPORT if self.version >= FIRST_VALKEY_VERSION => {
                     break skip::slot_migration(input)?;
                 }

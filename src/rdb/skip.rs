@@ -3,19 +3,15 @@
 use super::input::Input;
 use super::{RdbError, Unsupported};
 
-/// The characters of the name of a module type, by their codes of six bits.
-const NAME_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
-/// Skips what a module has written, and returns the name of its type.
-pub(super) fn module(input: &mut Input<'_>) -> Result<String, RdbError> {
-    // An id is nine characters and a version of ten bits.
+/// Skips what a module has written, and returns the id of its type.
+pub(super) fn module(input: &mut Input<'_>) -> Result<u64, RdbError> {
     let id = input.length()?;
     module_fields(input)?;
-    Ok((0..9).map(|index| char::from(NAME_ALPHABET[(id >> (58 - 6 * index) & 0x3F) as usize])).collect())
+    Ok(id)
 }
 
 /// Each field has a tag: end, signed, unsigned, float, double or string.
-fn module_fields(input: &mut Input<'_>) -> Result<(), RdbError> {
+pub(super) fn module_fields(input: &mut Input<'_>) -> Result<(), RdbError> {
     loop {
         match input.length()? {
             0 => return Ok(()),

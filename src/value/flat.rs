@@ -1,6 +1,7 @@
 //! A small collection as one block of bytes: a tag, the number of entries, and the entries.
 //!
 //! An entry of a hash or sorted set is two byte strings; one of a list or set is one, and its value reads as empty.
+//! A document counts as one entry, which is all its text, without a length.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -11,8 +12,8 @@ use super::{DecodeError, Kind};
 
 /// The tag and the number of entries.
 pub(super) const HEADER: usize = 3;
-/// The size limit of a compact collection, whose order clients can tell from that of a tree.
-const MAX_COMPACT_BYTES: usize = 16 * 1024;
+/// The size limit of a compact collection, whose order clients can tell from that of a tree, and of a document.
+pub(super) const MAX_COMPACT_BYTES: usize = 16 * 1024;
 /// The size limit of any other flat collection: about a leaf, which is the least that a tree takes.
 const MAX_BYTES: usize = 1024;
 /// A hash of up to so many fields is searched quickly at any size, and often has a document as one value. So its size limit
@@ -60,6 +61,9 @@ impl<'a> Flat<'a> {
         let flat = Self::open(bytes);
         ensure(flat.len() > 0, "the collection is empty")?;
         ensure(bytes.len() <= MAX_COMPACT_BYTES, "the flat collection is too large")?;
+        if kind == Some(Kind::Json) {
+            return Ok(flat);
+        }
         let has_values = flat.has_values();
         for _ in 0..flat.len() {
             read_entry(&mut reader, has_values)?;
@@ -69,6 +73,11 @@ impl<'a> Flat<'a> {
 
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.0.into_owned()
+    }
+
+    /// All bytes behind the header.
+    pub(super) fn body(&self) -> &[u8] {
+        &self.0[HEADER..]
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -90,7 +99,10 @@ impl<'a> Flat<'a> {
     }
 
     fn has_values(&self) -> bool {
-        matches!(self.kind(), Kind::Hash | Kind::SortedSet)
+        match self.kind() {
+            Kind::Hash | Kind::SortedSet => true,
+            Kind::String | Kind::List | Kind::Set | Kind::Stream | Kind::Json => false,
+        }
     }
 
     pub(super) fn iter(&self) -> Iter<'_> {

@@ -1,8 +1,22 @@
 //! The types of values, and the errors for values that are not what they should be.
 
-/// The type of a value, as clients see it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+/// Declares the kinds together with the list of them, so that none can be missing there.
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident,)*) => {
+        /// The type of a value, as clients see it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Kind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl Kind {
+            /// Every kind.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+        }
+    };
+}
+
+kinds! {
     /// Bytes.
     String,
     /// Fields with values.
@@ -15,6 +29,8 @@ pub enum Kind {
     SortedSet,
     /// Entries in the order of their IDs, and consumer groups.
     Stream,
+    /// A JSON document.
+    Json,
 }
 
 impl Kind {
@@ -28,7 +44,14 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::Json => "ReJSON-RL",
         }
+    }
+
+    /// The kind with this [name](Self::name).
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 }
 

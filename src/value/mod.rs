@@ -13,6 +13,7 @@ pub(crate) mod fingerprint;
 mod flat;
 mod hash;
 mod integers;
+pub mod json;
 mod kind;
 pub mod limits;
 mod list;
@@ -200,6 +201,7 @@ impl<'a> ValueRef<'a> {
             (Kind::SortedSet, false) => "skiplist",
             (Kind::List, _) => "quicklist",
             (Kind::Stream, _) => "stream",
+            (Kind::Json, _) => "raw",
         })
     }
 

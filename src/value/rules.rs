@@ -12,7 +12,7 @@ use super::flat::Flat;
 use super::members::{self, BY_MEMBER};
 use super::stream::{self, Consumers};
 use super::tree::Entry;
-use super::{Kind, TreeValue, set, sorted_set};
+use super::{Kind, TreeValue, json, set, sorted_set};
 
 pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
     let is_distinct = || {
@@ -25,6 +25,7 @@ pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
         Kind::List => !flat.is_compact(),
         Kind::Set => set::is_valid_flat(flat) && is_distinct(),
         Kind::SortedSet => sorted_set::is_valid_flat(flat) && is_distinct(),
+        Kind::Json => json::is_valid_flat(flat),
         Kind::String | Kind::Stream => false,
     }
 }
@@ -37,29 +38,37 @@ pub(super) fn tree_counts(kind: Kind) -> RangeInclusive<usize> {
         Kind::Hash => 1..=2,
         Kind::SortedSet => 2..=2,
         Kind::Stream => stream::TREES..=stream::TREES,
+        Kind::Json => json::TREES..=json::TREES,
     }
 }
 
 /// Whether the tree with this index may be empty.
 pub(super) fn may_be_empty(kind: Kind, tree: usize) -> bool {
-    kind == Kind::Stream || (kind, tree) == (Kind::Hash, EXPIRIES)
+    match kind {
+        Kind::Stream => true,
+        Kind::Hash => tree == EXPIRIES,
+        Kind::Json => tree == json::NAMES,
+        Kind::String | Kind::List | Kind::Set | Kind::SortedSet => false,
+    }
 }
 
 /// What has to be remembered of the entries so far.
 #[derive(Clone)]
 pub(super) struct TreeRules {
     kind: Kind,
-    /// The last tree of a sorted set or stream is an index of the one before it, and half of a hash's expiries is an index
+    /// The last tree of a sorted set, stream or document is an index of the one before it, and half of a hash's expiries is an index
     /// of the other half. This is the XOR of the hashes of the entries that the index must have and of those that it has.
     /// With a random seed, zero tells that they are the same, several times faster than a search for each.
     unmatched: u64,
     hasher: RandomState,
     consumers: Consumers,
+    containers: json::Containers,
 }
 
 impl TreeRules {
     pub(super) fn new(kind: Kind) -> Self {
-        Self { kind, unmatched: 0, hasher: RandomState::default(), consumers: Consumers::default() }
+        let (consumers, containers) = Default::default();
+        Self { kind, unmatched: 0, hasher: RandomState::default(), consumers, containers }
     }
 
     /// Whether the tree with this index may have an entry behind `last_key`. The trees before it are `decoded`.
@@ -71,6 +80,9 @@ impl TreeRules {
     ) -> bool {
         match self.kind {
             Kind::List => key.is_empty(),
+            Kind::Json => {
+                self.containers.allow(tree, last_key, entry, |name| self.unmatched ^= self.hasher.hash_one(name))
+            }
             _ if last_key >= Some(key) => false,
             Kind::Hash if tree == BY_MEMBER => members::is_key(key),
             Kind::Hash => {
@@ -102,7 +114,10 @@ impl TreeRules {
     pub(super) fn allow_end(&mut self, tree: usize, value: &TreeValue) -> bool {
         let is_complete = match self.kind {
             Kind::Stream => self.consumers.allow_end(tree, value),
-            kind => may_be_empty(kind, tree) || !value.trees[tree].is_empty(),
+            Kind::Json => self.containers.allow_end(),
+            Kind::String | Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet => {
+                may_be_empty(self.kind, tree) || !value.trees[tree].is_empty()
+            }
         };
         is_complete && (tree + 1 < value.trees.len() || self.unmatched == 0)
     }

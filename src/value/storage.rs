@@ -1,5 +1,5 @@
-//! What hashes, lists, sets and sorted sets have in common: they are flat or trees, and borrowed until they are written
-//! to.
+//! What hashes, lists, sets, sorted sets and documents have in common: they are flat or trees, and borrowed until they are
+//! written to.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ impl Trees<'_> {
         }
     }
 
-    fn value(&self) -> &Arc<TreeValue> {
+    pub(super) fn value(&self) -> &Arc<TreeValue> {
         match self {
             Self::Borrowed(value) => value,
             Self::Owned(value) => value,
@@ -94,7 +94,7 @@ impl Trees<'_> {
         self.value_mut().trees.resize_with(count, Tree::new);
     }
 
-    fn value_mut(&mut self) -> &mut TreeValue {
+    pub(super) fn value_mut(&mut self) -> &mut TreeValue {
         match self {
             Self::Borrowed(value) => {
                 *self = Self::Owned(Arc::new(TreeValue::clone(value)));

@@ -21,12 +21,13 @@ pub(super) const fn tag_of(kind: Kind) -> u8 {
         Kind::Set => 3,
         Kind::SortedSet => 4,
         Kind::Stream => 5,
+        Kind::Json => 6,
     }
 }
 
 /// The kind of collection that a tag without flags stands for.
 pub(super) fn kind_of(tag: u8) -> Option<Kind> {
-    [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream].into_iter().find(|&kind| tag_of(kind) == tag)
+    Kind::ALL.iter().copied().find(|&kind| tag_of(kind) == tag && kind != Kind::String)
 }
 
 /// Appends an unsigned LEB128 number.

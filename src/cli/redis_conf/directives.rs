@@ -100,7 +100,9 @@ fn consequence(name: &str, values: &[String]) -> Option<&'static str> {
         "replicaof" | "slaveof" if !is("no one") => {
             "this node copies nothing from that server, and takes writes; `ringkv import --from` copies and follows a Redis"
         }
-        "loadmodule" => "ringkv has no modules, so the commands of this one are missing",
+        "loadmodule" => {
+            "ringkv loads no modules, so the commands of this one are missing unless they are those of JSON"
+        }
         "sentinel" => {
             "ringkv watches no other servers; with `--sentinel-port` it answers as the Sentinel of its own cluster"
         }

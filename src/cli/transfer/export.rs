@@ -211,7 +211,11 @@ pub(super) fn write_items(
             _ if version.holds(value) => {}
             Kind::Hash if target == Target::AnyServer => return Err(needs_version(database, &key)),
             Kind::Hash => hashes.add(database, &key),
-            _ => streams.add(database, &key),
+            Kind::Stream => streams.add(database, &key),
+            Kind::String | Kind::List | Kind::Set | Kind::SortedSet | Kind::Json => {}
+        }
+        if value.kind() == Kind::Json && target != Target::Backup {
+            warnings.add("the file has JSON documents, so Redis and Valkey read it only with their module for JSON");
         }
         summary.add(value.kind());
         done += 1;

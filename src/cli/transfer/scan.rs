@@ -12,6 +12,7 @@ use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
 use crate::rdb::{Entry, Item, Payload};
 use crate::time::{UnixMs, WallClock};
+use crate::value::Kind;
 
 const PAGE_KEYS: &[u8] = b"256";
 /// How often a key is read whose expiry changes meanwhile.
@@ -204,7 +205,6 @@ pub(super) fn find_foreign_types(
     server: &mut Client,
     omissions: &mut Omissions,
 ) -> Result<Result<(), String>, Failure> {
-    const KNOWN: [&str; 7] = ["none", "string", "hash", "list", "set", "zset", "stream"];
     let (mut progress, mut count, mut refusal) = (Progress::new(), 0, None);
     for (database, _) in databases(server)?.into_iter().filter(|&(_, size)| size > 0) {
         let mut cursor = b"0".to_vec();
@@ -213,7 +213,7 @@ pub(super) fn find_foreign_types(
             let requests: Vec<_> = names.iter().map(|key| Request::new(&[b"TYPE", key])).collect();
             server.run(database, &requests, |index, replies| {
                 match &replies[0] {
-                    Reply::Simple(name) if KNOWN.contains(&name.as_str()) => {}
+                    Reply::Simple(name) if name == "none" || Kind::named(name).is_some() => {}
                     Reply::Simple(name) => {
                         omissions.add(format!("a value of the type {name}"), Some((database, &names[index])));
                     }

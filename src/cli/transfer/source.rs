@@ -141,7 +141,7 @@ impl Source {
 
     /// Adds the keys of types that ringkv lacks to `omissions`. Only a server with modules, as Redis 8 is, can have any.
     pub(super) fn check_types(&mut self, omissions: &mut Omissions) -> Result<(), Failure> {
-        if self.modules()?.iter().any(|name| name != "lua")
+        if self.modules()?.iter().any(|name| !is_built_in(name))
             && let Err(refusal) = find_foreign_types(&mut self.client, omissions)?
         {
             progress::note(format!("the types of the keys cannot be checked before the import begins ({refusal})"));
@@ -212,7 +212,7 @@ impl Source {
     fn warn_of_modules(&mut self) -> Result<(), Failure> {
         let mut names = self.modules()?;
         // These come with Valkey and Redis, and keep nothing beside keys.
-        names.retain(|name| !matches!(name.as_str(), "lua" | "vectorset"));
+        names.retain(|name| !is_built_in(name) && name != "vectorset");
         if !names.is_empty() {
             self.warnings.add(format!(
                 "the source has modules ({}). What they keep beside keys, such as search indexes, is not imported.",
@@ -232,6 +232,11 @@ impl Source {
         let info = self.client.call(0, &[b"INFO", b"persistence"])?;
         Ok(info.info_field("rdb_changes_since_last_save").and_then(|count| count.parse().ok()))
     }
+}
+
+/// Whether ringkv has all that this module of Redis or Valkey keeps.
+fn is_built_in(module: &str) -> bool {
+    matches!(module, "lua" | "ReJSON" | "json")
 }
 
 /// Whether a server sends its client elsewhere for a key at either end of the slots. Every user of an import may ask this.

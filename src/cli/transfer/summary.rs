@@ -51,7 +51,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", keys(self.keys()))?;
         for (name, count) in &self.by_type {
-            writeln!(f, "  {name:<6} {count:>10}")?;
+            writeln!(f, "  {name:<9} {count:>7}")?;
         }
         if !self.libraries.is_empty() {
             writeln!(f, "and {}", libraries(self.libraries.len()))?;

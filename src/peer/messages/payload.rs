@@ -172,9 +172,7 @@ impl Summary {
 
     fn parse(text: &[u8]) -> Option<Self> {
         let (name, bytes) = std::str::from_utf8(text).ok()?.split_once(' ')?;
-        let kinds = [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
-        let kind = kinds.into_iter().find(|kind| kind.name() == name)?;
-        Some(Self { kind, bytes: usize::try_from(parse_number(bytes.as_bytes())?).ok()? })
+        Some(Self { kind: Kind::named(name)?, bytes: usize::try_from(parse_number(bytes.as_bytes())?).ok()? })
     }
 }
 

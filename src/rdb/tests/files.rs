@@ -58,8 +58,8 @@ fn a_written_file_is_read_back_and_every_cut_or_flipped_bit_is_noticed() {
 fn unsupported_records_are_named_and_the_next_key_is_found() {
     for (start, name) in [
         (
-            &b"REDIS0009\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x02\x07\0"[..],
-            "a value of the module type ReJSON-RL",
+            &b"REDIS0009\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x30\x03\x05\x02{}\x02\x07\0"[..],
+            "a value of the module type ReJSON-RM",
         ),
         (b"REDIS0009\xf7\0\x02\x02\x03....\x04........\0", "global data of the module type AAAAAAAAA"),
         (b"REDIS0009\xfa\x14keydb-subexpire-when\x011", "KeyDB's expiries of single members"),

@@ -1,10 +1,12 @@
 //! Tests of payloads and files, and what they share.
 
 mod collections;
+mod documents;
 mod files;
 mod strings;
 
 use super::*;
+use crate::value::json::{Budget, Document};
 use crate::value::stream::StreamId;
 use crate::value::{Hash, Kind, List, Set, SortedSet, Stream, ValueRef};
 
@@ -41,6 +43,10 @@ fn text(decoded: &Decoded) -> String {
             .iter()
             .map(|(member, score)| format!("{}={score:?}", one(member)))
             .collect(),
+        Kind::Json => {
+            let document = Document::open(value).unwrap();
+            vec![one(&document.root().text(&mut Budget::default()).unwrap())]
+        }
         Kind::Stream => {
             let stream = Stream::open(Some(value)).unwrap();
             let entries = stream.range(StreamId::ALL);

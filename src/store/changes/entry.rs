@@ -37,6 +37,8 @@ pub(crate) enum DiskFormat {
     FieldExpiries = 4,
     /// Keys and flush markers of [extended](Database::is_extended) databases.
     ExtendedDatabases = 5,
+    /// JSON documents.
+    Documents = 6,
 }
 
 /// One change of a store, or one fact about it.

@@ -109,7 +109,9 @@ impl Journal {
     /// The same for all but short strings of database 0.
     #[inline(never)]
     fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
-        if Database::of(record.key()).is_extended() {
+        if record.is_document() {
+            self.require_format(DiskFormat::Documents);
+        } else if Database::of(record.key()).is_extended() {
             self.require_format(DiskFormat::ExtendedDatabases);
         } else if record.has_field_expiries() {
             self.require_format(DiskFormat::FieldExpiries);

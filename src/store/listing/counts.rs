@@ -82,6 +82,11 @@ impl LocalKvStore {
         counts
     }
 
+    /// Whether it holds a JSON document.
+    pub(crate) fn has_documents(&self) -> bool {
+        self.slots.iter().any(|slot| slot.lock().extras.has_documents())
+    }
+
     /// Whether it may hold a record, live or not, or a flush marker of an [extended](Database::is_extended) database.
     pub(crate) fn has_extended_databases(&self) -> bool {
         self.flush_markers().has_extended_databases()

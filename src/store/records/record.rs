@@ -244,7 +244,10 @@ impl StoredRecord {
                 &[]
             }
             (ValueRef::Flat(old), NewValue::Flat(new)) | (ValueRef::String(old), NewValue::Copied(new))
-                if old.len() == new.len() && self.external_value().is_none() =>
+                if old.len() == new.len()
+                    && self.external_value().is_none()
+                    // Its slot counts the documents.
+                    && self.is_document() == matches!(value, NewValue::Flat(new) if ValueRef::Flat(new).is_document()) =>
             {
                 new
             }
@@ -295,6 +298,17 @@ impl StoredRecord {
                 _ => None,
             },
             BlockHeader::External(external) => Some(external.value.as_ref()),
+        }
+    }
+
+    /// Whether the value is a JSON document.
+    #[inline]
+    pub(in crate::store) fn is_document(&self) -> bool {
+        match &self.0.header.header {
+            BlockHeader::Inline(header) => {
+                self.is_collection() && ValueRef::Flat(&self.0.slice[header.key_end()..]).is_document()
+            }
+            BlockHeader::External(external) => external.value.as_ref().is_document(),
         }
     }
 

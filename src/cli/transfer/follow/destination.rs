@@ -127,9 +127,7 @@ impl Destination {
             let mut is_answered = vec![false; entries.len()];
             let written = self.server.run(database, &requests, |index, replies| {
                 is_answered[index] = true;
-                let refusal =
-                    |error| format!("the target refuses {}: {error}", describe_key(database, entries[index].name()));
-                replies[0].error().map_or(Ok(()), |error| Err(failure(refusal(error))))
+                replies[0].error().map_or(Ok(()), |error| Err(refusal(&entries[index], error)))
             });
             let unanswered = entries.iter().zip(is_answered).filter(|(_, is_answered)| !is_answered);
             written.map_err(|failure| with_largest_key(failure, unanswered.map(|(entry, _)| entry)))?;
@@ -220,6 +218,15 @@ fn require(server: &mut Client, words: &[&[u8]]) -> Result<Reply, Failure> {
     match reply.error() {
         Some(_) => Err(server.unexpected(&String::from_utf8_lossy(words[0]), &reply)),
         None => Ok(reply),
+    }
+}
+
+/// The failure for a key that the target has not taken.
+fn refusal(entry: &Captured, error: &str) -> Failure {
+    let refusal = failure(format!("the target refuses {}: {error}", describe_key(entry.database(), entry.name())));
+    match entry.dumped().is_some_and(|dumped| Payload::is_of_document(dumped.payload)) {
+        true => with_advice(refusal, "It is a JSON document, for which the target needs its module for JSON."),
+        false => refusal,
     }
 }
 

@@ -1,0 +1,196 @@
+//! Walks a document along a path.
+
+use super::filter::{Filter, Operand, Pattern, Query};
+use super::{Location, Match, Matches, Segment, Selector};
+use crate::value::json::value::CHILD_STEPS;
+use crate::value::json::{Budget, JsonError, JsonType, JsonValue};
+
+/// Each match takes memory until the command has ended.
+const MATCHES_MAX: usize = 1 << 22;
+
+/// All values that these segments select.
+pub(super) fn all<'a>(
+    segments: &[Segment],
+    root: JsonValue<'a>,
+    budget: &mut Budget,
+) -> Result<Matches<'a>, JsonError> {
+    let found = first(MATCHES_MAX + 1, segments, (root, root), budget)?;
+    if found.len() > MATCHES_MAX { Err(JsonError::TooManyMatches(MATCHES_MAX)) } else { Ok(found) }
+}
+
+/// The first so many values that these segments select from a value of the document with this root.
+fn first<'a>(
+    count: usize,
+    segments: &[Segment],
+    (root, value): (JsonValue<'a>, JsonValue<'a>),
+    budget: &mut Budget,
+) -> Result<Matches<'a>, JsonError> {
+    let mut walk = Walk { root, budget, location: Location::new(), found: Matches::default(), count };
+    match walk.visit(segments, value, false) {
+        Ok(()) | Err(Stop::Enough) => Ok(walk.found),
+        Err(Stop::Failed(error)) => Err(*error),
+    }
+}
+
+/// Why a walk ends early.
+enum Stop {
+    Enough,
+    Failed(Box<JsonError>),
+}
+
+impl From<JsonError> for Stop {
+    fn from(error: JsonError) -> Self {
+        Self::Failed(Box::new(error))
+    }
+}
+
+/// A walk, depth first. It recurses once for each level of the document.
+struct Walk<'a, 'b> {
+    root: JsonValue<'a>,
+    budget: &'b mut Budget,
+    location: Location,
+    found: Matches<'a>,
+    count: usize,
+}
+
+impl<'a> Walk<'a, '_> {
+    fn visit(&mut self, segments: &[Segment], value: JsonValue<'a>, is_member: bool) -> Result<(), Stop> {
+        let Some((segment, rest)) = segments.split_first() else {
+            self.budget.spend(CHILD_STEPS * (2 + self.location.len()))?;
+            self.found.0.push(Match { value, location: self.location.clone(), is_member });
+            return if self.found.len() < self.count { Ok(()) } else { Err(Stop::Enough) };
+        };
+        if matches!(value.json_type(), JsonType::Array | JsonType::Object) {
+            segment.selectors.iter().try_for_each(|selector| self.select(selector, rest, value))?;
+            if segment.descends {
+                self.select(&Selector::Wildcard, segments, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Goes on with `rest` at each child of `parent` that the selector takes.
+    fn select(&mut self, selector: &Selector, rest: &[Segment], parent: JsonValue<'a>) -> Result<(), Stop> {
+        self.budget.spend(CHILD_STEPS)?;
+        let is_object = parent.json_type() == JsonType::Object;
+        let filter = match *selector {
+            Selector::Name(ref name) => {
+                let member = parent.member(name, self.budget)?;
+                return member.map_or(Ok(()), |member| self.enter(rest, member, true));
+            }
+            Selector::Index(_) | Selector::Slice { .. } if is_object => return Ok(()),
+            Selector::Index(index) => {
+                let element = self.element(parent, index)?;
+                return element.map_or(Ok(()), |element| self.enter(rest, element, false));
+            }
+            Selector::Slice { start, end, step } => return self.slice((start, end, step), rest, parent),
+            Selector::Wildcard => None,
+            Selector::Filter(ref filter) => Some(filter),
+        };
+        self.budget.spend(parent.lookup_steps())?;
+        for (position, (_, child)) in parent.children_from(0).enumerate() {
+            self.budget.spend(CHILD_STEPS)?;
+            if filter.map_or(Ok(true), |filter| self.passes(filter, child))? {
+                self.enter(rest, (position, child), is_object)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn enter(
+        &mut self,
+        rest: &[Segment],
+        (position, child): (usize, JsonValue<'a>),
+        is_member: bool,
+    ) -> Result<(), Stop> {
+        self.location.push(position);
+        self.visit(rest, child, is_member)?;
+        self.location.pop();
+        Ok(())
+    }
+
+    /// The element with this index, and its position. A negative index counts from the end.
+    fn element(&mut self, array: JsonValue<'a>, index: i64) -> Result<Option<(usize, JsonValue<'a>)>, JsonError> {
+        let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+        let position = if index < 0 { array.len(self.budget)?.checked_sub(distance) } else { Some(distance) };
+        self.budget.spend(array.lookup_steps())?;
+        Ok(position.and_then(|position| Some((position, array.children_from(position).next()?.1))))
+    }
+
+    fn slice(
+        &mut self,
+        (start, end, step): (Option<i64>, Option<i64>, i64),
+        rest: &[Segment],
+        array: JsonValue<'a>,
+    ) -> Result<(), Stop> {
+        let len = array.len(self.budget)?;
+        // Going backwards, the start is included and the end is not, so the range lies one position later.
+        let bound = |index: i64| {
+            let from_start = i128::from(index) + if index < 0 { len as i128 } else { 0 } + i128::from(step < 0);
+            usize::try_from(from_start.max(0)).map_or(len, |position| position.min(len))
+        };
+        let (low, high) = if step < 0 { (end, start) } else { (start, end) };
+        let positions = low.map_or(0, bound)..high.map_or(len, bound);
+        self.budget.spend(array.lookup_steps() + CHILD_STEPS * positions.len())?;
+        let elements = positions.clone().zip(array.children_from(positions.start).map(|(_, element)| element));
+        let distance = usize::try_from(step.unsigned_abs()).unwrap_or(usize::MAX);
+        let taken: Vec<_> = match step {
+            0 => return Ok(()),
+            1.. => elements.step_by(distance).collect(),
+            _ => {
+                let mut taken: Vec<_> =
+                    elements.skip(positions.len().saturating_sub(1) % distance).step_by(distance).collect();
+                taken.reverse();
+                taken
+            }
+        };
+        taken.into_iter().try_for_each(|element| self.enter(rest, element, false))
+    }
+
+    fn passes(&mut self, filter: &Filter, current: JsonValue<'a>) -> Result<bool, JsonError> {
+        self.budget.spend(CHILD_STEPS)?;
+        match filter {
+            Filter::Any(filters) | Filter::All(filters) => {
+                let decisive = matches!(filter, Filter::Any(_));
+                for filter in filters {
+                    if self.passes(filter, current)? == decisive {
+                        return Ok(decisive);
+                    }
+                }
+                Ok(!decisive)
+            }
+            Filter::Not(filter) => Ok(!self.passes(filter, current)?),
+            Filter::Exists(query) => Ok(!self.query(1, query, current)?.is_empty()),
+            Filter::Compare(left, comparison, right) => {
+                let (left, right) = (self.value_of(left, current)?, self.value_of(right, current)?);
+                comparison.holds(left, right, self.budget)
+            }
+            Filter::Matches(subject, pattern) => {
+                let subject = self.value_of(subject, current)?;
+                pattern.finds(subject, self.budget)
+            }
+            Filter::MatchesValue(subject, pattern) => {
+                let (subject, pattern) = (self.value_of(subject, current)?, self.query(2, pattern, current)?);
+                let [pattern] = &*pattern else { return Ok(false) };
+                let pattern = Pattern::of(pattern.value, self.budget)?;
+                pattern.map_or(Ok(false), |pattern| pattern.finds(subject, self.budget))
+            }
+        }
+    }
+
+    /// The value of an operand. A query has one only if it selects exactly one.
+    fn value_of<'o>(&mut self, operand: &'o Operand, current: JsonValue<'a>) -> Result<Option<JsonValue<'o>>, JsonError>
+    where
+        'a: 'o,
+    {
+        Ok(match operand {
+            Operand::Literal(text) => Some(text.as_value()),
+            Operand::Query(query) if let [only] = &*self.query(2, query, current)? => Some(only.value),
+            Operand::Query(_) => None,
+        })
+    }
+
+    fn query(&mut self, count: usize, query: &Query, current: JsonValue<'a>) -> Result<Matches<'a>, JsonError> {
+        first(count, &query.segments, (self.root, if query.is_absolute { self.root } else { current }), self.budget)
+    }
+}
