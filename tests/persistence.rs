@@ -14,6 +14,8 @@ mod format_3;
 mod format_4;
 #[path = "persistence/format_5.rs"]
 mod format_5;
+#[path = "persistence/format_6.rs"]
+mod format_6;
 #[path = "persistence/full_disks.rs"]
 mod full_disks;
 #[path = "persistence/long_commands.rs"]

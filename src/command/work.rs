@@ -24,7 +24,7 @@ pub(crate) enum Work {
 /// The most comparisons that are quick.
 pub(super) const QUICK_COMPARISONS: usize = 100_000;
 const QUICK_ELEMENTS: usize = 5000;
-const QUICK_STEPS: usize = 1 << 20;
+pub(super) const QUICK_STEPS: usize = 1 << 20;
 const QUICK_BYTES: usize = 512 << 10;
 pub(super) const QUICK_PASS_BYTES: usize = 2 << 20;
 

@@ -149,7 +149,7 @@ fn rules_of_later_servers_are_taken_unless_they_would_allow_more() {
     let mut user = User::default();
     let mut apply = |rule: &str| user.apply(rule.as_bytes(), OPERATOR).map_err(|error| error.to_string());
     for rule in
-        ["alldbs", "(~a resetchannels alldbs +get)", "+hexpire", "-JSON.SET", "+commandlog|get", "+@json", "-@array"]
+        ["alldbs", "(~a resetchannels alldbs +get)", "+hexpire", "-JSON.SET", "+commandlog|get", "+@bloom", "-@array"]
     {
         assert_eq!(apply(rule), Ok(()), "{rule}");
     }

@@ -28,8 +28,8 @@ use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
 use crate::command::acl;
-use crate::command::catalog::spec::CommandId;
-use crate::command::client::connection::{REDIS_VERSION, redis_mode};
+use crate::command::catalog::spec::{CommandId, Module};
+use crate::command::client::connection::{REDIS_VERSION, redis_mode, write_modules};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
@@ -64,7 +64,7 @@ pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// MODULE LIST, by which tools find out what a server offers.
 pub(crate) fn modules(context: &mut Context<'_>) -> Flow {
-    reply::array(&mut context.batch.out, 0);
+    write_modules(&mut context.batch.out, context.state.protocol);
     Flow::Next
 }
 
@@ -104,6 +104,12 @@ impl<'a> Report<'a> {
             Section::Stats => self.add_stats(),
             Section::Replication => self.add_replication(),
             Section::Cpu => self.add_cpu(),
+            Section::Modules => {
+                for Module { name, version } in Module::ALL {
+                    let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+                    let _ = write!(self.text, "module:name={name},ver={version},{rest}\r\n");
+                }
+            }
             Section::CommandStatistics => self.add_command_statistics(),
             Section::ErrorStatistics => self.add_error_statistics(),
             Section::LatencyStatistics => self.add_latency_statistics(),

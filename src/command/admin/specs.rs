@@ -39,7 +39,7 @@ const MODULE: &[CommandSpec] = &[
     CommandSpec::new(CommandId::ModuleHelp, "module|help", 2, "Lists the subcommands of MODULE.")
         .documented(Group::Server, "5.0.0", "O(1)")
         .flags(LOADING_STALE),
-    CommandSpec::new(CommandId::ModuleList, "module|list", 2, "Returns an empty list, since there are no modules.")
+    CommandSpec::new(CommandId::ModuleList, "module|list", 2, "Names the modules of Redis that are built in.")
         .documented(Group::Server, "4.0.0", "O(1)")
         .flags(Flags::ADMIN.union(Flags::NOSCRIPT)),
 ];

@@ -37,6 +37,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         collections::hash::COMMANDS,
         collections::hash::EXPIRY_COMMANDS,
         collections::hyperloglog::COMMANDS,
+        collections::json::COMMANDS,
         collections::list::COMMANDS,
         collections::set::COMMANDS,
         collections::sort::COMMANDS,

@@ -103,7 +103,7 @@ fn with_keys(command: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
 /// The filter of COMMAND LIST.
 enum Filter<'a> {
     All,
-    Module,
+    Module(&'a [u8]),
     Category(&'a [u8]),
     Pattern(Glob),
 }
@@ -115,7 +115,7 @@ impl<'a> Filter<'a> {
             [word, kind, value] if word.eq_ignore_ascii_case(b"filterby") => {
                 let is = |name: &str| kind.eq_ignore_ascii_case(name.as_bytes());
                 if is("module") {
-                    Ok(Self::Module)
+                    Ok(Self::Module(value))
                 } else if is("aclcat") {
                     Ok(Self::Category(value))
                 } else if is("pattern") {
@@ -131,8 +131,7 @@ impl<'a> Filter<'a> {
     fn passes(&self, spec: &CommandSpec) -> bool {
         match self {
             Self::All => true,
-            // There are no modules, so no command belongs to one.
-            Self::Module => false,
+            Self::Module(name) => spec.group.module().is_some_and(|module| module.name.as_bytes() == *name),
             Self::Category(wanted) => spec
                 .categories()
                 .names()

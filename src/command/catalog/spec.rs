@@ -18,7 +18,7 @@ use crate::command::updates::Handler;
 
 pub use super::argument::{Argument, ArgumentKind};
 pub use flags::{Categories, Flags};
-pub use group::Group;
+pub use group::{Group, Module};
 pub use id::CommandId;
 pub use keys::{KeySearch, KeySpec};
 

@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn short_names_are_found_as_words_and_no_other_bytes_pass_for_letters() {
-        for spec in families::all().filter(|spec| spec.name.len() <= 8 && !spec.name.contains(['-', '_'])) {
+        for spec in families::all().filter(|spec| spec.name.len() <= 8 && !spec.name.contains(['-', '_', '.'])) {
             assert_eq!(SHORT_NAMES.get(spec.name.as_bytes()).map(|found| found.spec), Some(spec));
         }
         for byte in (0..=u8::MAX).filter(|byte| !byte.eq_ignore_ascii_case(&b'g')) {

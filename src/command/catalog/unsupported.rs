@@ -18,10 +18,6 @@ struct Family {
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
     Family {
-        reason: "has no JSON type; keep a document as a string, or its fields in a hash",
-        commands: &["json."],
-    },
-    Family {
         reason: "has no search indexes",
         commands: &["ft.", "_ft."],
     },
@@ -157,7 +153,7 @@ mod tests {
         let text = ": ringkv takes no modules";
         assert_eq!(Reason::of(b"Module|Load").to_string(), text);
         assert_eq!(Reason::of(b"FT.Search").to_string(), ": ringkv has no search indexes");
-        assert!(!Reason::of(b"get.x").is_redis_command() && !Reason::of(b"json").is_redis_command());
+        assert!(!Reason::of(b"get.x").is_redis_command() && !Reason::of(b"ft").is_redis_command());
         assert_eq!(Reason::of(b"nosuch").to_string(), "");
         assert!(Reason::of(b"cluster|MEET").is_redis_command() && !Reason::of(b"meet").is_redis_command());
     }

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::command::acl::{self, DEFAULT_USER, authenticate};
-use crate::command::catalog::spec::{CommandSpec, Flags};
+use crate::command::catalog::spec::{CommandSpec, Flags, Module};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
@@ -184,7 +184,23 @@ fn write_hello_reply(context: &mut Context<'_>) {
         reply::bulk(out, value.as_bytes());
     }
     reply::bulk(out, b"modules");
-    reply::array(out, 0);
+    write_modules(out, protocol);
+}
+
+/// Appends the list of modules, as HELLO and MODULE LIST have it.
+pub(in crate::command) fn write_modules(out: &mut Vec<u8>, protocol: Protocol) {
+    reply::array(out, Module::ALL.len());
+    for Module { name, version } in Module::ALL {
+        reply::map(out, protocol, 4);
+        for word in ["name", name, "ver"] {
+            reply::bulk(out, word.as_bytes());
+        }
+        reply::integer(out, version);
+        for word in ["path", "", "args"] {
+            reply::bulk(out, word.as_bytes());
+        }
+        reply::array(out, 0);
+    }
 }
 
 fn protocol_number(protocol: Protocol) -> i64 {
@@ -214,17 +230,18 @@ mod tests {
     #[test]
     fn hello_names_the_server_in_the_protocol_that_it_chose() {
         let mut bench = TestBench::single_node();
-        let fields = |proto| {
+        let fields = |proto, module| {
             format!(
                 "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.2.4\r\n$5\r\nproto\r\n:{proto}\r\n$2\r\nid\r\n:1\r\n\
-                 $4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n"
+                 $4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*1\r\n{module}\r\n\
+                 $4\r\nname\r\n$6\r\nReJSON\r\n$3\r\nver\r\n:20803\r\n$4\r\npath\r\n$0\r\n\r\n$4\r\nargs\r\n*0\r\n"
             )
         };
-        assert_eq!(bench.ask("HELLO"), format!("*14\r\n{}", fields(2)));
-        assert_eq!(bench.ask("HELLO 3"), format!("%7\r\n{}", fields(3)));
+        assert_eq!(bench.ask("HELLO"), format!("*14\r\n{}", fields(2, "*8")));
+        assert_eq!(bench.ask("HELLO 3"), format!("%7\r\n{}", fields(3, "%4")));
         assert_eq!(bench.ask("CLIENT GETNAME"), "_\r\n");
         assert_eq!(bench.client.info().protocol, Protocol::Resp3);
-        assert_eq!(bench.ask("HELLO 2"), format!("*14\r\n{}", fields(2)));
+        assert_eq!(bench.ask("HELLO 2"), format!("*14\r\n{}", fields(2, "*8")));
     }
 
     #[test]

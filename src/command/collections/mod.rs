@@ -13,6 +13,7 @@ pub(super) mod geo;
 pub(super) mod hash;
 pub(super) mod hyperloglog;
 pub(super) mod in_place;
+pub(super) mod json;
 pub(super) mod list;
 pub(super) mod set;
 pub(super) mod sort;

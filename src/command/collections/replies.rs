@@ -7,7 +7,7 @@ use crate::command::work::Work;
 use crate::handler::UpdateContext;
 
 /// The maximum size of the reply to one command, which is in memory as a whole and may pass between nodes.
-const REPLY_BYTES_MAX: usize = 512 << 20;
+pub(super) const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// Fails if the reply that begins at `reply_at` has grown too large, for this thread or for any.
 #[inline]

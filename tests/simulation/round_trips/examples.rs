@@ -11,6 +11,7 @@ pub(super) const FILLINGS: &[(char, &str)] = &[
     ('s', "SADD $ a b c"),
     ('z', "ZADD $ 1 a 2 b 3 c"),
     ('g', "GEOADD $ 13 52 a 14 53 b"),
+    ('j', "JSON.SET $ . [1,true,[1,2],{}]"),
     ('p', "PFADD $ a"),
     ('x', "XADD $ 1-1 f v"),
     ('x', "XGROUP CREATE $ group 0"),
@@ -65,6 +66,11 @@ const PIPELINES: &str = "
     XREADGROUP GROUP group me STREAMS $x >,
     XREVRANGE $x + -, XSETID $x 2-2, XTRIM $x MAXLEN 0,
 
+    JSON.ARRAPPEND $j . 1, JSON.ARRINDEX $j . 1, JSON.ARRINSERT $j . 0 1, JSON.ARRLEN $j, JSON.ARRPOP $j, JSON.ARRTRIM $j . 0 1,
+    JSON.CLEAR $j, JSON.DEBUG MEMORY $j, JSON.DEL $j, JSON.FORGET $j .*, JSON.GET $j, JSON.MERGE $j . 1, JSON.MGET $j $j2 .,
+    JSON.MSET $d . 1 $d2 . 2, JSON.NUMINCRBY $j .* 1, JSON.NUMMULTBY $j .* 2, JSON.OBJKEYS $j .[3], JSON.OBJLEN $j .[3],
+    JSON.RESP $j, JSON.SET $d . 1, JSON.SET $d . \"a\"; JSON.STRAPPEND $d \"b\"; JSON.STRLEN $d, JSON.TOGGLE $j .*, JSON.TYPE $j,
+
     BLMOVE $l $d LEFT RIGHT 0, BLMPOP 0 1 $l LEFT, BLPOP $l 0, BRPOP $d $l 0, BRPOPLPUSH $l $d 0, BZMPOP 0 1 $z MIN,
     BZPOPMAX $z 0, BZPOPMIN $z 0, XREAD BLOCK 0 STREAMS $x 0, XREAD STREAMS $x $x2 0 0, XREAD STREAMS $x $x2 9 9,
     XREADGROUP GROUP group me BLOCK 0 STREAMS $x >, XREADGROUP GROUP group me STREAMS $x $x2 > >,
@@ -82,7 +88,8 @@ const PIPELINES: &str = "
 /// Each is one command with a key for each item.
 const MANY_KEYS: &str = "
     BITOP OR $d [$v], BLMPOP 0.001 % [$d] LEFT, BLPOP [$d] 0.001, BRPOP [$d] $l 0, BZPOPMAX [$d] $z 0, BZPOPMIN [$d] $z 0,
-    BZMPOP 0 % [$z] MIN, DEL [$v], EVAL SCRIPT % [$v], EXISTS [$v], LMPOP % [$d] LEFT, MGET [$v], MGET [$d], MSET [$d 1],
+    BZMPOP 0 % [$z] MIN, DEL [$v], EVAL SCRIPT % [$v], EXISTS [$v], JSON.MGET [$j] ., JSON.MSET [$d . 1],
+    LMPOP % [$d] LEFT, MGET [$v], MGET [$d], MSET [$d 1],
     MSETEX % [$d 1] EX 99, MSETNX [$d 1], PFCOUNT [$p], PFMERGE $d [$p], PUBSUB NUMSUB [$d], SDIFF [$s], SDIFFSTORE $d [$s],
     SINTER [$s], SINTERCARD % [$s], SINTERSTORE $d [$s], SUNION [$s], SUNIONSTORE $d [$s], TOUCH [$v], UNLINK [$v],
     WATCH [$v], XREAD STREAMS [$x] [0], XREAD BLOCK 1 STREAMS [$x] [$], XREADGROUP GROUP group me STREAMS [$x] [>],

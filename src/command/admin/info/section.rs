@@ -10,6 +10,7 @@ pub(super) enum Section {
     Stats,
     Replication,
     Cpu,
+    Modules,
     CommandStatistics,
     ErrorStatistics,
     LatencyStatistics,
@@ -22,7 +23,7 @@ pub(super) enum Section {
 
 impl Section {
     /// All sections, in the order of the reply.
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 16] = [
         Self::Server,
         Self::Clients,
         Self::Memory,
@@ -30,6 +31,7 @@ impl Section {
         Self::Stats,
         Self::Replication,
         Self::Cpu,
+        Self::Modules,
         Self::CommandStatistics,
         Self::ErrorStatistics,
         Self::LatencyStatistics,
@@ -50,6 +52,7 @@ impl Section {
             Self::Stats => "Stats",
             Self::Replication => "Replication",
             Self::Cpu => "CPU",
+            Self::Modules => "Modules",
             Self::CommandStatistics => "Commandstats",
             Self::ErrorStatistics => "Errorstats",
             Self::LatencyStatistics => "Latencystats",

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, KeySearch};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group, KeySearch};
 use crate::command::catalog::table;
 
 /// The reply of 0.3.0 to COMMAND LIST.
@@ -56,8 +56,14 @@ fn every_write_names_its_events() {
 fn the_previous_release_can_carry_out_every_update() {
     assert_none("a node of 0.3.0 cannot carry it out; refuse it with `Replica::require`, and exempt it here", |spec| {
         let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
-        has_function(spec) && !spec.is_internal() && !is_known
+        has_function(spec) && !spec.is_internal() && !is_known && spec.group != Group::Json
     });
+}
+
+/// Only such a command passes the check of releases on every connection.
+#[test]
+fn every_command_on_documents_is_timed_by_itself() {
+    assert_none("it must not be flagged as fast", |spec| spec.group == Group::Json && spec.batch_timed);
 }
 
 #[test]
@@ -84,9 +90,12 @@ fn handlers_use_nothing_of_the_cluster() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command");
     let mut paths: Vec<PathBuf> = HANDLERS.iter().map(|path| root.join(path)).collect();
     while let Some(path) = paths.pop() {
+        if path.file_stem().is_some_and(|name| name == "tests") {
+            continue;
+        }
         if path.is_dir() {
             paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
-        } else if !path.ends_with("tests.rs") && !SERVING.iter().any(|serving| path.ends_with(serving)) {
+        } else if !SERVING.iter().any(|serving| path.ends_with(serving)) {
             let text = fs::read_to_string(&path).unwrap();
             let used: Vec<&str> = identifiers(&text).filter(|name| CLUSTER.contains(name)).collect();
             assert!(used.is_empty(), "{} uses {used:?}", path.display());

@@ -141,7 +141,7 @@ fn every_entry_of_command_info_is_that_of_redis() {
         let ours = reported(&name);
         let Some(theirs) = recorded(&name) else {
             assert!(
-                LATER.contains(&name.as_str()) || OURS.contains(&name.as_str()),
+                LATER.contains(&name.as_str()) || name.starts_with("json.") || OURS.contains(&name.as_str()),
                 "{name} is not in the recorded answers"
             );
             continue;

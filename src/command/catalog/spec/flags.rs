@@ -119,6 +119,8 @@ bitflags! {
         const STREAM = 1 << 19;
         /// May wait for other clients.
         const BLOCKING = 1 << 20;
+        /// JSON documents.
+        const JSON = 1 << 21;
     }
 }
 
@@ -128,7 +130,7 @@ impl Categories {
     /// Every category.
     pub const ALL: Self = Self::all();
 
-    const NAMES: [(Self, &'static str); 21] = [
+    const NAMES: [(Self, &'static str); 22] = [
         (Self::SCRIPTING, "@scripting"),
         (Self::KEYSPACE, "@keyspace"),
         (Self::READ, "@read"),
@@ -150,6 +152,7 @@ impl Categories {
         (Self::HYPERLOGLOG, "@hyperloglog"),
         (Self::STREAM, "@stream"),
         (Self::BLOCKING, "@blocking"),
+        (Self::JSON, "@json"),
     ];
 
     /// The categories' names, `@` included.

@@ -23,6 +23,8 @@ pub enum Group {
     HyperLogLog,
     /// Streams.
     Stream,
+    /// JSON documents.
+    Json,
     /// The server as a whole.
     Server,
     /// The client's connection.
@@ -39,7 +41,28 @@ pub enum Group {
     Internal,
 }
 
+/// A module of Redis whose commands are built in. Libraries look for it before they use them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Module {
+    /// Its name in Redis.
+    pub name: &'static str,
+    /// The version whose commands these are, with two digits for each later part.
+    pub version: i64,
+}
+
+impl Module {
+    const JSON: Self = Self { name: "ReJSON", version: 20803 };
+    /// All of them.
+    pub const ALL: [Self; 1] = [Self::JSON];
+}
+
 impl Group {
+    /// The module that has these commands in Redis, if any.
+    #[must_use]
+    pub fn module(self) -> Option<Module> {
+        (self == Self::Json).then_some(Module::JSON)
+    }
+
     /// The name in COMMAND DOCS.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -54,6 +77,7 @@ impl Group {
             Self::Geo => "geo",
             Self::HyperLogLog => "hyperloglog",
             Self::Stream => "stream",
+            Self::Json => "json",
             Self::Server => "server",
             Self::Connection => "connection",
             Self::Cluster => "cluster",

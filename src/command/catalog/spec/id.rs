@@ -22,6 +22,10 @@ pub enum CommandId {
     HDel, HExists, HGet, HGetAll, HGetDel, HIncrBy, HIncrByFloat, HKeys, HLen, HMGet, HMSet, HRandField, HScan, HSet,
     HSetNx, HStrLen, HVals,
     HExpire, HExpireAt, HExpireTime, HGetEx, HPersist, HPExpire, HPExpireAt, HPExpireTime, HPTtl, HSetEx, HTtl,
+    // JSON documents.
+    JsonArrAppend, JsonArrIndex, JsonArrInsert, JsonArrLen, JsonArrPop, JsonArrTrim, JsonClear, JsonDebug, JsonDebugHelp,
+    JsonDebugMemory, JsonDel, JsonForget, JsonGet, JsonMerge, JsonMGet, JsonMSet, JsonNumIncrBy, JsonNumMultBy,
+    JsonObjKeys, JsonObjLen, JsonResp, JsonSet, JsonStrAppend, JsonStrLen, JsonToggle, JsonType,
     // Lists.
     BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,
     LRem, LSet, LTrim, RPop, RPopLPush, RPush, RPushX,
