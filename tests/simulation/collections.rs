@@ -1,5 +1,7 @@
 //! Clients of large collections: a queue with several producers and consumers, counters in a hash, and unique members
 //! in a set. In half of the scenarios, the last node is cut off during every third change.
+//!
+//! In some scenarios the counters and the members are arrays in JSON documents. That of the members grows from text into trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -16,10 +18,16 @@ const FIRST_ELEMENTS: usize = 60;
 const FIRST_COUNT: u64 = 1000;
 const COUNTERS: usize = 3;
 
-/// What clients were told.
-#[derive(Default)]
-pub(crate) struct Collections(Mutex<Told>);
+/// How many numbers each document begins with. The counters are trees, and the members are just short of that.
+const DOCUMENT_COUNTERS: usize = 3400;
+const DOCUMENT_MEMBERS: usize = 2338;
 
+pub(crate) struct Collections {
+    told: Mutex<Told>,
+    has_documents: bool,
+}
+
+/// What clients were told.
 #[derive(Default)]
 struct Told {
     elements: usize,
@@ -40,8 +48,12 @@ fn is_refused(reply: &ClientReply) -> bool {
 }
 
 impl Collections {
+    pub(crate) fn new(has_documents: bool) -> Self {
+        Self { told: Mutex::default(), has_documents }
+    }
+
     fn told<T>(&self, act: impl FnOnce(&mut Told) -> T) -> T {
-        act(&mut self.0.lock().unwrap())
+        act(&mut self.told.lock().unwrap())
     }
 
     fn new_element(&self) -> String {
@@ -51,19 +63,41 @@ impl Collections {
         })
     }
 
+    fn new_member(&self) -> String {
+        let element = self.new_element();
+        if self.has_documents { format!("1{:0>5}", element.trim_matches(['e', '_'])) } else { element }
+    }
+
+    /// The command that does something to a hash or set, or the one that does the same to a document.
+    fn either(&self, on_collection: String, on_document: String) -> String {
+        if self.has_documents { on_document } else { on_collection }
+    }
+
     /// Makes the collections, before the first fault.
     pub(crate) async fn fill(&self, simulation: &Simulation) {
         let elements: Vec<String> = (0..FIRST_ELEMENTS).map(|_| self.new_element()).collect();
         let pairs: Vec<String> = (0..600).map(|field| format!("{field} {FIRST_COUNT}")).collect();
+        let members = if self.has_documents {
+            (0..DOCUMENT_MEMBERS).map(|_| self.new_member()).collect()
+        } else {
+            elements.clone()
+        };
+        let counts = vec![FIRST_COUNT.to_string(); DOCUMENT_COUNTERS];
         for command in [
             format!("RPUSH waiting {}", elements.join(" ")),
-            format!("SADD members {}", elements.join(" ")),
-            format!("HSET counters {}", pairs.join(" ")),
+            self.either(
+                format!("SADD members {}", members.join(" ")),
+                format!("JSON.SET members . [{}]", members.join(",")),
+            ),
+            self.either(
+                format!("HSET counters {}", pairs.join(" ")),
+                format!("JSON.SET counters . [{}]", counts.join(",")),
+            ),
         ] {
             let reply = simulation.cluster.call(0, &command).await;
             assert!(matches!(reply, ClientReply::Value(_)), "{reply:?}");
         }
-        self.told(|told| told.members.extend(elements.iter().map(|member| (member.clone(), true))));
+        self.told(|told| told.members.extend(members.into_iter().take(FIRST_ELEMENTS).map(|member| (member, true))));
         self.told(|told| told.pushed.extend(elements));
     }
 
@@ -81,19 +115,25 @@ impl Collections {
             3 => drop(update("LMOVE waiting active LEFT RIGHT".to_owned()).await),
             4 => {
                 self.told(|told| told.counts[counter].1 += 1);
-                match update(format!("HINCRBY counters {counter} 1")).await {
+                let command = self
+                    .either(format!("HINCRBY counters {counter} 1"), format!("JSON.NUMINCRBY counters [{counter}] 1"));
+                match update(command).await {
                     ClientReply::Value(_) => self.told(|told| told.counts[counter].0 += 1),
                     reply => self.told(|told| told.counts[counter].1 -= u64::from(is_refused(&reply))),
                 }
             }
             5 => {
-                let member = self.new_element();
-                self.note_member(&update(format!("SADD members {member}")).await, member, true);
+                let member = self.new_member();
+                let command =
+                    self.either(format!("SADD members {member}"), format!("JSON.ARRINSERT members . 30 {member}"));
+                self.note_member(&update(command).await, member, true);
             }
             6 => {
                 let first = self.told(|told| told.members.extract_if(.., |_, is_there| *is_there).next());
                 if let Some((member, _)) = first {
-                    self.note_member(&update(format!("SREM members {member}")).await, member, false);
+                    let command =
+                        self.either(format!("SREM members {member}"), format!("JSON.DEL members $[?@=={member}]"));
+                    self.note_member(&update(command).await, member, false);
                 }
             }
             _ => {
@@ -154,7 +194,8 @@ impl Collections {
     /// Notes the reply to the only request that adds or removes a member at this time.
     fn note_member(&self, reply: &ClientReply, member: String, is_added: bool) {
         let is_done = matches!(reply, ClientReply::Value(_));
-        assert!(!is_done || *reply == ClientReply::value(":1"), "{member} was lost, or changed twice: {reply:?}");
+        let is_counted = is_done && !(self.has_documents && is_added);
+        assert!(!is_counted || *reply == ClientReply::value(":1"), "{member} was lost, or changed twice: {reply:?}");
         if is_done || is_refused(reply) {
             self.told(|told| told.members.insert(member, is_added == is_done));
         }
@@ -162,11 +203,12 @@ impl Collections {
 
     /// Checks that the set has each member that was added, and none that was removed or refused.
     async fn check_members(&self, simulation: &Simulation) -> Result<(), String> {
-        let reply = simulation.cluster.call(0, "SMEMBERS members").await;
+        let reply =
+            simulation.cluster.call(0, if self.has_documents { "JSON.GET members" } else { "SMEMBERS members" }).await;
         let ClientReply::Value(Some(set)) = reply else {
             return Err(format!("a set cannot be read although all is well:\n{reply:?}"));
         };
-        let count = |member: &str| set.lines().filter(|line| *line == member).count();
+        let count = |member: &str| set.split(['\r', '\n', '[', ',', ']']).filter(|found| *found == member).count();
         self.told(|told| {
             match told.members.iter().find(|(member, is_there)| count(member) != usize::from(**is_there)) {
                 Some((member, _)) => Err(format!("a member is wrong:\n{member} is there {} times", count(member))),
@@ -183,7 +225,8 @@ impl Collections {
         is_current: bool,
     ) -> Result<(), String> {
         let least = if is_current { self.told(|told| told.counts[counter].0) } else { 0 };
-        let ClientReply::Value(count) = simulation.cluster.call(node, &format!("HGET counters {counter}")).await else {
+        let command = self.either(format!("HGET counters {counter}"), format!("JSON.GET counters [{counter}]"));
+        let ClientReply::Value(count) = simulation.cluster.call(node, &command).await else {
             return Ok(());
         };
         let count = count.map_or(0, |count| count.parse::<u64>().unwrap() - FIRST_COUNT);

@@ -117,7 +117,7 @@ impl Simulation {
         let workload = scenario.theme.workload();
         let tests_events = scenario.theme.tests_sessions() || workload == Some(Workload::Notifications);
         let simulation = Arc::new(Self {
-            collections: (has_transactions && seed % 2 == 1).then(Collections::default),
+            collections: (has_transactions && seed % 2 == 1).then(|| Collections::new(seed % 8 == 7)),
             has_two_databases: seed % 3 == 1 && scenario.theme.mix.flushes > 0,
             shared_keys: scenario.theme.shares_keys().then(SharedKeys::default),
             sessions: if scenario.theme.tests_sessions() { Some(Sessions::new().await) } else { None },
