@@ -1,6 +1,7 @@
 //! What the fuzz targets check. Each module has a function `check`, which takes any bytes and panics at a fault.
 
 pub mod disk;
+pub mod json;
 mod lua_calls;
 pub mod rdb;
 pub mod redis_conf;
