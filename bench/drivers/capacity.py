@@ -16,7 +16,7 @@ from measure import line_chart
 from measure.basics import VALUE_BYTES, machine, redis_version
 from measure.results import markdown_table, publish, spread
 from measure.servers import Redis, Ringkv, Server, Servers, wait_for_hints
-from measure.steps import CLIENTS_PER_NODE, VALUE, Queues, Requests, Step, fill, steps
+from measure.steps import CLIENTS_PER_NODE, VALUE, Queues, Requests, Step, cpu_seconds, fill, steps
 
 RUNS = 3
 VALKEY = Redis(is_valkey=True)
@@ -41,11 +41,6 @@ ROWS = [
     Row("16 BullMQ queues with hash tags", Queues("{q%d}")),
     Row("MGET of 100, R = 2", MGET, read_quorum=2),
 ]
-
-
-def cpu_seconds(server: Server) -> list[float]:
-    """Of each process, from the clock that clock_getcpuclockid(3) names. Its ticks in /proc are too coarse."""
-    return [time.clock_gettime(~pid << 3 | 2) for pid in server.pids]
 
 
 def capacity(ours: tuple[Server, Step], theirs: tuple[Server, Step], seconds: float) -> float:

@@ -82,6 +82,8 @@ class Redis:
     has_distant_clients: bool = False
     # Whether it has an append-only file and `appendfsync always`, instead of no disk.
     is_synced: bool = False
+    # The file of a module that it loads.
+    module: Path | None = None
 
     def text(self) -> str:
         """Its description in the tables."""
@@ -228,6 +230,7 @@ class Servers:
         command = [*self.pinned(kind), program, "--port", str(port), "--bind", HOST, "--save", ""]
         command += ["--appendonly", "yes", "--appendfsync", "always"] if kind.is_synced else ["--appendonly", "no"]
         command += ["--repl-diskless-sync-delay", "0", "--logfile", str(log)]
+        command += ["--loadmodule", str(kind.module)] if kind.module else []
         if kind.primaries:
             command += ["--cluster-enabled", "yes", "--cluster-port", str(port + kind.primaries)]
         elif port != base:

@@ -3,6 +3,7 @@
 import random
 import socket
 import subprocess
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -58,6 +59,11 @@ def skip_replies(connection: socket.socket, lines: int) -> None:
         if data[:1] in (b"-", b"") or b"\n-" in data or b"$-1" in data:
             raise SystemExit(f"a request has failed: {data[:200]!r}")
         lines -= data.count(b"\n")
+
+
+def cpu_seconds(server: Server) -> list[float]:
+    """Of each process, from the clock that clock_getcpuclockid(3) names. Its ticks in /proc are too coarse."""
+    return [time.clock_gettime(~pid << 3 | 2) for pid in server.pids]
 
 
 def fill(server: Server) -> None:
