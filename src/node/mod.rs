@@ -16,6 +16,7 @@ mod removals;
 pub mod repair;
 mod serve;
 pub(crate) mod shared_table;
+mod steps;
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Passes each request of a peer to the part of the node that serves it.
 
-use super::{Node, membership, persistence, removals};
+use super::{Node, membership, persistence, removals, steps};
 use crate::flush::FlushMarker;
 use crate::peer::{ArrivedValue, LedgerRequest, PeerReply, PeerRequest, ServerRequest, ValueRequest};
 use crate::pubsub::{Message, SubscriptionQuery};
@@ -107,6 +107,7 @@ impl Node {
                 return Some(Unanswered::LargeRecord(key, large));
             }
             PeerRequest::Transaction(request) => replica.serve_transaction(request, &[], now).encode(out),
+            PeerRequest::Steps(request) => steps::serve(replica, from, request, &[], now, out),
             PeerRequest::Backlog(request) => {
                 let (key, large) = self.large_values.source.serve(from, request, now, out)?;
                 return Some(Unanswered::LargeRecord(key, large));
@@ -138,6 +139,7 @@ impl Node {
                 return Some(Unanswered::LargeRecord(key, large));
             }
             (PeerRequest::Transaction(request), _) => replica.serve_transaction(request, values, now).encode(out),
+            (PeerRequest::Steps(request), _) => steps::serve(replica, from, request, values, now, out),
             (request, _) => return self.serve(from, request, None, now, out),
         }
         None

@@ -86,6 +86,8 @@ pub use messages::server::{
     ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,
 };
 pub(crate) use messages::slot_overview::{SlotContent, SlotOverview};
+pub(crate) use messages::steps::StepWriter;
+pub use messages::steps::{Step, Steps};
 pub use messages::transaction_request::{Intent, TransactionRequest, TransactionWrite};
 pub use messages::update_request::{OmittedValues, UpdateRequest};
 pub use messages::update_result::{ChangedSlots, Reason, UpdateResult};

@@ -14,6 +14,8 @@
 //! It knows no claims. The lead of a ballot (`proposal/attempts.rs`) and the order of contended keys (`proposal/large.rs`) are
 //! left only for its writes.
 //!
+//! It takes each step of a round as a request of its own (`coordinator/batch/mod.rs`).
+//!
 //! It knows no JSON documents (`replica/peers/releases.rs`).
 //!
 //! It does not note whether it has an incarnation from a `Hello` or from a reply (`replica/peers/contact.rs`).

@@ -2,6 +2,11 @@
 
 use std::sync::Mutex;
 
+use bytes::BytesMut;
+use ringkv::codec::{DecodeLimits, LARGE_BULK_BYTES, RequestDecoder};
+use ringkv::peer::{PeerRequest, Step, TransactionRequest, UpdateRequest};
+use tokio_util::codec::Decoder;
+
 use super::*;
 use crate::support::cluster::transfers::TRANSFER;
 
@@ -132,6 +137,63 @@ async fn writes_of_many_keys_take_turns_under_a_limit_of_memory() {
     assert!((KEYS..4 * KEYS).contains(&most_keys), "{most_keys} keys were in transactions at once");
 }
 
+/// The requests in the bytes of a message.
+fn requests_in<T>(sent: &[u8], mut look_at: impl FnMut(PeerRequest<'_>) -> T) -> Vec<T> {
+    let (mut decoder, mut bytes) = (RequestDecoder::new(DecodeLimits::between_nodes()), BytesMut::from(sent));
+    let requests = std::iter::from_fn(|| decoder.decode(&mut bytes).unwrap());
+    requests.filter_map(|decoded| PeerRequest::parse(&decoded.first()).ok().map(&mut look_at)).collect()
+}
+
+fn count_prepares(sent: &[u8]) -> usize {
+    let is_prepare = |step: &&Step<'_>| matches!(step, Step::Update(UpdateRequest::Prepare { .. }));
+    let prepares = requests_in(sent, |request| match request {
+        PeerRequest::Steps(steps) => steps.as_slice().iter().filter(is_prepare).count(),
+        request => usize::from(matches!(request, PeerRequest::Update(UpdateRequest::Prepare { .. }))),
+    });
+    prepares.into_iter().sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distributed_transaction_sends_each_replica_one_request_in_each_round() {
+    let cluster = distant_nodes(5).await;
+    // For each message with steps, how many requests of rounds it has.
+    let counts = Arc::new(Mutex::new(Vec::new()));
+    let noted = Arc::clone(&counts);
+    cluster.network.watch(move |sent| {
+        let of_rounds = requests_in(sent, |request| {
+            usize::from(matches!(
+                request,
+                PeerRequest::Steps(_)
+                    | PeerRequest::Transaction(TransactionRequest::Begin { .. })
+                    | PeerRequest::Update(
+                        UpdateRequest::Prepare { .. } | UpdateRequest::BaseRecord { .. } | UpdateRequest::Accept { .. }
+                    )
+            ))
+        });
+        noted.lock().unwrap().extend(Some(of_rounds.into_iter().sum::<usize>()).filter(|&count| count > 0));
+    });
+    let pairs: Vec<_> = (0..10).map(|number| format!("k{number} v")).collect();
+    assert_eq!(cluster.call(0, &format!("MSET {}", pairs.join(" "))).await, ClientReply::value("+OK"));
+    let counts = counts.lock().unwrap().clone();
+    assert!(counts.len() >= 8 && counts.iter().all(|&count| count == 1), "{counts:?}");
+}
+
+/// The reply to a step has only the summary of such a string.
+#[tokio::test(start_paused = true)]
+async fn a_distributed_transaction_reads_strings_that_need_transfers_of_their_own() {
+    let cluster = distant_nodes(5).await;
+    let (keys, bytes) = ((0..8).map(|number| format!("k{number}")).collect::<Vec<_>>(), LARGE_BULK_BYTES + 1);
+    for key in &keys {
+        cluster.call(0, &format!("SETRANGE {key} {} x", bytes - 1)).await;
+    }
+    for node in cluster.indices() {
+        let appends: Vec<_> = (1..=keys.len()).map(|key| format!("redis.call('append',KEYS[{key}],'y')")).collect();
+        let call = format!("EVAL return({}) {} {}", appends.join("+"), keys.len(), keys.join(" "));
+        let expected = keys.len() * (bytes + node + 1);
+        assert_eq!(cluster.call(node, &call).await, ClientReply::value(&format!(":{expected}")));
+    }
+}
+
 /// In one message, a few of them would keep a replica from replying in time.
 #[tokio::test(start_paused = true)]
 async fn a_write_of_thousands_of_keys_travels_in_parts_whatever_the_timeout() {
@@ -140,7 +202,7 @@ async fn a_write_of_thousands_of_keys_travels_in_parts_whatever_the_timeout() {
     let noted = Arc::clone(&longest);
     cluster.network.watch(move |sent| {
         let mut longest = noted.lock().unwrap();
-        *longest = String::from_utf8_lossy(sent).matches("RPREPARE").count().max(*longest);
+        *longest = count_prepares(sent).max(*longest);
     });
     let pairs: Vec<_> = (0..2_000).map(|number| format!("k{number} v")).collect();
     assert_eq!(cluster.call(0, &format!("MSET {}", pairs.join(" "))).await, ClientReply::value("+OK"));

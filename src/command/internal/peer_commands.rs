@@ -74,7 +74,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
             server.coordinator.peers.dial_now(peer);
             PeerReply::no_link_to_sender().encode(out);
         }
-        PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_)
+        PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_) | PeerRequest::Steps(_)
             if slow_deltas::has_any(&server.replica, &request) =>
         {
             let args = (0..context.request.len()).map(|index| context.request.bytes(index));

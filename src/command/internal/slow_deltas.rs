@@ -13,7 +13,7 @@ use crate::codec::reply;
 use crate::command::context::Flow;
 use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::work::QUICK_PASS_BYTES;
-use crate::peer::{ArrivedValue, Format, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
+use crate::peer::{ArrivedValue, Format, PeerRequest, Step, TransactionRequest, UpdateRequest, WireRecord};
 use crate::replica::{Derivation, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::util::task;
@@ -46,6 +46,13 @@ fn find<'r>(replica: &Replica, request: &PeerRequest<'r>) -> Vec<SlowDelta<'r>> 
         PeerRequest::Transaction(TransactionRequest::Accept { writes, .. }) => {
             writes.iter().filter_map(|write| slow(&write.record, write.base)).collect()
         }
+        PeerRequest::Steps(steps) => {
+            let of_step = |step: &Step<'r>| match step {
+                Step::Update(UpdateRequest::Accept { record, base, .. }) => slow(record, *base),
+                _ => None,
+            };
+            steps.as_slice().iter().filter_map(of_step).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -65,8 +72,8 @@ pub(super) fn serve(peer: NodeNumber, args: Vec<Bytes>, mut values: Vec<ArrivedV
             let words: SmallVec<[&[u8]; 8]> = args.iter().map(|word| &**word).collect();
             let request = PeerRequest::parse_args(&words).expect("it was parsed before");
             for SlowDelta { key, base, delta } in find(replica, &request) {
-                let is_delta = |word: &&Bytes| word.as_ptr_range() == delta.as_ptr_range();
-                let delta = args.iter().find(is_delta).expect("a value is an argument").clone();
+                let has_delta = |word: &&Bytes| delta.is_empty() || word.as_ptr_range().contains(&delta.as_ptr());
+                let delta = args.iter().find(has_delta).expect("a value lies in an argument").slice_ref(delta);
                 let key = Bytes::copy_from_slice(key);
                 let replica = Arc::clone(replica);
                 // Not one of the threads for slow updates: those of all nodes might wait for each other's replies.

@@ -193,6 +193,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RCas, "rcas", 3, "Stores the writes of updates whose keys still have the named versions.")
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[Argument::integer("count"), Argument::string("entries")]),
+    command(CommandId::RSteps, "rsteps", 3, "Serves the prepares or the writes of one round of updates.")
+        .documented(Group::Internal, "0.4.0", "O(N) where N is the number of steps")
+        .flags(INTERNAL.union(Flags::FAST))
+        .arguments(&[Argument::integer("count"), Argument::string("steps")]),
     command(CommandId::RDone, "rdone", -3, "Returns the reply of an update that was carried out.")
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[UPDATE_ID, Argument::string("detail").optional().multiple(), Argument::string("reply")]),

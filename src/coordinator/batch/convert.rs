@@ -89,6 +89,7 @@ pub(in crate::coordinator) fn refusal_reason(reply: &PeerReply) -> String {
         PeerReply::Drift(text) | PeerReply::Refused(text) => text.clone(),
         PeerReply::Ok
         | PeerReply::WriteReplies(_)
+        | PeerReply::StepReplies(_)
         | PeerReply::Prior { .. }
         | PeerReply::Stale(_)
         | PeerReply::StaleSyncing(_)

@@ -63,7 +63,7 @@ impl ReplyMap {
             position += count;
             match replies.next() {
                 None => targets.for_each(|target| take(target, unanswered())),
-                Some(PeerReply::WriteReplies(each)) if each.len() == count => {
+                Some(PeerReply::WriteReplies(each) | PeerReply::StepReplies(each)) if each.len() == count => {
                     targets.zip(each).for_each(|(target, reply)| take(target, Some(Ok(reply))));
                 }
                 Some(PeerReply::ReadResults(ReadResults(each))) if each.len() == count => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::LARGE_BULK_BYTES;
-use crate::peer::{BatchedWrite, PeerMessage, PeerRequest, ReadResults};
+use crate::peer::{BatchedWrite, PeerMessage, PeerRequest, ReadResults, StepWriter};
 use crate::record::Record;
 use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
@@ -75,6 +75,9 @@ pub(super) struct OutgoingMessage {
     read_keys: Vec<u8>,
     /// Which of these reads are brief.
     read_marks: Vec<u8>,
+    /// The steps of updates that will share the next request. Their targets are the last then. Boxed, since plain reads and
+    /// writes have none.
+    steps: Option<Box<StepWriter>>,
     /// It waits for large values, so nothing else may be added.
     awaits_values: bool,
 }
@@ -101,6 +104,8 @@ pub(super) struct MessageBuilder {
     writes: Vec<EncodedWrite>,
     /// Their records.
     records: Vec<u8>,
+    /// Whether the steps of updates share requests.
+    shares_steps: bool,
 }
 
 impl MessageBuilder {
@@ -110,11 +115,35 @@ impl MessageBuilder {
         Self { capacity: operations.fold((0, 0), add), ..Self::default() }
     }
 
+    /// From now on, the steps of updates that go to one peer share a request.
+    pub(super) fn share_steps(&mut self) {
+        self.shares_steps = true;
+    }
+
     pub(in crate::coordinator) fn push(&mut self, to: NodeNumber, request: &PeerRequest<'_>, target: ReplyTarget) {
         let position = self.position(to);
-        self.finish_request(position);
-        self.messages[position].requests.push(request);
+        if !(self.shares_steps && self.push_step(position, request)) {
+            self.finish_request(position);
+            self.messages[position].requests.push(request);
+        }
         self.messages[position].targets.push(target);
+    }
+
+    /// Adds a request to the steps that share the next one, if it can be a step. The caller adds its target.
+    fn push_step(&mut self, position: usize, request: &PeerRequest<'_>) -> bool {
+        let waiting = self.messages[position].steps.as_deref();
+        if waiting.is_none_or(|steps| steps.is_empty() || steps.is_full(SHARED_BYTES_MAX)) {
+            self.finish_request(position);
+        }
+        let steps = self.messages[position].steps.get_or_insert_default();
+        if steps.is_empty() {
+            steps.reserve(self.capacity.1.min(SHARED_BYTES_MAX));
+        }
+        match request {
+            PeerRequest::Transaction(request) => steps.push_transaction(request),
+            PeerRequest::Update(request) => steps.push_update(request),
+            _ => false,
+        }
     }
 
     /// Whether there is already a message for this node, with few operations.
@@ -128,7 +157,7 @@ impl MessageBuilder {
     pub(super) fn push_read(&mut self, to: NodeNumber, key: &[u8], is_brief: bool, target: ReplyTarget) {
         let position = self.position(to);
         let message = &self.messages[position];
-        if !message.waiting.is_empty() || message.read_keys.len() > SHARED_BYTES_MAX {
+        if !message.waiting.is_empty() || message.has_steps() || message.read_keys.len() > SHARED_BYTES_MAX {
             self.finish_request(position);
         }
         let message = &mut self.messages[position];
@@ -218,7 +247,9 @@ impl MessageBuilder {
         for (request, _) in bases {
             self.push(to, &request, preliminary);
         }
-        self.push_single(std::iter::once(to), &accept, target);
+        self.push(to, &accept, target);
+        let position = self.position(to);
+        self.messages[position].requests.return_unacked();
     }
 
     fn push_single(&mut self, to: impl Iterator<Item = NodeNumber>, request: &PeerRequest<'_>, target: ReplyTarget) {
@@ -257,8 +288,8 @@ impl MessageBuilder {
             let position = self.position(node);
             let last = self.messages[position].waiting.last().map(|&last| self.writes[last].version);
             let is_full = self.messages[position].waiting_bytes > SHARED_BYTES_MAX;
-            let has_reads = self.messages[position].read_count > 0;
-            if is_full || has_reads || last.is_some_and(|last| !BatchedWrite::may_follow(write.version, last)) {
+            let has_others = self.messages[position].read_count > 0 || self.messages[position].has_steps();
+            if is_full || has_others || last.is_some_and(|last| !BatchedWrite::may_follow(write.version, last)) {
                 self.finish_request(position);
             }
             let message = &mut self.messages[position];
@@ -271,7 +302,7 @@ impl MessageBuilder {
         }
     }
 
-    /// Encodes the request for the writes, or the keys to read, that have waited to share it.
+    /// Encodes the request for the writes, the keys to read or the steps that have waited to share it.
     fn finish_request(&mut self, position: usize) {
         let Self { messages, writes, records, .. } = self;
         let OutgoingMessage {
@@ -283,8 +314,13 @@ impl MessageBuilder {
             read_count,
             read_keys,
             read_marks,
+            steps,
             ..
         } = &mut messages[position];
+        if let Some(steps) = steps.as_deref_mut().filter(|steps| !steps.is_empty()) {
+            shared.push((targets.len() - steps.len(), steps.len()));
+            return requests.push_steps(steps);
+        }
         if *read_count > 0 {
             requests.push_reads(*read_count, read_marks, read_keys);
             if *read_count > 1 {
@@ -354,7 +390,12 @@ impl OutgoingMessage {
             read_count: 0,
             read_keys: Vec::new(),
             read_marks: Vec::new(),
+            steps: None,
             awaits_values: false,
         }
+    }
+
+    fn has_steps(&self) -> bool {
+        self.steps.as_ref().is_some_and(|steps| !steps.is_empty())
     }
 }

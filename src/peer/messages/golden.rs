@@ -13,6 +13,7 @@ pub(crate) const CLAIMS: &str = include_str!("../../../tests/golden/claims.txt")
 pub(crate) const WAVES: &str = include_str!("../../../tests/golden/waves.txt");
 pub(crate) const BACKLOG: &str = include_str!("../../../tests/golden/backlog.txt");
 pub(crate) const CHECKS: &str = include_str!("../../../tests/golden/checks.txt");
+pub(crate) const STEPS: &str = include_str!("../../../tests/golden/steps.txt");
 pub(crate) const REMOVALS: &str = include_str!("../../../tests/golden/removals.txt");
 pub(crate) const SETTLING: &str = include_str!("../../../tests/golden/settling.txt");
 pub(crate) const DATABASE_FLUSHES: &str = include_str!("../../../tests/golden/database-flushes.txt");

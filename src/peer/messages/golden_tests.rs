@@ -23,8 +23,8 @@ use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
     BACKLOG, CHECKS, CLAIMS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS,
-    KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, WAVES,
-    bytes_of, lines,
+    KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, STEPS,
+    WAVES, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -534,6 +534,7 @@ fn every_command_is_in_a_golden_file() {
                 BACKLOG,
                 CHECKS,
                 CLAIMS,
+                STEPS,
                 WAVES
             ]
             .into_iter()

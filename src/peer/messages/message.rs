@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::request;
 use super::value_request::{ValueRequest, encode_use};
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::peer::{BatchedWrite, ConditionalWrite, PeerRequest, ReadResults, ServerRequest};
+use crate::peer::{BatchedWrite, ConditionalWrite, PeerRequest, ReadResults, ServerRequest, StepWriter};
 use crate::record::Record;
 use crate::version::Version;
 
@@ -166,6 +166,12 @@ impl PeerMessage {
     #[inline]
     pub(crate) fn push_conditional_writes(&mut self, count: usize, entries: &[u8]) {
         ConditionalWrite::encode_request(count, entries, &mut self.bytes);
+        self.count += 1;
+    }
+
+    /// Appends the request for the steps that were collected.
+    pub(crate) fn push_steps(&mut self, steps: &mut StepWriter) {
+        steps.finish(&mut self.bytes);
         self.count += 1;
     }
 

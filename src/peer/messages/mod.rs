@@ -29,6 +29,7 @@ pub(super) mod request;
 pub(super) mod scan;
 pub(super) mod server;
 pub(super) mod slot_overview;
+pub(super) mod steps;
 pub(super) mod transaction_request;
 pub(super) mod update_request;
 pub(super) mod update_result;

@@ -14,7 +14,9 @@ use crate::version::{VERSION_TEXT_BYTES, Version, parse_hex, to_hex};
 use super::records::{ListedRecord, ReadRecord};
 use super::wire::{NO_EXPIRY, bulk_number, bulk_version, excerpt, parse_number};
 use super::{disk_request, publish, scan, transaction_request};
-use crate::peer::{Digest, DiskReport, Format, Intent, Payload, PayloadRef, PeerScanReply, ReadResults, ReadValue};
+use crate::peer::{
+    Digest, DiskReport, Format, Intent, Payload, PayloadRef, PeerScanReply, ReadResults, ReadValue, Steps,
+};
 
 /// The reply to one [`PeerRequest`](crate::peer::PeerRequest).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,6 +45,8 @@ pub enum PeerReply {
     Unstable(Version),
     /// The replies to several writes, if not all are `+OK`: an array of `EACH` and one line for each write. To RSETS.
     WriteReplies(Vec<PeerReply>),
+    /// The replies to several steps, if not all are `+OK`: see `steps.rs`. To RSTEPS.
+    StepReplies(Vec<PeerReply>),
     /// The version was already reverted here. Nothing was done: `-VOID`. To RSET, RDEL and RACCEPT.
     Aborted,
     /// The revert is refused, because the version is committed, has been read or is unknown: `-KEPT`. To RREVERT.
@@ -134,7 +138,8 @@ impl PeerReply {
     #[inline]
     pub(crate) fn has_conflict(&self) -> bool {
         let is_conflict = |reply: &Self| matches!(reply, Self::Promised(_));
-        is_conflict(self) || matches!(self, Self::WriteReplies(each) if each.iter().any(is_conflict))
+        is_conflict(self)
+            || matches!(self, Self::WriteReplies(each) | Self::StepReplies(each) if each.iter().any(is_conflict))
     }
 
     /// Appends the frame of a [`Record`](Self::Record) to `out`, straight from the store's memory.
@@ -170,6 +175,13 @@ impl PeerReply {
             Self::Promised(version) => line(b"-PROMISED ", *version, out),
             Self::Unstable(version) => line(b"+WITHHELD ", *version, out),
             Self::WriteReplies(replies) => encode_write_replies(replies, out),
+            Self::StepReplies(replies) => {
+                let mut frames = Vec::new();
+                for reply in replies {
+                    reply.encode(&mut frames);
+                }
+                Steps::encode_reply(&frames, out);
+            }
             Self::Aborted => out.extend_from_slice(b"-VOID\r\n"),
             Self::NotReverted => out.extend_from_slice(b"-KEPT\r\n"),
             Self::Syncing => out.extend_from_slice(b"+SYNCING\r\n"),
@@ -203,7 +215,7 @@ impl PeerReply {
         }
     }
 
-    /// Reads a reply from its frame.
+    /// Reads a reply from its frame. The reader of the link takes [`Self::StepReplies`] apart.
     ///
     /// # Errors
     ///

@@ -3,12 +3,12 @@
 //! Nearly every reply is `+OK`. It is recognised in the buffer, without a frame of its own, which would hold a
 //! reference to the buffer's memory. The reply to a read is parsed in one step if it has arrived whole.
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use tokio_util::codec::Decoder;
 
 use crate::codec::{CompleteArray, DecodeLimits, ProtocolError, ReplyDecoder, ReplyFrame};
 use crate::peer::values::ValueOffer;
-use crate::peer::{PeerReply, ReplyError};
+use crate::peer::{PeerReply, ReplyError, Steps};
 
 /// The most frequent reply.
 const OK: &[u8] = b"+OK\r\n";
@@ -26,6 +26,9 @@ pub(in crate::peer) enum ReadError {
     /// The frame is no reply that a node sends.
     #[error(transparent)]
     Reply(#[from] ReplyError),
+    /// The string with the replies to steps ends within one.
+    #[error("the replies to the steps of a round are incomplete")]
+    IncompleteSteps,
 }
 
 /// The reading side of one connection.
@@ -88,7 +91,24 @@ impl ReplyReader {
             self.offers.push(offer);
             return Ok(Some(placeholder));
         }
-        Ok(Some(PeerReply::from_frame(frame)?))
+        match Steps::frames_in(&frame) {
+            Some(frames) => self.step_replies(frames).map(Some),
+            None => Ok(Some(PeerReply::from_frame(frame)?)),
+        }
+    }
+
+    /// Reads the replies to the steps of one request. They have neither offers nor further steps.
+    #[inline(never)]
+    fn step_replies(&self, frames: &Bytes) -> Result<PeerReply, ReadError> {
+        let mut reader = Self { buffer: BytesMut::from(&frames[..]), ..Self::new(self.limits) };
+        let mut replies = Vec::new();
+        while !reader.buffer.is_empty() {
+            replies.push(match reader.next_read_reply()? {
+                Some(reply) => reply,
+                None => PeerReply::from_frame(reader.next_frame()?.ok_or(ReadError::IncompleteSteps)?)?,
+            });
+        }
+        Ok(PeerReply::StepReplies(replies))
     }
 
     /// The next reply if it belongs to a read and has arrived whole.

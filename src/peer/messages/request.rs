@@ -23,7 +23,7 @@ use super::wire::{
 use super::{batched_writes, publish, scan};
 use crate::peer::{
     BacklogRequest, BatchedWrite, DigestScope, DiskRequest, LedgerRequest, Payload, PeerScanRequest, ReadResults,
-    RemovalRequest, ServerRequest, SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
+    RemovalRequest, ServerRequest, Steps, SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
 };
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](crate::peer::PeerReply).
@@ -165,6 +165,8 @@ pub enum PeerRequest<'a> {
     Update(UpdateRequest<'a>),
     /// A request of a transaction: see [`TransactionRequest`].
     Transaction(TransactionRequest<'a>),
+    /// Several of these, of one round: `RSTEPS`, see `steps.rs`.
+    Steps(Steps<'a>),
     /// PUBLISH and SPUBLISH deliver a message to the receiver's subscribers: `RPUBLISH`, see `publish.rs`.
     Publish(Message<'a>),
     /// PUBSUB asks for names that have subscribers: `RSUBS`, see `publish.rs`.
@@ -288,6 +290,7 @@ impl<'a> PeerRequest<'a> {
             Self::Server(request) => request.encode(out),
             Self::Update(request) => request.encode(out),
             Self::Transaction(request) => request.encode(out),
+            Self::Steps(steps) => steps.encode(out),
             Self::Publish(message) => publish::encode_message(message, out),
             Self::Subscriptions(query) => publish::encode_query(query, out),
             Self::Flush { version, is_committed } => encode_flush(None, *version, *is_committed, out),
@@ -369,6 +372,7 @@ impl<'a> PeerRequest<'a> {
             (b"RREMOVAL", args) => RemovalRequest::parse(args).map(Self::Removal),
             (b"RLEDGER", args) => LedgerRequest::parse(args).map(Self::Ledger),
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
+            (b"RSTEPS", [count, steps]) => Steps::parse(count, steps).map(Self::Steps),
             (b"RPUBLISH", [kind, channel, payload]) => publish::parse_message(kind, channel, payload),
             (b"RSUBS", args) => publish::parse_query(args),
             (b"RSUMS", [slots]) => scan::parse_slot_digests(slots, DigestKind::Versions),

@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 53] = [
+pub(super) const NAMES: [&str; 54] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -43,6 +43,7 @@ pub(super) const NAMES: [&str; 53] = [
     "RSTOP",
     "RBRIEF",
     "RCHECK",
+    "RSTEPS",
     "RVALUE",
     "RBACKLOG",
     "RBLOCK",

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, Request, RequestDecoder};
-use crate::peer::{Format, Payload, PeerReply, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
+use crate::peer::{Format, Payload, PeerReply, PeerRequest, Step, TransactionRequest, UpdateRequest, WireRecord};
 use crate::record::Record;
 use crate::version::Version;
 
@@ -49,14 +49,18 @@ impl MissedWrites {
 
     /// Adds what a request writes, if it is a fresh write.
     fn push_written(&mut self, request: &Request<'_>, reply: Option<&PeerReply>) {
+        let is_missed = |position: usize| match reply {
+            Some(PeerReply::WriteReplies(each) | PeerReply::StepReplies(each)) => {
+                each.get(position).is_none_or(PeerReply::has_conflict)
+            }
+            _ => true,
+        };
         match PeerRequest::parse(request) {
             Ok(PeerRequest::Write { record, version }) => self.push(record, version),
             Ok(PeerRequest::RetryWrite { record, version }) => {
                 self.push(record.with_value(Some(record.value)), version);
             }
             Ok(PeerRequest::WriteMany(writes)) => {
-                let each = if let Some(PeerReply::WriteReplies(each)) = reply { &each[..] } else { &[] };
-                let is_missed = |position: usize| each.get(position).is_none_or(PeerReply::has_conflict);
                 for (_, write) in writes.iter().enumerate().filter(|(position, _)| is_missed(*position)) {
                     self.push(Record::new(write.key, Some(write.value), None), write.version);
                 }
@@ -67,6 +71,15 @@ impl MissedWrites {
             Ok(PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes, .. })) => {
                 for write in writes {
                     self.push_payload(write.record, ballot);
+                }
+            }
+            Ok(PeerRequest::Steps(steps)) => {
+                for (position, step) in steps.as_slice().iter().enumerate() {
+                    if let Step::Update(UpdateRequest::Accept { record, ballot, .. }) = step
+                        && is_missed(position)
+                    {
+                        self.push_payload(**record, *ballot);
+                    }
                 }
             }
             _ => {}
@@ -83,7 +96,7 @@ impl MissedWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::{BatchedWrite, PeerMessage};
+    use crate::peer::{BatchedWrite, PeerMessage, StepWriter};
     use crate::ring::NodeNumber;
     use crate::time::UnixMs;
     use crate::version::{Hlc, Incarnation};
@@ -110,6 +123,23 @@ mod tests {
                 MissedWrites::from_unacked(Bytes::copy_from_slice(batch.bytes()), &vec![PeerReply::Ok; answered]);
             let copies: Vec<_> = copies.iter().map(|(version, copy)| (version, copy.to_vec())).collect();
             assert_eq!(copies, expected[answered.div_ceil(2)..], "{answered} answered");
+        }
+    }
+
+    #[test]
+    fn the_writes_among_steps_are_missed_together_and_refused_one_by_one() {
+        let (record, base) = (Record::new(b"k", Some(Payload::string(b"v")), None), version(1));
+        let (mut steps, mut message) = (StepWriter::default(), PeerMessage::new());
+        assert!(steps.push_update(&UpdateRequest::BaseRecord { record, version: base, ballot: version(2) }));
+        for ballot in [version(2), version(3)] {
+            assert!(steps.push_update(&UpdateRequest::Accept { record: record.into(), ballot, base, entry: &[] }));
+        }
+        message.push_steps(&mut steps);
+        let promised = PeerReply::Promised(version(9));
+        let refused = PeerReply::StepReplies(vec![promised.clone(), PeerReply::Ok, promised]);
+        for (replies, missed) in [(vec![], vec![2, 3]), (vec![PeerReply::Ok], vec![]), (vec![refused], vec![3])] {
+            let copies = MissedWrites::from_unacked(Bytes::copy_from_slice(message.bytes()), &replies);
+            assert!(copies.iter().map(|(version, _)| version).eq(missed.into_iter().map(version)), "{replies:?}");
         }
     }
 

@@ -80,7 +80,7 @@ pub enum CommandId {
     FunctionLoad, FunctionRestore, FunctionStats,
     // Between nodes.
     RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
-    RPrepare, RAccept, RBase, RCall, RDone, RStop, RCas,
+    RPrepare, RAccept, RBase, RCall, RDone, RStop, RCas, RSteps,
     RScan,
     RHold, RPlace, RTake, RSettle,
     RSums,

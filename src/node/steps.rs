@@ -1,0 +1,39 @@
+//! Serves the steps of a round that have come in one request.
+
+use crate::peer::{ArrivedValue, PeerReply, Step, Steps, Summary};
+use crate::replica::{LargeRecord, Replica};
+use crate::ring::NodeNumber;
+use crate::time::UnixMs;
+
+/// About the length of a reply with a short value.
+const REPLY_BYTES: usize = 96;
+
+/// Serves each step as if it had come alone, and appends one reply. `values` has the results of slow deltas.
+#[inline(never)]
+pub(super) fn serve(
+    replica: &Replica,
+    from: NodeNumber,
+    steps: Steps<'_>,
+    values: &[ArrivedValue],
+    now: UnixMs,
+    out: &mut Vec<u8>,
+) {
+    let mut frames = Vec::with_capacity(steps.as_slice().len() * REPLY_BYTES);
+    for step in steps.into_vec() {
+        match step {
+            Step::Transaction(request) => replica.serve_transaction(request, values, now).encode(&mut frames),
+            Step::Update(request) => {
+                if let Some((_, large)) = replica.serve_update(from, request, values, now, &mut frames) {
+                    encode_summary(&large, &mut frames);
+                }
+            }
+        }
+    }
+    Steps::encode_reply(&frames, out);
+}
+
+/// The proposer gets the value as it gets a large collection of which a prepare has shown the summary.
+fn encode_summary(LargeRecord { version, expires_at, value }: &LargeRecord, out: &mut Vec<u8>) {
+    let summary = Summary { kind: value.as_ref().kind(), bytes: value.as_ref().byte_len() }.to_payload();
+    PeerReply::encode_record(*version, *expires_at, Some(summary.as_ref()), out);
+}
