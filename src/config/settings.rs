@@ -171,6 +171,8 @@ server_settings! {
     slowlog_log_slower_than: i64 = 10_000, Number::at_least(-1).clamped(), effect(Live);
     /// How many commands the slow log keeps.
     slowlog_max_len: u64 = 128, Number::at_least(0).clamped(), effect(Live);
+    /// From how many milliseconds on LATENCY LATEST and HISTORY show a command; 0 is never.
+    latency_monitor_threshold: u64 = 0, Number::at_least(0).clamped(), effect(Live);
     /// The password that clients must send. Other users of the machine can read a flag, so the variable is better.
     requirepass: Option<Secret> = None, Kind::Password, effect(Password), heading(SERVING);
     /// The most threads that serve requests. A node starts with one, and uses more only while they have work.

@@ -1,7 +1,7 @@
-//! LATENCY: how long commands take, as histograms.
+//! LATENCY: how long commands take, as histograms and as a history of spikes.
 //!
-//! LATENCY LATEST, HISTORY and RESET exist for clients that use them. Nothing in ringkv forks, writes to disk or stops
-//! to expire keys, so there are no latency events, and the replies are those of a Redis without any.
+//! Redis has further events, for its forks, its disk and its cycles of expiry. Here whatever a client waits for is part of its
+//! command's time, so `command` is the only event.
 
 use crate::codec::reply;
 use crate::command::catalog::spec::CommandSpec;
@@ -10,6 +10,8 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
 use crate::command::metrics::{CommandStatistics, Histogram};
+
+const EVENT: &[u8] = b"command";
 
 /// LATENCY HISTOGRAM: the calls of all commands, or of those named, by duration. The name of a container includes its
 /// subcommands; commands without calls are left out.
@@ -39,10 +41,41 @@ pub(crate) fn histogram(context: &mut Context<'_>) -> Result<Flow, CommandError>
     Ok(Flow::Next)
 }
 
-/// LATENCY LATEST and HISTORY: there are no events.
-pub(crate) fn no_events(context: &mut Context<'_>) -> Flow {
-    reply::array(&mut context.batch.out, 0);
+/// LATENCY LATEST: the time and the milliseconds of the last spike, and those of the longest.
+pub(crate) fn latest(context: &mut Context<'_>) -> Flow {
+    let (spikes, out) = (context.server.metrics.slow_log.spikes(), &mut context.batch.out);
+    reply::array(out, usize::from(!spikes.history.is_empty()));
+    if let Some(last) = spikes.history.back() {
+        reply::array(out, 4);
+        reply::bulk(out, EVENT);
+        for number in [last.unix_seconds, last.millis, spikes.longest_millis] {
+            reply::count(out, number);
+        }
+    }
     Flow::Next
+}
+
+/// LATENCY HISTORY event: the time and the milliseconds of each spike.
+pub(crate) fn history(context: &mut Context<'_>) -> Flow {
+    let mut history = context.server.metrics.slow_log.spikes().history;
+    if context.request.arg(2) != EVENT {
+        history.clear();
+    }
+    let out = &mut context.batch.out;
+    reply::array(out, history.len());
+    for spike in history {
+        reply::array(out, 2);
+        reply::count(out, spike.unix_seconds);
+        reply::count(out, spike.millis);
+    }
+    Flow::Next
+}
+
+/// LATENCY RESET [event ...]: the number of events that have had spikes.
+pub(crate) fn reset(context: &mut Context<'_>) -> Flow {
+    let is_named = context.request.len() == 2 || context.request.args().skip(2).any(|event| event == EVENT);
+    let had_spikes = is_named && context.server.metrics.slow_log.reset_spikes();
+    context.integer(had_spikes.into())
 }
 
 /// Those of `commands` and of their subcommands that were called.
@@ -56,7 +89,11 @@ fn measured<'a>(
 
 #[cfg(test)]
 mod tests {
-    use crate::command::testing::TestBench;
+    use std::time::Duration;
+
+    use crate::codec::Requests;
+    use crate::command::catalog::table;
+    use crate::command::testing::{NOW, TestBench};
 
     // The replies were recorded from redis-server 7.0.15.
 
@@ -89,7 +126,34 @@ mod tests {
     }
 
     #[test]
-    fn there_are_no_events() {
+    fn commands_from_the_threshold_on_are_spikes_whatever_the_slow_log_takes() {
+        let mut bench = TestBench::single_node();
+        bench.ask("CONFIG SET latency-monitor-threshold 5000 slowlog-log-slower-than -1");
+        let requests = Requests::of_one(&["GET".into(), "k".into()]);
+        for millis in [4_999, 7_000, 6_000] {
+            let command = (table::lookup(b"get").unwrap(), &requests.first());
+            bench.server.metrics.slow_log.add(command, 0, &bench.client, Duration::from_millis(millis), NOW);
+        }
+        let (second, log) = (NOW.0 / 1000, &bench.server.metrics.slow_log);
+        assert_eq!([4_999, 5_000].map(|millis| log.is_slow(Duration::from_millis(millis))), [false, true]);
+        assert_eq!(
+            bench.ask("LATENCY LATEST"),
+            format!("*1\r\n*4\r\n$7\r\ncommand\r\n:{second}\r\n:7000\r\n:7000\r\n")
+        );
+        assert_eq!(bench.ask("LATENCY HISTORY command"), format!("*1\r\n*2\r\n:{second}\r\n:7000\r\n"));
+        for (request, reply) in [
+            ("SLOWLOG LEN", ":0\r\n"),
+            ("LATENCY HISTORY fork", "*0\r\n"),
+            ("LATENCY RESET fork", ":0\r\n"),
+            ("LATENCY RESET", ":1\r\n"),
+            ("LATENCY LATEST", "*0\r\n"),
+        ] {
+            assert_eq!(bench.ask(request), reply, "{request}");
+        }
+    }
+
+    #[test]
+    fn there_are_no_events_without_a_threshold() {
         let mut bench = TestBench::single_node();
         assert_eq!(bench.ask("LATENCY LATEST"), "*0\r\n");
         assert_eq!(bench.ask("LATENCY HISTORY command"), "*0\r\n");

@@ -54,6 +54,7 @@ pub(super) fn hand_out(
     clients.memory.set_limit(new.maxmemory_clients.bytes(new.maxmemory));
     metrics.slow_log.set_slower_than(new.slowlog_log_slower_than);
     metrics.slow_log.set_len_max(new.slowlog_max_len);
+    metrics.slow_log.set_spike_millis(new.latency_monitor_threshold);
     // These belong to the process, in which another node may have set them.
     for (limit, field) in ENCODINGS {
         if field(&mut old) != field(&mut new) {
@@ -106,6 +107,7 @@ fn of_server(server: &Server) -> ServerConfig {
         value_cache_bytes_max: server.replica.value_cache.bytes_max(),
         slowlog_log_slower_than: server.metrics.slow_log.slower_than(),
         slowlog_max_len: server.metrics.slow_log.len_max(),
+        latency_monitor_threshold: server.metrics.slow_log.spike_millis(),
         // ACL SETUSER changes it too, and users keep only the digests of their passwords.
         requirepass: server.runtime_config.has_password().then(|| Secret::new(String::new())),
         notify_keyspace_events: server.node.subscriptions.events.latest().1,

@@ -127,16 +127,26 @@ const LATENCY: &[CommandSpec] = &[
     .flags(ADMIN_NOSCRIPT)
     .tips(&[NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special"])
     .arguments(&[Argument::string("command").optional().multiple()]),
-    CommandSpec::new(CommandId::LatencyHistory, "latency|history", 3, "Returns nothing: no events are recorded.")
-        .documented(Group::Server, "2.8.13", "O(1)")
-        .flags(ADMIN_NOSCRIPT)
-        .tips(&[NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special"])
-        .arguments(&[EVENT]),
-    CommandSpec::new(CommandId::LatencyLatest, "latency|latest", 2, "Returns nothing: no events are recorded.")
-        .documented(Group::Server, "2.8.13", "O(1)")
-        .flags(ADMIN_NOSCRIPT)
-        .tips(&[NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special"]),
-    CommandSpec::new(CommandId::LatencyReset, "latency|reset", -2, "Returns 0: no events are recorded.")
+    CommandSpec::new(
+        CommandId::LatencyHistory,
+        "latency|history",
+        3,
+        "Returns the last spikes of an event on this node.",
+    )
+    .documented(Group::Server, "2.8.13", "O(1)")
+    .flags(ADMIN_NOSCRIPT)
+    .tips(&[NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special"])
+    .arguments(&[EVENT]),
+    CommandSpec::new(
+        CommandId::LatencyLatest,
+        "latency|latest",
+        2,
+        "Returns the last and the longest spike on this node.",
+    )
+    .documented(Group::Server, "2.8.13", "O(1)")
+    .flags(ADMIN_NOSCRIPT)
+    .tips(&[NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special"]),
+    CommandSpec::new(CommandId::LatencyReset, "latency|reset", -2, "Forgets the spikes on this node.")
         .documented(Group::Server, "2.8.13", "O(1)")
         .flags(ADMIN_NOSCRIPT)
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])

@@ -12,6 +12,7 @@ mod batch_timer;
 mod counters;
 mod errors;
 mod histogram;
+mod latency_spikes;
 mod lookups;
 pub(super) mod monitor_line;
 mod monitors;

@@ -1,4 +1,4 @@
-//! The slow log: the last commands whose clients waited long.
+//! The slow log: the last commands whose clients waited long. LATENCY shows such commands, too, from a threshold of its own.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -11,6 +11,7 @@ use crate::command::catalog::spec::CommandSpec;
 use crate::command::client::registry::Client;
 use crate::time::UnixMs;
 
+use super::latency_spikes::LatencySpikes;
 use super::redaction::redact_arg;
 
 /// Limit of an entry's arguments. The last ones may say how many are missing.
@@ -22,7 +23,8 @@ const ARG_BYTES_MAX: usize = 128;
 #[derive(Debug)]
 pub struct SlowLog {
     slower_than_micros: AtomicI64,
-    /// The same threshold in nanoseconds, for comparisons; never reached if nothing is slow.
+    spike_millis: AtomicU64,
+    /// The lower of the two thresholds in nanoseconds, so that a fast command needs one comparison; never reached if nothing is slow.
     threshold_nanos: AtomicU64,
     len_max: AtomicU64,
     log: Mutex<Log>,
@@ -32,6 +34,7 @@ pub struct SlowLog {
 struct Log {
     entries: VecDeque<SlowCommand>,
     next_id: u64,
+    spikes: LatencySpikes,
 }
 
 /// One slow command.
@@ -53,6 +56,7 @@ impl Default for SlowLog {
     fn default() -> Self {
         let log = Self {
             slower_than_micros: AtomicI64::default(),
+            spike_millis: AtomicU64::default(),
             threshold_nanos: AtomicU64::default(),
             len_max: AtomicU64::new(128),
             log: Mutex::default(),
@@ -71,9 +75,40 @@ impl SlowLog {
 
     /// Sets `slowlog-log-slower-than`.
     pub fn set_slower_than(&self, micros: i64) {
-        let nanos = u64::try_from(micros).map_or(u64::MAX, |micros| micros.saturating_mul(1000));
-        self.threshold_nanos.store(nanos, Ordering::Relaxed);
         self.slower_than_micros.store(micros, Ordering::Relaxed);
+        self.update_threshold();
+    }
+
+    /// `latency-monitor-threshold`: commands that take this many milliseconds or more are spikes; if 0, none are.
+    pub(crate) fn spike_millis(&self) -> u64 {
+        self.spike_millis.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_spike_millis(&self, millis: u64) {
+        self.spike_millis.store(millis, Ordering::Relaxed);
+        self.update_threshold();
+    }
+
+    /// The thresholds of the log and of spikes.
+    fn thresholds(&self) -> [Duration; 2] {
+        let of_log = u64::try_from(self.slower_than()).map_or(Duration::MAX, Duration::from_micros);
+        let of_spikes =
+            Some(self.spike_millis()).filter(|&millis| millis > 0).map_or(Duration::MAX, Duration::from_millis);
+        [of_log, of_spikes]
+    }
+
+    fn update_threshold(&self) {
+        let [of_log, of_spikes] = self.thresholds();
+        self.threshold_nanos.store(super::nanos(of_log.min(of_spikes)), Ordering::Relaxed);
+    }
+
+    pub(crate) fn spikes(&self) -> LatencySpikes {
+        self.log.lock().spikes.clone()
+    }
+
+    /// Forgets the spikes, and returns whether there were any.
+    pub(crate) fn reset_spikes(&self) -> bool {
+        !std::mem::take(&mut self.log.lock().spikes).history.is_empty()
     }
 
     /// `slowlog-max-len`: how many commands are kept.
@@ -100,6 +135,13 @@ impl SlowLog {
         took: Duration,
         at: UnixMs,
     ) {
+        let [of_log, of_spikes] = self.thresholds();
+        if took >= of_spikes {
+            self.log.lock().spikes.add(took, at);
+        }
+        if took < of_log {
+            return;
+        }
         let args = shortened(spec, request, others);
         let (address, client_name) = (client.address.clone(), client.info().name);
         let len_max = usize::try_from(self.len_max()).unwrap_or(usize::MAX);
