@@ -101,6 +101,54 @@ fn a_monitor_does_not_show_requests_between_nodes() {
     }
 }
 
+/// A numeric field in the line of the client with this id.
+fn client_field(node: &NodeProcess, id: &str, name: &str) -> i64 {
+    let line = node.client().ask(&["CLIENT", "LIST", "ID", id]).text();
+    line.split(' ').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')?.parse().ok()).unwrap()
+}
+
+#[test]
+fn client_list_tells_what_the_node_holds_for_each_client() {
+    const BYTES: i64 = 100 << 10;
+    let cluster = Cluster::start(&Layout::of(1));
+    let (node, long) = (cluster.node(0), "x".repeat(usize::try_from(BYTES).unwrap()));
+    let connect = || {
+        let mut client = node.client();
+        let Reply::Integer(id) = client.ask(&["CLIENT", "ID"]) else { panic!("no id") };
+        (client, id.to_string())
+    };
+    let reaches = |id: &str, name: &str| {
+        wait_until(name, || {
+            client_field(node, id, name) >= BYTES - 1024 && client_field(node, id, "tot-mem") >= BYTES - 1024
+        });
+    };
+
+    let (mut client, id) = connect();
+    assert_eq!(["multi", "redir", "tot-mem"].map(|name| client_field(node, &id, name)), [-1, -1, 0]);
+    for words in [&["CLIENT", "TRACKING", "ON"][..], &["MULTI"], &["SET", "k", &long], &["GET", "k"]] {
+        client.ask(words);
+    }
+    assert_eq!(["multi", "redir"].map(|name| client_field(node, &id, name)), [2, 0]);
+    assert!(node.client().ask(&["CLIENT", "LIST", "ID", &id]).text().contains(" flags=xt "));
+    reaches(&id, "multi-mem");
+    client.ask(&["RESET"]);
+    assert_eq!(["multi", "redir", "multi-mem"].map(|name| client_field(node, &id, name)), [-1, -1, 0]);
+
+    client.send(command(&["BLPOP", &long, "0"]));
+    reaches(&id, "argv-mem");
+
+    let (mut unfinished, id) = connect();
+    unfinished.send([b"*2\r\n$3\r\nGET\r\n$900000\r\n", long.as_bytes()].concat());
+    reaches(&id, "qbuf");
+
+    let ((mut subscriber, id), mut publisher) = (connect(), node.client());
+    subscriber.ask(&["SUBSCRIBE", "news"]);
+    wait_until("messages wait", || {
+        assert_eq!(publisher.ask(&["PUBLISH", "news", &long]), Reply::Integer(1));
+        client_field(node, &id, "omem") >= 4 * BYTES
+    });
+}
+
 #[test]
 fn a_monitor_that_does_not_read_is_closed_and_costs_little_memory() {
     const EXTRA_BYTES_MAX: usize = 160 << 20;

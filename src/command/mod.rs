@@ -86,7 +86,7 @@ pub(crate) use capture::expire_captures;
 pub(crate) use client::commands::printable;
 pub(crate) use client::connection::{REDIS_VERSION, parse_protocol, write_pong};
 pub(crate) use client::eviction::evict_clients;
-pub(crate) use client::memory::ClientCharge;
+pub(crate) use client::memory::{ClientCharge, Purpose};
 pub(crate) use client::monitor::stop as stop_monitoring;
 pub(crate) use client::remote_tracking::track_remote_keys;
 pub(crate) use client::tracked_commands::settle_own_writes;

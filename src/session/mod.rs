@@ -31,6 +31,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::codec::{ProtocolError, Request, reply};
+use crate::command::Purpose;
 use crate::command::{
     self, BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
     RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
@@ -401,7 +402,7 @@ impl Session {
         pieces.push(&out[from..]);
         let unsent: usize = pieces.iter().map(|piece| piece.len()).sum();
         Statistics::add(&self.server.statistics.output_bytes, unsent);
-        let _charge = self.client.account.charge(out.len(), taken + unsent - out.len());
+        let _charge = self.client.account.charge(Purpose::Output, out.len(), taken + unsent - out.len());
         self.send_within_limits(&pieces, killed).await
     }
 
@@ -532,6 +533,7 @@ impl Session {
             false => Statistics::add(&self.server.statistics.commands, served),
         }
         self.client.record_command(self.state.last_command, now);
+        self.client.record_queue(self.state.queue_size());
         end
     }
 

@@ -17,6 +17,7 @@ use super::disconnect::ignore_disconnect;
 use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
 use crate::codec::Protocol;
+use crate::command::Purpose;
 use crate::command::{self, KillToken, Statistics, Subscriber};
 use crate::pubsub::{Meter, OutputLimitExceeded};
 
@@ -48,7 +49,7 @@ impl Session {
                 received = self.connection.receive(kill_signal.as_mut(), killed) => return received,
             }
         }
-        let mut charge = self.client.account.charge(0, 0);
+        let mut charge = self.client.account.charge(Purpose::Output, 0, 0);
         loop {
             let (subscriber, monitor_feed) = (&self.state.subscriber, &self.state.monitor_feed);
             let messages = async {

@@ -11,6 +11,7 @@ use bytes::{Buf, BufMut, BytesMut};
 
 use super::admission::is_unauthenticated;
 use super::buffers::READ_BYTES_MAX;
+use crate::command::Purpose;
 use crate::command::{Client, ClientCharge, Server, SessionState, Statistics};
 use crate::config::QUERY_BUFFER_BYTES_MIN;
 
@@ -78,7 +79,7 @@ impl InputLimits<'_> {
         if held < ClientCharge::STEP_BYTES {
             *charge = None;
         } else {
-            charge.get_or_insert_with(|| client.account.charge(0, 0)).resize(held, 0);
+            charge.get_or_insert_with(|| client.account.charge(Purpose::Input, 0, 0)).resize(held, 0);
         }
         if waiting <= QUERY_BUFFER_BYTES_MIN || state.peer.is_some() {
             return Ok(());

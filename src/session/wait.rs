@@ -12,6 +12,7 @@ use super::connection::Connection;
 use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss};
 use crate::codec::reply;
+use crate::command::Purpose;
 use crate::command::{
     self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, Statistics, WaitRequest,
 };
@@ -156,8 +157,11 @@ impl Session {
             log_loss(&self.client, &error);
             return BatchEnd::Close;
         }
-        let _charge =
-            self.client.account.charge(self.requests.current().map_or(0, |(request, _)| request.frame_len()), 0);
+        let _charge = self.client.account.charge(
+            Purpose::Arguments,
+            self.requests.current().map_or(0, |(request, _)| request.frame_len()),
+            0,
+        );
         let connection = Mutex::new(&mut self.connection);
         let left = || until_left(&connection, limits, killed);
         let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {

@@ -179,6 +179,7 @@ fn select(
 /// at the end of the batch.
 fn client_lines(context: &Context<'_>, clients: &[Arc<Client>]) -> String {
     context.client.record_command(context.state.last_command, context.now);
+    context.client.record_queue(context.state.queue_size());
     clients.iter().map(|client| client.line(context.now) + "\n").collect()
 }
 

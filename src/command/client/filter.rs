@@ -9,7 +9,7 @@ use crate::command::server::Server;
 use crate::time::UnixMs;
 
 /// The flags that CLIENT LIST shows, and those of roles that no client has here.
-const FLAGS: &[u8] = b"NOSPbUeTMiIE";
+const FLAGS: &[u8] = b"NOSPxbtUeTMiIE";
 
 /// The command that a filter is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,7 +121,7 @@ impl<'a> Condition<'a> {
             Self::LibraryVersion(version) => is_set_to(&client.info().library_version, version),
             Self::Database(number) => number == i64::from(client.info().database.number()),
             Self::Flags(wanted) => {
-                let flags = client.info().flags();
+                let flags = client.flags();
                 wanted.iter().all(|flag| flags.as_bytes().contains(flag))
             }
             // There is no CLIENT CAPA, so no client has any.

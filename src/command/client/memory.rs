@@ -77,6 +77,17 @@ impl Drop for ValueCharge<'_> {
     }
 }
 
+/// What a client's memory is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Purpose {
+    /// Requests that are not served yet, also those of a transaction, and the names that the client watches or is subscribed to.
+    Input,
+    /// The command in which it is blocked.
+    Arguments,
+    /// Replies and messages that it has not read.
+    Output,
+}
+
 /// The sum of one client's charges.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
@@ -86,14 +97,15 @@ pub(crate) struct Account {
 
 #[derive(Debug, Default)]
 struct Usage {
-    bytes: usize,
+    /// For each [`Purpose`].
+    bytes: [usize; 3],
     is_exempt: bool,
     is_evicted: bool,
 }
 
 impl Usage {
     fn counted(&self) -> usize {
-        if self.is_exempt || self.is_evicted { 0 } else { self.bytes }
+        if self.is_exempt || self.is_evicted { 0 } else { self.bytes.iter().sum() }
     }
 }
 
@@ -103,10 +115,16 @@ impl Account {
     }
 
     /// Counts bytes for this client until the result is dropped. The `shared` ones are working memory already.
-    pub(crate) fn charge(self: &Arc<Self>, own: usize, shared: usize) -> ClientCharge {
-        let mut charge = ClientCharge { account: Arc::clone(self), working: self.memory.working.charge(0), bytes: 0 };
+    pub(crate) fn charge(self: &Arc<Self>, purpose: Purpose, own: usize, shared: usize) -> ClientCharge {
+        let working = self.memory.working.charge(0);
+        let mut charge = ClientCharge { account: Arc::clone(self), purpose, working, bytes: 0 };
         charge.resize(own, shared);
         charge
+    }
+
+    /// The bytes of its input, its arguments and its output.
+    pub(super) fn bytes(&self) -> [usize; 3] {
+        self.usage.lock().bytes
     }
 
     /// What counts toward `maxmemory-clients`.
@@ -143,6 +161,7 @@ impl Account {
 #[derive(Debug)]
 pub(crate) struct ClientCharge {
     account: Arc<Account>,
+    purpose: Purpose,
     working: Charge,
     bytes: usize,
 }
@@ -157,7 +176,8 @@ impl ClientCharge {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
             self.working.resize(own.min(bytes));
-            self.account.change(|usage| usage.bytes = usage.bytes - before + bytes);
+            let purpose = self.purpose as usize;
+            self.account.change(|usage| usage.bytes[purpose] = usage.bytes[purpose] - before + bytes);
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::command::key::qualify::unqualified;
 use crate::command::metrics::{monitor_line, redact_arg};
 use crate::command::server::Server;
 
+use super::memory::Purpose;
 use super::registry::Client;
 use super::state::SessionState;
 
@@ -22,7 +23,7 @@ pub(crate) fn monitor(context: &mut Context<'_>) -> Flow {
         return Flow::Next;
     }
     context.client.update_info(|client_info| client_info.is_monitor = true);
-    let charge = context.client.account.charge(0, 0);
+    let charge = context.client.account.charge(Purpose::Output, 0, 0);
     context.state.monitor_feed =
         Some(context.server.metrics.monitors.subscribe(context.client.kill_token.clone(), charge));
     context.ok()

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
 
 use super::kill_token::KillToken;
-use super::memory::{Account, ClientMemory};
+use super::memory::{Account, ClientMemory, Purpose};
 
 /// The settings that a client has made for its connection. CLIENT LIST shows it to other clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,18 +54,21 @@ pub struct ClientInfo {
     pub database: Database,
     /// What the client is subscribed to.
     pub subscriptions: SubscriptionCounts,
+    /// Set by CLIENT TRACKING ON: the client that gets its invalidations, or 0 for itself.
+    pub redirect: Option<u64>,
     /// The node at the other end if this is the connection of a peer, known from its handshake.
     pub peer: Option<NodeNumber>,
 }
 
 impl ClientInfo {
-    /// The field `flags` of CLIENT LIST.
-    pub(super) fn flags(&self) -> String {
+    fn flags(&self, is_in_transaction: bool) -> String {
         let mut flags = String::new();
         flags.push_str(if self.is_monitor { "O" } else { "" });
         flags.push_str(if self.peer.is_some() { "S" } else { "" });
         flags.push_str(if self.subscriptions.any() { "P" } else { "" });
+        flags.push_str(if is_in_transaction { "x" } else { "" });
         flags.push_str(if self.is_blocked { "b" } else { "" });
+        flags.push_str(if self.redirect.is_some() { "t" } else { "" });
         flags.push_str(if self.is_closing { "c" } else { "" });
         flags.push_str(if self.is_on_unix_socket { "U" } else { "" });
         flags.push_str(if self.no_evict { "e" } else { "" });
@@ -93,6 +96,9 @@ pub(super) fn node_of(id: u64) -> Option<NodeNumber> {
 /// Stands for the last [`CommandId`] of a client that has not sent any command yet.
 const NO_COMMAND: u16 = u16::MAX;
 
+/// Stands for the number of queued commands outside of a transaction.
+const NO_QUEUE: usize = usize::MAX;
+
 /// One connected client, shared by its session and the registry.
 #[derive(Debug)]
 pub struct Client {
@@ -110,6 +116,9 @@ pub struct Client {
     waiting: AtomicBool,
     /// The number of its last command's [`CommandId`], or [`NO_COMMAND`].
     last_command: AtomicU16,
+    /// How many commands wait for EXEC, or [`NO_QUEUE`], and their memory.
+    queued_commands: AtomicUsize,
+    queued_bytes: AtomicUsize,
     /// Rarely written and rarely read.
     info: Mutex<ClientInfo>,
     /// Ends its session, by CLIENT KILL or when the server stops.
@@ -131,6 +140,8 @@ impl Client {
             last_active: AtomicU64::new(now.0),
             waiting: AtomicBool::new(true),
             last_command: AtomicU16::new(NO_COMMAND),
+            queued_commands: AtomicUsize::new(NO_QUEUE),
+            queued_bytes: AtomicUsize::new(0),
             info: Mutex::default(),
             kill_token: KillToken::default(),
             inbox: Inbox::default(),
@@ -147,7 +158,7 @@ impl Client {
 
     /// The feed of its messages, which is made if there is none.
     pub(crate) fn open_feed(&self, limit: OutputLimit) -> Arc<MessageFeed> {
-        self.inbox.open(self.id, limit, Box::new(self.account.charge(0, 0)))
+        self.inbox.open(self.id, limit, Box::new(self.account.charge(Purpose::Output, 0, 0)))
     }
 
     /// What the client has set for its connection.
@@ -160,6 +171,24 @@ impl Client {
     pub fn record_command(&self, command: Option<CommandId>, now: UnixMs) {
         self.last_active.store(now.0, Ordering::Relaxed);
         self.last_command.store(command.map_or(NO_COMMAND, |id| id as u16), Ordering::Relaxed);
+    }
+
+    /// Records the number and the memory of the commands that wait for EXEC.
+    #[inline]
+    pub(crate) fn record_queue(&self, size: Option<(usize, usize)>) {
+        let Some((commands, bytes)) = size else { return self.queued_commands.store(NO_QUEUE, Ordering::Relaxed) };
+        self.queued_bytes.store(bytes, Ordering::Relaxed);
+        self.queued_commands.store(commands, Ordering::Relaxed);
+    }
+
+    fn queue_size(&self) -> Option<(usize, usize)> {
+        let commands = self.queued_commands.load(Ordering::Relaxed);
+        (commands != NO_QUEUE).then(|| (commands, self.queued_bytes.load(Ordering::Relaxed)))
+    }
+
+    /// The field `flags` of CLIENT LIST.
+    pub(super) fn flags(&self) -> String {
+        self.info.lock().flags(self.queue_size().is_some())
     }
 
     /// The name of its last command, as Redis shows it.
@@ -204,15 +233,21 @@ impl Client {
             Protocol::Resp2 => 2,
             Protocol::Resp3 => 3,
         };
-        let flags = client_info.flags();
+        let flags = self.flags();
+        let (queued, queued_bytes) =
+            self.queue_size().map_or((-1, 0), |(commands, bytes)| (commands.cast_signed(), bytes));
+        let [input, arguments, output] = self.account.bytes();
+        let input = input.saturating_sub(queued_bytes);
+        let total = input + arguments + queued_bytes + output;
+        let redirect = client_info.redirect.map_or(-1, u64::cast_signed);
         let SubscriptionCounts { channels, patterns, shard_channels } = client_info.subscriptions;
         let (database, mut line) = (client_info.database.number(), String::new());
         let user = String::from_utf8_lossy(client_info.user_name());
         let _ = write!(
             line,
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={database} sub={channels} psub={patterns} \
-             ssub={shard_channels} multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
-             user={user} redir=-1 resp={protocol} lib-name={} lib-ver={}",
+             ssub={shard_channels} multi={queued} qbuf={input} qbuf-free=0 argv-mem={arguments} multi-mem={queued_bytes} rbs=0 rbp=0 \
+             obl=0 oll=0 omem={output} tot-mem={total} events=r cmd={} user={user} redir={redirect} resp={protocol} lib-name={} lib-ver={}",
             self.id,
             self.address,
             self.local_address,

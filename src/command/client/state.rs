@@ -124,6 +124,12 @@ impl SessionState {
         self.transaction.as_ref().map_or(0, |transaction| transaction.bytes())
     }
 
+    /// The number and the memory of the queued commands, between MULTI and EXEC.
+    #[inline]
+    pub(crate) fn queue_size(&self) -> Option<(usize, usize)> {
+        self.transaction.as_ref().map(|transaction| (transaction.command_count(), transaction.bytes()))
+    }
+
     /// The memory of the names that it watches, tracks or is subscribed to.
     #[inline]
     pub(crate) fn name_bytes(&self) -> usize {

@@ -43,6 +43,7 @@ pub(crate) fn tracking(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         b"on" => {}
         b"off" => {
             server.replica.store.observers().remove_tracker(client.id);
+            client.update_info(|client_info| client_info.redirect = None);
             if let Some(subscriber) = &mut context.state.subscriber {
                 subscriber.tracking = None;
             }
@@ -80,6 +81,7 @@ fn begin(
     let (feed, prefixes, no_loop) = (Arc::clone(&subscriber.feed), options.prefixes.clone(), options.no_loop);
     server.replica.store.observers().add_tracker(client.id, Tracker { feed, redirect, prefixes, no_loop });
     server.replica.store.observers().tracking.set_strict(client.id, state.is_strict());
+    client.update_info(|client_info| client_info.redirect = Some(options.redirect.unwrap_or_default()));
     subscriber.tracking = Some(options);
     state.subscriber = Some(Box::new(subscriber));
 }

@@ -121,7 +121,7 @@ mod tests {
     use crate::command::client::memory::Account;
 
     fn charge() -> ClientCharge {
-        Arc::<Account>::default().charge(0, 0)
+        Arc::<Account>::default().charge(crate::command::Purpose::Output, 0, 0)
     }
 
     #[tokio::test]

@@ -108,7 +108,10 @@ pub(crate) fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut
             subscriptions.unsubscribe(kind, name, &feed);
         }
     }
-    client.update_info(|client_info| client_info.subscriptions = SubscriptionCounts::default());
+    client.update_info(|client_info| {
+        client_info.subscriptions = SubscriptionCounts::default();
+        client_info.redirect = None;
+    });
 }
 
 /// RESET and QUIT: ends all subscriptions without a confirmation. Messages that wait are sent before the reply.

@@ -55,6 +55,10 @@ impl Transaction {
         *self = Self { has_failed: true, ..Self::default() };
     }
 
+    pub(crate) fn command_count(&self) -> usize {
+        self.queue.len()
+    }
+
     /// The memory of the queued commands.
     pub(crate) fn bytes(&self) -> usize {
         self.queue.bytes
