@@ -126,7 +126,11 @@ pub(super) const DATABASE: &[Mapping] = &[
 pub(super) const PEER: &[Mapping] = &[
     ("clock_offset_ms", "ringkv_peer_clock_offset_seconds", "How far the peer's clock is ahead."),
     ("in_flight", "ringkv_peer_requests_in_flight", "Requests that the peer has not answered yet."),
-    ("slots_differing", "ringkv_peer_slots_differing", "Shared slots that differed when last compared."),
+    (
+        "slots_differing",
+        "ringkv_peer_slots_differing",
+        "Shared slots that differed in the same way in the last two comparisons.",
+    ),
     ("agreed_age_ms", "ringkv_peer_lag_seconds", "Time since all shared slots were seen to be equal."),
     ("hints", "ringkv_peer_hints", "Writes that the peer missed and that are kept for it."),
     ("hint_bytes", "ringkv_peer_hint_bytes", "Bytes of the hints for the peer."),

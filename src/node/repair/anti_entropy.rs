@@ -209,13 +209,10 @@ impl AntiEntropy {
                     self.tombstone_gc.record_agreement(other, at..at + 1, moment);
                     findings.equal += 1;
                 }
-                CompareResult::Unsure => {}
-                CompareResult::Differ => findings.differing += 1,
-                CompareResult::Exchange => {
-                    findings.differing += 1;
-                    findings.due.push(slot);
-                }
+                CompareResult::Wait => {}
+                CompareResult::Exchange => findings.due.push(slot),
             }
+            findings.differing += usize::from(history.is_some_and(MismatchHistory::is_lasting));
         }
     }
 

@@ -18,7 +18,7 @@ const DOUBLINGS_MAX: u32 = 5;
 pub struct PeerAgreement {
     /// Slots that were found equal in the last comparison.
     pub equal: u32,
-    /// Slots that were found to differ. Slots being written or synced count in neither number.
+    /// Slots that differed in the same way as in the comparison before. Slots being written or synced count in neither number.
     pub differing: u32,
     /// When the nodes last compared; `None` before the first time.
     pub compared_at: Option<UnixMs>,
@@ -31,10 +31,8 @@ pub struct PeerAgreement {
 pub(in crate::node) enum CompareResult {
     /// Nothing: both replicas hold the same.
     Agree,
-    /// Nothing: the digests allow no conclusion now.
-    Unsure,
-    /// Nothing yet, but the replicas differ.
-    Differ,
+    /// Nothing yet: the digests allow no conclusion, or the next exchange is not due.
+    Wait,
     /// Exchange records now.
     Exchange,
 }
@@ -69,6 +67,11 @@ impl MismatchHistory {
         Self { sums, unchanged, rounds: self.rounds + 1, empty_exchanges }
     }
 
+    /// Whether the difference has stayed as it was, so that no write in flight explains it.
+    pub(super) fn is_lasting(self) -> bool {
+        self.unchanged > 0
+    }
+
     fn is_due(self) -> bool {
         self.unchanged >= 1 << self.empty_exchanges || self.rounds >= ROUNDS_MAX << self.empty_exchanges
     }
@@ -84,15 +87,10 @@ pub(in crate::node) fn compare(
         return (CompareResult::Agree, None);
     }
     if ours.state.max(theirs.state) == DigestState::Syncing || ours.sum == theirs.sum {
-        return (CompareResult::Unsure, None);
+        return (CompareResult::Wait, None);
     }
     let history = before.unwrap_or_default().next(ours, theirs);
-    let result = match history.sums {
-        _ if history.is_due() => CompareResult::Exchange,
-        Some(_) => CompareResult::Differ,
-        None => CompareResult::Unsure,
-    };
-    (result, Some(history))
+    (if history.is_due() { CompareResult::Exchange } else { CompareResult::Wait }, Some(history))
 }
 
 #[cfg(test)]
@@ -118,36 +116,48 @@ mod tests {
         pairs.into_iter().map(one).collect()
     }
 
-    use CompareResult::{Agree, Differ, Exchange, Unsure};
+    use CompareResult::{Agree, Exchange, Wait};
 
     #[test]
     fn a_stable_difference_leads_to_an_exchange_when_it_is_seen_again() {
-        assert_eq!(compare_all([(stable(1), stable(2)); 2]), [Differ, Exchange]);
+        assert_eq!(compare_all([(stable(1), stable(2)); 2]), [Wait, Exchange]);
         let moves = [(stable(1), stable(2)), (stable(3), stable(2)), (stable(3), stable(2))];
-        assert_eq!(compare_all(moves), [Differ, Differ, Exchange]);
+        assert_eq!(compare_all(moves), [Wait, Wait, Exchange]);
+    }
+
+    #[test]
+    fn only_a_difference_that_stays_as_it_is_counts_as_lasting() {
+        let mut history = None;
+        let mut is_lasting = |ours| {
+            history = compare(history, ours, stable(100)).1;
+            history.is_some_and(MismatchHistory::is_lasting)
+        };
+        assert!((0..20).all(|round| !is_lasting(stable(round))), "writes are in flight");
+        assert!((0..20).all(|_| !is_lasting(unstable(1))), "so they are here");
+        assert_eq!([stable(1); 3].map(is_lasting), [false, true, true]);
     }
 
     #[test]
     fn a_difference_that_goes_away_leaves_nothing_behind() {
         let pairs = [(stable(1), stable(2)), (stable(2), stable(2)), (stable(1), stable(2))];
-        assert_eq!(compare_all(pairs), [Differ, Agree, Differ]);
+        assert_eq!(compare_all(pairs), [Wait, Agree, Wait]);
     }
 
     #[test]
     fn a_slot_that_is_always_unstable_is_exchanged_after_some_rounds() {
         let results = compare_all((0..8).map(|round| (unstable(round), stable(100))));
-        assert_eq!(results, [[Unsure; 7].as_slice(), &[Exchange]].concat());
+        assert_eq!(results, [[Wait; 7].as_slice(), &[Exchange]].concat());
     }
 
     #[test]
     fn equal_sums_of_an_unstable_slot_are_neither_agreement_nor_difference() {
-        assert_eq!(compare_all([(unstable(1), stable(1)); 20]), [Unsure; 20]);
+        assert_eq!(compare_all([(unstable(1), stable(1)); 20]), [Wait; 20]);
     }
 
     #[test]
     fn a_syncing_slot_is_left_out() {
-        assert_eq!(compare_all([(stable(1), Digest::SYNCING); 20]), [Unsure; 20]);
-        assert_eq!(compare_all([(Digest::SYNCING, Digest::SYNCING); 2]), [Unsure; 2]);
+        assert_eq!(compare_all([(stable(1), Digest::SYNCING); 20]), [Wait; 20]);
+        assert_eq!(compare_all([(Digest::SYNCING, Digest::SYNCING); 2]), [Wait; 2]);
     }
 
     #[test]
