@@ -25,6 +25,7 @@ mod statistics;
 use std::time::Duration;
 
 use super::catalog::spec::CommandId;
+use super::catalog::table;
 
 pub(crate) use batch_timer::{BatchTimer, CountedCommands};
 pub use counters::Statistics;
@@ -64,8 +65,11 @@ impl Metrics {
         }
     }
 
+    /// Counts a command that has failed. The refusals with which nodes answer each other are no error replies.
     pub(crate) fn add_failure(&self, command: CommandId, code: &str) {
-        self.errors.add(code);
+        if !table::spec_of(command).is_internal() {
+            self.errors.add(code);
+        }
         self.commands.counters(command).add_failure();
     }
 
@@ -89,4 +93,18 @@ impl Metrics {
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_between_nodes_is_a_failed_call_and_no_error_reply() {
+        let metrics = Metrics::default();
+        metrics.add_failure(CommandId::RPrepare, "PROMISED");
+        metrics.add_failure(CommandId::Set, "NOQUORUM");
+        assert_eq!(metrics.errors.all(), [("NOQUORUM".to_owned(), 1)]);
+        assert_eq!(metrics.commands.counters(CommandId::RPrepare).failed(), 1);
+    }
 }
