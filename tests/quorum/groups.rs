@@ -106,7 +106,9 @@ async fn a_group_meets_no_limit_that_none_of_its_members_would_meet() {
         assert!(cluster.set(0, key, &"v".repeat(5 << 20)).await.is_done());
     }
     let members = [&one, &other].map(|key| update_of(&["REXEC", "0 2 2", "INCR", &shared, "EXISTS", key]));
-    assert_eq!(cluster.update_at_once(0, members.into()).await, ["*2 :1 :1", "*2 :2 :1"]);
+    // Each reply follows the trace that counts its read.
+    let replies = cluster.update_at_once(0, members.into()).await;
+    assert!(replies[0].ends_with(" *2 :1 :1") && replies[1].ends_with(" *2 :2 :1"), "{replies:?}");
 }
 
 #[tokio::test(start_paused = true)]

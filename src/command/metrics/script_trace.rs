@@ -1,10 +1,11 @@
-//! The commands that the scripts of an update have called, for `commandstats` and MONITOR.
+//! The commands that the scripts of an update have called, for `commandstats` and MONITOR, and how many keys it has read.
 //!
 //! A script may run several times, and at another node than that of its client. So its trace travels with its reply, and
 //! the client's node records it: once, for the run that has taken effect. The two form a RESP push, with which no reply begins.
 //!
 //! A trace is one string. For each command it has the length of the name in one byte, the name, and the four numbers of
-//! [`Calls`] in 64 bits each, little-endian. A zero byte follows, and then the lines for monitors, without their times.
+//! [`Calls`] in 64 bits each, little-endian. The misses and the hits are the first two numbers of the name `+reads`,
+//! which is no command for any release. A zero byte follows, and then the lines for monitors, without their times.
 
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ use super::{Metrics, monitor_line, nanos};
 
 /// What stands before a trace and its reply.
 const HEADER: &[u8] = b">2\r\n";
+/// The name under which the keys that were read are counted.
+const LOOKUPS: &str = "+reads";
 /// After so many bytes of lines, further commands are only counted.
 const LINES_BYTES_MAX: usize = 4 << 20;
 /// Room for a command with a name of the usual length, and also for the header.
@@ -34,6 +37,8 @@ pub(crate) struct ScriptTrace {
     calls: SmallVec<[(&'static CommandSpec, Calls); 4]>,
     lines: Vec<u8>,
     omitted_lines: u64,
+    /// How many keys were read that had no value, and how many that had one.
+    pub(crate) lookups: [u64; 2],
 }
 
 impl ScriptTrace {
@@ -74,7 +79,7 @@ impl ScriptTrace {
     /// Puts the trace before the reply that begins at `reply_at`, unless it is empty.
     #[inline]
     pub(crate) fn attach(&self, out: &mut Vec<u8>, reply_at: usize) {
-        if !self.calls.is_empty() {
+        if !self.calls.is_empty() || self.lookups != [0; 2] {
             let (trace, reply_end) = (self.encode(), out.len());
             out.reserve(ENTRY_BYTES + trace.len());
             out.extend_from_slice(HEADER);
@@ -84,11 +89,17 @@ impl ScriptTrace {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut trace = Vec::with_capacity(self.calls.len() * ENTRY_BYTES + self.lines.len());
+        let mut trace = Vec::with_capacity((self.calls.len() + 1) * ENTRY_BYTES + self.lines.len());
+        let mut push = |name: &str, numbers: [u64; 4]| {
+            trace.push(name.len().try_into().expect("names of commands are short"));
+            trace.extend_from_slice(name.as_bytes());
+            trace.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        };
         for &(spec, Calls { served, nanos, failed, rejected }) in &self.calls {
-            trace.push(spec.name.len().try_into().expect("names of commands are short"));
-            trace.extend_from_slice(spec.name.as_bytes());
-            trace.extend_from_slice([served, nanos, failed, rejected].map(u64::to_le_bytes).as_flattened());
+            push(spec.name, [served, nanos, failed, rejected]);
+        }
+        if self.lookups != [0; 2] {
+            push(LOOKUPS, [self.lookups[0], self.lookups[1], 0, 0]);
         }
         trace.push(0);
         trace.extend_from_slice(&self.lines);
@@ -126,7 +137,9 @@ fn record_calls<'a>(mut trace: &'a [u8], metrics: &Metrics) -> Option<&'a [u8]> 
         let name = trace.split_off(..usize::from(length))?;
         let mut number = || trace.try_get_u64_le().ok();
         let calls = Calls { served: number()?, nanos: number()?, failed: number()?, rejected: number()? };
-        if let Some(spec) = table::find_visible(name) {
+        if name == LOOKUPS.as_bytes() {
+            metrics.lookups.add([calls.served, calls.nanos]);
+        } else if let Some(spec) = table::find_visible(name) {
             metrics.commands.counters(spec.id).add_calls(calls);
         }
     }

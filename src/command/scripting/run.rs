@@ -33,6 +33,9 @@ pub(in crate::command) fn apply(
 ) -> Result<(), CommandError> {
     let (mut trace, reply_at) = (ScriptTrace::default(), update.out.len());
     execute(&mut context, call, &mut trace, update.protocol, update.out)?;
+    if call.origin.is_some() {
+        trace.lookups = context.lookups;
+    }
     trace.attach(update.out, reply_at);
     context.finish(update)
 }

@@ -86,6 +86,8 @@ pub(in crate::command) struct TransactionContext<'a> {
     has_passed_barrier: bool,
     has_asked_for_subscribers: bool,
     interruption: Option<Interruption>,
+    /// How many keys its commands have read that had no value, and how many that had one.
+    pub(in crate::command) lookups: [u64; 2],
     /// Set if the node has a `maxmemory`.
     growth: Option<Box<Growth<'a>>>,
     /// Whether its changes alone have outgrown that limit.
@@ -126,6 +128,7 @@ impl<'a> TransactionContext<'a> {
             has_passed_barrier: false,
             has_asked_for_subscribers: false,
             interruption: None,
+            lookups: [0; 2],
             growth: scope
                 .filter(|scope| scope.node.memory.limit() > 0)
                 .map(|scope| Box::new(Growth::new(&scope.node.memory))),
@@ -205,6 +208,11 @@ impl<'a> TransactionContext<'a> {
         if spec.flags.contains(Flags::READONLY) {
             for &key in &keys {
                 self.keys[key].reads |= Accesses::READ_LAST;
+            }
+        }
+        if spec.flags.contains(Flags::READONLY) || spec.counts_lookup {
+            for &key in &keys {
+                self.lookups[usize::from(self.keys[key].current(self.now).is_some())] += 1;
             }
         }
         let reply_at = out.len();

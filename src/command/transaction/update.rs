@@ -3,6 +3,7 @@
 use smallvec::SmallVec;
 
 use crate::codec::reply;
+use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::limits::REPLY_BYTES_MAX;
@@ -108,8 +109,22 @@ pub(in crate::command) fn apply(
             return Err(CommandError::RepliesTooLarge);
         }
     }
+    if context.lookups != [0; 2] && !is_reported_command(transaction) {
+        trace.lookups = context.lookups;
+    }
     trace.attach(update.out, reply_at);
     context.finish(update)
+}
+
+/// Whether it is one command with a report of its keys (`client/own_writes.rs`). Its client's node counts what that has read.
+fn is_reported_command(transaction: &Transaction) -> bool {
+    let mut steps = transaction.steps();
+    let (Some(StepRef::Command(_)), Some(StepRef::Command(mut last)), None) =
+        (steps.next(), steps.next(), steps.next())
+    else {
+        return false;
+    };
+    last.next().and_then(|name| table::lookup(name.bytes)).is_some_and(|spec| spec.id == CommandId::RTrack)
 }
 
 #[cfg(test)]

@@ -86,10 +86,16 @@ fn keys_that_were_read_are_hits_or_misses() {
         ("INCR n", (0, 0)),
         ("DEL x", (0, 0)),
         ("GET k x", (0, 0)),
+        ("MULTI; GET k; SET x 1; MGET x y; GETDEL k; GET k; INCR n; EXEC", (3, 2)),
+        (r#"EVAL "return redis.call('mget','k','x','n')" 0"#, (2, 1)),
+        (r#"MULTI; EVAL "return redis.call('get','k')" 0; HGET x f; EXEC"#, (1, 1)),
+        ("HELLO 3; CLIENT TRACKING ON NOLOOP; GETDEL k", (1, 0)),
     ] {
         let mut bench = TestBench::single_node();
         bench.ask("MSET k abc n 5");
-        bench.ask(request);
+        for request in request.split("; ") {
+            bench.ask(request);
+        }
         let text = bench.ask("INFO stats");
         let count = |field| value(&text, field).and_then(|count| count.parse().ok()).unwrap();
         assert_eq!((count("keyspace_hits"), count("keyspace_misses")), counted, "{request}");
