@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from measure.load import Run
-from measure.rows import QuotedResult, Row
+from measure.rows import Row
 
 
 @dataclass(frozen=True)
@@ -17,8 +17,6 @@ class Result:
 
     def cpu_ratios(self) -> list[float]:
         """Processor time of ringkv over that of its peer, per pair."""
-        if isinstance(self.row.peer, QuotedResult):
-            return [ringkv.cpu_us / self.row.peer.cpu_us for _, ringkv in self.pairs]
         return [ringkv.cpu_us / peer.cpu_us for peer, ringkv in self.pairs if peer]
 
     def rps_ratios(self) -> list[float]:
@@ -56,8 +54,6 @@ class Result:
         cells = [self.row.title, str(self.row.load.pipeline), self.row.keys_text()]
         if peers:
             cells += run_cells(peers)
-        elif isinstance(self.row.peer, QuotedResult):
-            cells += [self.row.peer.name, "-", f"{self.row.peer.cpu_us:g} (quoted)"]
         else:
             cells += ["no peer", "-", "-"]
         cells += run_cells([ringkv for _, ringkv in self.pairs])

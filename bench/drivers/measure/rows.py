@@ -11,21 +11,13 @@ ZIPF = 0.99
 
 
 @dataclass(frozen=True)
-class QuotedResult:
-    """A peer's figure that was not measured in this run, but elsewhere."""
-
-    name: str
-    cpu_us: float
-
-
-@dataclass(frozen=True)
 class Row:
     """One kind of load, and the goals of ringkv compared with its peer."""
 
     title: str
     ringkv: Ringkv
     load: Load
-    peer: Redis | Ringkv | QuotedResult | None
+    peer: Redis | Ringkv | None
     # The load of the peer, if it is different.
     peer_load: Load | None = None
     # Goals: the ratio of processor time at most, the ratio of throughput at least.
@@ -115,9 +107,8 @@ def three_nodes() -> list[Row]:
 def quorum_reads() -> list[Row]:
     """Rows with R=2, which redis-server does not have."""
     rows = []
-    for pipeline, quoted, goal in ((1, 52, 0.35), (16, 48, 0.08)):
-        peer = QuotedResult("Dynomite, 3 copies, DC_QUORUM", quoted)
-        rows.append(Row("GET R=2 at a replica", THREE_R2, Load("get", pipeline, KEYS), peer, cpu_goal=goal))
+    for pipeline in (1, 16):
+        rows.append(Row("GET R=2 at a replica", THREE_R2, Load("get", pipeline, KEYS), None))
     for pipeline in (1, 16):
         rows.append(Row("GET R=2 at a node without a copy", FIVE_R2, Load("get", pipeline, KEYS, slots="none"), None))
     for pipeline in (1, 16):
@@ -217,8 +208,7 @@ GROUPS = [
     ),
     Group(
         "Quorum reads",
-        "No Redis does this. Quoted: a figure of the same kind of machine that was not measured in this run, so its ratio is a "
-        "rough one, and no throughput is compared.",
+        "No Redis does this.",
         quorum_reads(),
     ),
     Group(
