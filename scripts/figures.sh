@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Measures all figures of the README with one build on this machine, which should be idle. Runs scripts/applications_bench.sh and
 # scripts/failover_bench.sh beside Valkey, which write bench/applications.md and bench/failover.md, and copies a few of their figures
-# into README.md. Takes about 16 minutes after the builds.
+# into README.md. Takes about 35 minutes after the builds.
 #
 # Usage: scripts/figures.sh [--runs COUNT] [--seconds TIME] [--valkey PROGRAM]
 #
 #   --runs COUNT      of how many runs each rate is the median (default: 3)
-#   --seconds TIME    how long a run takes, such as 0.5 (default: 1)
+#   --seconds TIME    how long a run takes, such as 0.5 (default: 2)
 #   --valkey PROGRAM  the valkey-server to compare with (default: conda-forge's, with jemalloc; without micromamba, PyPI's)
 #   --help            this text
 #

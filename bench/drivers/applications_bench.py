@@ -53,8 +53,6 @@ SLOW_CLUSTERS = {
 BULLMQ_TITLES = {"add": "BullMQ: add, 20 callers", "addBulk": "BullMQ: addBulk", "workers": "BullMQ: workers"}
 # Those of bench/drivers/measure/celery_tasks.py.
 CELERY_TITLES = {"delay": "Celery: delay", "workers": "Celery: workers"}
-# A library runs so many times as long as other loads, since it is slower while it warms up.
-LIBRARY_TIME_FACTOR = 2
 # How much longer than its phases a library may take: it has to start, and a phase waits for the requests that it has begun.
 LIBRARY_EXTRA_SECONDS_MAX = 180
 FLUSH_SECONDS_MAX = 60
@@ -119,10 +117,9 @@ class Bench:
 
     def run_library(self, program: list[str], titles: dict[str, str], target: Target) -> dict[str, Rate]:
         """The load of a program that uses a real library, and prints the rates of its phases."""
-        seconds = self.seconds * LIBRARY_TIME_FACTOR
-        command = [*program, str(seconds), *map(str, target.ports())]
+        command = [*program, str(self.seconds), *map(str, target.ports())]
         with child(command, stdout=subprocess.PIPE) as process:
-            output, _ = process.communicate(timeout=len(titles) * seconds + LIBRARY_EXTRA_SECONDS_MAX)
+            output, _ = process.communicate(timeout=len(titles) * self.seconds + LIBRARY_EXTRA_SECONDS_MAX)
         if process.returncode != 0:
             sys.exit(f"{program[-1]} has failed, see above")
         phases = json.loads(output)
@@ -176,8 +173,7 @@ class Bench:
             return
         yield "## Operations per second"
         yield (
-            f"The columns of ringkv are ratios to one Valkey without replicas: medians of {self.runs} turns of {self.seconds:g} s\n"
-            f"({self.seconds * LIBRARY_TIME_FACTOR:g} s for BullMQ and Celery). "
+            f"The columns of ringkv are ratios to one Valkey without replicas: medians of {self.runs} turns of {self.seconds:g} s.\n"
             f"GET and SET are sent by {CLIENTS} connections, with {KEYS:,} keys and values of {VALUE_BYTES} bytes.\n"
             f"A pattern is sent by {CONNECTIONS} connections of one Python process, the commands of one operation in one piece.\n"
             "Each of the three consumers sends BRPOPLPUSH, then HGET, and then a transaction that publishes.\n"
@@ -210,7 +206,10 @@ class Bench:
         pair = (self.servers.get(THREE_INSTALLED), self.servers.get(THREE_STRICT))
         rows = shown([title, *compare_processor_time(self.generator, title, pair, self.seconds, 2 * self.runs + 1)] for title in reads)
         yield "## Processor time of reads"
-        yield f"Microseconds of all three nodes together for one GET, and their ratio: medians of {2 * self.runs + 1} turns."
+        yield (
+            f"Microseconds of all three nodes together for one GET, and their ratio: medians of {2 * self.runs + 1} turns.\n"
+            "The ratio is taken in each turn, so it may differ from that of the two other columns."
+        )
         yield markdown_table(["load", "R = 1", "R = 2", "ratio"], rows)
 
     def memory_section(self) -> Iterator[str]:
