@@ -8,6 +8,8 @@ mod command_reference;
 mod cycles;
 #[path = "tidy/impls.rs"]
 mod impls;
+#[path = "tidy/manual.rs"]
+mod manual;
 #[path = "tidy/released_examples.rs"]
 mod released_examples;
 #[path = "tidy/settings_table.rs"]

@@ -9,6 +9,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "Start the node. `ringkv status` shows whether all keys still have their quorums."
+          runbook: "docs/troubleshooting.md#a-node-is-down"
 
       - alert: RingkvNoNodeReady
         expr: absent(ringkv_ready == 1)
@@ -17,6 +18,7 @@ groups:
         annotations:
           summary: "No node is ready"
           description: "Start the nodes that are down, or repair the network between them."
+          runbook: "docs/troubleshooting.md#a-node-is-not-ready"
 
       - alert: RingkvNodeNotReady
         expr: ringkv_ready == 0
@@ -25,6 +27,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready"
           description: "/health/ready says whether it is catching up, is very slow, or reaches too few nodes."
+          runbook: "docs/troubleshooting.md#a-node-is-not-ready"
 
       - alert: RingkvQuorumFailures
         expr: sum without (outcome) (rate(ringkv_quorum_failures_total[1m])) > 0
@@ -33,6 +36,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails commands for lack of a quorum"
           description: "`ringkv status` names the nodes that are missing."
+          runbook: "docs/troubleshooting.md#requests-fail-for-lack-of-a-quorum"
 
       - alert: RingkvPeerUnreachable
         expr: ringkv_peer_up == 0
@@ -41,6 +45,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}"
           description: "If both nodes run, their logs say why the link fails."
+          runbook: "docs/troubleshooting.md#two-nodes-cannot-reach-each-other"
 
       - alert: RingkvNodeSlow
         expr: ringkv_slow == 1
@@ -49,6 +54,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is slow because of its {{ $labels.cause }}"
           description: "Its own clients wait, and all do if another node fails. INFO ring shows its delays."
+          runbook: "docs/troubleshooting.md#a-node-is-slow"
 
       - alert: RingkvReplicasLag
         expr: ringkv_peer_lag_seconds > 600 and ringkv_peer_up == 1
@@ -57,6 +63,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has long differed from {{ $labels.peer }}"
           description: "Reads with R = 1 may be stale. See INFO convergence."
+          runbook: "docs/troubleshooting.md#replicas-differ"
 
       - alert: RingkvDiskUnwell
         expr: ringkv_disk_unwell == 1
@@ -65,6 +72,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a full, slow or broken disk"
           description: "The node does not count toward write quorums. See INFO persistence."
+          runbook: "docs/troubleshooting.md#a-disk-is-full-slow-or-broken"
 
       - alert: RingkvSnapshotFailed
         expr: redis_rdb_last_bgsave_status{job="ringkv"} == 0
@@ -73,6 +81,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not write its last snapshot"
           description: "The log of the node says why."
+          runbook: "docs/troubleshooting.md#a-disk-is-full-slow-or-broken"
 
       - alert: RingkvBackupFailed
         expr: max without (instance, pod) (ringkv_last_backup_status) == 0
@@ -81,6 +90,7 @@ groups:
         annotations:
           summary: "The last scheduled backup has failed"
           description: "The log of its job says why. The earlier backups are whole."
+          runbook: "docs/troubleshooting.md#a-backup-has-failed-or-is-too-old"
 
       - alert: RingkvBackupTooOld
         expr: min without (instance, pod) (ringkv_last_backup_age_seconds) > 26 * 3600
@@ -89,6 +99,7 @@ groups:
         annotations:
           summary: "The last good backup is more than a day old"
           description: "See whether its job still runs, and reaches the cluster."
+          runbook: "docs/troubleshooting.md#a-backup-has-failed-or-is-too-old"
 
       - alert: RingkvMemoryNearLimit
         expr: redis_memory_used_dataset_bytes{job="ringkv"} / ringkv_memory_max_dataset_bytes > 0.9 and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
@@ -97,6 +108,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 90% of what maxmemory leaves for the keys"
           description: "Writes are refused at the limit. Raise it or delete keys."
+          runbook: "docs/troubleshooting.md#memory-is-full"
 
       - alert: RingkvMemoryFull
         expr: ringkv_memory_full == 1
@@ -105,6 +117,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is at its maxmemory and cannot evict"
           description: "Writes to its keys are refused. Raise the limit or delete keys."
+          runbook: "docs/troubleshooting.md#memory-is-full"
 
       - alert: RingkvChangeRefused
         expr: ringkv_topology_refused == 1
@@ -113,6 +126,7 @@ groups:
         annotations:
           summary: "Nodes cannot leave or join, because the keys would not fit"
           description: "Pods that are scaled away will stop all the same. Set their number back, or raise the limit of memory. `ringkv status` has the figures."
+          runbook: "docs/troubleshooting.md#nodes-cannot-leave-or-join"
 
       - alert: RingkvClientsNearLimit
         expr: redis_connected_clients{job="ringkv"} / redis_max_clients > 0.9
@@ -121,6 +135,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has over 90% of maxclients"
           description: "Raise the limit, or find leaked connections with CLIENT LIST."
+          runbook: "docs/troubleshooting.md#there-are-too-many-clients"
 
       - alert: RingkvClockOffset
         expr: abs(ringkv_peer_clock_offset_seconds) > 1
@@ -129,3 +144,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} and {{ $labels.peer }} disagree about the time"
           description: "Keys expire early or late. Check the time synchronisation."
+          runbook: "docs/troubleshooting.md#clocks-differ"

@@ -138,7 +138,7 @@ server_settings! {
         effect(Live), heading(SERVING), page("databases.md");
     /// How many clients may be connected at a time, as far as the limit of open files allows.
     max_clients: usize = 10_000, Number::between(1, 1_000_000).clamped(),
-        in_redis("maxclients"), effect(OpenFiles), heading(SERVING), page("operations.md#open-files");
+        in_redis("maxclients"), effect(OpenFiles), heading(SERVING), page("production.md#open-files");
     // At least room for the other words of a command, and at most what every node takes from a peer.
     /// The longest value that a client may send; a change applies to new connections. The other nodes accept the values
     /// of this one whatever their own limit is.
@@ -222,10 +222,10 @@ server_settings! {
     /// The most keys of one transaction or script that this node carries out. 0 means 1,000,000, or 25 per millisecond
     /// of `request_timeout_ms` if 2 W ≤ N.
     transaction_keys_max: usize = 0, Number::of(&TRANSACTION_KEYS_MAX).with_units(),
-        effect(Live), page("transactions.md#limits");
+        effect(Live), page("limits.md#transactions");
     /// How many bytes a large or distributed transaction that this node carries out may change.
     transaction_bytes_max: usize = TRANSACTION_BYTES_DEFAULT, Number::of(&TRANSACTION_BYTES_MAX).with_units(),
-        effect(Live), page("transactions.md#limits");
+        effect(Live), page("limits.md#transactions");
     /// How long a script may run here. Less than 1000 counts as 1000, and 0 as an hour.
     script_time_limit_ms: u64 = SCRIPT_TIME_LIMIT_MS_DEFAULT, Number::of(&SCRIPT_TIME_LIMIT_MS).with_units().clamped(),
         alias("busy-reply-threshold"), alias("lua-time-limit"), effect(Live), page("scripts.md");

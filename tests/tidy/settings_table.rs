@@ -33,7 +33,8 @@ fn meaning(setting: &Setting) -> String {
     let mut text = setting.meaning.to_owned();
     let in_redis: Vec<&str> = setting.names.iter().map(String::as_str).filter(|&name| name != regular).collect();
     if !in_redis.is_empty() {
-        write!(text, " Redis calls it `{}`.", in_redis.join("` or `")).unwrap();
+        let words = if setting.names.contains(&regular) { "Redis also takes the name" } else { "Redis calls it" };
+        write!(text, " {words} `{}`.", in_redis.join("` or `")).unwrap();
     }
     if setting.flag != regular {
         write!(text, " Its flag is `--{}`, and its variable `{}`.", setting.flag, setting.variable).unwrap();
