@@ -132,12 +132,16 @@ mod tests {
             let mut spawned = None;
             threads.on_any(|| spawned = Some(tokio::spawn(async { thread::current().id() })));
             assert_eq!(spawned.unwrap().await.unwrap(), expected);
-            // It may answer once more before it has seen the change.
-            for is_last in [false, false, true] {
+            // It sees the change only when it has no question left, or when its runtime makes it yield.
+            let mut questions_left = 10_000;
+            loop {
                 let (answer, answered) = oneshot::channel();
                 ask.send(answer).await.unwrap();
-                let id = answered.await.unwrap();
-                assert!(!is_last || id == expected);
+                if answered.await.unwrap() == expected {
+                    break;
+                }
+                questions_left -= 1;
+                assert!(questions_left > 0, "the work has not moved");
             }
         }
         drop(ask);
