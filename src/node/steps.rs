@@ -1,6 +1,7 @@
 //! Serves the steps of a round that have come in one request.
 
-use crate::peer::{ArrivedValue, PeerReply, Step, Steps, Summary};
+use crate::codec::LARGE_BULK_BYTES;
+use crate::peer::{ArrivedValue, Payload, PeerReply, Step, Steps, Summary};
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -24,7 +25,7 @@ pub(super) fn serve(
             Step::Transaction(request) => replica.serve_transaction(request, values, now).encode(&mut frames),
             Step::Update(request) => {
                 if let Some((_, large)) = replica.serve_update(from, request, values, now, &mut frames) {
-                    encode_summary(&large, &mut frames);
+                    encode_large(&large, &mut frames);
                 }
             }
         }
@@ -32,8 +33,11 @@ pub(super) fn serve(
     Steps::encode_reply(&frames, out);
 }
 
-/// The proposer gets the value as it gets a large collection of which a prepare has shown the summary.
-fn encode_summary(LargeRecord { version, expires_at, value }: &LargeRecord, out: &mut Vec<u8>) {
-    let summary = Summary { kind: value.as_ref().kind(), bytes: value.as_ref().byte_len() }.to_payload();
-    PeerReply::encode_record(*version, *expires_at, Some(summary.as_ref()), out);
+/// Appends a long string, or its summary if the reply would become so large that it holds up the link. The proposer then gets
+/// the value as it gets a large collection.
+fn encode_large(LargeRecord { version, expires_at, value }: &LargeRecord, frames: &mut Vec<u8>) {
+    let (kind, bytes) = (value.as_ref().kind(), value.as_ref().byte_len());
+    let fits = frames.len() + bytes < LARGE_BULK_BYTES;
+    let payload = if fits { Payload::of(value) } else { Summary { kind, bytes }.to_payload() };
+    PeerReply::encode_record(*version, *expires_at, Some(payload.as_ref()), frames);
 }

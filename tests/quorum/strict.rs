@@ -178,6 +178,25 @@ async fn a_distributed_transaction_sends_each_replica_one_request_in_each_round(
     assert!(counts.len() >= 8 && counts.iter().all(|&count| count == 1), "{counts:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn long_strings_cost_a_distributed_transaction_no_further_round_trip() {
+    let mut trips = Vec::new();
+    for bytes in [1, 50 << 10] {
+        let cluster = distant_nodes(5).await;
+        let keys: Vec<_> = (0..8).map(|number| format!("k{number}")).collect();
+        for key in &keys {
+            cluster.call(0, &format!("SET {key} {}", "v".repeat(bytes))).await;
+        }
+        cluster.sleep_ms(1000).await;
+        let reads: Vec<_> = (1..=keys.len()).map(|key| format!("#redis.call('get',KEYS[{key}])")).collect();
+        let call = format!("EVAL return({}) {} {}", reads.join("+"), keys.len(), keys.join(" "));
+        let (count, reply) = round_trips(&cluster, cluster.call(0, &call)).await;
+        assert_eq!(reply, ClientReply::value(&format!(":{}", keys.len() * bytes)));
+        trips.push(count);
+    }
+    assert!(trips[1] <= trips[0], "{trips:?}");
+}
+
 /// The reply to a step has only the summary of such a string.
 #[tokio::test(start_paused = true)]
 async fn a_distributed_transaction_reads_strings_that_need_transfers_of_their_own() {

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The reply is `OK` if that is the reply to every step. Otherwise it is an array of `STEPS` and one string with the frames of
-//! all replies. A value that would need a transfer of its own is replaced by its summary.
+//! all replies. A long string that would take it beyond a megabyte is replaced by its summary.
 
 use std::ops::Range;
 
