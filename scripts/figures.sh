@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures all figures of the README with one build on this machine, which should be idle. Runs scripts/applications_bench.sh and
 # scripts/failover_bench.sh beside Valkey, which write bench/applications.md and bench/failover.md, and copies a few of their figures
-# into README.md. Takes about 35 minutes after the builds.
+# into README.md. Takes about half an hour after the builds.
 #
 # Usage: scripts/figures.sh [--runs COUNT] [--seconds TIME] [--valkey PROGRAM]
 #
