@@ -35,6 +35,7 @@ pub mod key;
 mod large_tests;
 mod limits;
 mod metrics;
+mod named_table;
 mod node_commands;
 mod notifications;
 mod pattern;
@@ -67,7 +68,8 @@ pub use self::{
     metrics::{Metrics, SlowLog, Statistics},
     pubsub::subscriber::SubscriptionCounts,
     scripting::barrier::Barriers,
-    scripting::functions::{Libraries, LibrariesError},
+    named_table::TableFileError,
+    scripting::functions::Libraries,
     server::{Server, ServerOptions},
     updates::{Commands, parse_update, reply_of, run_in_order},
 };

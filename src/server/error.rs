@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::command::{LibrariesError, SettingsFileError, UsersError};
+use crate::command::{TableFileError, SettingsFileError, UsersError};
 use crate::disk::OpenError;
 use crate::node::SecretFileError;
 use crate::peer::HandshakeError;
@@ -32,7 +32,7 @@ pub enum ServeError {
     Users(#[from] UsersError),
     /// The libraries of functions cannot be loaded.
     #[error(transparent)]
-    Libraries(#[from] LibrariesError),
+    Table(#[from] TableFileError),
     /// The settings of the cluster cannot be loaded.
     #[error(transparent)]
     Settings(#[from] SettingsFileError),

@@ -5,22 +5,20 @@
 //!
 //! | file | what is in it |
 //! |---|---|
-//! | `table.rs` | the libraries of a node, and the rules by which commands and peers change them |
-//! | `offer.rs` | the bytes in which a table is sent and stored |
-//! | `libraries.rs` | the table that sessions share, and its file |
-//! | `replication.rs` | how nodes make their tables equal |
+//! | `table.rs` | the libraries as a [named table](crate::command::named_table), and the rules by which commands change them |
+//! | `libraries.rs` | the table that sessions share |
+//! | `replication.rs` | when nodes make their tables equal |
 //! | `running.rs` | the calls that FUNCTION STATS shows |
 //! | `commands.rs` | FUNCTION |
 
 pub(in crate::command) mod commands;
 mod libraries;
-mod offer;
 pub(in crate::command) mod replication;
 mod running;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub use libraries::{Libraries, LibrariesError};
+pub use libraries::Libraries;
 pub(in crate::command) use running::RunningCall;
 pub(in crate::command) use table::{FUNCTION_NOT_FOUND, FoundFunction};

@@ -1,45 +1,35 @@
-//! The libraries that a node knows, and the rules by which they change.
+//! The libraries that a node knows, the rules by which commands change them, and their bytes.
 //!
-//! Each name has its latest change, and the higher version wins. A deletion is kept as a change, and FUNCTION FLUSH as the
-//! version below which nothing counts. So changes may arrive in any order and any number of times, and a node that was
-//! away brings back no library.
+//! A library is its text and the number of its functions, each with its name, its flags and perhaps a description.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 
-use super::offer::{Change, Content, Offer};
 use crate::command::errors::CommandError;
-use crate::script::{Library, LibraryFunction};
+use crate::command::named_table::{self, Entries, Named};
+use crate::peer::{Release, ServerRequest};
+use crate::script::{Library, LibraryFunction, ScriptFlags};
 use crate::util::sort;
+use crate::value::wire::{Reader, put_bytes, put_number};
 use crate::version::Version;
 
 /// The size of all libraries. A node that lacks them gets them in one message.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 /// What a library or a function takes beside its texts.
 const ENTRY_BYTES: usize = 64;
-/// How many deletions are kept. A node that has missed more than these can bring back the libraries of the oldest.
-pub(super) const DELETIONS_MAX: usize = 4096;
 
 pub(in crate::command) const FUNCTION_NOT_FOUND: &str = "ERR Function not found";
 
 /// The libraries of a node.
-#[derive(Default, Debug)]
-pub(super) struct LibraryTable {
-    /// The version of the latest FUNCTION FLUSH. No change has a lower one.
-    flushed: Version,
-    /// The latest change of each name; a deletion has no library.
-    changes: BTreeMap<String, (Version, Option<Arc<Library>>)>,
-    /// The functions of all libraries, by their names in lower case.
-    functions: HashMap<Box<[u8]>, FoundFunction, RandomState>,
-}
+pub(super) type LibraryTable = Entries<Library>;
 
 /// A function with its library.
 #[derive(Clone, Debug)]
-pub(in crate::command) struct FoundFunction {
+pub(crate) struct FoundFunction {
     pub(in crate::command) library: Arc<Library>,
     /// The name and the version of the library, for a call.
     pub(in crate::command) origin: (Bytes, Version),
@@ -73,36 +63,75 @@ pub(super) enum Policy {
     Flush,
 }
 
+impl Named for Library {
+    const PLURAL: &'static str = "functions";
+    const RELEASE: Release = Release::PREVIOUS;
+
+    /// The functions of all libraries, by their names in lower case.
+    type Lookup = HashMap<Box<[u8]>, FoundFunction, RandomState>;
+
+    /// Two libraries have a function of the same name only if different nodes have loaded them at the same time. Then the
+    /// name belongs to the newer one.
+    fn lookup(mut libraries: Vec<(&String, Version, &Arc<Self>)>) -> Self::Lookup {
+        sort::by_key(&mut libraries, |(_, version, _)| *version);
+        let mut functions = Self::Lookup::default();
+        for (name, version, library) in libraries {
+            let origin = (Bytes::from(name.clone()), version);
+            for (index, function) in library.functions.iter().enumerate() {
+                let found = FoundFunction { library: Arc::clone(library), origin: origin.clone(), index };
+                functions.insert(function.name.to_ascii_lowercase().into_bytes().into(), found);
+            }
+        }
+        functions
+    }
+
+    fn request(offer: &[u8]) -> ServerRequest<'_> {
+        ServerRequest::Functions(offer)
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_bytes(out, &self.source);
+        put_number(out, self.functions.len());
+        for LibraryFunction { name, description, flags } in &self.functions {
+            put_bytes(out, name.as_bytes());
+            put_bytes(out, flags.names().join(",").as_bytes());
+            put_number(out, description.is_some().into());
+            if let Some(description) = description {
+                put_bytes(out, description);
+            }
+        }
+    }
+
+    fn decode(name: &str, reader: &mut Reader<'_>) -> Option<Self> {
+        let (source, count) = (reader.bytes().ok()?, reader.number().ok()?);
+        let functions = (0..count).map(|_| read_function(reader)).collect::<Option<_>>()?;
+        Some(Self::new(Self::valid_name(name.as_bytes())?.to_owned(), source, functions))
+    }
+}
+
+fn read_function(reader: &mut Reader<'_>) -> Option<LibraryFunction> {
+    let (name, mut flags) = (Library::valid_name(reader.bytes().ok()?)?.to_owned(), ScriptFlags::default());
+    let are_known = reader.bytes().ok()?.split(|&byte| byte == b',').all(|flag| flag.is_empty() || flags.set(flag));
+    let description = if reader.number().ok()? == 0 { None } else { Some(reader.bytes().ok()?.to_vec()) };
+    are_known.then_some(LibraryFunction { name, description, flags })
+}
+
 impl LibraryTable {
     /// The libraries, sorted by name.
     pub(super) fn libraries(&self) -> impl Iterator<Item = &Arc<Library>> {
-        self.changes.values().filter_map(|(_, library)| library.as_ref())
-    }
-
-    pub(super) fn function_count(&self) -> usize {
-        self.functions.len()
+        self.iter().map(|(.., library)| library)
     }
 
     /// The function with this name, in any case.
     pub(super) fn find(&self, name: &[u8]) -> Option<&FoundFunction> {
-        self.functions.get(&*name.iter().map(u8::to_ascii_lowercase).collect::<SmallVec<[u8; 64]>>())
+        self.lookup.get(&*name.iter().map(u8::to_ascii_lowercase).collect::<SmallVec<[u8; 64]>>())
     }
 
-    /// Whether the table has the change of the library `name` with this version, or one that overrules it.
-    pub(super) fn has(&self, name: &str, version: Version) -> bool {
-        version < self.flushed || self.changes.get(name).is_some_and(|(known, _)| *known >= version)
-    }
-
-    /// Carries out a command, with a version of at least `version` and above all that it has seen. After an error nothing
-    /// has changed.
-    pub(super) fn edit(&mut self, edit: Edit, version: Version) -> Result<(), CommandError> {
-        let newest = self.changes.values().map(|(version, _)| *version).fold(self.flushed, Version::max);
-        let version = Version::new(version.hlc().max(newest.hlc().next()), version.node(), version.incarnation());
+    /// The changes that a command makes.
+    pub(super) fn decide(&self, edit: Edit) -> Result<named_table::Edit<Library>, CommandError> {
         let (added, policy) = match edit {
             Edit::Delete(name) if self.contains(&name) => {
-                let changes = vec![Change { name, version, content: Content::Deleted }];
-                self.merge(&Offer { flushed: self.flushed, changes });
-                return Ok(());
+                return Ok(named_table::Edit { flushes: false, changes: vec![(name, None)] });
             }
             Edit::Delete(_) => return Err(CommandError::text("ERR Library not found")),
             Edit::Load(library, Policy::Append) if self.contains(&library.name) => {
@@ -112,18 +141,12 @@ impl LibraryTable {
             Edit::Restore(libraries, policy) => (libraries, policy),
         };
         self.check_addition(&added, policy)?;
-        let change = |library: Library| Change {
-            name: library.name.clone(),
-            version,
-            content: Content::Library(Arc::new(library)),
-        };
-        let flushed = if policy == Policy::Flush { version } else { self.flushed };
-        self.merge(&Offer { flushed, changes: added.into_iter().map(change).collect() });
-        Ok(())
+        let changes = added.into_iter().map(|library| (library.name.clone(), Some(library))).collect();
+        Ok(named_table::Edit { flushes: policy == Policy::Flush, changes })
     }
 
     fn contains(&self, name: &str) -> bool {
-        matches!(self.changes.get(name), Some((_, Some(_))))
+        self.get(name).is_some()
     }
 
     /// Checks that the `added` libraries fit beside each other, and beside those that stay.
@@ -149,72 +172,6 @@ impl LibraryTable {
             return Err(too_large());
         }
         Ok(())
-    }
-
-    /// Takes what is new in an offer. Returns whether there was anything.
-    pub(super) fn merge(&mut self, offer: &Offer) -> bool {
-        let mut has_changed = offer.flushed > self.flushed;
-        if has_changed {
-            self.flushed = offer.flushed;
-            self.changes.retain(|_, (version, _)| *version >= offer.flushed);
-        }
-        for Change { name, version, content } in &offer.changes {
-            let library = match content {
-                Content::Omitted => continue,
-                Content::Deleted => None,
-                Content::Library(library) => Some(Arc::clone(library)),
-            };
-            if !self.has(name, *version) {
-                self.changes.insert(name.clone(), (*version, library));
-                has_changed = true;
-            }
-        }
-        if has_changed {
-            self.forget_oldest_deletions();
-            self.index_functions();
-        }
-        has_changed
-    }
-
-    fn forget_oldest_deletions(&mut self) {
-        let deletions = self.changes.values().filter(|(_, library)| library.is_none());
-        let mut versions: Vec<Version> = deletions.map(|(version, _)| *version).collect();
-        if let Some(excess) = versions.len().checked_sub(DELETIONS_MAX) {
-            let oldest_kept = *versions.select_nth_unstable(excess).1;
-            self.changes.retain(|_, (version, library)| library.is_some() || *version >= oldest_kept);
-        }
-    }
-
-    /// Two libraries have a function of the same name only if different nodes have loaded them at the same time. Then the
-    /// name belongs to the newer one.
-    fn index_functions(&mut self) {
-        let libraries = self.changes.values().filter_map(|(version, library)| Some((*version, library.as_ref()?)));
-        let mut libraries: Vec<_> = libraries.collect();
-        sort::by_key(&mut libraries, |(version, _)| *version);
-        self.functions.clear();
-        for (version, library) in libraries {
-            let origin = (Bytes::from(library.name.clone()), version);
-            for (index, function) in library.functions.iter().enumerate() {
-                let found = FoundFunction { library: Arc::clone(library), origin: origin.clone(), index };
-                self.functions.insert(function.name.to_ascii_lowercase().into_bytes().into(), found);
-            }
-        }
-    }
-
-    /// All changes, with those libraries in full that a peer lacks by its own offer; with none if it has made none yet.
-    pub(super) fn offer(&self, theirs: Option<&Offer>) -> Offer {
-        let known: HashMap<&String, Version> =
-            theirs.iter().flat_map(|offer| &offer.changes).map(|change| (&change.name, change.version)).collect();
-        let changes = self.changes.iter().map(|(name, &(version, ref library))| {
-            let is_lacked = theirs.is_some() && known.get(name).is_none_or(|known| *known < version);
-            let content = match library {
-                None => Content::Deleted,
-                Some(library) if is_lacked => Content::Library(Arc::clone(library)),
-                Some(_) => Content::Omitted,
-            };
-            Change { name: name.clone(), version, content }
-        });
-        Offer { flushed: self.flushed, changes: changes.collect() }
     }
 }
 

@@ -2,11 +2,20 @@
 
 use proptest::prelude::*;
 
-use super::offer::Offer;
-use super::table::{BYTES_MAX, DELETIONS_MAX, Edit, LibraryTable, Policy, too_large};
+use super::table::{BYTES_MAX, Edit, LibraryTable, Policy, too_large};
+use crate::command::errors::CommandError;
+use crate::command::named_table::{self, Change, Content, DELETIONS_MAX};
 use crate::ring::NodeNumber;
 use crate::script::{Library, LibraryFunction, ScriptFlags};
 use crate::version::{Hlc, Incarnation, Version};
+
+type Offer = named_table::Offer<Library>;
+
+impl LibraryTable {
+    fn edit(&mut self, edit: Edit, version: Version) -> Result<(), CommandError> {
+        self.decide(edit).map(|edit| self.apply(edit, version))
+    }
+}
 
 fn library(name: &str, function: &str, source: &str) -> Library {
     let flags = ScriptFlags { no_writes: true, allow_stale: true, ..ScriptFlags::default() };
@@ -65,7 +74,6 @@ fn an_edit_that_fails_changes_nothing() {
 
 #[test]
 fn only_the_newest_deletions_are_kept() {
-    use super::offer::{Change, Content};
     let deletion = |number: u64| Change {
         name: format!("l{number}"),
         version: version(0, 1000 * (number + 1)),

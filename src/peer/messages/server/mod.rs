@@ -42,7 +42,7 @@ pub enum ServerRequest<'a> {
     Follow(FollowRequest),
     /// Changes of users, as in `command/acl/change.rs`: `RUSERS lines`. The reply is `OK` once they are saved.
     Users(&'a [u8]),
-    /// The sender's libraries, as in `command/scripting/functions/offer.rs`: `RFUNCTIONS offer`. The reply is the receiver's
+    /// The sender's libraries, as in `command/named_table/offer.rs`: `RFUNCTIONS offer`. The reply is the receiver's
     /// offer, once the libraries are saved.
     Functions(&'a [u8]),
     /// The settings of the cluster, as in `command/admin/settings_table.rs`: `RSETTINGS json`. The reply is `OK` once they are saved.
