@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub(crate) mod allocator;
 pub(crate) mod checksum;
+pub(crate) mod earth;
 pub mod fsync;
 pub mod glob;
 pub(crate) mod name_index;

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::geohash::{Cell, DEPTH_MAX};
-use super::point::{EARTH_RADIUS, Point};
+use crate::util::earth::{EARTH_RADIUS, Point};
 
 /// Half the length of the equator in meters, which is the width of a cell of depth 1.
 const HALF_EQUATOR: f64 = 20_037_726.37;

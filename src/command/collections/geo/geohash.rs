@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::point::{LATITUDE_MAX, LONGITUDE_MAX, Point};
+use crate::util::earth::{LATITUDE_MAX, LONGITUDE_MAX, Point};
 
 /// The depth of the grid of scores: a double holds its 52 bits exactly.
 pub(super) const DEPTH_MAX: u32 = 26;

@@ -1,6 +1,6 @@
 //! Commands on the positions of named members.
 
-use super::point::{Point, parse_unit};
+use super::point::{parse_point, parse_unit};
 use super::{geohash, reply_distance, reply_point};
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sorted_set::add::{AddOptions, add};
@@ -8,6 +8,7 @@ use crate::command::collections::sorted_set::open;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
+use crate::util::earth::Point;
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`
 pub(super) fn geoadd(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -17,7 +18,7 @@ pub(super) fn geoadd(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     options.check(triples.len()).map_err(|_| CommandError::Syntax)?;
     let mut entries = Vec::with_capacity(triples.len());
     for &[longitude, latitude, member] in triples {
-        entries.push((member, geohash::encode(Point::parse(longitude, latitude)?)));
+        entries.push((member, geohash::encode(parse_point(longitude, latitude)?)));
     }
     add(context, options, &entries)
 }

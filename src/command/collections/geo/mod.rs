@@ -13,7 +13,7 @@ pub(crate) use specs::COMMANDS;
 use super::replies::Replies;
 use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
-use point::Point;
+use crate::util::earth::Point;
 
 /// Replies with longitude and latitude, each with up to 17 decimals.
 fn reply_point(context: &mut UpdateContext<'_>, point: Point) {

@@ -2,10 +2,11 @@
 
 use super::area::{Area, Shape};
 use super::geohash;
-use super::point::{Point, parse_unit};
+use super::point::{parse_point, parse_unit};
 use crate::command::collections::arguments::{integer, is};
 use crate::command::collections::double;
 use crate::command::errors::CommandError;
+use crate::util::earth::Point;
 use crate::value::SortedSet;
 
 /// The syntax of a command.
@@ -72,7 +73,7 @@ impl<'a> Query<'a> {
         let mut query = Self::default();
         let mut options = match form {
             Form::Radius { .. } => {
-                query.center = Some(Center::Coordinates(Point::parse(args[2], args[3])?));
+                query.center = Some(Center::Coordinates(parse_point(args[2], args[3])?));
                 query.take_circle(&args[4..6])?;
                 &args[6..]
             }
@@ -126,7 +127,7 @@ impl<'a> Query<'a> {
             }
             b"FROMLONLAT" if is_search && !matches!(self.center, Some(Center::Member(_))) => {
                 let degrees = values(2)?;
-                self.center = Some(Center::Coordinates(Point::parse(degrees[0], degrees[1])?));
+                self.center = Some(Center::Coordinates(parse_point(degrees[0], degrees[1])?));
             }
             b"BYRADIUS" if is_search && !matches!(self.shape, Some(Shape::Box { .. })) => {
                 self.take_circle(values(2)?)?;
