@@ -2,6 +2,7 @@
 
 pub(super) mod awaited_keys;
 pub(super) mod capture;
+pub(super) mod change;
 pub(super) mod entry;
 pub(super) mod entry_buffer;
 pub(super) mod feed;

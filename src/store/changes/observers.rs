@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::capture::{Capture, Captures};
+use super::change::{Cause, Change};
 use super::feed::ChangedKeys;
 use crate::config::EventClasses;
 use crate::pubsub::{KeyEvent, KeyState, Tracker, Tracking, Watchers};
@@ -154,8 +155,8 @@ impl Observers {
         self.present.load(Ordering::Relaxed) & REMOVALS != 0
     }
 
-    /// Reports a change of a key, to `record` if that was a write.
-    pub(in crate::store) fn note_change(&self, key: &[u8], record: Option<&StoredRecord>) {
+    /// Tells the clients that track a key of its change, to `record` if that was a write.
+    fn invalidate(&self, key: &[u8], record: Option<&StoredRecord>) {
         let state = LazyCell::new(|| {
             record.map(|new| KeyState { version: new.version(), content: fingerprint(new.value(), new.expires_at()) })
         });
@@ -178,10 +179,43 @@ impl Observers {
 }
 
 impl CommitRules {
+    /// Tells the observers of a change. The journal is told where the change is made, since it needs more of it.
+    pub(in crate::store) fn note(&self, change: Change<'_>) {
+        let (observers, present) = (&self.observers, self.observers.present.load(Ordering::Relaxed));
+        if present & FEEDS != 0 && matches!(change, Change::Write { .. }) {
+            observers.note_for_feeds(change.key());
+        }
+        if present & CAPTURES != 0 {
+            observers.captures.note(change);
+        }
+        if present & (REMOVALS | WATCHERS) != 0 || present >= TRACKER {
+            self.note_for_clients(change);
+        }
+    }
+
+    fn note_for_clients(&self, change: Change<'_>) {
+        match change {
+            // Only a store without replicas overwrites in place, and its removals need no version.
+            Change::Write { before, record, replaces_expired: true } => {
+                self.note_removal(before.unwrap_or(record), KeyEvent::EXPIRED);
+            }
+            Change::Write { record, .. } => self.observers.invalidate(record.key(), Some(record)),
+            Change::Revert(key) => self.observers.invalidate(key, None),
+            Change::Removal { record, .. } if record.is_tombstone() => {}
+            Change::Removal { record, cause, .. } => match cause {
+                Cause::Expiry => self.note_removal(record, KeyEvent::EXPIRED),
+                Cause::Eviction => self.note_removal(record, KeyEvent::EVICTED),
+                Cause::Discard => self.observers.invalidate(record.key(), None),
+                // Clients are told of a flush as a whole.
+                Cause::Flush | Cause::Obsolete => {}
+            },
+        }
+    }
+
     /// Reports that a record has lost its value without a write.
-    pub(in crate::store) fn note_removal(&self, record: &StoredRecord, event: KeyEvent) {
+    fn note_removal(&self, record: &StoredRecord, event: KeyEvent) {
         let observers = &self.observers;
-        observers.note_change(record.key(), None);
+        observers.invalidate(record.key(), None);
         if !observers.keeps_removals() {
             return;
         }
@@ -197,19 +231,22 @@ impl CommitRules {
         }
     }
 
-    /// Reports records that were dropped together, with `event` if subscribers are to learn of them.
-    pub(in crate::store) fn note_dropped(&self, dropped: &DroppedRecords, event: Option<KeyEvent>) {
-        if self.observers.present.load(Ordering::Relaxed) > JOURNAL {
-            for record in dropped.iter().filter(|record| !record.is_tombstone()) {
-                match event {
-                    Some(event) => self.note_removal(record, event),
-                    None => self.observers.note_change(record.key(), None),
-                }
-            }
+    /// Reports records that were dropped together. `has_record` tells whether a key still has one.
+    pub(in crate::store) fn note_dropped(&self, dropped: &DroppedRecords, cause: Cause, has_record: impl Fn(&[u8]) -> bool) {
+        if self.observers.present.load(Ordering::Relaxed) <= JOURNAL {
+            return;
+        }
+        let mut records: Vec<_> = dropped.iter().collect();
+        if self.observers.captures().is_some() {
+            // Records from below uncommitted ones are among them. A snapshot keeps the first of a key, which has to be its newest.
+            crate::util::sort::by_key(&mut records, |record| std::cmp::Reverse(record.version()));
+        }
+        for record in records {
+            self.note(Change::Removal { record, cause, is_covered: has_record(record.key()) });
         }
     }
 
-    /// Tells all observers that `record` becomes the newest of its key, in place of `before` if that is still there.
+    /// Tells the journal and the observers that `record` becomes the newest of its key, in place of `before` if that is still there.
     #[inline(never)]
     pub(in crate::store) fn report(
         &self,
@@ -221,17 +258,7 @@ impl CommitRules {
             journal.record(before, record);
         }
         if self.observers.present.load(Ordering::Relaxed) > JOURNAL {
-            if self.observers.present.load(Ordering::Relaxed) & FEEDS != 0 {
-                self.observers.note_for_feeds(record.key());
-            }
-            if let Some(captures) = self.observers.captures() {
-                captures.note_write(before, record);
-            }
-            match replaces_expired() {
-                // Only a store without replicas overwrites in place, and its removals need no version.
-                true => self.note_removal(before.unwrap_or(record), KeyEvent::EXPIRED),
-                false => self.observers.note_change(record.key(), Some(record)),
-            }
+            self.note(Change::Write { before, record, replaces_expired: replaces_expired() });
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::change::Cause;
 use super::entry::{Body, Entry};
 use super::entry_buffer::EntryBuffer;
 use super::journal::Journal;
@@ -195,7 +196,7 @@ impl LocalKvStore {
             }
             table.drop_up_to(up_to, context.max_hlc, context.hash_state, &mut dropped);
         });
-        self.commit_rules.note_dropped(&dropped, None);
+        self.commit_rules.note_dropped(&dropped, Cause::Discard, |_| false);
         dropped
     }
 }

@@ -13,7 +13,7 @@ use super::slot_records::{ExpiryStep, SlotRecords};
 use super::stats::SlotStats;
 use crate::database::Database;
 use crate::flush::FlushMarker;
-use crate::pubsub::KeyEvent;
+use crate::store::changes::change::{Cause, Change};
 use crate::store::outcome::{Lookup, Prior};
 use crate::store::removal::expired_fields::expired_fields_in;
 use crate::store::writes::commit::SlotContext;
@@ -344,7 +344,7 @@ impl SlotTable {
                 on_due_hash(record, due_at);
                 return true;
             }
-            context.commit_rules.note_removal(record, KeyEvent::EXPIRED);
+            context.commit_rules.note(Change::removal(record, Cause::Expiry));
             context.commit_rules.expired_fields.note(expired_fields_in(record, context.now), None, context.now);
             stats.remove(record, record.version(), extras);
             live_keys.toggle(record.key());

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 
 use crate::flush::{FlushMarker, FlushMarkers, MarkerSet};
 use crate::mutation::{Mutation, is_on};
-use crate::pubsub::KeyEvent;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
+use crate::store::changes::change::Cause;
 use crate::store::changes::entry::Entry;
 use crate::store::records::slot_table::{DroppedRecords, SlotTable};
 use crate::version::{Hlc, Version};
@@ -144,8 +144,7 @@ impl LocalKvStore {
         let pending_before = table.pending.bytes();
         let visited = table.evict_page(horizon, &self.hash_state, &mut dropped);
         self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
-        self.note_for_captures(&table, &dropped);
-        self.commit_rules.note_dropped(&dropped, Some(KeyEvent::EVICTED));
+        self.note_dropped(&table, &dropped, Cause::Eviction);
         EvictedPage { visited, values: live_before - table.stats.live, is_last: table.has_applied(horizon.into()) }
     }
 
@@ -169,7 +168,7 @@ impl LocalKvStore {
                 self.apply_markers(&markers, slot, &mut table, &mut dropped);
                 removed += dropped.records();
                 match removed <= CAPTURED_RECORDS_MAX {
-                    true => self.note_for_captures(&table, &dropped),
+                    true => self.note_dropped(&table, &dropped, Cause::Flush),
                     false => captures.lose_all(),
                 }
                 flushed.dropped.append(dropped);
@@ -188,16 +187,9 @@ impl LocalKvStore {
         flushed
     }
 
-    /// Tells the captures of the keys that a slot has just lost.
-    fn note_for_captures(&self, table: &SlotTable, dropped: &DroppedRecords) {
-        let Some(captures) = self.observers().captures() else { return };
-        // Records from below uncommitted ones are among them. A snapshot keeps the first of a key, which has to be its newest.
-        let mut lost: Vec<_> =
-            dropped.iter().filter(|record| table.newest(self.hashed(record.key())).is_none()).collect();
-        crate::util::sort::by_key(&mut lost, |record| record.version());
-        for record in lost.into_iter().rev() {
-            captures.note_removal(record);
-        }
+    /// Tells the observers of the records that a slot has just lost.
+    fn note_dropped(&self, table: &SlotTable, dropped: &DroppedRecords, cause: Cause) {
+        self.commit_rules.note_dropped(dropped, cause, |key| table.newest(self.hashed(key)).is_some());
     }
 
     /// Applies to a slot the markers that it may apply.

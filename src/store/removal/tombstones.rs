@@ -10,6 +10,7 @@ use fnv::FnvHashSet;
 
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
+use crate::store::changes::change::{Cause, Change};
 use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::{HashedKey, SlotTable};
@@ -182,9 +183,7 @@ impl LocalKvStore {
 /// Deletes the record of a key, which is a tombstone.
 fn remove_tombstone(table: &mut SlotTable, key: HashedKey<'_>, context: &SlotContext<'_>) {
     if let Some(tombstone) = table.records.remove(key) {
-        if let Some(captures) = context.commit_rules.observers.captures() {
-            captures.note_removal(&tombstone);
-        }
+        context.commit_rules.note(Change::removal(&tombstone, Cause::Obsolete));
         table.extras.count(&tombstone, -1);
         table.raise_gc_version(tombstone.version());
     }

@@ -9,6 +9,7 @@ use super::undo::UndoPosition;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
+use crate::store::changes::change::Change;
 use crate::store::changes::entry::Entry;
 use crate::store::records::max_hlc::MaxHlc;
 use crate::store::records::record::StoredRecord;
@@ -40,10 +41,7 @@ impl SlotTable {
                     (Some(journal), None) => journal.append(&Entry::Removed { key: key.bytes }),
                     (None, _) => {}
                 }
-                context.commit_rules.observers.note_change(key.bytes, None);
-                if let Some(captures) = context.commit_rules.observers.captures() {
-                    captures.note_revert(key.bytes);
-                }
+                context.commit_rules.note(Change::Revert(key.bytes));
                 self.restore(key, below, context.max_hlc);
             }
             // Even if a newer record covers the version, the log may be synced only up to between the two.

@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::database::Database;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
+use crate::store::changes::change::{Cause, Change};
 use crate::store::records::memory::record_memory;
 use crate::store::records::segments::position_of;
 use crate::util::task;
@@ -236,41 +237,6 @@ impl Captures {
         room - left
     }
 
-    /// Notes that `record` takes the place of `before`.
-    #[cold]
-    pub(in crate::store) fn note_write(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
-        let key = record.key();
-        let writer = record.version().node();
-        self.note(key, |kind| match kind {
-            Kind::Snapshot(old) => {
-                if !old.writers.contains(&writer) {
-                    old.writers.push(writer);
-                }
-                old.keep(key, before, Some(record))
-            }
-            Kind::Live(names) => names.add(key),
-        });
-    }
-
-    /// Notes that a record is removed without a write. A snapshot needs even a tombstone, which outranks the value at
-    /// a replica that had missed the delete.
-    #[cold]
-    pub(in crate::store) fn note_removal(&self, record: &StoredRecord) {
-        self.note(record.key(), |kind| match kind {
-            Kind::Snapshot(old) => old.keep(record.key(), Some(record), None),
-            Kind::Live(names) => !record.is_tombstone() && names.add(record.key()),
-        });
-    }
-
-    /// Notes that the newest write of a key is reverted. It has never taken effect, so no snapshot keeps it.
-    #[cold]
-    pub(in crate::store) fn note_revert(&self, key: &[u8]) {
-        self.note(key, |kind| match kind {
-            Kind::Snapshot(_) => false,
-            Kind::Live(names) => names.add(key),
-        });
-    }
-
     /// Gives up all captures, because more changes than can be noted.
     pub(in crate::store) fn lose_all(&self) {
         for capture in self.open.read().iter() {
@@ -278,17 +244,45 @@ impl Captures {
         }
     }
 
-    fn note(&self, key: &[u8], add: impl Fn(&mut Kind) -> bool) {
-        if Database::of(key) == Database::INTERNAL {
+    #[cold]
+    pub(in crate::store::changes) fn note(&self, change: Change<'_>) {
+        // A reader gets the time of an expiry with the value. A node discards keys only when its captures have ended.
+        let is_left_out = matches!(
+            change,
+            Change::Removal { is_covered: true, .. } | Change::Removal { cause: Cause::Expiry | Cause::Discard, .. }
+        );
+        let key = change.key();
+        if is_left_out || Database::of(key) == Database::INTERNAL {
             return;
         }
         let mut room = self.room.load(Ordering::Relaxed);
         for capture in self.open.read().iter() {
             let notes = &mut *capture.0.lock();
-            if !notes.is_lost && add(&mut notes.kind) {
+            if !notes.is_lost && notes.kind.add(change) {
                 notes.bytes += NOTE_BYTES + key.len();
             }
             notes.fit_into(&mut room);
+        }
+    }
+}
+
+impl Kind {
+    /// Returns whether the key got a note.
+    fn add(&mut self, change: Change<'_>) -> bool {
+        match (self, change) {
+            (Self::Snapshot(old), Change::Write { before, record, .. }) => {
+                let writer = record.version().node();
+                if !old.writers.contains(&writer) {
+                    old.writers.push(writer);
+                }
+                old.keep(record.key(), before, Some(record))
+            }
+            // A snapshot needs even a tombstone, which outranks the value at a replica that had missed the delete.
+            (Self::Snapshot(old), Change::Removal { record, .. }) => old.keep(record.key(), Some(record), None),
+            // The write has never taken effect, so no snapshot keeps it.
+            (Self::Snapshot(_), Change::Revert(_)) => false,
+            (_, Change::Removal { record, .. }) if record.is_tombstone() => false,
+            (Self::Live(names), _) => names.add(change.key()),
         }
     }
 }
