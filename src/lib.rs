@@ -30,6 +30,7 @@ pub use util::glob;
 mod binary;
 mod deprecated;
 mod health;
+mod search;
 mod sentinel;
 mod timeouts;
 mod util;

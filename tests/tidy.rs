@@ -30,7 +30,7 @@ const LAYERS: &[&[&str]] = &[
     &["coordinator"],
     &["node"],
     &["replica"],
-    &["disk", "handler"],
+    &["disk", "handler", "search"],
     &["store", "peer"],
     &["pubsub", "tls", "rdb"],
     &["topology", "health"],

@@ -104,6 +104,15 @@ impl<'a> Hash<'a> {
         self.storage.len().saturating_sub(self.expired_len())
     }
 
+    /// About the size of its stored fields.
+    #[must_use]
+    pub fn byte_len(&self) -> usize {
+        match &self.storage {
+            Storage::Flat(flat) => flat.body().len(),
+            Storage::Trees(trees) => trees.get(BY_MEMBER).byte_len(),
+        }
+    }
+
     /// Whether there is no such field.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -121,6 +130,12 @@ impl<'a> Hash<'a> {
     #[must_use]
     pub fn first_expiry(&self) -> Option<UnixMs> {
         Some(field_expiries::parse(self.expiries()?.get_at(0)?)?.1)
+    }
+
+    /// The earliest expiry of a field that has not expired.
+    #[must_use]
+    pub fn next_expiry(&self) -> Option<UnixMs> {
+        Some(field_expiries::parse(self.expiries()?.get_at(self.expired_len())?)?.1)
     }
 
     /// The value of `field`, unless it has expired.

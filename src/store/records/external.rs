@@ -70,6 +70,13 @@ pub(in crate::store) fn build_record(
     }
 }
 
+impl StoredRecord {
+    /// A record of a live value that is in no store.
+    pub(crate) fn detached(record: NewRecord<'_>, version: Version) -> Self {
+        build_record(record, UnixMs(0), |content| Self::committed(content, version))
+    }
+}
+
 impl LocalKvStore {
     /// As [`Self::write`], for a value that is kept as it is, with whatever else lies in its memory.
     pub fn write_external(&self, slot: Slot, record: Record<'_, Bytes>, version: Version, now: UnixMs) -> WriteResult {

@@ -458,7 +458,7 @@ impl StoredRecord {
     }
 
     /// The address of the block, without accessing it.
-    pub(in crate::store) fn address(&self) -> *const u8 {
+    pub(crate) fn address(&self) -> *const u8 {
         self.0.heap_ptr().cast()
     }
 

@@ -1,0 +1,312 @@
+//! The steps of FT.AGGREGATE. Indexes load the columns that the steps name, and the client's node takes the steps.
+
+mod expression;
+mod functions;
+mod reducer;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+
+use self::expression::Expression;
+use self::reducer::Reducer;
+use super::arguments::Arguments;
+use super::cell::Cell;
+use super::columns::{COLUMNS_MAX, Columns, Names, Source, position_or_add, property};
+use super::error::{Result, invalid, quoted};
+use super::plan::SORTING_STEPS;
+use super::rows::{Row, RowBytes};
+use super::work::Work;
+use crate::util::sort;
+
+/// The words of a step, or of LOAD.
+pub(super) enum Clause<'a> {
+    /// Without words, it loads all fields.
+    Load(Option<Arguments<'a>>),
+    Filter(&'a Bytes),
+    Apply {
+        expression: &'a Bytes,
+        name: &'a Bytes,
+    },
+    Sort {
+        properties: Arguments<'a>,
+        max: usize,
+    },
+    Limit {
+        offset: usize,
+        count: usize,
+    },
+    Group {
+        properties: Arguments<'a>,
+        reducers: Vec<ReducerWords<'a>>,
+    },
+}
+
+pub(super) struct ReducerWords<'a> {
+    function: &'a Bytes,
+    arguments: Arguments<'a>,
+    name: Option<&'a Bytes>,
+}
+
+impl Clause<'_> {
+    /// About how often it may go through the bytes of the rows.
+    pub(super) fn passes(&self) -> usize {
+        /// A part of an expression is written with at least so many bytes, as a rule.
+        const PART_BYTES: usize = 8;
+        match self {
+            Self::Load(_) | Self::Limit { .. } => 0,
+            Self::Filter(expression) | Self::Apply { expression, .. } => expression.len().div_ceil(PART_BYTES),
+            Self::Sort { properties, .. } => properties.0.len(),
+            Self::Group { reducers, .. } => 1 + reducers.len(),
+        }
+    }
+}
+
+/// Reads the words of the clause that begins with `keyword`; `None` if none does.
+pub(super) fn parse_clause<'a>(keyword: &str, arguments: &mut Arguments<'a>) -> Result<Option<Clause<'a>>> {
+    let alias = |arguments: &mut Arguments<'a>| arguments.take("AS").then(|| arguments.value("AS")).transpose();
+    Ok(Some(match keyword {
+        "LOAD" if arguments.take("*") => Clause::Load(None),
+        "LOAD" => Clause::Load(Some(arguments.list(keyword)?)),
+        "FILTER" => Clause::Filter(arguments.value(keyword)?),
+        "APPLY" => {
+            let expression = arguments.value(keyword)?;
+            Clause::Apply { expression, name: alias(arguments)?.unwrap_or(expression) }
+        }
+        "SORTBY" => {
+            let properties = arguments.list(keyword)?;
+            let max = if arguments.take("MAX") { arguments.count("MAX", 0..=usize::MAX)? } else { 0 };
+            Clause::Sort { properties, max }
+        }
+        "LIMIT" => {
+            let offset = arguments.count(keyword, 0..=usize::MAX)?;
+            Clause::Limit { offset, count: arguments.count(keyword, 0..=usize::MAX)? }
+        }
+        "GROUPBY" => {
+            let (properties, mut reducers) = (arguments.list(keyword)?, Vec::new());
+            while arguments.take("REDUCE") {
+                let function = arguments.value("REDUCE")?;
+                reducers.push(ReducerWords { function, arguments: arguments.list("REDUCE")?, name: alias(arguments)? });
+            }
+            Clause::Group { properties, reducers }
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// The steps of an aggregation. They know columns by their positions.
+#[derive(Debug, Default)]
+pub(super) struct Pipeline {
+    steps: Vec<Step>,
+    /// The columns since the last GROUPBY, and how many of them it has grouped by.
+    grouped: Option<(Vec<Bytes>, usize)>,
+}
+
+#[derive(Debug)]
+enum Step {
+    Filter(Expression),
+    Apply(Expression, usize),
+    /// Each column with whether its largest value is first.
+    Sort(Vec<(usize, bool)>),
+    Limit {
+        offset: usize,
+        count: usize,
+    },
+    Group(Vec<usize>, Vec<Reducer>),
+}
+
+/// The columns that a step can name. Before the first GROUPBY, those of the schema are loaded when they are named.
+struct Scope<'a> {
+    names: Names<'a>,
+    loaded: &'a mut Columns,
+    grouped: Option<(Vec<Bytes>, usize)>,
+}
+
+impl Scope<'_> {
+    /// The position of a column that a step reads.
+    fn find(&mut self, name: &Bytes) -> Result<usize> {
+        let present = self.grouped.as_ref().map_or(&self.loaded.names, |(names, _)| names);
+        if let Some(position) = present.iter().position(|known| known == name) {
+            return Ok(position);
+        }
+        let source = if self.loaded.wants_content { Some(self.names.any(name)?) } else { self.names.known(name) };
+        match source.filter(|_| self.grouped.is_none()) {
+            Some(source) => self.loaded.add(name, self.names.typed(source)),
+            None => invalid(format_args!("Property {} not loaded nor in pipeline", quoted(name))),
+        }
+    }
+
+    /// The position of a column that a step writes.
+    fn add(&mut self, name: &Bytes) -> Result<usize> {
+        match &mut self.grouped {
+            Some((names, _)) => position_or_add(names, name),
+            None => self.loaded.add(name, Source::Nothing),
+        }
+    }
+
+    fn load(&mut self, words: Option<Arguments<'_>>) -> Result<()> {
+        if self.grouped.is_some() {
+            return invalid("LOAD has to come before GROUPBY");
+        }
+        self.loaded.wants_content |= words.is_none();
+        let mut words = words.unwrap_or(Arguments(&[]));
+        while let Some(loaded) = words.next().map(property) {
+            let name = if words.take("AS") { words.value("AS")? } else { &loaded };
+            self.loaded.add(name, self.names.typed(self.names.any(&loaded)?))?;
+        }
+        Ok(())
+    }
+
+    /// The columns that rows are sorted by, each perhaps with ASC or DESC.
+    fn order(&mut self, mut words: Arguments<'_>) -> Result<Vec<(usize, bool)>> {
+        let mut order: Vec<(usize, bool)> = Vec::new();
+        while let Some(word) = words.next() {
+            let (column, is_descending) = (self.find(&property(word))?, !words.take("ASC") && words.take("DESC"));
+            if order.iter().all(|&(earlier, _)| earlier != column) {
+                order.push((column, is_descending));
+            }
+        }
+        Ok(order)
+    }
+
+    fn group(&mut self, properties: Arguments<'_>, words: &[ReducerWords<'_>]) -> Result<Step> {
+        if properties.0.len() + words.len() > COLUMNS_MAX {
+            return invalid(format_args!("GROUPBY may make {COLUMNS_MAX} columns"));
+        }
+        let mut names: Vec<Bytes> = properties.0.iter().map(property).collect();
+        let columns: Vec<usize> = names.iter().map(|name| self.find(name)).collect::<Result<_>>()?;
+        let reducers = words.iter().map(|words| Reducer::parse(words, self)).collect::<Result<_>>()?;
+        names.extend(words.iter().map(reducer::name_of));
+        self.grouped = Some((names, columns.len()));
+        Ok(Step::Group(columns, reducers))
+    }
+}
+
+impl Pipeline {
+    /// Parses the clauses, and adds the columns that have to be loaded for them.
+    pub(super) fn parse(
+        clauses: &[Clause<'_>],
+        names: Names<'_>,
+        loaded: &mut Columns,
+        has_scores: bool,
+    ) -> Result<Self> {
+        if clauses.len() > COLUMNS_MAX {
+            return invalid(format_args!("An aggregation may have {COLUMNS_MAX} steps"));
+        }
+        if has_scores {
+            loaded.add(&Bytes::from_static(b"__score"), Source::Score)?;
+        }
+        loaded.add_distances(names.query)?;
+        let (mut scope, mut steps) = (Scope { names, loaded, grouped: None }, Vec::new());
+        for clause in clauses {
+            match *clause {
+                Clause::Load(words) => scope.load(words)?,
+                Clause::Filter(text) => {
+                    steps.push(Step::Filter(Expression::parse(text, &mut |name| scope.find(name))?));
+                }
+                Clause::Apply { expression, name } => {
+                    let expression = Expression::parse(expression, &mut |name| scope.find(name))?;
+                    steps.push(Step::Apply(expression, scope.add(name)?));
+                }
+                Clause::Sort { properties, max } => {
+                    steps.push(Step::Sort(scope.order(properties)?));
+                    steps.extend((max > 0).then_some(Step::Limit { offset: 0, count: max }));
+                }
+                Clause::Limit { offset, count } => steps.push(Step::Limit { offset, count }),
+                Clause::Group { properties, ref reducers } => steps.push(scope.group(properties, reducers)?),
+            }
+        }
+        Ok(Self { steps, grouped: scope.grouped })
+    }
+
+    /// How many of the first rows can have an effect.
+    pub(super) fn rows_needed(&self) -> usize {
+        match self.steps.iter().find(|step| !matches!(step, Step::Apply(..))) {
+            Some(Step::Limit { offset, count }) => offset.saturating_add(*count),
+            _ => usize::MAX,
+        }
+    }
+
+    /// The names of the cells after the last step, and how many of them were grouped by.
+    pub(super) fn output(&self, loaded: &Columns) -> (Vec<Bytes>, usize) {
+        self.grouped.clone().unwrap_or_else(|| (loaded.names.clone(), 0))
+    }
+
+    /// Takes the steps with the rows of `total` documents. Returns how many rows there are without the last limits, and the rows.
+    pub(super) fn run(&self, mut total: u64, mut rows: Vec<Row>, work: &mut Work<'_>) -> Result<(u64, Vec<Row>)> {
+        let mut bytes = RowBytes::default();
+        for step in &self.steps {
+            match step {
+                Step::Filter(expression) => {
+                    let mut kept = Vec::new();
+                    for row in rows {
+                        if expression::is_true(&expression.evaluate(&row.cells, work)?) {
+                            kept.push(row);
+                        }
+                    }
+                    (total, rows) = (kept.len() as u64, kept);
+                }
+                Step::Apply(expression, column) => {
+                    for row in &mut rows {
+                        let value = expression.evaluate(&row.cells, work)?;
+                        bytes.add(value.byte_len())?;
+                        row.cells.resize(row.cells.len().max(column + 1), Cell::Missing);
+                        row.cells[*column] = value;
+                    }
+                }
+                Step::Sort(order) => {
+                    work.spend(SORTING_STEPS * rows.len() * order.len())?;
+                    sort::by(&mut rows, |one, other| compare(one, other, order));
+                }
+                Step::Limit { offset, count } => {
+                    rows.drain(..rows.len().min(*offset));
+                    rows.truncate(*count);
+                }
+                Step::Group(columns, reducers) => {
+                    rows = group(&rows, (columns, reducers), &mut bytes, work)?;
+                    total = rows.len() as u64;
+                }
+            }
+        }
+        Ok((total, rows))
+    }
+}
+
+fn compare(one: &Row, other: &Row, order: &[(usize, bool)]) -> std::cmp::Ordering {
+    let mut orders =
+        order.iter().map(|&(column, is_descending)| one.cells[column].order(&other.cells[column], is_descending));
+    orders.find(|order| order.is_ne()).unwrap_or(std::cmp::Ordering::Equal)
+}
+
+/// One row for each group, in the order of their first rows.
+fn group(
+    rows: &[Row],
+    (columns, reducers): (&[usize], &[Reducer]),
+    bytes: &mut RowBytes,
+    work: &mut Work<'_>,
+) -> Result<Vec<Row>> {
+    const GROUPING_STEPS: usize = 100;
+    let (mut positions, mut groups, mut identity) = (HashMap::default(), Vec::<Vec<&Row>>::new(), Vec::new());
+    for row in rows {
+        identity.clear();
+        for &column in columns {
+            row.cells[column].write_identity(&mut identity);
+        }
+        work.spend(GROUPING_STEPS + identity.len())?;
+        if !positions.contains_key(&identity) {
+            bytes.add(identity.len())?;
+            positions.insert(identity.clone(), groups.len());
+            groups.push(Vec::new());
+        }
+        groups[positions[&identity]].push(row);
+    }
+    let mut reduce = |members: &Vec<&Row>| {
+        let mut cells: Vec<Cell> = columns.iter().map(|&column| members[0].cells[column].clone()).collect();
+        for reducer in reducers {
+            let value = reducer.reduce(members, work)?;
+            bytes.add(value.byte_len())?;
+            cells.push(value);
+        }
+        Ok(Row { cells, ..Row::default() })
+    };
+    groups.iter().map(&mut reduce).collect()
+}

@@ -1,0 +1,38 @@
+//! Search: schemas, indexes, queries and aggregations, as plain functions.
+//!
+//! Nothing here knows a clock, a thread, RESP or another node. An [`Index`] is given records, and holds on to them, so that a
+//! row has the fields of the version that has matched. `command/search` keeps it up to date, and asks the indexes of several nodes.
+//!
+//! A request is parsed into a [`Plan`]. Each index finds the [`Rows`] of its shards, and the plan makes one [`Outcome`] of them.
+
+mod aggregate;
+mod arguments;
+mod cell;
+mod columns;
+mod definition;
+mod document;
+mod error;
+mod fields;
+mod ids;
+mod index;
+mod matching;
+mod plan;
+mod query;
+mod ranking;
+mod rows;
+mod selection;
+#[cfg(test)]
+mod tests;
+mod vector;
+mod words;
+mod work;
+
+pub(crate) use cell::{Cell, number_text};
+pub(crate) use definition::{Definition, Field, FieldKind};
+pub(crate) use error::SearchError;
+pub(crate) use index::{Index, Shard, Summary};
+pub(crate) use plan::{Options, Outcome, Plan, Verb};
+pub(crate) use ranking::Statistics;
+pub(crate) use rows::{Page, Rank, Row, Rows};
+pub(crate) use selection::Selection;
+pub(crate) use work::Work;

@@ -1,0 +1,296 @@
+//! A request of FT.SEARCH or FT.AGGREGATE: its options, and how the rows of all shards become its outcome.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+
+use super::aggregate::{self, Clause, Pipeline};
+use super::arguments::{Arguments, keyword, unknown};
+use super::columns::{Columns, Names, Source, property};
+use super::definition::{Definition, Flags};
+use super::error::{Result, invalid, not_offered, quoted};
+use super::query::{Query, Settings, Words};
+use super::rows::{Page, ROWS_MAX, Rank, Row, RowBytes, Rows};
+use super::words::Language;
+use super::work::Work;
+use crate::util::sort;
+
+const DEFAULT_LIMIT: usize = 10;
+/// The steps for giving a row its place.
+pub(super) const SORTING_STEPS: usize = 500;
+
+#[rustfmt::skip]
+const LEFT_OUT: &[&str] = &[
+    "NOSTOPWORDS", "WITHSORTKEYS", "FILTER", "GEOFILTER", "INKEYS", "INFIELDS", "SUMMARIZE", "HIGHLIGHT", "SLOP", "INORDER",
+    "EXPANDER", "EXPLAINSCORE", "PAYLOAD", "FORMAT",
+];
+
+/// The command of a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verb {
+    Search,
+    Aggregate,
+}
+
+/// A parsed request.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(super) query: Query,
+    pub(super) columns: Columns,
+    /// What the rows are sorted by, and whether the largest is first.
+    pub(super) order: (Source, bool),
+    pub(crate) options: Options,
+    /// The steps of an aggregation.
+    pipeline: Option<Pipeline>,
+    passes: usize,
+}
+
+/// The options that are plain values.
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
+pub(crate) struct Options {
+    pub(crate) offset: usize,
+    pub(crate) limit: usize,
+    pub(crate) has_fields: bool,
+    pub(crate) has_scores: bool,
+    pub(crate) has_payloads: bool,
+    pub(crate) has_cursor: bool,
+    pub(crate) timeout: Option<Duration>,
+    pub(super) dialect: usize,
+    language: Option<Language>,
+}
+
+/// What a client is told.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) total: u64,
+    /// The names of the cells.
+    pub(crate) names: Vec<Bytes>,
+    /// How many of the first cells are what rows were grouped by. They are shown even if they are missing.
+    pub(crate) grouped_by: usize,
+    pub(crate) rows: Vec<Row>,
+}
+
+/// A request while its words are read. The query is parsed when its parameters are known, and names when the query is.
+struct Request<'a> {
+    options: Options,
+    is_verbatim: bool,
+    scorer: Option<&'a Bytes>,
+    parameters: HashMap<&'a [u8], &'a Bytes>,
+    returned: Option<Arguments<'a>>,
+    sorted_by: Option<(Bytes, bool)>,
+    clauses: Vec<Clause<'a>>,
+}
+
+impl Plan {
+    /// Parses the words behind the name of the index, of which the first is the query.
+    pub(crate) fn parse(definition: &Arc<Definition>, verb: Verb, words: &[Bytes]) -> Result<Self> {
+        let mut arguments = Arguments(words);
+        let text = arguments.value("the query")?;
+        let mut request = Request::new(definition, verb);
+        while let Some(word) = arguments.next() {
+            request.parse_option(verb, word, &mut arguments)?;
+        }
+        let Request { options, is_verbatim, scorer, parameters, returned, sorted_by, clauses } = request;
+        let language = options.language.filter(|_| !is_verbatim);
+        let query =
+            Query::parse(text, Settings { definition, parameters: &parameters, dialect: options.dialect, language })?;
+        let names = Names { definition, query: &query };
+        let mut columns = Columns::default();
+        let pipeline = match verb {
+            Verb::Search if options.has_fields => add_returned(&mut columns, names, returned).map(|()| None)?,
+            Verb::Search => None,
+            Verb::Aggregate => Some(Pipeline::parse(&clauses, names, &mut columns, options.has_scores)?),
+        };
+        let order = match (sorted_by, query.nearest) {
+            (Some((name, is_descending)), _) => (sort_source(names, &name)?, is_descending),
+            (None, Some((vector, _))) => (Source::Distance(vector), false),
+            (None, None) if verb == Verb::Search && options.limit > 0 => (Source::Score, true),
+            (None, None) => (Source::Nothing, false),
+        };
+        let passes = 1 + clauses.iter().map(Clause::passes).sum::<usize>();
+        let plan = Self { query, columns, order, options, pipeline, passes };
+        // Libraries name a scorer also where no score matters.
+        match scorer.filter(|name| !matches!(&*keyword(name), "BM25STD" | "BM25") && plan.needs_statistics()) {
+            Some(name) => not_offered(format_args!("the scorer {}", quoted(name))),
+            None => Ok(plan),
+        }
+    }
+
+    /// The terms that scores are made of. There are none if no score matters.
+    pub(super) fn scored_words(&self) -> Vec<&Words> {
+        let mut words = Vec::new();
+        if self.options.has_scores || matches!(self.order.0, Source::Score) {
+            self.query.condition.scored_words(&mut words);
+        }
+        words
+    }
+
+    /// Whether its rows depend on the [`Statistics`](super::Statistics) of all shards.
+    pub(crate) fn needs_statistics(&self) -> bool {
+        !self.scored_words().is_empty()
+    }
+
+    /// About how often [`Self::finish`] may go through the bytes of the rows.
+    pub(crate) fn passes(&self) -> usize {
+        self.passes
+    }
+
+    /// How many rows come before the first that the client gets, as far as indexes can leave them out.
+    pub(crate) fn skippable_rows(&self) -> usize {
+        if self.query.nearest.is_some() || self.options.limit == 0 { 0 } else { self.options.offset }
+    }
+
+    /// The rows that each index has to return, so that the client's are among them. `skipped` rows before these are left out.
+    pub(crate) fn page_after(&self, skipped: usize) -> Page {
+        let Options { offset, limit, .. } = self.options;
+        let count = match (self.query.nearest, &self.pipeline) {
+            (Some((_, nearest)), _) => nearest.count,
+            (None, Some(pipeline)) => pipeline.rows_needed(),
+            (None, None) if limit == 0 => 0,
+            (None, None) => offset - skipped + limit,
+        };
+        Page { from: None, skip: 0, count, is_loaded: true }
+    }
+
+    /// The rank of the first row that the client gets, among the first rows of all shards.
+    pub(crate) fn first_rank(&self, parts: Vec<Rows>, work: &mut Work<'_>) -> Result<Option<Rank>> {
+        Ok(self.merge(parts, work)?.rows.into_iter().nth(self.options.offset).map(|row| row.rank))
+    }
+
+    /// The outcome, given the rows of all shards without the first `skipped` ones.
+    pub(crate) fn finish(&self, parts: Vec<Rows>, skipped: usize, work: &mut Work<'_>) -> Result<Outcome> {
+        let Rows { total, mut rows } = self.merge(parts, work)?;
+        let Some(pipeline) = &self.pipeline else {
+            rows.drain(..rows.len().min(self.options.offset - skipped));
+            rows.truncate(self.options.limit);
+            return Ok(Outcome { total, names: self.columns.names.clone(), grouped_by: 0, rows });
+        };
+        let (total, rows) = pipeline.run(total, rows, work)?;
+        let (names, grouped_by) = pipeline.output(&self.columns);
+        Ok(Outcome { total, names, grouped_by, rows })
+    }
+
+    fn merge(&self, mut parts: Vec<Rows>, work: &mut Work<'_>) -> Result<Rows> {
+        if parts.len() == 1 {
+            return Ok(parts.remove(0));
+        }
+        let mut total = parts.iter().map(|part| part.total).sum();
+        let mut rows: Vec<Row> = parts.into_iter().flat_map(|part| part.rows).collect();
+        work.spend(SORTING_STEPS * rows.len())?;
+        RowBytes::default().add(rows.iter().map(Row::byte_len).sum())?;
+        if let Some((_, nearest)) = self.query.nearest {
+            sort::by(&mut rows, |one, other| {
+                one.distance.total_cmp(&other.distance).then_with(|| one.rank.order_of_writes(&other.rank))
+            });
+            rows.truncate(nearest.count);
+            total = rows.len() as u64;
+        }
+        sort::by(&mut rows, |one, other| one.rank.order(&other.rank, self.order.1));
+        Ok(Rows { total, rows })
+    }
+}
+
+impl<'a> Request<'a> {
+    fn new(definition: &Definition, verb: Verb) -> Self {
+        let options = Options {
+            offset: 0,
+            limit: if verb == Verb::Search { DEFAULT_LIMIT } else { usize::MAX },
+            has_fields: true,
+            has_scores: false,
+            has_payloads: false,
+            has_cursor: false,
+            timeout: None,
+            dialect: 1,
+            language: Some(definition.language),
+        };
+        let parameters = HashMap::default();
+        Self {
+            options,
+            is_verbatim: false,
+            scorer: None,
+            parameters,
+            returned: None,
+            sorted_by: None,
+            clauses: Vec::new(),
+        }
+    }
+
+    fn parse_option(&mut self, verb: Verb, word: &[u8], arguments: &mut Arguments<'a>) -> Result<()> {
+        let (option, options) = (&*keyword(word), &mut self.options);
+        match (option, verb) {
+            ("VERBATIM", _) => self.is_verbatim = true,
+            ("LANGUAGE", _) => options.language = Some(Language::parse(arguments.value(option)?)?),
+            ("DIALECT", _) => options.dialect = arguments.count(option, 1..=4)?,
+            ("TIMEOUT", _) => {
+                let milliseconds = arguments.count(option, 0..=u32::MAX as usize)?;
+                options.timeout = (milliseconds > 0).then(|| Duration::from_millis(milliseconds as u64));
+            }
+            ("PARAMS", _) => self.parse_parameters(arguments.list(option)?)?,
+            ("SCORER", _) => self.scorer = Some(arguments.value(option)?),
+            // Counts are always exact.
+            ("WITHCOUNT" | "WITHOUTCOUNT", _) => {}
+            ("WITHSCORES", Verb::Search) | ("ADDSCORES", Verb::Aggregate) => options.has_scores = true,
+            ("NOCONTENT", Verb::Search) => options.has_fields = false,
+            ("WITHPAYLOADS", Verb::Search) => options.has_payloads = true,
+            ("RETURN", Verb::Search) => {
+                let returned = self.returned.insert(arguments.list(option)?);
+                options.has_fields &= !returned.0.is_empty();
+            }
+            ("SORTBY", Verb::Search) => {
+                let name = property(arguments.value(option)?);
+                self.sorted_by = Some((name, !arguments.take("ASC") && arguments.take("DESC")));
+            }
+            ("LIMIT", Verb::Search) => {
+                options.offset = arguments.count(option, 0..=ROWS_MAX)?;
+                options.limit = arguments.count(option, 0..=ROWS_MAX - options.offset)?;
+            }
+            // All rows are in the first reply.
+            ("WITHCURSOR", Verb::Aggregate) => options.has_cursor = true,
+            ("COUNT" | "MAXIDLE", Verb::Aggregate) if options.has_cursor => {
+                _ = arguments.count(option, 0..=usize::MAX)?;
+            }
+            (_, Verb::Aggregate) if let Some(clause) = aggregate::parse_clause(option, arguments)? => {
+                self.clauses.push(clause);
+            }
+            _ => return unknown(word, LEFT_OUT),
+        }
+        Ok(())
+    }
+
+    fn parse_parameters(&mut self, mut pairs: Arguments<'a>) -> Result<()> {
+        while let Some(name) = pairs.next() {
+            if self.parameters.insert(name, pairs.value("PARAMS")?).is_some() {
+                return invalid(format_args!("Duplicate parameter {}", quoted(name)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds the columns of RETURN. Without that option, a row has the distances and all fields.
+fn add_returned(columns: &mut Columns, names: Names<'_>, returned: Option<Arguments<'_>>) -> Result<()> {
+    let Some(mut words) = returned else {
+        columns.wants_content = true;
+        return columns.add_distances(names.query);
+    };
+    while let Some(word) = words.next() {
+        let name = if words.take("AS") { words.value("AS")? } else { word };
+        columns.add(name, names.any(word)?)?;
+    }
+    Ok(())
+}
+
+fn sort_source(names: Names<'_>, name: &[u8]) -> Result<Source> {
+    match names.known(name).map(|source| names.typed(source)) {
+        Some(Source::Field(field)) => {
+            let keeps_case =
+                [Flags::UNF, Flags::CASESENSITIVE].iter().any(|&flag| names.definition.fields[field].has(flag));
+            Ok(if keeps_case { Source::Field(field) } else { Source::LowerCase(field) })
+        }
+        Some(source) => Ok(source),
+        None => invalid(format_args!("Property {} not loaded nor in schema", quoted(name))),
+    }
+}

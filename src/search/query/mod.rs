@@ -1,0 +1,117 @@
+//! Queries: what they say, and how their text is parsed. Parameters are put in as data, and are never parsed as a query.
+
+mod brackets;
+mod conditions;
+mod parser;
+mod text;
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+
+pub(super) use self::parser::{DEPTH_MAX, Settings};
+use super::error::Result;
+use super::fields::terms::Pattern;
+use super::vector::Nearest;
+use crate::util::earth::Point;
+
+/// A parsed query. Fields are known by their positions in the schema.
+#[derive(Debug)]
+pub(super) struct Query {
+    pub(super) condition: Condition,
+    /// The vectors whose distances the query asks for.
+    pub(super) vectors: Vec<WantedVector>,
+    /// If only the nearest of the matching documents are wanted: to which of the vectors, and how many.
+    pub(super) nearest: Option<(usize, Nearest)>,
+}
+
+/// What a document has to meet.
+#[derive(Debug)]
+pub(super) enum Condition {
+    /// Every document meets it if the list is empty.
+    And(Vec<Self>),
+    /// No document meets it if the list is empty.
+    Or(Vec<Self>),
+    Not(Box<Self>),
+    /// Every document meets it, but those that meet the inner one have higher scores.
+    Optional(Box<Self>),
+    Words(Words),
+    Tags {
+        field: usize,
+        patterns: Vec<Pattern>,
+    },
+    Range {
+        field: usize,
+        range: RangeInclusive<f64>,
+    },
+    Radius {
+        field: usize,
+        center: Point,
+        meters: f64,
+    },
+    Missing {
+        field: usize,
+    },
+    /// Its vector is within a distance of one of the query's.
+    Near {
+        vector: usize,
+        distance: f64,
+    },
+}
+
+/// Something to be found in text.
+#[derive(Debug)]
+pub(super) struct Words {
+    pub(super) fields: Vec<usize>,
+    pub(super) wanted: WantedWords,
+    /// The factor of its share in the score.
+    pub(super) weight: f64,
+}
+
+#[derive(Debug)]
+pub(super) enum WantedWords {
+    /// A word, or any other with this stem.
+    Word {
+        word: Vec<u8>,
+        stem: Option<Vec<u8>>,
+    },
+    Pattern(Pattern),
+    /// Several words in a row.
+    Phrase(Vec<Vec<u8>>),
+}
+
+#[derive(Debug)]
+pub(super) struct WantedVector {
+    pub(super) field: usize,
+    pub(super) bytes: Bytes,
+    /// The name under which rows have their distances from it, if they do.
+    pub(super) name: Option<Bytes>,
+}
+
+impl Query {
+    pub(super) fn parse(text: &[u8], settings: Settings<'_>) -> Result<Self> {
+        conditions::parse(parser::Parser::new(text, settings)?)
+    }
+}
+
+impl Condition {
+    /// The words that count toward scores, in the order of the query.
+    pub(super) fn scored_words<'a>(&'a self, found: &mut Vec<&'a Words>) {
+        match self {
+            Self::And(conditions) | Self::Or(conditions) => conditions.iter().for_each(|one| one.scored_words(found)),
+            Self::Optional(condition) => condition.scored_words(found),
+            Self::Words(words) => found.push(words),
+            _ => {}
+        }
+    }
+
+    /// Multiplies the weights of its words.
+    fn weigh(&mut self, factor: f64) {
+        match self {
+            Self::And(conditions) | Self::Or(conditions) => conditions.iter_mut().for_each(|one| one.weigh(factor)),
+            Self::Optional(condition) => condition.weigh(factor),
+            Self::Words(words) => words.weight = (words.weight * factor).min(super::definition::WEIGHT_MAX),
+            _ => {}
+        }
+    }
+}

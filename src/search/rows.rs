@@ -1,0 +1,91 @@
+//! The rows that an index finds, and their order.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+
+use super::cell::Cell;
+use super::error::{Result, invalid};
+
+/// The bound of the offset and the limit of a search together, and of its neighbours.
+pub(super) const ROWS_MAX: usize = 1_000_000;
+/// The bound of the memory of the rows of one search, at each node.
+const BYTES_MAX: usize = 512 << 20;
+
+/// The place of a document among the results.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Rank {
+    /// What is sorted by: a field, a distance or a score.
+    pub(crate) value: Cell,
+    /// Of equal documents, the one that was written first comes first, as in Redis.
+    pub(crate) written_at: u64,
+    pub(crate) key: Bytes,
+}
+
+/// A document that has matched, or a row of an aggregation.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Row {
+    pub(crate) rank: Rank,
+    pub(crate) score: f64,
+    /// From the vector whose nearest documents are wanted.
+    pub(crate) distance: f64,
+    /// One for each column.
+    pub(crate) cells: Vec<Cell>,
+    /// All its fields, if these are wanted.
+    pub(crate) content: Vec<(Bytes, Bytes)>,
+}
+
+/// The rows of some shards, in order.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Rows {
+    /// How many documents have matched.
+    pub(crate) total: u64,
+    pub(crate) rows: Vec<Row>,
+}
+
+/// Which of its rows an index is to return.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Page {
+    /// Those before this are left out.
+    pub(crate) from: Option<Rank>,
+    /// So many more are left out.
+    pub(crate) skip: usize,
+    pub(crate) count: usize,
+    /// Whether they have cells and content, or only their ranks.
+    pub(crate) is_loaded: bool,
+}
+
+impl Rank {
+    pub(super) fn order(&self, other: &Self, is_descending: bool) -> Ordering {
+        self.value.order(&other.value, is_descending).then_with(|| self.order_of_writes(other))
+    }
+
+    pub(super) fn order_of_writes(&self, other: &Self) -> Ordering {
+        (self.written_at, &self.key).cmp(&(other.written_at, &other.key))
+    }
+}
+
+impl Row {
+    /// About its memory.
+    pub(crate) fn byte_len(&self) -> usize {
+        let content = self.content.iter().map(|(name, value)| size_of::<(Bytes, Bytes)>() + name.len() + value.len());
+        let cells = self.cells.iter().map(Cell::byte_len);
+        size_of::<Self>() + self.rank.key.len() + self.rank.value.byte_len() + cells.chain(content).sum::<usize>()
+    }
+}
+
+/// Counts the memory of rows against its bound.
+#[derive(Default)]
+pub(super) struct RowBytes(usize);
+
+impl RowBytes {
+    pub(super) fn add(&mut self, bytes: usize) -> Result<()> {
+        self.0 += bytes;
+        if self.0 > BYTES_MAX {
+            return invalid(format_args!(
+                "The rows of a search may take {BYTES_MAX} bytes; ask for fewer rows or fields"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,260 @@
+//! Carries out a plan on one index: finds the documents of some shards, orders them, and makes rows of a page of them.
+//!
+//! Only the first part needs the index. A [`Selection`] holds the records of its page, so it can be loaded while the index changes.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use roaring::RoaringBitmap;
+
+use super::cell::Cell;
+use super::columns::Source;
+use super::definition::Definition;
+use super::document::Document;
+use super::error::{Result, SearchError};
+use super::fields::Lookup;
+use super::ids::{DocumentId, bitmap_of};
+use super::index::{Entry, Index, Shard};
+use super::matching::{Matcher, OPENING_STEPS};
+use super::plan::{Plan, SORTING_STEPS};
+use super::ranking::Statistics;
+use super::rows::{Page, Rank, Row, RowBytes, Rows};
+use super::words::lower_case;
+use super::work::Work;
+use crate::database::name_of;
+use crate::value::json::JsonError;
+
+/// The steps for comparing a document with the last one of a page.
+const CANDIDATE_STEPS: usize = 20;
+/// From this dialect on, a path gives an array of all that it selects.
+const ARRAYS_DIALECT: usize = 3;
+
+/// The documents of a page, whose fields are not loaded yet.
+pub(crate) struct Selection {
+    definition: Arc<Definition>,
+    total: u64,
+    /// Each with a row that has the cells which need the index.
+    chosen: Vec<(Entry, Row)>,
+    is_loaded: bool,
+}
+
+/// A document that has matched.
+struct Candidate {
+    id: DocumentId,
+    /// What it is sorted by.
+    value: Cell,
+    score: f64,
+    distance: f64,
+}
+
+impl Statistics {
+    /// The statistics that the scores of a plan need of these shards.
+    pub(crate) fn collect(index: &Index, plan: &Plan, shards: &[Shard], work: &mut Work<'_>) -> Result<Self> {
+        let mut matcher = Matcher { index, vectors: &plan.query.vectors, work };
+        Self::of(&mut matcher, &plan.scored_words(), (&scope(index, shards), index.size_of(shards).1))
+    }
+}
+
+/// The documents of these shards that searches find.
+fn scope<'a>(index: &'a Index, shards: &[Shard]) -> Cow<'a, RoaringBitmap> {
+    match index.size_of(shards).0 == index.len() as u64 {
+        true => Cow::Borrowed(&index.indexed),
+        false => Cow::Owned(index.documents_in(shards) & &index.indexed),
+    }
+}
+
+impl Selection {
+    /// Selects a page of the documents of these shards. Without `statistics`, scores rest on these shards alone.
+    pub(crate) fn new(
+        (index, shards): (&Index, &[Shard]),
+        (plan, page): (&Plan, &Page),
+        statistics: Option<&Statistics>,
+        work: &mut Work<'_>,
+    ) -> Result<Self> {
+        let scope = scope(index, shards);
+        let mut matcher = Matcher { index, vectors: &plan.query.vectors, work };
+        let mut found = matcher.find(&plan.query.condition, &scope)?;
+        let mut distances = Vec::new();
+        if let Some((vector, nearest)) = plan.query.nearest {
+            let wanted = &plan.query.vectors[vector];
+            let source = index.vectors(wanted.field);
+            found &= &index.fields[wanted.field].present;
+            distances = source.vectors.nearest(&source, (&wanted.bytes, &found), nearest, matcher.work)?;
+            distances.sort_unstable_by_key(|&(id, _)| id);
+            found = bitmap_of(distances.iter().map(|&(id, _)| id).collect());
+        }
+        let definition = Arc::clone(&index.definition);
+        let mut selection = Self { definition, total: found.len(), chosen: Vec::new(), is_loaded: page.is_loaded };
+        if page.count == 0 {
+            return Ok(selection);
+        }
+        matcher.work.spend_each(found.len(), CANDIDATE_STEPS)?;
+        let (terms, mut scores) = (plan.scored_words(), Vec::new());
+        if !terms.is_empty() {
+            let own = || Statistics::of(&mut matcher, &terms, (&scope, index.size_of(shards).1)).map(Cow::Owned);
+            let statistics = statistics.map_or_else(own, |all| Ok(Cow::Borrowed(all)))?;
+            scores = statistics.scores(&mut matcher, &terms, (&found, &Vec::from_iter(&found)))?;
+        }
+        let candidates = found.iter().enumerate().map(|(position, id)| Candidate {
+            id,
+            value: Cell::Missing,
+            score: scores.get(position).copied().unwrap_or(index.definition.score),
+            distance: distances.get(position).map_or(0.0, |&(_, distance)| distance),
+        });
+        let reader = Reader { index, plan };
+        let mut bytes = RowBytes::default();
+        for candidate in reader.first(candidates, page, work)?.into_iter().skip(page.skip) {
+            let sources = if page.is_loaded { &plan.columns.sources[..] } else { &[] };
+            let cells =
+                sources.iter().map(|source| reader.indexed_cell(source, &candidate, work)).collect::<Result<_>>()?;
+            let (entry, Candidate { value, score, distance, .. }) = (index.entry(candidate.id), candidate);
+            let key = Bytes::copy_from_slice(name_of(entry.record.key()));
+            let rank = Rank { value, written_at: entry.written_at, key };
+            let row = Row { rank, score, distance, cells, content: Vec::new() };
+            bytes.add(row.byte_len())?;
+            selection.chosen.push((entry.clone(), row));
+        }
+        Ok(selection)
+    }
+
+    /// Reads the fields of its documents.
+    pub(crate) fn load(self, plan: &Plan, work: &mut Work<'_>) -> Result<Rows> {
+        let shows_all = plan.options.dialect >= ARRAYS_DIALECT;
+        let (mut rows, mut bytes) = (Vec::with_capacity(self.chosen.len()), RowBytes::default());
+        for (entry, mut row) in self.chosen {
+            let document = entry.open();
+            for (cell, source) in row.cells.iter_mut().zip(&plan.columns.sources) {
+                if let Some(loaded) = document_cell(&self.definition, &document, source, shows_all, work)? {
+                    bytes.add(loaded.byte_len())?;
+                    *cell = loaded;
+                }
+            }
+            if self.is_loaded && plan.columns.wants_content {
+                work.spend(OPENING_STEPS + document.byte_len())?;
+                bytes.add(document.byte_len())?;
+                row.content = document.content(shows_all).map_err(|error| unreadable(&error))?;
+            }
+            rows.push(row);
+        }
+        Ok(Rows { total: self.total, rows })
+    }
+}
+
+/// Reads the values of documents while the index is at hand.
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    index: &'a Index,
+    plan: &'a Plan,
+}
+
+impl Reader<'_> {
+    /// The candidates up to the end of a page, in order.
+    fn first(
+        self,
+        candidates: impl Iterator<Item = Candidate>,
+        page: &Page,
+        work: &mut Work<'_>,
+    ) -> Result<Vec<Candidate>> {
+        let (source, wanted) = (&self.plan.order.0, page.skip.saturating_add(page.count));
+        let order = |one: &Candidate, other: &Candidate| self.order(one, other);
+        let mut kept: Vec<Candidate> = Vec::new();
+        // Once set, the candidate before this position is the last that can still be on the page.
+        let mut full_at = None;
+        for mut candidate in candidates {
+            candidate.value = match source {
+                Source::Field(_) | Source::LowerCase(_) => {
+                    let document = self.index.entry(candidate.id).open();
+                    document_cell(&self.index.definition, &document, source, false, work)?.unwrap_or_default()
+                }
+                _ => self.indexed_cell(source, &candidate, work)?,
+            };
+            let is_beyond = full_at.is_some_and(|end: usize| order(&candidate, &kept[end - 1]).is_gt());
+            if is_beyond || page.from.as_ref().is_some_and(|from| self.is_before(&candidate, from)) {
+                continue;
+            }
+            kept.push(candidate);
+            if kept.len() >= wanted.saturating_mul(2).max(64) {
+                kept.select_nth_unstable_by(wanted - 1, order);
+                kept.truncate(wanted);
+                full_at = Some(wanted);
+            }
+        }
+        work.spend(SORTING_STEPS * kept.len())?;
+        kept.sort_unstable_by(order);
+        kept.truncate(wanted);
+        Ok(kept)
+    }
+
+    /// As [`Rank::order`]. Keys are seldom looked at, since each is another place in memory.
+    fn order(self, one: &Candidate, other: &Candidate) -> Ordering {
+        one.value.order(&other.value, self.plan.order.1).then_with(|| {
+            let (one, other) = (self.index.entry(one.id), self.index.entry(other.id));
+            one.written_at
+                .cmp(&other.written_at)
+                .then_with(|| name_of(one.record.key()).cmp(name_of(other.record.key())))
+        })
+    }
+
+    fn is_before(self, candidate: &Candidate, rank: &Rank) -> bool {
+        let entry = self.index.entry(candidate.id);
+        let by_writes = || (entry.written_at, name_of(entry.record.key())).cmp(&(rank.written_at, &rank.key));
+        candidate.value.order(&rank.value, self.plan.order.1).then_with(by_writes).is_lt()
+    }
+
+    /// The value of a column, unless that has to be read from the document.
+    fn indexed_cell(self, source: &Source, candidate: &Candidate, work: &mut Work<'_>) -> Result<Cell> {
+        let Self { index, plan } = self;
+        Ok(match *source {
+            Source::Number(field) if let Lookup::Numbers(numbers) = &index.fields[field].lookup => {
+                numbers.of(candidate.id).into()
+            }
+            Source::Key => Cell::text(name_of(index.entry(candidate.id).record.key())),
+            Source::Score => Cell::Number(candidate.score),
+            Source::Distance(vector) if plan.query.nearest.is_some_and(|(nearest, _)| nearest == vector) => {
+                Cell::Number(candidate.distance)
+            }
+            Source::Distance(vector) => {
+                let wanted = &plan.query.vectors[vector];
+                work.spend(OPENING_STEPS + wanted.bytes.len() / 4)?;
+                let source = index.vectors(wanted.field);
+                let has_vector = index.fields[wanted.field].present.contains(candidate.id);
+                has_vector.then(|| source.vectors.distance(&source, candidate.id, &wanted.bytes)).into()
+            }
+            _ => Cell::Missing,
+        })
+    }
+}
+
+/// The value of a column, if that is read from the document and is there.
+fn document_cell(
+    definition: &Definition,
+    document: &Document<'_>,
+    source: &Source,
+    shows_all: bool,
+    work: &mut Work<'_>,
+) -> Result<Option<Cell>> {
+    let (name, path) = match source {
+        Source::Field(field) | Source::LowerCase(field) => {
+            (&definition.fields[*field].identifier[..], definition.fields[*field].path.as_ref())
+        }
+        Source::HashField(name) => (&name[..], None),
+        Source::Path(path) => (&[][..], Some(path)),
+        _ => return Ok(None),
+    };
+    work.spend(OPENING_STEPS + path.map_or(0, |_| document.byte_len()))?;
+    let text = match path {
+        Some(path) => document.selected(path, shows_all).map_err(|error| unreadable(&error))?,
+        None => document.hash_field(name).map(<[u8]>::to_vec),
+    };
+    work.spend(text.as_ref().map_or(0, Vec::len))?;
+    Ok(text.map(|text| match source {
+        Source::LowerCase(_) => Cell::text(&lower_case(&text)),
+        _ => Cell::Text(text.into()),
+    }))
+}
+
+fn unreadable(error: &JsonError) -> SearchError {
+    SearchError::Invalid(format!("A field cannot be returned: {error}"))
+}

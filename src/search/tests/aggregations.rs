@@ -1,0 +1,60 @@
+//! The steps of FT.AGGREGATE.
+
+use super::{Bench, table_of};
+use crate::search::Verb;
+
+/// The rows after these steps, whose words are divided by semicolons.
+fn aggregate(steps: &str) -> String {
+    let mut bench = Bench::new("SCHEMA kind TAG price NUMERIC name TEXT");
+    let items = [("tea", "3", "Green"), ("tea", "5", "Black"), ("cup", "8", "Large"), ("tea", "10", "Green")];
+    for (number, (kind, price, name)) in items.into_iter().enumerate() {
+        bench.put_hash(&format!("k{number}"), &[("kind", kind), ("price", price), ("name", name), ("note", "n")]);
+    }
+    let words: Vec<_> =
+        std::iter::once("*").chain(steps.split(';')).map(|word| word.trim().to_owned().into()).collect();
+    bench.run(Verb::Aggregate, &words).map_or_else(|error| error.to_string(), |outcome| table_of(&outcome))
+}
+
+#[test]
+fn each_reducer_sees_the_rows_of_all_shards() {
+    for (reducer, expected) in [
+        ("COUNT; 0", "tea 3, cup 1"),
+        ("COUNT_DISTINCT; 1; @name", "tea 2, cup 1"),
+        ("SUM; 1; @price", "tea 18, cup 8"),
+        ("MIN; 1; @price", "tea 3, cup 8"),
+        ("MAX; 1; @price", "tea 10, cup 8"),
+        ("AVG; 1; @price", "tea 6, cup 8"),
+        ("QUANTILE; 2; @price; 0.5", "tea 5, cup 8"),
+        ("TOLIST; 1; @name", "tea [Green Black], cup [Large]"),
+        ("FIRST_VALUE; 4; @price; BY; @name; ASC", "tea 5, cup 8"),
+    ] {
+        assert_eq!(aggregate(&format!("GROUPBY; 1; @kind; REDUCE; {reducer}")), expected, "{reducer}");
+    }
+}
+
+#[test]
+fn steps_are_taken_in_their_order() {
+    assert_eq!(aggregate("SORTBY; 2; @price; DESC; LIMIT; 1; 2"), "8, 5");
+    assert_eq!(aggregate("LIMIT; 0; 2; SORTBY; 2; @price; DESC"), "5, 3");
+    assert_eq!(
+        aggregate("FILTER; @price > 3 && @kind == 'tea'; APPLY; (@price + 1) * 2; AS; x"),
+        "5 tea 12, 10 tea 22"
+    );
+    assert_eq!(
+        aggregate("LOAD; 2; @__key; @note; APPLY; upper(substr(@name, 0, 2)); AS; x; LIMIT; 0; 1"),
+        "k0 n Green GR"
+    );
+    assert_eq!(aggregate("GROUPBY; 1; @kind; REDUCE; COUNT; 0; AS; n; GROUPBY; 0; REDUCE; MAX; 1; @n"), "3");
+}
+
+#[test]
+fn a_wrong_step_says_what_is_wrong() {
+    assert_eq!(aggregate("GROUPBY; 1; @kind; SORTBY; 1; @price"), "Property `price` not loaded nor in pipeline");
+    assert!(aggregate("APPLY; @price +; AS; x").starts_with("Syntax error at offset 8"));
+    assert!(aggregate("GROUPBY; 0; REDUCE; HLL; 1; @price").starts_with("ringkv does not offer the reducer `HLL`"));
+    for nested in ["(", "-", "!", "abs("] {
+        let error = aggregate(&format!("FILTER; {}1", nested.repeat(100_000)));
+        assert!(error.starts_with("Syntax error"), "{nested}: {error}");
+    }
+    assert_eq!(aggregate(&format!("LIMIT; 0; 1; APPLY; {}1; AS; x", "1+".repeat(99_999))), "100000");
+}

@@ -1,0 +1,135 @@
+//! The options of a vector field.
+
+use crate::search::arguments::{Arguments, keyword, unknown};
+use crate::search::error::{Result, invalid, not_offered, quoted};
+
+const DIMENSIONS_MAX: usize = 32_768;
+/// The bound of options that count vectors.
+const COUNT_MAX: usize = u32::MAX as usize;
+
+#[derive(Clone, Debug)]
+pub(crate) struct VectorOptions {
+    pub(crate) element: Element,
+    pub(crate) dimensions: usize,
+    pub(crate) metric: Metric,
+    /// The options of HNSW; `None` for FLAT.
+    pub(crate) graph: Option<GraphOptions>,
+}
+
+/// The type of the elements of a vector.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Element {
+    Float32,
+    Float64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Metric {
+    /// The square of the Euclidean distance.
+    L2,
+    /// One less the inner product.
+    InnerProduct,
+    /// One less the cosine.
+    Cosine,
+}
+
+/// The options of a graph. Since none is built, the first two are only reported.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GraphOptions {
+    pub(crate) m: usize,
+    pub(crate) ef_construction: usize,
+    /// At least so many candidates are measured.
+    pub(crate) ef_runtime: usize,
+}
+
+impl VectorOptions {
+    /// Parses what follows the word VECTOR.
+    pub(in crate::search) fn parse(arguments: &mut Arguments<'_>) -> Result<Self> {
+        let algorithm = arguments.value("VECTOR")?;
+        let mut graph = match &*keyword(algorithm) {
+            "FLAT" => None,
+            "HNSW" => Some(GraphOptions { m: 16, ef_construction: 200, ef_runtime: 10 }),
+            _ => return not_offered(format_args!("the vector algorithm {}", quoted(algorithm))),
+        };
+        let (mut element, mut dimensions, mut metric) = (None, None, None);
+        let mut options = arguments.list("VECTOR")?;
+        while let Some(word) = options.next() {
+            let option = &*keyword(word);
+            match (option, &mut graph) {
+                ("TYPE", _) => element = Some(Element::parse(options.value(option)?)?),
+                ("DIM", _) => dimensions = Some(options.count(option, 1..=DIMENSIONS_MAX)?),
+                ("DISTANCE_METRIC", _) => metric = Some(Metric::parse(options.value(option)?)?),
+                ("M", Some(graph)) => graph.m = options.count(option, 0..=COUNT_MAX)?,
+                ("EF_CONSTRUCTION", Some(graph)) => graph.ef_construction = options.count(option, 0..=COUNT_MAX)?,
+                ("EF_RUNTIME", Some(graph)) => graph.ef_runtime = options.count(option, 0..=COUNT_MAX)?,
+                // Ranges are exact, and memory is taken as it is needed.
+                ("EPSILON", Some(_)) => _ = options.amount(option, f64::from(u32::MAX))?,
+                ("INITIAL_CAP" | "BLOCK_SIZE", _) => _ = options.count(option, 0..=COUNT_MAX)?,
+                _ => return unknown(word, &["RERANK"]),
+            }
+        }
+        match (element, dimensions, metric) {
+            (Some(element), Some(dimensions), Some(metric)) => Ok(Self { element, dimensions, metric, graph }),
+            _ => invalid("Missing mandatory parameter: a vector field needs TYPE, DIM and DISTANCE_METRIC"),
+        }
+    }
+
+    /// The size of a vector.
+    pub(in crate::search) fn byte_len(&self) -> usize {
+        self.dimensions * if self.element == Element::Float32 { size_of::<f32>() } else { size_of::<f64>() }
+    }
+
+    /// The elements of a vector. For the cosine, it is scaled to the length 1.
+    #[expect(clippy::cast_possible_truncation, reason = "they are used only for estimates")]
+    pub(super) fn floats(&self, vector: &[u8]) -> Vec<f32> {
+        let mut floats: Vec<f32> = match self.element {
+            Element::Float32 => vector.as_chunks().0.iter().map(|&bytes| f32::from_le_bytes(bytes)).collect(),
+            Element::Float64 => vector.as_chunks().0.iter().map(|&bytes| f64::from_le_bytes(bytes) as f32).collect(),
+        };
+        if self.metric == Metric::Cosine {
+            let factor = super::rotation::inner_product(&floats, &floats).sqrt().recip();
+            for float in &mut floats {
+                *float *= factor;
+            }
+        }
+        floats
+    }
+}
+
+impl Element {
+    fn parse(word: &[u8]) -> Result<Self> {
+        let known = [Self::Float32, Self::Float64].into_iter().find(|element| element.name() == keyword(word));
+        known.map_or_else(|| not_offered(format_args!("vectors of the type {}", quoted(word))), Ok)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Float32 => "FLOAT32",
+            Self::Float64 => "FLOAT64",
+        }
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the schema asks for this precision")]
+    pub(in crate::search) fn write(self, number: f64, out: &mut Vec<u8>) {
+        match self {
+            Self::Float32 => out.extend_from_slice(&(number as f32).to_le_bytes()),
+            Self::Float64 => out.extend_from_slice(&number.to_le_bytes()),
+        }
+    }
+}
+
+impl Metric {
+    fn parse(word: &[u8]) -> Result<Self> {
+        let known =
+            [Self::L2, Self::InnerProduct, Self::Cosine].into_iter().find(|metric| metric.name() == keyword(word));
+        known.map_or_else(|| invalid("Bad arguments for DISTANCE_METRIC: expected L2, IP or COSINE"), Ok)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::L2 => "L2",
+            Self::InnerProduct => "IP",
+            Self::Cosine => "COSINE",
+        }
+    }
+}
