@@ -37,12 +37,19 @@ pub(crate) struct StrictReads<'a> {
     generation: u64,
     /// Whether one check has shown that their outcomes are of one moment.
     is_one_moment: bool,
+    /// Whether eviction counts them. It does in any case where records have to be read from a quorum.
+    is_use: bool,
 }
 
 impl<'a> StrictReads<'a> {
     pub(crate) fn new(coordinator: &'a Arc<ConsistentHashingKvStore>, quorum: Quorum, reads: &'a [Operation]) -> Self {
         let generation = coordinator.replica.topology.generation_after_present_permits();
-        Self { coordinator, quorum, reads, generation, is_one_moment: false }
+        Self { coordinator, quorum, reads, generation, is_one_moment: false, is_use: true }
+    }
+
+    /// The same reads, which do not keep their keys from being evicted.
+    pub(crate) fn without_use(self) -> Self {
+        Self { is_use: false, ..self }
     }
 
     /// Reads the keys. Equal reads get the same outcome. If it `wants_one_moment`, [`Self::first_change`] mostly needs no message.
@@ -109,13 +116,14 @@ impl<'a> StrictReads<'a> {
             if node == replica.number {
                 let own = |position: usize| Difference {
                     position,
-                    shown: replica.checked_state(reads[position].slot, &reads[position].key, now),
+                    shown: replica.checked_state(reads[position].slot, &reads[position].key, self.is_use, now),
                 };
                 differences.extend(
                     positions.into_iter().map(own).filter(|own| own.shown != state_of(&outcomes[own.position])),
                 );
             } else {
-                let keys = positions.iter().map(|&position| checked_key((&reads[position], &outcomes[position])));
+                let keys =
+                    positions.iter().map(|&position| checked_key(&reads[position], &outcomes[position], self.is_use));
                 checks.push((check(coordinator, node, keys), positions));
             }
         }
@@ -163,18 +171,18 @@ impl<'a> StrictReads<'a> {
         outcomes: &mut Outcomes,
         now: UnixMs,
     ) -> Option<Vec<Difference>> {
-        let Self { coordinator, reads, .. } = *self;
+        let Self { coordinator, reads, is_use, .. } = *self;
         let replica = &*coordinator.replica;
         let permit = self.permit_to_check()?;
         let peer = choose_peer(coordinator, reads, now)?;
         for read in reads {
-            outcomes.push(own_copy(replica, read, now)?);
+            outcomes.push(own_copy(replica, read, is_use, now)?);
         }
-        let keys = reads.iter().zip(outcomes.iter()).map(checked_key);
+        let keys = reads.iter().zip(outcomes.iter()).map(|(read, copy)| checked_key(read, copy, is_use));
         let passes = std::iter::repeat_n(keys, 1 + usize::from(wants_one_moment));
         let mut differences = check(coordinator, peer, passes.flatten()).await.ok()?;
         let is_unchanged = |(read, outcome): (&Operation, &Outcome)| {
-            replica.checked_state(read.slot, &read.key, now) == state_of(outcome)
+            replica.checked_state(read.slot, &read.key, is_use, now) == state_of(outcome)
                 || is_on(Mutation::OwnCopiesAreReadOnce)
         };
         let is_one_moment =
@@ -196,11 +204,11 @@ impl<'a> StrictReads<'a> {
             let mut changed = Vec::new();
             for Difference { position, shown } in differences {
                 let read = &self.reads[position];
-                match (own_copy(replica, read, now), shown) {
+                match (own_copy(replica, read, self.is_use, now), shown) {
                     // The peer has not marked what it has shown.
                     (Some(own), Some(shown))
                         if state_of(&own) == Some(shown)
-                            && shown.version > checked_key((read, &outcomes[position])).state.version
+                            && shown.version > state_of(&outcomes[position]).unwrap_or_default().version
                             && !replica.is_open_write(&read.key, shown.version) =>
                     {
                         outcomes[position] = own;
@@ -214,9 +222,10 @@ impl<'a> StrictReads<'a> {
             let reads: Vec<_> = changed.iter().map(|&position| self.reads[position].clone()).collect();
             let mut copies = Outcomes::new();
             if !reads.is_empty()
-                && let Some(next) = StrictReads::new(self.coordinator, self.quorum, &reads)
-                    .check_own_copies(false, &mut copies, now)
-                    .await
+                && let Some(next) =
+                    (StrictReads { is_use: self.is_use, ..StrictReads::new(self.coordinator, self.quorum, &reads) })
+                        .check_own_copies(false, &mut copies, now)
+                        .await
             {
                 changed.iter().zip(copies).for_each(|(&position, copy)| outcomes[position] = copy);
                 differences =
@@ -251,10 +260,10 @@ impl<'a> StrictReads<'a> {
 
 /// `None` if this replica does not count for the key.
 #[inline]
-fn own_copy(replica: &Replica, Operation { slot, key, .. }: &Operation, now: UnixMs) -> Option<Outcome> {
+fn own_copy(replica: &Replica, Operation { slot, key, .. }: &Operation, is_use: bool, now: UnixMs) -> Option<Outcome> {
     replica
         .may_serve_reads(*slot)
-        .then(|| replica.store.read_accepted(*slot, key, now, copy_record))?
+        .then(|| replica.store.read_accepted(*slot, key, is_use, now, copy_record))?
         .map(Outcome::Read)
 }
 
@@ -268,8 +277,8 @@ fn state_of(outcome: &Outcome) -> Option<Base> {
 }
 
 #[inline]
-fn checked_key<'k>((read, copy): (&'k Operation, &'k Outcome)) -> CheckedKey<'k> {
-    CheckedKey { key: &read.key, state: state_of(copy).unwrap_or_default() }
+fn checked_key<'k>(read: &'k Operation, copy: &Outcome, is_use: bool) -> CheckedKey<'k> {
+    CheckedKey { key: &read.key, state: state_of(copy).unwrap_or_default(), is_use }
 }
 
 /// Marks the open writes that the peer has confirmed, and adds those that cannot be marked to the differences.

@@ -5,7 +5,7 @@
 //! it is mostly empty. A difference without a state stands for a replica that does not count for the key.
 //!
 //! ```text
-//! entry      = state key:bytes
+//! entry      = version flags:u8 key:bytes          the flags are 1 for a live key, and 2 if the read is no use of it
 //! difference = position:u32 has-state:u8 [state]
 //! state      = version is-live:u8
 //! ```
@@ -18,6 +18,8 @@ use crate::version::Base;
 pub(crate) struct CheckedKey<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) state: Base,
+    /// Whether eviction counts the read. Only nodes from 0.4.0 on are sent any other.
+    pub(crate) is_use: bool,
 }
 
 /// A key that the other replica has not confirmed.
@@ -31,13 +33,21 @@ pub(crate) struct Difference {
 impl<'a> CheckedKey<'a> {
     #[inline]
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
-        put_state(self.state, out);
+        put_version(self.state.version, out);
+        out.push(u8::from(self.state.is_live) | u8::from(!self.is_use) << 1);
         put_bytes(self.key, out);
     }
 
     /// `None` if the entries are malformed.
     pub(crate) fn decode_all(entries: &'a [u8]) -> Option<Vec<Self>> {
-        take_all(entries, |input| Some(Self { state: take_state(input)?, key: take_bytes(input)? }))
+        take_all(entries, |input| {
+            let (version, flags) = (take_version(input)?, *input.split_off_first()?);
+            Some(Self {
+                state: Base { version, is_live: flags & 1 != 0 },
+                is_use: flags & 2 == 0,
+                key: take_bytes(input)?,
+            })
+        })
     }
 }
 

@@ -11,12 +11,16 @@ fn state() -> Base {
 
 #[test]
 fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
-    let (key, mut entries) = (CheckedKey { key: b"k", state: state() }, Vec::new());
+    let (key, mut entries) = (CheckedKey { key: b"k", state: state(), is_use: true }, Vec::new());
     key.encode(&mut entries);
 
     assert_golden_requests(CHECKS, "request:", vec![("keys", PeerRequest::Check(&entries))]);
     assert_eq!(CheckedKey::decode_all(&entries), Some(vec![key]));
     assert!((1..entries.len()).all(|end| CheckedKey::decode_all(&entries[..end]).is_none()));
+    let (unused, mut bytes) = (CheckedKey { is_use: false, ..key }, Vec::new());
+    unused.encode(&mut bytes);
+    assert_eq!((entries[16], bytes[16] ^ entries[16]), (state().is_live.into(), 2));
+    assert_eq!(CheckedKey::decode_all(&bytes), Some(vec![unused]));
 }
 
 #[test]

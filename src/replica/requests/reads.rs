@@ -46,7 +46,7 @@ impl Replica {
 
     /// The version of a record that is withheld, if a read may count it. It then cannot be reverted any more.
     pub(crate) fn accepted_version(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<Version> {
-        self.decides_doubts().then(|| self.checked_state(slot, key, now))?.map(|state| state.version)
+        self.decides_doubts().then(|| self.checked_state(slot, key, true, now))?.map(|state| state.version)
     }
 
     /// As [`Self::read`], for a peer that catches up, whether this node is in sync or not.
@@ -72,10 +72,10 @@ impl Replica {
         let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
         for (chunk, keys) in keys.chunks(PREFETCH_KEYS_MAX).enumerate() {
             self.store.prefetch(keys.iter().map(|checked| checked.key), &mut slots);
-            for ((&slot, &CheckedKey { key, state }), position) in
+            for ((&slot, &CheckedKey { key, state, is_use }), position) in
                 slots.iter().zip(keys).zip(chunk * PREFETCH_KEYS_MAX..)
             {
-                let shown = self.checked_state(slot, key, now);
+                let shown = self.checked_state(slot, key, is_use, now);
                 if shown != Some(state) && !is_on(Mutation::VersionIsNotChecked) {
                     Difference { position, shown }.encode(&mut differences);
                 } else if !self.mark_if_open(slot, key, state.version) {
@@ -88,12 +88,12 @@ impl Replica {
 
     /// What a key holds, if this replica counts for a check of it.
     #[inline]
-    pub(crate) fn checked_state(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<Base> {
+    pub(crate) fn checked_state(&self, slot: Slot, key: &[u8], is_use: bool, now: UnixMs) -> Option<Base> {
         let state = |lookup: Lookup<'_>| Base {
             version: lookup.version().unwrap_or_default(),
             is_live: lookup.live().is_some(),
         };
-        self.may_serve_reads(slot).then(|| self.store.read_accepted(slot, key, now, state))?
+        self.may_serve_reads(slot).then(|| self.store.read_accepted(slot, key, is_use, now, state))?
     }
 
     /// Notes that W replicas have shown this version to a read. False if the read must not rely on it.

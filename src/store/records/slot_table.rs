@@ -53,6 +53,13 @@ impl SlotTable {
         found(record, now)
     }
 
+    /// As [`Self::look_up`], but eviction does not take it for a use of the key.
+    pub(in crate::store) fn look_up_without_use(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
+        let Some(record) = self.newest(key) else { return self.missing(key.bytes) };
+        record.mark_observed();
+        found(record, now)
+    }
+
     /// Counts an update of a key under LFU, if the slot has such counts.
     pub(in crate::store) fn count_update(&self, key: HashedKey<'_>, now: UnixMs) {
         if let Some(sketch) = self.extras.frequencies()

@@ -434,25 +434,28 @@ impl LocalKvStore {
         now: UnixMs,
         f: impl FnOnce(Lookup<'_>) -> T,
     ) -> Result<T, Version> {
-        self.read_for(Purpose::Copy, slot, key, now, f)
+        self.read_for(Purpose::Copy, true, slot, key, now, f)
     }
 
     /// As [`Self::read_decided`], for a caller that relies on the record only if W replicas hold it, and copies it nowhere.
+    /// Unless the read `is_use`, it does not keep the key from being evicted.
     #[inline]
     pub(crate) fn read_accepted<T>(
         &self,
         slot: Slot,
         key: &[u8],
+        is_use: bool,
         now: UnixMs,
         f: impl FnOnce(Lookup<'_>) -> T,
     ) -> Option<T> {
-        self.read_for(Purpose::Count, slot, key, now, f).ok()
+        self.read_for(Purpose::Count, is_use, slot, key, now, f).ok()
     }
 
     #[inline]
     fn read_for<T>(
         &self,
         purpose: Purpose,
+        is_use: bool,
         slot: Slot,
         key: &[u8],
         now: UnixMs,
@@ -466,6 +469,6 @@ impl LocalKvStore {
                 return Err(version);
             }
         }
-        Ok(f(table.look_up(key, now)))
+        Ok(f(if is_use { table.look_up(key, now) } else { table.look_up_without_use(key, now) }))
     }
 }
