@@ -30,7 +30,8 @@ const REMOVALS: usize = 2;
 const FEEDS: usize = 4;
 const WATCHERS: usize = 8;
 const CAPTURES: usize = 16;
-const TRACKER: usize = 32;
+const SNAPSHOTS: usize = 32;
+const TRACKER: usize = 64;
 
 /// The observers of a store.
 #[derive(Default)]
@@ -38,7 +39,7 @@ pub struct Observers {
     present: AtomicUsize,
     /// Where changes are noted for nodes that copy slots.
     feeds: RwLock<Vec<Arc<ChangedKeys>>>,
-    /// Where they are noted for backups and exports.
+    /// Where they are noted for backups, exports and indexes.
     captures: Captures,
     /// The clients that track keys.
     pub tracking: Tracking,
@@ -78,10 +79,13 @@ impl Observers {
     pub(super) fn change_captures(&self, change: impl FnOnce(&mut Vec<Arc<Capture>>)) {
         let mut captures = self.captures.open.write();
         change(&mut captures);
-        match captures.is_empty() {
-            true => self.present.fetch_and(!CAPTURES, Ordering::SeqCst),
-            false => self.present.fetch_or(CAPTURES, Ordering::SeqCst),
-        };
+        let has_snapshots = captures.iter().any(|capture| capture.is_snapshot());
+        for (bit, is_set) in [(SNAPSHOTS, has_snapshots), (CAPTURES, !captures.is_empty())] {
+            match is_set {
+                true => self.present.fetch_or(bit, Ordering::SeqCst),
+                false => self.present.fetch_and(!bit, Ordering::SeqCst),
+            };
+        }
     }
 
     /// Limits the memory of the captures, and returns how much they take. One that does not fit is lost.
@@ -89,7 +93,20 @@ impl Observers {
         self.captures.set_room(room)
     }
 
-    /// The captures, if there are any. They may need the record before a change, so none is changed in place meanwhile.
+    /// Whether a snapshot may need the record before a change. None is changed in place meanwhile.
+    #[inline]
+    pub(in crate::store) fn need_old_records(&self) -> bool {
+        self.present.load(Ordering::Relaxed) & SNAPSHOTS != 0
+    }
+
+    /// Whether any of them has to learn of a change of this key.
+    #[inline]
+    pub(in crate::store) fn concern(&self, key: &[u8]) -> bool {
+        let present = self.present.load(Ordering::Relaxed);
+        present != 0 && (present != CAPTURES || self.captures.concern(key))
+    }
+
+    /// The captures, if there are any.
     #[inline]
     pub(in crate::store) fn captures(&self) -> Option<&Captures> {
         (self.present.load(Ordering::Relaxed) & CAPTURES != 0).then_some(&self.captures)
@@ -232,7 +249,12 @@ impl CommitRules {
     }
 
     /// Reports records that were dropped together. `has_record` tells whether a key still has one.
-    pub(in crate::store) fn note_dropped(&self, dropped: &DroppedRecords, cause: Cause, has_record: impl Fn(&[u8]) -> bool) {
+    pub(in crate::store) fn note_dropped(
+        &self,
+        dropped: &DroppedRecords,
+        cause: Cause,
+        has_record: impl Fn(&[u8]) -> bool,
+    ) {
         if self.observers.present.load(Ordering::Relaxed) <= JOURNAL {
             return;
         }

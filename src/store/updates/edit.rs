@@ -172,7 +172,7 @@ impl SlotEditor<'_> {
     /// old value is needed: by a reader, for a revert, for a capture, or for the delta in the log.
     pub fn edit_trees<T>(&mut self, key: &[u8], act: impl FnOnce(&mut Arc<TreeValue>) -> T) -> Option<T> {
         let rules = self.context.commit_rules;
-        if rules.is_replicated() || self.store.journal().is_some() || rules.observers.captures().is_some() {
+        if rules.is_replicated() || self.store.journal().is_some() || rules.observers.need_old_records() {
             return None;
         }
         let SlotTable { records, stats, extras, .. } = &mut *self.table;
@@ -196,7 +196,7 @@ impl SlotEditor<'_> {
         clock: impl FnOnce(Version) -> Version,
     ) -> bool {
         let rules = self.context.commit_rules;
-        if rules.is_replicated() || rules.observers.any() {
+        if rules.is_replicated() || rules.observers.concern(key.bytes) {
             return false;
         }
         let record = self.table.records.find_mut(key);

@@ -134,7 +134,7 @@ impl SlotTable {
         (now, max_hlc): (UnixMs, &MaxHlc),
         rules: &CommitRules,
     ) -> Option<(Version, Prior)> {
-        if rules.observers.captures().is_some() {
+        if rules.observers.need_old_records() {
             return None;
         }
         let current = self.records.find_mut(key)?;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::{Mutex, RwLock};
 
+use super::log::{KeyLog, Prefixes};
 use crate::database::Database;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
@@ -52,7 +53,11 @@ impl Position {
 }
 
 /// The changes that one reader has to know of.
-pub(crate) struct Capture(pub(super) Mutex<Notes>);
+pub(crate) struct Capture {
+    /// The keys that it is about, unless it is about all.
+    pub(super) prefixes: Option<Prefixes>,
+    pub(super) notes: Mutex<Notes>,
+}
 
 pub(super) struct Notes {
     pub(super) kind: Kind,
@@ -64,6 +69,7 @@ pub(super) struct Notes {
 pub(super) enum Kind {
     Snapshot(OldRecords),
     Live(ChangedNames),
+    Log(KeyLog),
 }
 
 #[derive(Default)]
@@ -93,23 +99,39 @@ pub(super) struct ChangedNames {
 }
 
 impl Capture {
-    pub(super) fn new(kind: Kind) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Notes { kind, bytes: 0, is_lost: false })))
+    pub(super) fn new(kind: Kind, prefixes: Option<Prefixes>) -> Arc<Self> {
+        Arc::new(Self { prefixes, notes: Mutex::new(Notes { kind, bytes: 0, is_lost: false }) })
+    }
+
+    /// Whether it notes the changes of this key.
+    #[inline]
+    pub(super) fn concerns(&self, key: &[u8]) -> bool {
+        self.prefixes.as_ref().map_or_else(|| Database::of(key) != Database::INTERNAL, |prefixes| prefixes.contain(key))
+    }
+
+    pub(in crate::store::changes) fn is_snapshot(&self) -> bool {
+        matches!(self.notes.lock().kind, Kind::Snapshot(_))
+    }
+
+    /// Calls `act` with its log. `None` if it is none, or has missed a change.
+    pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut KeyLog) -> T) -> Option<T> {
+        let Notes { kind: Kind::Log(log), is_lost: false, .. } = &mut *self.notes.lock() else { return None };
+        Some(act(log))
     }
 
     /// Whether it has missed a change. What was read from it counts only if this is false afterwards.
     pub(crate) fn is_lost(&self) -> bool {
-        self.0.lock().is_lost
+        self.notes.lock().is_lost
     }
 
     /// Whether this is a snapshot since whose moment only `nodes` have written here.
     pub(crate) fn has_only_writes_of(&self, nodes: &[NodeNumber]) -> bool {
-        matches!(&self.0.lock().kind, Kind::Snapshot(old) if old.writers.iter().all(|node| nodes.contains(node)))
+        matches!(&self.notes.lock().kind, Kind::Snapshot(old) if old.writers.iter().all(|node| nodes.contains(node)))
     }
 
     /// Removes a batch of changed keys, and says how many are left. `None` for a snapshot.
     pub(crate) fn take_changed(&self) -> Option<(Vec<Bytes>, usize)> {
-        let Notes { kind: Kind::Live(names), bytes, .. } = &mut *self.0.lock() else { return None };
+        let Notes { kind: Kind::Live(names), bytes, .. } = &mut *self.notes.lock() else { return None };
         let mut keys = Vec::new();
         let mut key_bytes = 0;
         while keys.len() < BATCH_KEYS
@@ -126,7 +148,7 @@ impl Capture {
 
     /// Frees the old records before `position`, and keeps none of them from now on.
     pub(super) fn advance(&self, position: Position) {
-        let Notes { kind: Kind::Snapshot(old), bytes, .. } = &mut *self.0.lock() else { return };
+        let Notes { kind: Kind::Snapshot(old), bytes, .. } = &mut *self.notes.lock() else { return };
         old.from = old.from.max(position);
         while let Some(first) = old.by_key.first_entry().filter(|first| first.key().0 < position) {
             *bytes -= NOTE_BYTES + first.key().1.len();
@@ -136,29 +158,37 @@ impl Capture {
 }
 
 impl Notes {
+    fn byte_len(&self) -> usize {
+        match &self.kind {
+            Kind::Snapshot(old) => self.bytes + old.bytes,
+            Kind::Live(_) => self.bytes,
+            Kind::Log(log) => log.byte_len(),
+        }
+    }
+
     /// Takes its memory from `room`, or is lost if it does not fit.
     fn fit_into(&mut self, room: &mut usize) {
         if self.is_lost {
             return;
         }
-        let old_bytes = if let Kind::Snapshot(old) = &self.kind { old.bytes } else { 0 };
-        let bytes = self.bytes + old_bytes;
+        let bytes = self.byte_len();
         if bytes <= *room && self.bytes <= NOTED_BYTES_MAX {
             *room -= bytes;
         } else {
-            tracing::warn!(bytes, "too many changes wait for a backup or an export; this node drops them");
+            tracing::warn!(bytes, "too many changes wait for a backup, an export or an index; this node drops them");
             self.is_lost = true;
         }
     }
 
     /// Frees notes that are of no more use, since their reader may not ask again for minutes.
     fn free_if_lost(&mut self) {
-        if !self.is_lost || self.bytes == 0 {
+        if !self.is_lost || self.byte_len() == 0 {
             return;
         }
         let kind = match self.kind {
             Kind::Snapshot(_) => Kind::Snapshot(OldRecords::default()),
             Kind::Live(_) => Kind::Live(ChangedNames::default()),
+            Kind::Log(_) => Kind::Log(KeyLog::default()),
         };
         let lost = std::mem::replace(self, Self { kind, bytes: 0, is_lost: true });
         task::spawn_blocking(move || drop(lost));
@@ -230,7 +260,7 @@ impl Captures {
         self.room.store(room, Ordering::Relaxed);
         let mut left = room;
         for capture in self.open.read().iter() {
-            let mut notes = capture.0.lock();
+            let mut notes = capture.notes.lock();
             notes.fit_into(&mut left);
             notes.free_if_lost();
         }
@@ -240,24 +270,27 @@ impl Captures {
     /// Gives up all captures, because more changes than can be noted.
     pub(in crate::store) fn lose_all(&self) {
         for capture in self.open.read().iter() {
-            capture.0.lock().is_lost = true;
+            capture.notes.lock().is_lost = true;
         }
     }
 
-    #[cold]
+    /// Whether any of them notes the changes of this key.
+    pub(in crate::store::changes) fn concern(&self, key: &[u8]) -> bool {
+        self.open.read().iter().any(|capture| capture.concerns(key))
+    }
+
     pub(in crate::store::changes) fn note(&self, change: Change<'_>) {
         // A reader gets the time of an expiry with the value. A node discards keys only when its captures have ended.
         let is_left_out = matches!(
             change,
             Change::Removal { is_covered: true, .. } | Change::Removal { cause: Cause::Expiry | Cause::Discard, .. }
         );
-        let key = change.key();
-        if is_left_out || Database::of(key) == Database::INTERNAL {
+        if is_left_out {
             return;
         }
-        let mut room = self.room.load(Ordering::Relaxed);
-        for capture in self.open.read().iter() {
-            let notes = &mut *capture.0.lock();
+        let (key, mut room) = (change.key(), self.room.load(Ordering::Relaxed));
+        for capture in self.open.read().iter().filter(|capture| capture.concerns(key)) {
+            let notes = &mut *capture.notes.lock();
             if !notes.is_lost && notes.kind.add(change) {
                 notes.bytes += NOTE_BYTES + key.len();
             }
@@ -267,7 +300,7 @@ impl Captures {
 }
 
 impl Kind {
-    /// Returns whether the key got a note.
+    /// Returns whether the key got a note, beside which it takes [`NOTE_BYTES`].
     fn add(&mut self, change: Change<'_>) -> bool {
         match (self, change) {
             (Self::Snapshot(old), Change::Write { before, record, .. }) => {
@@ -283,6 +316,10 @@ impl Kind {
             (Self::Snapshot(_), Change::Revert(_)) => false,
             (_, Change::Removal { record, .. }) if record.is_tombstone() => false,
             (Self::Live(names), _) => names.add(change.key()),
+            (Self::Log(log), _) => {
+                log.add(change.key());
+                false
+            }
         }
     }
 }

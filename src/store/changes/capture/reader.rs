@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::log::{KeyLog, Prefixes};
 use super::notes::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, ChangedNames, Kind, OldRecords, Position};
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::listing::digest::select_page;
 use crate::store::{LocalKvStore, StoredRecord};
+use crate::version::Version;
 
 /// How long the beginning of a snapshot waits for the lock of a slot, which a slow script may hold.
 const LOCK_WAIT: Duration = Duration::from_millis(20);
+/// A page of versions ends when so many keys were looked at, however few have had the prefixes.
+const VISITED_KEYS_MAX: usize = 8 * BATCH_KEYS;
 
 /// A store, as its captures show it. Each record that it returns counts as read, but not toward eviction.
 #[derive(Clone, Copy)]
@@ -24,16 +28,56 @@ impl CaptureReader<'_> {
     pub(crate) fn open_snapshot(self) -> Option<Arc<Capture>> {
         let slots = if self.0.commit_rules.is_replicated() { &[] } else { &self.0.slots[..] };
         let _locked: Vec<_> = slots.iter().map(|cell| cell.0.try_lock_for(LOCK_WAIT)).collect::<Option<_>>()?;
-        Some(self.open(Kind::Snapshot(OldRecords::default())))
+        Some(self.open(Kind::Snapshot(OldRecords::default()), None))
     }
 
     /// Begins a live capture.
     pub(crate) fn open_live(self) -> Arc<Capture> {
-        self.open(Kind::Live(ChangedNames::default()))
+        self.open(Kind::Live(ChangedNames::default()), None)
     }
 
-    fn open(self, kind: Kind) -> Arc<Capture> {
-        let capture = Capture::new(kind);
+    /// Begins a log of the keys with these prefixes.
+    pub(crate) fn open_log(self, prefixes: Prefixes) -> Arc<Capture> {
+        self.open(Kind::Log(KeyLog::default()), Some(prefixes))
+    }
+
+    /// The version that a key shows, which for a missing one is that of its flush marker. This does not count as a read.
+    pub(crate) fn version_of(self, slot: Slot, key: &[u8]) -> Version {
+        self.0.slots[slot.as_usize()].lock().version_of(self.0.hashed(key))
+    }
+
+    /// Some keys of a capture in the wanted slots from a position on, with their versions, and the position up to which they are
+    /// complete. Tombstones are among them. This does not count as a read.
+    pub(crate) fn versions(
+        self,
+        capture: &Capture,
+        mut position: Position,
+        is_wanted: impl Fn(Slot) -> bool,
+    ) -> (Vec<(Bytes, Version)>, Position) {
+        let (mut found, mut visited, mut key_bytes) = (Vec::new(), 0, 0);
+        while found.len() < BATCH_KEYS
+            && visited < VISITED_KEYS_MAX
+            && key_bytes < BATCH_KEY_BYTES
+            && let Some((slot, within)) = position.parts()
+        {
+            position = Position::after(slot);
+            let table = self.0.slots[slot.as_usize()].lock();
+            if table.records.len() == 0 || !is_wanted(slot) {
+                continue;
+            }
+            let (records, next) = select_page(&table, within);
+            visited += records.len();
+            for record in records.into_iter().filter(|record| capture.concerns(record.key())) {
+                key_bytes += record.key().len();
+                found.push((Bytes::copy_from_slice(record.key()), record.version()));
+            }
+            position = next.map_or(position, |next| Position::new(slot, next));
+        }
+        (found, position)
+    }
+
+    fn open(self, kind: Kind, prefixes: Option<Prefixes>) -> Arc<Capture> {
+        let capture = Capture::new(kind, prefixes);
         self.0.observers().change_captures(|captures| captures.push(Arc::clone(&capture)));
         capture
     }
@@ -48,7 +92,7 @@ impl CaptureReader<'_> {
         let mut records = Vec::with_capacity(keys.len());
         for key in keys {
             let table = self.0.slots[Slot::of_key(key).as_usize()].lock();
-            let notes = capture.0.lock();
+            let notes = capture.notes.lock();
             let mut record = table.newest(self.0.hashed(key));
             if let Kind::Snapshot(old) = &notes.kind {
                 let position = Position::of_key(key);
@@ -74,7 +118,7 @@ impl CaptureReader<'_> {
             && let Some((slot, within)) = position.parts()
         {
             let table = self.0.slots[slot.as_usize()].lock();
-            let notes = capture.0.lock();
+            let notes = capture.notes.lock();
             let (mut records, next) = select_page(&table, within);
             let mut end = next.map_or(Position::after(slot), |next| Position::new(slot, next));
             visited += records.len();
