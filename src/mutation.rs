@@ -357,6 +357,36 @@ pub enum Mutation {
     EvictionOfOneNode,
     /// A key is evicted by a plain delete, whatever version it has by then.
     EvictionAsTombstone,
+    /// An index follows only its own node's store.
+    PeersAreNotAsked,
+    /// A changed key is indexed as the own store has it, without a strict read.
+    OwnCopyIsIndexed,
+    /// A key is closed for a source that has shown another version than was read.
+    KeyIsReadOnce,
+    /// A key that was read as absent is closed, whichever version its source has shown.
+    AbsencesAreEqual,
+    /// A search relies on a refresh that has begun before it.
+    RunningRefreshIsJoined,
+    /// A refresh counts the answer to a question from before it.
+    EarlierAnswerCounts,
+    /// A source counts although it has more keys to tell of.
+    FirstBatchCounts,
+    /// A source that begins a log tells only of later changes.
+    NewSourceListsNothing,
+    /// The indexed keys that a new source does not list are not opened.
+    UnlistedKeyStays,
+    /// A node that has not caught up is a source.
+    SyncingSourceCounts,
+    /// A refresh ends with enough answers, whichever slots these sources keep.
+    AnyPeerCovers,
+    /// An index goes on with the shards and sources of an earlier epoch.
+    IndexIgnoresSwitch,
+    /// A searcher returns the documents of all its shards.
+    ShardsAreNotFiltered,
+    /// The shards of a searcher that has failed go to nobody.
+    FailedSearcherIsLeftOut,
+    /// A refresh does not read the documents that are due.
+    ExpiredDocumentStays,
 }
 
 impl Mutation {
@@ -535,6 +565,21 @@ impl Mutation {
         Self::SeparateNodeIsMerged,
         Self::EvictionOfOneNode,
         Self::EvictionAsTombstone,
+        Self::PeersAreNotAsked,
+        Self::OwnCopyIsIndexed,
+        Self::KeyIsReadOnce,
+        Self::AbsencesAreEqual,
+        Self::RunningRefreshIsJoined,
+        Self::EarlierAnswerCounts,
+        Self::FirstBatchCounts,
+        Self::NewSourceListsNothing,
+        Self::UnlistedKeyStays,
+        Self::SyncingSourceCounts,
+        Self::AnyPeerCovers,
+        Self::IndexIgnoresSwitch,
+        Self::ShardsAreNotFiltered,
+        Self::FailedSearcherIsLeftOut,
+        Self::ExpiredDocumentStays,
     ];
 }
 

@@ -56,6 +56,8 @@ mod restarts;
 mod rolling_restarts;
 #[path = "quorum/scans.rs"]
 mod scans;
+#[path = "quorum/search.rs"]
+mod search;
 #[path = "quorum/slow_nodes.rs"]
 mod slow_nodes;
 #[path = "quorum/stalls.rs"]

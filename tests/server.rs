@@ -5,6 +5,8 @@
 mod abuse;
 #[path = "server/client_memory.rs"]
 mod client_memory;
+#[path = "server/long_search.rs"]
+mod long_search;
 #[path = "server/pipelines.rs"]
 mod pipelines;
 #[path = "server/requests.rs"]

@@ -1,6 +1,7 @@
 //! Decides whether a command is served, queued for EXEC or refused. Only restricted connections pass all of it.
 
 use crate::codec::reply;
+use crate::peer::Release;
 use crate::rdb::Payload;
 
 use super::admin::persistence::check_write;
@@ -31,6 +32,7 @@ impl Context<'_> {
         let checked = match spec.group {
             Group::Json if spec.flags.contains(Flags::WRITE) => replica.use_documents(),
             Group::Json => replica.require_documents(),
+            Group::Search => replica.require(Release::Fifth, "Search"),
             _ if spec.id == CommandId::Restore && Payload::is_of_document(self.request.arg(3)) => {
                 replica.use_documents()
             }

@@ -16,7 +16,7 @@ use super::admin::persistence::{self, sync};
 use super::admin::{cluster, config_get, config_set, info, latency, membership, ready, slowlog};
 use super::admission::Disposition;
 use super::batch::RequestBatch;
-use super::catalog::spec::{CommandId, CommandSpec, Flags};
+use super::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use super::catalog::table;
 use super::catalog::unsupported::Reason;
 use super::client::registry::Client;
@@ -31,7 +31,7 @@ use super::key::{databases, objects, scan, wait};
 use super::metrics::error_code;
 use super::scripting::functions::commands as functions;
 use super::server::Server;
-use super::{acl, capture, pubsub};
+use super::{acl, capture, pubsub, search};
 
 /// A request to dispatch.
 #[derive(Clone, Copy)]
@@ -419,6 +419,7 @@ impl Context<'_> {
             Id::SlowLogLen => Ok(slowlog::len(self)),
             Id::SlowLogReset => Ok(slowlog::reset(self)),
             Id::Sync => sync::sync(self),
+            _ if spec.group == Group::Search => search::dispatch(self, spec.id),
             // COMMAND and HELP need only the command table.
             _ => self.introspect(spec.id),
         }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use super::batch::quorum_errors::reply_of;
 use super::testing::{NOW, TestBench, request};
-use super::updates::{reply_of, run_batch};
+use super::updates::run_batch;
 use super::{Flow, RequestBatch};
 use crate::codec::{LARGE_BULK_BYTES, Requests};
 use crate::ring::{NodeNumber, Slot};

@@ -42,6 +42,7 @@ mod pattern;
 mod pubsub;
 mod query;
 mod scripting;
+mod search;
 mod server;
 mod strict_reads;
 mod string;
@@ -58,6 +59,7 @@ pub use self::{
     admin::runtime_config::RuntimeConfig,
     admin::settings_table::SettingsFileError,
     batch::RequestBatch,
+    batch::quorum_errors::reply_of,
     batch::reply_writer::LargeValue,
     blocking::{BlockedClients, wake_clients},
     client::kill_token::KillToken,
@@ -66,12 +68,12 @@ pub use self::{
     client::state::{ReplyMode, SessionState},
     internal::rejected_peers::RejectedPeers,
     metrics::{Metrics, SlowLog, Statistics},
+    named_table::TableFileError,
     pubsub::subscriber::SubscriptionCounts,
     scripting::barrier::Barriers,
-    named_table::TableFileError,
     scripting::functions::Libraries,
     server::{Server, ServerOptions},
-    updates::{Commands, parse_update, reply_of, run_in_order},
+    updates::{Commands, parse_update, run_in_order},
 };
 pub use crate::deprecated::command::*;
 
@@ -104,5 +106,6 @@ pub(crate) use pubsub::output::append_messages;
 pub(crate) use pubsub::subscriber::Subscriber;
 pub(crate) use pubsub::unsubscribe_from_all;
 pub(crate) use scripting::functions::replication::replicate_functions;
+pub(crate) use search::{load_indexes, maintain_indexes};
 pub(crate) use strict_reads::read_strictly;
 pub(crate) use updates::{LONG_RUN, run_batch, run_chain};

@@ -85,7 +85,7 @@ async fn serve(
         match (Context { server, client, state, request, slot: Slot::FIRST, resume_at, now, batch }).run(spec)? {
             Flow::Next | Flow::Yield => {
                 if batch.has_joined() {
-                    serve_joined(server, state, batch).await;
+                    serve_joined(server, client, state, batch).await;
                     batch.finish(Outcomes::new(), Vec::new());
                 }
                 return Ok(());

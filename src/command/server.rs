@@ -25,6 +25,7 @@ use super::internal::rejected_peers::RejectedPeers;
 use super::metrics::{Metrics, Statistics};
 use super::scripting::barrier::Barriers;
 use super::scripting::functions::Libraries;
+use super::search::indexes::Indexes;
 
 /// One node, from a command's point of view.
 pub struct Server {
@@ -66,6 +67,8 @@ pub struct Server {
     pub barriers: Barriers,
     /// What this node keeps for backups and exports.
     pub(super) captures: OpenCaptures,
+    /// The search indexes.
+    pub(super) indexes: Arc<Indexes>,
     /// Metrics of the commands.
     pub metrics: Metrics,
     /// When the process started.
@@ -100,6 +103,7 @@ impl Server {
         Self {
             replica: Arc::clone(&node.replica),
             updates: Arc::new(UpdateEngine::new(Arc::clone(&coordinator), executor)),
+            indexes: Arc::new(Indexes::new(Arc::clone(&coordinator))),
             coordinator,
             started_at: node.replica.machine_time(),
             run_id: run_id(&node.replica),

@@ -128,7 +128,7 @@ impl TestBench {
     pub(super) async fn ask_bytes_and_wait(&mut self, request: &str) -> Vec<u8> {
         let mut batch = RequestBatch::default();
         let flow = self.dispatch(request, &mut batch);
-        super::serve_joined(&self.server, &mut self.state, &mut batch).await;
+        super::serve_joined(&self.server, &self.client, &mut self.state, &mut batch).await;
         batch.finish(Outcomes::new(), Vec::new());
         batch.timer.finish(BATCH_TIME, &self.server.metrics);
         if let Flow::Defer(command) = flow {

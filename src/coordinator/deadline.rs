@@ -13,7 +13,7 @@ use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX};
 
 /// The moment after which a request begins no further attempt.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Deadline {
+pub(crate) struct Deadline {
     set_at: Option<Instant>,
 }
 
@@ -24,7 +24,7 @@ impl Deadline {
     }
 
     /// Whether the request has to give up. Sets the deadline, unless it is set.
-    pub(super) fn has_passed(&mut self, replica: &Replica) -> bool {
+    pub(crate) fn has_passed(&mut self, replica: &Replica) -> bool {
         let last_progress = replica.progress.last().filter(|_| !is_on(Mutation::DeadlineIgnoresProgress));
         let ends_at = ends_at(self.set(), last_progress, replica.config.request_timeout());
         Instant::now() >= ends_at

@@ -52,6 +52,7 @@ pub use batch::PendingBatch;
 pub(crate) use claims::serve as serve_claim;
 pub use cluster::publish::PendingPublish;
 pub use cluster::scan_pages::{ScanRange, ScannedKeys};
+pub(crate) use deadline::Deadline;
 pub use error::QuorumError;
 pub use eviction::run as run_eviction;
 pub use field_expiry::run as run_field_expiry;

@@ -61,6 +61,8 @@ pub(crate) struct NodeReport {
     pub(crate) slots_owned: Option<u16>,
     pub(crate) slots_syncing: u16,
     pub(crate) sync_percent: Option<u8>,
+    /// How far its search indexes are built, unless they all are.
+    pub(crate) indexed_percent: Option<u8>,
     pub(crate) clock: ReportedClock,
     /// What is wrong with its disk, if that keeps it from counting for writes.
     pub(crate) disk_trouble: Option<String>,
@@ -163,6 +165,7 @@ impl NodeReport {
             slots_owned: number(&fields, "slots_owned"),
             slots_syncing: number(&fields, "slots_syncing").unwrap_or(0),
             sync_percent: number(&fields, "sync_percent"),
+            indexed_percent: number(&fields, "search_percent_indexed").filter(|&percent| percent < 100),
             clock: ReportedClock::of(&fields),
             disk_trouble: (number(&fields, "disk_unwell") == Some(1))
                 .then(|| sanitize(fields.get("disk_error").unwrap_or(&"too slow"))),

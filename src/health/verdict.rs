@@ -138,6 +138,7 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
         .chain(rows.iter().filter_map(|row| slow_warning(&reports, row)))
         .chain(settings::warnings(&settings))
         .chain(damage_warning(&reports))
+        .chain(build_warning(&reports))
         .chain(refusal_warning(&reports))
         .chain(has_failed.then(|| "the last scheduled backup has failed; see its log".to_owned()))
         .chain(recovery_advice(&verdict, &rows))
@@ -243,6 +244,12 @@ fn refusal_warning(reports: &[&NodeReport]) -> Option<String> {
 fn damage_warning(reports: &[&NodeReport]) -> Option<String> {
     let ids: Vec<&str> = reports.iter().filter(|report| report.has_found_damage).map(|report| &*report.id).collect();
     (!ids.is_empty()).then(|| format!("{} found damaged files when starting; see the log", ids.join(", ")))
+}
+
+fn build_warning(reports: &[&NodeReport]) -> Option<String> {
+    let progress = |report: &&NodeReport| Some(format!("{} {} %", report.id, report.indexed_percent?));
+    let nodes: Vec<String> = reports.iter().filter_map(progress).collect();
+    (!nodes.is_empty()).then(|| format!("search indexes are being built: {}", nodes.join(", ")))
 }
 
 fn row(survey: &Survey, reports: &[&NodeReport], ring: Option<&Ring>, index: usize, id: &str) -> Row {

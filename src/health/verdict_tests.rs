@@ -235,6 +235,13 @@ fn damaged_files_are_a_warning() {
 }
 
 #[test]
+fn a_build_of_search_indexes_shows_its_progress() {
+    let with_progress = |((number, text), percent)| (number, format!("{text}\nsearch_percent_indexed:{percent}"));
+    let infos: Vec<_> = all(UP, UP, UP).into_iter().zip([40, 100, 0]).map(with_progress).collect();
+    assert_eq!(assessed(&infos).warnings, ["search indexes are being built: node-1 40 %, node-3 0 %"]);
+}
+
+#[test]
 fn without_replies_there_is_no_assessment() {
     assert_eq!(assess(&survey(&[])), None);
 }

@@ -4,6 +4,7 @@ use std::io::{self, Read};
 
 use super::decode::{self, Decoded};
 use super::format::{FIRST_VALKEY_VERSION, FIRST_VERSION_WITH_CHECKSUM, opcode};
+use super::index::{self, IndexDefinition};
 use super::input::{Input, parse};
 use super::{RdbError, Unsupported, crc64, module, skip};
 use crate::time::UnixMs;
@@ -28,6 +29,8 @@ pub enum Item {
     Entry(Entry),
     /// The text of a library of FUNCTION LOAD.
     Library(Vec<u8>),
+    /// A search index of ringkv.
+    Index(IndexDefinition),
     /// A record beside the keys that ringkv cannot keep.
     Unsupported(Unsupported),
 }
@@ -108,6 +111,11 @@ impl<R: Read> Reader<R> {
                     (b"repl-stream-db", number) => self.replication_database = parse(&number).unwrap_or(0),
                     (b"aof-base" | b"aof-preamble", flag) => self.is_base_of_log = flag == b"1",
                     (b"keydb-subexpire-when", _) => break Unsupported::FieldExpiries,
+                    (index::FIELD, bytes) => {
+                        let index =
+                            IndexDefinition::decode(&bytes).ok_or(RdbError::Invalid("the definition of an index"))?;
+                        return Ok(Some(Item::Index(index)));
+                    }
                     _ => {}
                 },
                 opcode::FUNCTIONS => return Ok(Some(Item::Library(input.string()?))),

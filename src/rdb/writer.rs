@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use super::format::{RdbVersion, opcode};
+use super::index::IndexDefinition;
 use super::{StreamFormat, crc64, encode, output};
 use crate::time::UnixMs;
 use crate::value::ValueRef;
@@ -73,6 +74,17 @@ impl<W: Write> Writer<W> {
     pub fn library(&mut self, source: &[u8]) -> io::Result<()> {
         let mut record = vec![opcode::FUNCTIONS];
         output::string(&mut record, source);
+        self.write(&record)
+    }
+
+    /// Writes the definition of a search index, which only ringkv reads.
+    ///
+    /// # Errors
+    /// Those of the sink.
+    pub fn index(&mut self, index: &IndexDefinition) -> io::Result<()> {
+        let mut record = vec![opcode::AUXILIARY];
+        output::string(&mut record, super::index::FIELD);
+        output::string(&mut record, &index.encode());
         self.write(&record)
     }
 

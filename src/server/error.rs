@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::command::{TableFileError, SettingsFileError, UsersError};
+use crate::command::{SettingsFileError, TableFileError, UsersError};
 use crate::disk::OpenError;
 use crate::node::SecretFileError;
 use crate::peer::HandshakeError;
@@ -30,7 +30,7 @@ pub enum ServeError {
     /// The users cannot be loaded.
     #[error(transparent)]
     Users(#[from] UsersError),
-    /// The libraries of functions cannot be loaded.
+    /// The libraries of functions or the definitions of indexes cannot be loaded.
     #[error(transparent)]
     Table(#[from] TableFileError),
     /// The settings of the cluster cannot be loaded.

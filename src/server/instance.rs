@@ -13,8 +13,8 @@ use super::directory::{NodeDirectory, restore};
 use super::error::ServeError;
 use crate::command::{
     Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, evict_clients, expire_captures,
-    load_settings, replicate_functions, replicate_settings, replicate_users, start_notifications, track_remote_keys,
-    wake_clients,
+    load_indexes, load_settings, maintain_indexes, replicate_functions, replicate_settings, replicate_users,
+    start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{ClusterConfig, Secret};
 use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
@@ -139,6 +139,7 @@ impl Instance {
         self.spawn_background(replicate_functions(server()));
         self.spawn_background(replicate_users(server()));
         self.spawn_background(replicate_settings(server()));
+        self.spawn_background(maintain_indexes(server()));
         self.spawn_background(janitor::run(node()));
         self.spawn_background(expire_captures(server()));
         self.spawn_background(cluster_id::run(node(), peers()));
@@ -202,13 +203,14 @@ impl Instance {
     }
 }
 
-/// Puts the users, the libraries, the settings and the secret in force, and returns the secret that the directory holds.
+/// Puts the users, the libraries, the indexes, the settings and the secret in force, and returns the secret that the directory holds.
 fn load_small_files(server: &Server, directory: Option<&Arc<dyn SmallFiles>>) -> Result<Option<Secret>, ServeError> {
     let Server { node, replica, .. } = server;
     let has_peers = replica.topology.members().len() > 1;
     server.users().load(&replica.config, directory.cloned(), has_peers)?;
     let Some(directory) = directory else { return Ok(None) };
     server.libraries.load(Arc::clone(directory))?;
+    load_indexes(server, Arc::clone(directory))?;
     load_settings(server, Arc::clone(directory))?;
     Ok(node.password_change.restore(&**directory, &node.membership.state())?)
 }

@@ -92,7 +92,7 @@ impl Session {
             updated = Box::pin(command::run_chain(server, chain, false)).await;
         }
         let is_whole = !is_tentative || self.end_tentative(updated.len());
-        let Self { server, state, batch, .. } = self;
+        let Self { server, client, state, batch, .. } = self;
         let coordinator = &server.coordinator;
         if !updated_slots.is_empty() {
             batch.record_results(coordinator, updated_slots, if is_open { &updated } else { &[] });
@@ -104,7 +104,7 @@ impl Session {
             Box::pin(batch.count_receivers(coordinator)).await;
         }
         if batch.has_joined() {
-            Box::pin(command::serve_joined(server, state, batch)).await;
+            Box::pin(command::serve_joined(server, client, state, batch)).await;
         }
         batch.finish(outcomes, updated);
         is_whole

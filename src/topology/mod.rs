@@ -14,14 +14,15 @@ mod join_proof;
 mod quorum;
 mod sealed_secret;
 mod settings;
+mod shards;
 mod state;
 mod versioned;
 
 use std::sync::OnceLock;
 
-use fnv::FnvHashSet;
 use smallvec::SmallVec;
 
+pub(crate) use self::shards::Shards;
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{HashRing, NodeId, NodeNumber, PreferenceList, Slot};
@@ -72,8 +73,7 @@ pub struct Topology {
     members: Versioned<Box<[Member]>>,
     /// For each number, where its member stands; `None` for a number whose member has left.
     places: Box<[Option<u16>]>,
-    /// One slot of each set of replicas.
-    distinct_slots: OnceLock<Box<[Slot]>>,
+    shards: OnceLock<Shards>,
 }
 
 impl Topology {
@@ -96,20 +96,13 @@ impl Topology {
         let missing: SmallVec<[NodeNumber; 4]> = self.numbers().filter(|&node| is_missing(node)).collect();
         let spare = usize::from(self.quorum.replicas.saturating_sub(replicas));
         let keeps_enough =
-            |&slot: &Slot| self.replicas(slot).iter().filter(|node| missing.contains(node)).count() <= spare;
-        missing.len() <= spare || self.distinct_slots().iter().all(keeps_enough) && !is_on(Mutation::AllDeadNodesCount)
+            |(_, nodes): (u16, &[NodeNumber])| nodes.iter().filter(|node| missing.contains(node)).count() <= spare;
+        missing.len() <= spare || self.shards().iter().all(keeps_enough) && !is_on(Mutation::AllDeadNodesCount)
     }
 
-    fn distinct_slots(&self) -> &[Slot] {
-        self.distinct_slots.get_or_init(|| {
-            let mut seen = FnvHashSet::default();
-            let is_new = |&slot: &Slot| {
-                let mut nodes = self.replicas(slot).as_slice().to_vec();
-                nodes.sort_unstable();
-                seen.insert(nodes)
-            };
-            Slot::all().filter(is_new).collect()
-        })
+    /// The groups of slots that have the same replicas.
+    pub(crate) fn shards(&self) -> &Shards {
+        self.shards.get_or_init(|| Shards::of(&self.ring))
     }
 
     /// All members, sorted by number.

@@ -344,7 +344,7 @@ impl ClusterState {
             numbers: self.members.iter().map(MemberState::number).collect(),
             members: Versioned::new(self.members.iter().map(member).collect()),
             places: places.into(),
-            distinct_slots: OnceLock::new(),
+            shards: OnceLock::new(),
         }
     }
 }

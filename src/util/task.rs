@@ -27,6 +27,21 @@ pub(crate) fn boxed<'a, T>(work: impl Future<Output = T> + Send + 'a) -> BoxedFu
     Box::pin(work)
 }
 
+/// Runs these futures side by side within the present task, and returns their results in order.
+pub(crate) async fn join_all<T>(futures: Vec<BoxedFuture<'_, T>>) -> Vec<T> {
+    let mut running: Vec<_> = futures.into_iter().map(|future| (future, None)).collect();
+    std::future::poll_fn(|context| {
+        for (future, result) in running.iter_mut().filter(|(_, result)| result.is_none()) {
+            if let Poll::Ready(output) = future.as_mut().poll(context) {
+                *result = Some(output);
+            }
+        }
+        if running.iter().all(|(_, result)| result.is_some()) { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    running.into_iter().filter_map(|(_, result)| result).collect()
+}
+
 /// Runs `work` on a thread that may block, as [`tokio::task::spawn_blocking`] does.
 #[expect(clippy::disallowed_methods, reason = "this is the one place")]
 pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {

@@ -89,3 +89,23 @@ fn every_flipped_bit_and_every_lost_end_is_noticed() {
         assert!(accepts(&whole), "{name}");
     }
 }
+
+#[test]
+fn an_index_outlasts_a_restart_and_a_damaged_file_of_indexes_is_refused() {
+    let machine = Machine::new();
+    let node = machine.first("--appendfsync always");
+    assert_eq!(machine.ask(0, &["FT.CREATE", "items", "SCHEMA", "name", "TEXT"]), Reply::ok());
+    assert_eq!(machine.ask(0, &["FT.ALIASADD", "stock", "items"]), Reply::ok());
+    assert_eq!(machine.ask(0, &["HSET", "k", "name", "tea"]), Reply::Integer(1));
+    drop(node);
+    let node = machine.first("");
+    let found = machine.ask(0, &["FT.SEARCH", "stock", "tea", "NOCONTENT"]);
+    assert_eq!(found, Reply::Array(vec![Reply::Integer(1), Reply::bulk("k")]));
+    drop(node);
+
+    let path = machine.directory.path().join("d0/indexes");
+    let whole = fs::read(&path).unwrap();
+    fs::write(&path, &whole[..whole.len() - 1]).unwrap();
+    let log = machine.failure(0, machine.spawn(0, &format!("--port {} --dir d0", machine.port(0))));
+    assert!(log.contains("indexes: it is damaged"), "{log}");
+}

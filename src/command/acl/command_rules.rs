@@ -10,7 +10,7 @@ use crate::command::catalog::unsupported::Reason;
 use super::rule::{RuleError, RuleSource, is_word};
 
 /// The categories of Redis 8 and of the modules of Valkey, none of whose commands ringkv has.
-const MISSING_CATEGORIES: [&str; 8] = ["array", "bloom", "cms", "cuckoo", "search", "tdigest", "timeseries", "topk"];
+const MISSING_CATEGORIES: [&str; 7] = ["array", "bloom", "cms", "cuckoo", "tdigest", "timeseries", "topk"];
 
 /// A set of commands, and the rules that have made it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -29,7 +29,7 @@ pub(super) use peers::{check_claim, needs_dialback};
 pub(super) use permissions::{Denial, Permissions};
 pub(crate) use replication::replicate_users;
 pub(super) use replication::serve_peer;
-pub(super) use session::{allows, authenticate, check, check_again, log_out, require};
+pub(super) use session::{allows, authenticate, check, check_again, check_index, log_out, require};
 pub use users::{Users, UsersError};
 
 /// The user of a connection that has not named another one.

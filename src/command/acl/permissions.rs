@@ -3,7 +3,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::command::catalog::spec::{CommandId, CommandSpec};
+use bytes::Bytes;
+
+use crate::command::catalog::spec::{Access, CommandId, CommandSpec};
 use crate::command::errors::CommandError;
 
 use super::rule::{RuleError, RuleSource, SEPARATOR};
@@ -87,6 +89,14 @@ impl Permissions {
 
     pub(super) fn allows_command(&self, id: CommandId) -> bool {
         std::iter::once(&self.root).chain(&self.others).any(|selector| selector.commands.allows(id, None))
+    }
+
+    /// Whether one selector allows this command, and every key with these prefixes.
+    pub(super) fn allows_prefixes(&self, id: CommandId, index: &[u8], prefixes: &[Bytes], needed: Access) -> bool {
+        std::iter::once(&self.root).chain(&self.others).any(|selector| {
+            selector.commands.allows(id, Some(index))
+                && prefixes.iter().all(|prefix| selector.covers_prefix(prefix, needed))
+        })
     }
 
     pub(super) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {

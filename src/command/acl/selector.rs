@@ -137,6 +137,14 @@ impl Selector {
             .any(|(pattern, access)| pattern.prefix() == Some(prefix) && access.covers(Access::at_most(flags)))
     }
 
+    /// Whether every key with this prefix may be used as `needed`.
+    pub(super) fn covers_prefix(&self, prefix: &[u8], needed: Access) -> bool {
+        let covers = |(pattern, access): &(Pattern, Access)| {
+            access.covers(needed) && pattern.prefix().is_some_and(|allowed| prefix.starts_with(allowed))
+        };
+        self.all_keys || self.keys.iter().any(covers)
+    }
+
     fn check_channels(&self, id: CommandId, args: &[&[u8]]) -> Result<(), Denial> {
         let end = match id {
             CommandId::Publish | CommandId::SPublish => 2,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::spec::{Access, CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::client::registry::Client;
 use crate::command::client::state::SessionState;
@@ -130,6 +130,21 @@ pub(in crate::command) fn check_again(
         }
         denial.error(spec)
     })
+}
+
+/// Fails unless the connection's user may use the command `id` on an index, and so on every key with these prefixes.
+pub(in crate::command) fn check_index(
+    (server, client, state): (&Server, &Client, &SessionState),
+    (id, needed): (CommandId, Access),
+    index: &[u8],
+    prefixes: &[Bytes],
+) -> Result<(), CommandError> {
+    if state.login.limits().is_none_or(|permissions| permissions.allows_prefixes(id, index, prefixes, needed)) {
+        return Ok(());
+    }
+    let now = server.replica.wall.now();
+    server.users().log.add((DenialReason::Key, index), "toplevel", (state.login.name(), &client.line(now)), now);
+    Err(CommandError::text("NOPERM this user has no permissions to access all keys with the prefixes of the index"))
 }
 
 /// What ACL LOG shows of a denial, if it lists it.

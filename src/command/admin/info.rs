@@ -195,6 +195,7 @@ impl<'a> Report<'a> {
         self.field("number_of_libraries", libraries);
         let node = &self.server.node;
         self.field("used_memory_working", node.memory.working_bytes());
+        self.field("used_memory_indexes", node.memory.indexes.bytes());
         // The size of the data, which the limit applies to, is counted only while there is a limit.
         if node.memory.limit() > 0 {
             self.field("used_memory_dataset", node.memory.counted_bytes());

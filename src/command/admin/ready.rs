@@ -52,6 +52,9 @@ pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
     if node.repairs.is_far_behind() {
         return Some(format!("LOADING {id} is fetching many writes that it has missed"));
     }
+    if let Some(percent) = server.indexes.progress_after_start() {
+        return Some(format!("LOADING {id} has not built its search indexes yet, {percent} %"));
+    }
     if let Some(Slowness { cause, delay }) = node.pace.severe_slowness() {
         return Some(format!("ERR {id} is slow because of its {}, by {} ms or more", cause.word(), delay.as_millis()));
     }

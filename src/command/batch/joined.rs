@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::pubsub::SubscriptionKind;
+use crate::search::Verb;
 
 /// What is left to do for one of them. `command/joined.rs` does it.
 #[derive(Debug)]
@@ -14,6 +15,15 @@ pub(crate) enum JoinedCommand {
     CountSubscribers(SubscriptionKind, Vec<Bytes>),
     /// A subscription is confirmed when other nodes know of it, and not before this time.
     Confirm(Option<Instant>),
+    /// FT.SEARCH or FT.AGGREGATE.
+    Search(Box<SearchRequest>),
+}
+
+/// The words of a search behind the name of its command.
+#[derive(Debug)]
+pub(crate) struct SearchRequest {
+    pub(crate) verb: Verb,
+    pub(crate) words: Vec<Bytes>,
 }
 
 /// The last commands of a batch.

@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
-use crate::command::updates::reply_of;
 use crate::coordinator::QuorumError;
 use crate::peer::{Reason, UpdateResult};
 
@@ -52,6 +51,18 @@ impl From<UpdateResult> for EncodedReply {
             },
         };
         Self { bytes: reply_of(result), is_quorum_error }
+    }
+}
+
+/// The client's reply.
+#[must_use]
+#[inline]
+pub fn reply_of(result: UpdateResult) -> Bytes {
+    match result {
+        UpdateResult::Done { reply, .. } => reply,
+        UpdateResult::NotDone { message, .. } | UpdateResult::Unknown { message } => {
+            reply::encoded_error(&String::from_utf8_lossy(&message))
+        }
     }
 }
 

@@ -35,13 +35,21 @@ enum Action {
     Close,
 }
 
-/// CAPTURE SNAPSHOT milliseconds | FOLLOW | PAGE id position | CHANGES id cursor | READ id key \[key ...\] | CLOSE id | REPORT what.
+/// CAPTURE SNAPSHOT milliseconds | FOLLOW | PAGE id position | CHANGES id cursor | READ id key \[key ...\] | CLOSE id | INDEXES | REPORT what.
 pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     // It shows all keys, so a user who is kept from SYNC must not get it by a category.
     acl::check(context, table::resolve([&b"SYNC"[..]].into_iter())?)?;
     if context.request.arg(1).eq_ignore_ascii_case(b"REPORT") {
         let words: Vec<&[u8]> = context.request.args().skip(2).collect();
         return backup_state::report(context.server, &words).ok_or(CommandError::Syntax);
+    }
+    if context.request.len() == 2 && context.request.arg(1).eq_ignore_ascii_case(b"INDEXES") {
+        let indexes = Arc::clone(&context.server.indexes);
+        return Ok(Flow::task(async move {
+            let (mut out, indexes) = (Vec::new(), indexes.export().await);
+            write_strings(indexes.iter().map(|index| index.encode().into()).collect::<Vec<Bytes>>().iter(), &mut out);
+            out
+        }));
     }
     let (id, action) = parse(context).ok_or(CommandError::Syntax)?;
     context.client.update_info(|client_info| client_info.no_evict = true);

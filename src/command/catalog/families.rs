@@ -6,7 +6,8 @@
 //! are not listed.
 
 use crate::command::{
-    acl, admin, blocking, client, collections, internal, key, notifications, pubsub, scripting, string, transaction,
+    acl, admin, blocking, client, collections, internal, key, notifications, pubsub, scripting, search, string,
+    transaction,
 };
 
 use super::spec::CommandSpec;
@@ -43,6 +44,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         collections::sort::COMMANDS,
         collections::sorted_set::COMMANDS,
         collections::stream::COMMANDS,
+        search::specs::COMMANDS,
         admin::persistence::specs::COMMANDS,
         blocking::specs::COMMANDS,
         key::specs::MOVE,

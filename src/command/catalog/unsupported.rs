@@ -18,7 +18,7 @@ struct Family {
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
     Family {
-        reason: "has no search indexes",
+        reason: "has only those commands of Search that docs/search.md lists",
         commands: &["ft.", "_ft."],
     },
     Family {
@@ -152,7 +152,7 @@ mod tests {
     fn a_reason_is_part_of_the_error_and_unknown_words_have_none() {
         let text = ": ringkv takes no modules";
         assert_eq!(Reason::of(b"Module|Load").to_string(), text);
-        assert_eq!(Reason::of(b"FT.Search").to_string(), ": ringkv has no search indexes");
+        assert_eq!(Reason::of(b"TS.Add").to_string(), ": ringkv has no time series; use a stream or a sorted set");
         assert!(!Reason::of(b"get.x").is_redis_command() && !Reason::of(b"ft").is_redis_command());
         assert_eq!(Reason::of(b"nosuch").to_string(), "");
         assert!(Reason::of(b"cluster|MEET").is_redis_command() && !Reason::of(b"meet").is_redis_command());

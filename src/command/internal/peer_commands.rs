@@ -12,7 +12,7 @@ use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::key::objects;
-use crate::command::{acl, blocking, capture, client, notifications, scripting};
+use crate::command::{acl, blocking, capture, client, notifications, scripting, search};
 use crate::coordinator::serve_claim;
 use crate::coordinator::serve_ledger;
 use crate::mutation::{Mutation, is_on};
@@ -108,6 +108,8 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::Users(changes) => return acl::serve_peer(server, changes),
         ServerRequest::Settings(json) => return cluster_settings::serve_peer(server, json),
         ServerRequest::Functions(offer) => return scripting::functions::replication::serve_peer(server, offer),
+        ServerRequest::Indexes(offer) => return search::serve_definitions(server, offer),
+        ServerRequest::Search(request) => return search::serve_peer(context, peer, request),
         ServerRequest::Sentinel(report) => return sentinel::serve_peer(context, peer, report),
         ServerRequest::Claim(request) => {
             serve_claim(&server.coordinator, peer, &request).encode(&mut context.batch.out);

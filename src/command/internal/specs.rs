@@ -151,6 +151,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RFunctions, "rfunctions", 2, "Exchanges the libraries of functions that either node lacks.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("offer")]),
+    command(CommandId::RIndexes, "rindexes", 2, "Exchanges the definitions of indexes that either node lacks.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("offer")]),
+    command(CommandId::RSearch, "rsearch", 3, "Takes a part in a search, or tells an index of changed keys.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::word("one", "ONE"), Argument::string("request")]),
     command(CommandId::RSettings, "rsettings", 2, "Merges the settings of the cluster.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("table")]),

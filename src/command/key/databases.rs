@@ -3,6 +3,7 @@
 use smallvec::SmallVec;
 
 use crate::codec::{Request, Requests, reply};
+use crate::command::batch::RequestBatch;
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::client::state::SessionState;
 use crate::command::context::{Context, Flow};
@@ -50,9 +51,14 @@ impl Context<'_> {
     pub(crate) fn flush_database(&self) -> Flow {
         let database = self.state.database;
         Flow::defer(move |DeferredContext { server, batch, .. }| {
-            Box::pin(
-                async move { server.coordinator.flush_database(database).await.map(|()| reply::ok(&mut batch.out)) },
-            )
+            Box::pin(async move {
+                server.coordinator.flush_database(database).await?;
+                match database {
+                    Database::DEFAULT => drop_indexes(server, batch).await,
+                    _ => reply::ok(&mut batch.out),
+                }
+                Ok(())
+            })
         })
     }
 }
@@ -60,8 +66,20 @@ impl Context<'_> {
 /// FLUSHALL, whose options were checked.
 pub(crate) fn flush_all() -> Flow {
     Flow::defer(move |DeferredContext { server, batch, .. }| {
-        Box::pin(async move { server.coordinator.flush_all().await.map(|()| reply::ok(&mut batch.out)) })
+        Box::pin(async move {
+            server.coordinator.flush_all().await?;
+            drop_indexes(server, batch).await;
+            Ok(())
+        })
     })
+}
+
+/// Ends a flush of database 0, which drops the search indexes as in Redis.
+async fn drop_indexes(server: &Server, batch: &mut RequestBatch) {
+    match server.indexes.drop_all().await {
+        Ok(()) => reply::ok(&mut batch.out),
+        Err(error) => batch.push_encoded(&error),
+    }
 }
 
 /// MOVE, whose database has to exist.

@@ -10,7 +10,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::codec::Request;
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::command::errors::CommandError;
 use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 use crate::coordinator::{ScriptCall, Step, Transaction, WordList};
@@ -37,6 +37,7 @@ impl Placement {
                 Self::BetweenUpdates
             }
             Id::FunctionDelete | Id::FunctionFlush | Id::FunctionLoad | Id::FunctionRestore => Self::BetweenUpdates,
+            _ if spec.group == Group::Search => Self::BetweenUpdates,
             _ if is_executable(spec) || spec.flags.contains(Flags::COUNTED_KEYS) => Self::InUpdate,
             _ => Self::AfterUpdate,
         }

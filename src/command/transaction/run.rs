@@ -196,7 +196,7 @@ async fn serve_alone(
     if batch.has_pending() {
         let replies = updates::run_batch(server, batch.take_updates().0, false).await;
         batch.count_receivers(&server.coordinator).await;
-        serve_joined(server, state, &mut batch).await;
+        serve_joined(server, client, state, &mut batch).await;
         batch.finish(Outcomes::new(), replies);
     }
     if let Some(command) = deferred {

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 
-use crate::codec::reply;
 use crate::command::client::own_writes::OwnWrites;
 use crate::command::key::rename::in_steps;
 use crate::command::metrics::ScriptTrace;
@@ -17,18 +16,6 @@ use crate::time::UnixMs;
 
 use super::chains::{Chains, Step, are_independent, is_push};
 use super::stages::{Order, stages};
-
-/// The client's reply.
-#[must_use]
-#[inline]
-pub fn reply_of(result: UpdateResult) -> Bytes {
-    match result {
-        UpdateResult::Done { reply, .. } => reply,
-        UpdateResult::NotDone { message, .. } | UpdateResult::Unknown { message } => {
-            reply::encoded_error(&String::from_utf8_lossy(&message))
-        }
-    }
-}
 
 /// Carries out an update at once if it uses no key, or is quick and this node is the only replica of its keys.
 pub(super) fn run_now(server: &Server, update: &Update, now: UnixMs, out: &mut Vec<u8>) -> LocalResult {

@@ -15,7 +15,7 @@ mod serve;
 mod stages;
 
 pub(super) use call::call;
-pub use execute::{reply_of, run_in_order};
+pub use execute::run_in_order;
 pub(super) use execute::{run, run_tracked};
 pub(crate) use execute::{run_batch, run_chain};
 pub(super) use executor::deletion;

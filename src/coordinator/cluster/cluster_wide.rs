@@ -186,7 +186,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// The nodes that are reachable and in sync on all their slots, as far as known here, less those in `failed`.
-    pub(super) fn in_sync_nodes(&self, failed: &[NodeNumber]) -> Vec<NodeNumber> {
+    pub(crate) fn in_sync_nodes(&self, failed: &[NodeNumber]) -> Vec<NodeNumber> {
         let counts = |&node: &NodeNumber| match node == self.replica.number {
             true => self.replica.syncing.count() == 0,
             false => self.is_up(node) && !self.replica.is_peer_syncing(node) && !failed.contains(&node),

@@ -8,7 +8,7 @@ mod cost;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,6 +40,8 @@ pub(crate) struct Throttle {
     waits: AtomicU64,
     /// Wakes [`run`] when clients wait, or when they send enough to leave a replica behind.
     has_load: Notify,
+    /// Whether an index has been far behind the writes since [`run`] last looked.
+    has_lagging_index: AtomicBool,
 }
 
 struct Period {
@@ -58,6 +60,7 @@ impl Throttle {
             waiting: 0.into(),
             waits: 0.into(),
             has_load: Notify::new(),
+            has_lagging_index: AtomicBool::new(false),
         }
     }
 
@@ -104,6 +107,12 @@ impl Throttle {
         self.waits.fetch_add(1, Ordering::Relaxed);
         self.has_load.notify_one();
         Wait(self)
+    }
+
+    /// Notes that an index is far behind the writes. For one period that counts as a replica that lags.
+    pub(crate) fn note_lagging_index(&self) {
+        self.has_lagging_index.store(true, Ordering::Relaxed);
+        self.has_load.notify_one();
     }
 
     fn adjust(&self, period: Duration, has_lagging_replica: bool) {
@@ -160,7 +169,7 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
         throttle.has_load.notified().await;
         let request_timeout = replica.config.request_timeout();
         let mut round_trip = Duration::ZERO;
-        let mut has_lagging_replica = false;
+        let mut has_lagging_replica = throttle.has_lagging_index.swap(false, Ordering::Relaxed);
         for node in replica.topology.numbers() {
             let Some(link) = peers.status(node).filter(|link| link.health != Health::Down) else { continue };
             let shortest = shortest_round_trips.entry(node).or_insert(link.round_trip);

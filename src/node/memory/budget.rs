@@ -29,7 +29,7 @@ pub(super) enum AtLimit {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Budget {
     pub(super) limit: usize,
-    /// The keys, and what counts of tombstones and the ledger.
+    /// The keys, their indexes, and what counts of tombstones and the ledger.
     pub(super) stored: usize,
     pub(super) working: usize,
 }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::config::MaxmemoryPolicy;
 use crate::peer::PeerReply;
-use crate::replica::{Charge, Replica};
+use crate::replica::{Charge, Replica, WorkingMemory};
 use crate::ring::{NodeNumber, NodeTable, Slot};
 
 use crate::time::UnixMs;
@@ -68,6 +68,8 @@ pub struct Memory {
     full_peers: NodeTable<AtomicBool>,
     /// Counts the bytes of long writes, up to [`LONG_WRITES_BYTES`].
     long_writes: Arc<Admission>,
+    /// The memory of the search indexes, which counts as that of keys does.
+    pub(crate) indexes: WorkingMemory,
 }
 
 /// An MSET or a DEL of so many keys or bytes that the memory of its transaction matters.
@@ -98,6 +100,7 @@ impl Memory {
             tombstone_bytes_max: AtomicUsize::new(usize::MAX),
             full_peers: NodeTable::new(replica.config.nodes.len()),
             long_writes: Admission::with_limit(LONG_WRITES_BYTES),
+            indexes: WorkingMemory::default(),
             replica,
         }
     }
@@ -206,6 +209,7 @@ impl Memory {
 
     fn stored_bytes(&self) -> usize {
         self.replica.store.used_bytes()
+            + self.indexes.bytes()
             + self.counted_tombstone_bytes()
             + self.replica.store.ledger.bytes().min(self.key_limit() / LEDGER_DIVISOR)
     }

@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 54] = [
+pub(super) const NAMES: [&str; 56] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -57,6 +57,8 @@ pub(super) const NAMES: [&str; 54] = [
     "RFOLLOW",
     "RUSERS",
     "RFUNCTIONS",
+    "RINDEXES",
+    "RSEARCH",
     "RSETTINGS",
     "RNOTIFY",
     "RSENTINEL",

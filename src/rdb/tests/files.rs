@@ -18,6 +18,7 @@ fn describe(file: &[u8]) -> Vec<String> {
     let lines = read(file).unwrap().into_iter().flat_map(|item| match item {
         Item::Unsupported(what) => vec![what.to_string()],
         Item::Library(source) => vec![format!("library {}", source.escape_ascii())],
+        Item::Index(index) => vec![format!("index {}", index.name.escape_ascii())],
         Item::Entry(Entry { database, key, content, .. }) => {
             let value =
                 content.value.is_some().then(|| format!("{database}/{}: {}", key.escape_ascii(), text(&content)));

@@ -33,7 +33,16 @@ impl Report<'_> {
         self.field("open_records", counts.uncommitted_records);
         self.field("open_records_closed_early", counts.committed_early);
         self.add_catch_up();
+        self.add_indexes();
         self.add_clocks();
+    }
+
+    /// How far this node's search indexes are built.
+    fn add_indexes(&mut self) {
+        let (count, unbuilt) = self.server.indexes.progress();
+        self.field("search_number_of_indexes", count);
+        self.field("search_indexes_building", unbuilt.len());
+        self.field("search_percent_indexed", unbuilt.into_iter().min().unwrap_or(100));
     }
 
     /// The state of this node's clocks.
@@ -166,6 +175,9 @@ mod tests {
             "sync_records:0",
             "sync_bytes:0",
             "sync_records_per_sec:0",
+            "search_number_of_indexes:0",
+            "search_indexes_building:0",
+            "search_percent_indexed:100",
         ] {
             assert!(text.lines().any(|other| other == line), "no {line} in\n{text}");
         }

@@ -33,6 +33,8 @@ fn every_line_has_one_colon_and_no_name_comes_twice() {
                 _ => panic!("{line}"),
             })
             .collect();
+        // As in Redis, each module has a line of this name.
+        names.retain(|&name| name != "module");
         let count = names.len();
         names.sort_unstable();
         names.dedup();

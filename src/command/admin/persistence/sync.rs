@@ -79,14 +79,17 @@ pub(crate) struct RdbStream {
 type Found = (Bytes, Option<UnixMs>, Value);
 
 impl RdbStream {
-    /// Begins the file with the libraries of functions.
+    /// Begins the file with the libraries of functions and the definitions of indexes.
     pub(crate) async fn new(server: &Server, options: SyncOptions) -> Self {
-        replication::catch_up(server).await;
+        let ((), indexes) = tokio::join!(replication::catch_up(server), server.indexes.export());
         let mark: String = std::iter::repeat_with(|| fastrand::digit(16)).take(MARK_BYTES).collect();
         let writer = rdb::Writer::new(format!("$EOF:{mark}\r\n").into_bytes(), server.replica.wall.now());
         let mut writer = writer.expect("a vector takes any bytes");
         for library in server.libraries.all() {
             writer.library(&library.source).expect("a vector takes any bytes");
+        }
+        for index in &indexes {
+            writer.index(index).expect("a vector takes any bytes");
         }
         Self {
             is_own_copy: options.wants_own_copy,

@@ -140,8 +140,9 @@ fn every_entry_of_command_info_is_that_of_redis() {
     for name in listed(&[]).unwrap() {
         let ours = reported(&name);
         let Some(theirs) = recorded(&name) else {
+            let is_of_module = name.starts_with("json.") || name.starts_with("ft.");
             assert!(
-                LATER.contains(&name.as_str()) || name.starts_with("json.") || OURS.contains(&name.as_str()),
+                LATER.contains(&name.as_str()) || is_of_module || OURS.contains(&name.as_str()),
                 "{name} is not in the recorded answers"
             );
             continue;

@@ -121,6 +121,8 @@ bitflags! {
         const BLOCKING = 1 << 20;
         /// JSON documents.
         const JSON = 1 << 21;
+        /// Indexes, and searches in them.
+        const SEARCH = 1 << 22;
     }
 }
 
@@ -130,7 +132,7 @@ impl Categories {
     /// Every category.
     pub const ALL: Self = Self::all();
 
-    const NAMES: [(Self, &'static str); 22] = [
+    const NAMES: [(Self, &'static str); 23] = [
         (Self::SCRIPTING, "@scripting"),
         (Self::KEYSPACE, "@keyspace"),
         (Self::READ, "@read"),
@@ -153,6 +155,7 @@ impl Categories {
         (Self::STREAM, "@stream"),
         (Self::BLOCKING, "@blocking"),
         (Self::JSON, "@json"),
+        (Self::SEARCH, "@search"),
     ];
 
     /// The categories' names, `@` included.

@@ -25,6 +25,8 @@ pub enum Group {
     Stream,
     /// JSON documents.
     Json,
+    /// Indexes, and searches in them.
+    Search,
     /// The server as a whole.
     Server,
     /// The client's connection.
@@ -52,15 +54,20 @@ pub struct Module {
 
 impl Module {
     const JSON: Self = Self { name: "ReJSON", version: 20803 };
+    const SEARCH: Self = Self { name: "search", version: 21005 };
     /// All of them.
-    pub const ALL: [Self; 1] = [Self::JSON];
+    pub const ALL: [Self; 2] = [Self::JSON, Self::SEARCH];
 }
 
 impl Group {
     /// The module that has these commands in Redis, if any.
     #[must_use]
     pub fn module(self) -> Option<Module> {
-        (self == Self::Json).then_some(Module::JSON)
+        match self {
+            Self::Json => Some(Module::JSON),
+            Self::Search => Some(Module::SEARCH),
+            _ => None,
+        }
     }
 
     /// The name in COMMAND DOCS.
@@ -78,6 +85,7 @@ impl Group {
             Self::HyperLogLog => "hyperloglog",
             Self::Stream => "stream",
             Self::Json => "json",
+            Self::Search => "search",
             Self::Server => "server",
             Self::Connection => "connection",
             Self::Cluster => "cluster",

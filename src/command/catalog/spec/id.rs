@@ -26,6 +26,8 @@ pub enum CommandId {
     JsonArrAppend, JsonArrIndex, JsonArrInsert, JsonArrLen, JsonArrPop, JsonArrTrim, JsonClear, JsonDebug, JsonDebugHelp,
     JsonDebugMemory, JsonDel, JsonForget, JsonGet, JsonMerge, JsonMGet, JsonMSet, JsonNumIncrBy, JsonNumMultBy,
     JsonObjKeys, JsonObjLen, JsonResp, JsonSet, JsonStrAppend, JsonStrLen, JsonToggle, JsonType,
+    // Search.
+    FtAggregate, FtAliasAdd, FtAliasDel, FtAliasUpdate, FtAlter, FtCreate, FtDropIndex, FtInfo, FtList, FtSearch,
     // Lists.
     BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,
     LRem, LSet, LTrim, RPop, RPopLPush, RPush, RPushX,
@@ -89,5 +91,5 @@ pub enum CommandId {
     RPublish, RSubs,
     RBlock, RUsers, RSettings, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire, RPace,
     RLedger,
-    RBacklog,
+    RBacklog, RIndexes, RSearch,
 }

@@ -45,6 +45,11 @@ pub enum ServerRequest<'a> {
     /// The sender's libraries, as in `command/named_table/offer.rs`: `RFUNCTIONS offer`. The reply is the receiver's
     /// offer, once the libraries are saved.
     Functions(&'a [u8]),
+    /// The same for the definitions of indexes: `RINDEXES offer`.
+    Indexes(&'a [u8]),
+    /// A part of a search or of the upkeep of an index, as in `command/search/messages.rs`: `RSEARCH ONE request`. The request is not the
+    /// first argument, which a session hashes as a key.
+    Search(&'a [u8]),
     /// The settings of the cluster, as in `command/admin/settings_table.rs`: `RSETTINGS json`. The reply is `OK` once they are saved.
     Settings(&'a [u8]),
     /// A change of `notify-keyspace-events`: `RNOTIFY time classes`.
@@ -78,6 +83,8 @@ impl<'a> ServerRequest<'a> {
             Self::Follow(request) => request.encode(out),
             Self::Users(lines) => encode_words(&[b"RUSERS"], &[lines], out),
             Self::Functions(offer) => encode_words(&[b"RFUNCTIONS"], &[offer], out),
+            Self::Indexes(offer) => encode_words(&[b"RINDEXES"], &[offer], out),
+            Self::Search(request) => encode_words(&[b"RSEARCH", b"ONE"], &[request], out),
             Self::Settings(json) => encode_words(&[b"RSETTINGS"], &[json], out),
             Self::Events { changed_at, classes } => {
                 begin_request(&[b"RNOTIFY"], 2, out);
@@ -104,6 +111,8 @@ impl<'a> ServerRequest<'a> {
             ("RFOLLOW", _) => FollowRequest::parse(args).map(Self::Follow),
             ("RUSERS", [lines]) => Ok(Self::Users(lines)),
             ("RFUNCTIONS", [offer]) => Ok(Self::Functions(offer)),
+            ("RINDEXES", [offer]) => Ok(Self::Indexes(offer)),
+            ("RSEARCH", [b"ONE", request]) => Ok(Self::Search(request)),
             ("RSETTINGS", [json]) => Ok(Self::Settings(json)),
             ("RNOTIFY", [time, classes]) => {
                 Ok(Self::Events { changed_at: number_of("time", time)?, classes: parse_classes(classes)? })

@@ -121,6 +121,12 @@ fn requests_for_scripts_keep_their_golden_bytes() {
 }
 
 #[test]
+fn requests_about_indexes_keep_their_golden_bytes() {
+    let requests = vec![("definitions", ServerRequest::Indexes(b"offer")), ("one", ServerRequest::Search(b"request"))];
+    assert_golden("search:", std::convert::identity, requests);
+}
+
+#[test]
 fn tables_and_reports_keep_their_golden_bytes() {
     let events = |letters: &str| ServerRequest::Events { changed_at: 17, classes: letters.parse().unwrap() };
     let requests = vec![

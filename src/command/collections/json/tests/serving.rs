@@ -39,7 +39,7 @@ fn a_document_is_a_value_like_any_other() {
         ("COPY list k REPLACE", ":1"),
         ("COPY other list REPLACE", ":1"),
         ("DEL k list other", ":3"),
-        ("COMMAND LIST FILTERBY MODULE search", "*0"),
+        ("COMMAND LIST FILTERBY MODULE timeseries", "*0"),
     ] {
         assert_eq!(bench.ask(request), format!("{reply}\r\n"), "{request}");
     }

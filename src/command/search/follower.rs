@@ -1,0 +1,398 @@
+//! The task that keeps one index up to date. It carries out what `sources.rs` decides.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
+use tokio::time::{Instant, interval, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::followed::{Content, Followed, Refreshed, Waiter};
+use super::indexes::Indexes;
+use super::logs::LEASE;
+use super::messages::{Answer, Failure, Question, Request};
+use super::reads::{Found, read};
+use super::sources::{Progress, Sources};
+use super::wire::Wire;
+use crate::coordinator::QuorumError;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{PeerReply, PeerResponse, Release};
+use crate::replica::{Charge, FanOut, Patience, Replica};
+use crate::ring::{NodeNumber, Slot};
+use crate::search::Index;
+use crate::store::{LOG_BYTES_MAX, Position, Prefixes, StoredRecord};
+use crate::time::UnixMs;
+use crate::util::task::{self, off_thread};
+use crate::version::Version;
+
+/// Without searches, a refresh begins so long after a change at this node, and otherwise after [`IDLE_INTERVAL`].
+const CHANGE_DELAY: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// So many documents that are due are read at a time.
+const DUE_KEYS_MAX: usize = 1024;
+/// So many absent keys are remembered within a refresh.
+const ABSENT_KEYS_MAX: usize = 1 << 16;
+/// A change waits so long for searches, and as long again as a copy of the index would take, before it makes one.
+const COPY_DELAY_MIN: Duration = Duration::from_millis(20);
+const COPIED_BYTES_PER_MICROSECOND: usize = 500;
+/// While long searches hold so many earlier copies, a change has to wait.
+const FORMER_COPIES_MAX: usize = 2;
+
+/// Gives each index a follower, and ends the logs that nobody reads, until the future is dropped.
+pub(super) async fn run_all(indexes: &Arc<Indexes>) {
+    let mut generations = indexes.definitions.generation.subscribe();
+    let mut followers: Vec<(Arc<Followed>, AbortOnDropHandle<()>)> = Vec::new();
+    let mut expiry = interval(LEASE);
+    loop {
+        let wanted = indexes.all_followed();
+        let is_wanted = |followed: &Arc<Followed>| wanted.iter().any(|other| Arc::ptr_eq(other, followed));
+        for (followed, task) in followers.extract_if(.., |(followed, _)| !is_wanted(followed)).collect::<Vec<_>>() {
+            task.abort();
+            drop(task.await);
+            task::spawn_blocking(move || drop(followed));
+        }
+        for followed in wanted {
+            if !followers.iter().any(|(known, _)| Arc::ptr_eq(known, &followed)) {
+                let task = tokio::spawn(task::boxed(Follower::new(Arc::clone(indexes), Arc::clone(&followed)).run()));
+                followers.push((followed, AbortOnDropHandle::new(task)));
+            }
+        }
+        tokio::select! {
+            biased;
+            _ = generations.changed() => {}
+            _ = expiry.tick() => indexes.logs.expire(&indexes.coordinator.replica),
+        }
+    }
+}
+
+struct Follower {
+    indexes: Arc<Indexes>,
+    replica: Arc<Replica>,
+    followed: Arc<Followed>,
+    id: Version,
+    /// The epoch of the sources, once it has any.
+    epoch: Option<u64>,
+    sources: Sources,
+    asked: FanOut,
+    /// The searches that wait for the running refresh, if one runs.
+    running: Option<Vec<Waiter>>,
+    began_at: Option<Instant>,
+    has_other_definitions: bool,
+    /// The keys that were read in the latest refresh and are no documents, with their versions.
+    absent: HashMap<Bytes, Version>,
+    memory: Charge,
+    /// The copies of the index that it has left to long searches, with their memory.
+    former_copies: Vec<(Weak<RwLock<Content>>, Charge)>,
+}
+
+impl Follower {
+    fn new(indexes: Arc<Indexes>, followed: Arc<Followed>) -> Self {
+        let replica = Arc::clone(&indexes.coordinator.replica);
+        Self {
+            id: replica.next_id(),
+            epoch: None,
+            sources: Sources::new(&replica.topology, replica.number),
+            asked: FanOut::default(),
+            running: None,
+            began_at: None,
+            has_other_definitions: false,
+            absent: HashMap::default(),
+            memory: indexes.coordinator.node.memory.indexes.charge(0),
+            former_copies: Vec::new(),
+            indexes,
+            replica,
+            followed,
+        }
+    }
+
+    async fn run(mut self) {
+        loop {
+            self.follow_topology().await;
+            self.forget_unused_copies();
+            if self.running.is_none() {
+                self.begin_if_due().await;
+            } else if is_on(Mutation::RunningRefreshIsJoined) {
+                self.running.get_or_insert_default().extend(self.followed.take_waiters());
+            }
+            self.ask_peers();
+            let asks_itself = self.sources.to_ask().any(|node| node == self.replica.number);
+            if asks_itself {
+                self.ask_itself().await;
+            }
+            // An answer that has arrived is taken first, also while this node has much to tell itself.
+            if !self.conclude()
+                && let Some((node, response)) = self.next_response(asks_itself).await
+            {
+                self.take(node, answer_in(response)).await;
+                self.conclude();
+            }
+        }
+    }
+
+    /// The next response of a peer. `None` if there is something else to do first, which there is if it `is_busy`.
+    async fn next_response(&mut self, is_busy: bool) -> Option<(NodeNumber, PeerResponse)> {
+        let is_idle = self.running.is_none();
+        let has_more = is_busy && self.sources.to_ask().next().is_some();
+        tokio::select! {
+            biased;
+            response = self.asked.next(Patience::UntilDown), if !self.asked.is_empty() => response,
+            () = tokio::task::yield_now(), if has_more => None,
+            () = self.followed.has_waiters.notified(), if is_idle => None,
+            () = sleep(CHANGE_DELAY) => None,
+        }
+    }
+
+    /// After a switch, gives the documents their new shards and begins with new sources.
+    async fn follow_topology(&mut self) {
+        let topology = &*self.replica.topology;
+        if self.epoch == Some(topology.epoch) {
+            return;
+        }
+        let is_first = self.epoch.replace(topology.epoch).is_none();
+        if is_first || !is_on(Mutation::IndexIgnoresSwitch) {
+            (self.sources, self.asked) = (Sources::new(topology, self.replica.number), FanOut::default());
+        }
+        let (epoch, shards, own) = (topology.epoch, topology.shards().clone(), self.replica.number);
+        self.end(&Err(Failure::Outdated));
+        self.began_at = None;
+        let shard_of = move |key: &[u8]| {
+            Some(shards.of_slot(Slot::of_key(key))).filter(|&shard| shards.replicas(shard).contains(&own))
+        };
+        self.change(is_first, move |content| {
+            content.index.reassign(shard_of);
+            content.epoch = epoch;
+        })
+        .await;
+    }
+
+    async fn begin_if_due(&mut self) {
+        let waiters = self.followed.take_waiters();
+        if waiters.is_empty() && !self.is_due() {
+            return;
+        }
+        (self.running, self.began_at, self.has_other_definitions) = (Some(waiters), Some(Instant::now()), false);
+        self.absent = HashMap::default();
+        self.sources.begin_refresh();
+        self.ask_peers();
+        if let Err(error) = self.read_due(self.replica.wall.now()).await {
+            self.end(&Err(Failure::Unavailable(error.to_string())));
+        }
+    }
+
+    /// Whether a refresh should begin although no search waits. A node that catches up would only copy what it is about to get.
+    fn is_due(&self) -> bool {
+        let has_changes =
+            || self.sources.cursor(self.replica.number).is_some_and(|own| self.indexes.logs.has_changes(own));
+        let is_due =
+            |age| age >= IDLE_INTERVAL || age >= CHANGE_DELAY && (self.followed.percent().is_some() || has_changes());
+        self.began_at.map(|at| at.elapsed()).is_none_or(is_due) && self.replica.syncing.count() == 0
+    }
+
+    /// Reads the documents that have expired or lost a field by `now`. No source tells of that.
+    async fn read_due(&mut self, now: UnixMs) -> Result<(), QuorumError> {
+        while !is_on(Mutation::ExpiredDocumentStays) {
+            let keys: Vec<Bytes> = self.followed.read().await.index.due_keys(now).take(DUE_KEYS_MAX).collect();
+            if keys.is_empty() {
+                break;
+            }
+            self.read(keys, now).await?;
+        }
+        Ok(())
+    }
+
+    fn question(&mut self, node: NodeNumber) -> Question {
+        let (cursor, keys) = self.sources.ask(node);
+        let prefixes = Prefixes(self.followed.definition.prefixes.clone());
+        Question { epoch: self.epoch.unwrap_or_default(), reader: self.id, prefixes, cursor, keys }
+    }
+
+    fn ask_peers(&mut self) {
+        let peers: Vec<NodeNumber> = self.sources.to_ask().filter(|&node| node != self.replica.number).collect();
+        for &node in &peers {
+            let message = Request::Changes(self.question(node)).to_message();
+            match self.replica.peer_has(node, Release::Fifth) {
+                true => self.asked.send(&*self.indexes.coordinator.peers, node, message),
+                false => self.sources.take_failure(node, "is not known to run this release".to_owned()),
+            }
+        }
+    }
+
+    async fn ask_itself(&mut self) {
+        let own = self.replica.number;
+        let question = self.question(own);
+        let answer = self.indexes.answer(own, &question);
+        if let Ok(Answer { cursor, end, .. }) = &answer {
+            self.followed.state.lock().percent =
+                u8::try_from(99 * cursor.listed.0 / Position::END.0).unwrap_or_default();
+            if cursor.listed == Position::END && end.saturating_sub(cursor.position) > LOG_BYTES_MAX as u64 / 4 {
+                self.indexes.coordinator.throttle.note_lagging_index();
+            }
+        }
+        self.take(own, answer).await;
+    }
+
+    /// Reads the keys that a source has shown, unless the index agrees with them already.
+    async fn take(&mut self, node: NodeNumber, answer: Result<Answer, String>) {
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(reason) => return self.sources.take_failure(node, reason),
+        };
+        self.has_other_definitions |= answer.definitions != self.indexes.digest();
+        if self.absent.len() > ABSENT_KEYS_MAX {
+            self.absent.clear();
+        }
+        let (mut unread, mut copies) = (Vec::new(), Vec::<StoredRecord>::new());
+        {
+            let index = &self.followed.read().await.index;
+            self.sources.take_answer(node, &answer, index);
+            for (key, shown) in &answer.shown {
+                match index.find(key) {
+                    Some((_, version, is_copy)) if version == *shown => {
+                        let is_own_now = is_copy && node == self.replica.number;
+                        copies.extend(
+                            is_own_now.then(|| self.replica.store.record_at(Slot::of_key(key), key, version)).flatten(),
+                        );
+                        self.sources.settle(node, key, *shown, version);
+                    }
+                    _ if let Some(&read) = self.absent.get(key) => self.sources.settle(node, key, *shown, read),
+                    _ => unread.push((key.clone(), *shown)),
+                }
+            }
+        }
+        if !copies.is_empty() {
+            copies.retain(|own| own.value().is_some());
+            self.change(true, |content| copies.into_iter().for_each(|own| content.index.share(own))).await;
+        }
+        if unread.is_empty() {
+            return;
+        }
+        if let Err(error) = self.read(unread.iter().map(|(key, _)| key.clone()).collect(), UnixMs(0)).await {
+            return self.sources.leave_unread(node, &answer, error.to_string());
+        }
+        let index = &self.followed.read().await.index;
+        for (key, shown) in unread {
+            let absent = || if is_on(Mutation::AbsencesAreEqual) { shown } else { self.absent[&key] };
+            let read = index.find(&key).map_or_else(absent, |(_, version, _)| version);
+            self.sources.settle(node, &key, shown, read);
+        }
+    }
+
+    /// Reads keys strictly, and makes the index agree. Each is in it or absent afterwards. It counts as `not_before` at least.
+    async fn read(&mut self, keys: Vec<Bytes>, not_before: UnixMs) -> Result<(), QuorumError> {
+        let coordinator = Arc::clone(&self.indexes.coordinator);
+        let found = read(&coordinator, keys, self.followed.definition.kind).await?;
+        let (topology, now) = (&*coordinator.replica.topology, coordinator.replica.wall.now().max(not_before));
+        let with_shard = |found: Found| (topology.shards().of_slot(found.slot), found);
+        let found: Vec<_> = found.into_iter().map(with_shard).collect();
+        let changes = found.iter().map(|(_, found)| (&found.key[..], found.record.as_ref().map(|(record, _)| record)));
+        let is_quick = self.followed.read().await.index.is_quick(changes);
+        let absent = self.change(is_quick, move |content| apply(&mut content.index, found, now)).await;
+        self.absent.extend(absent);
+        Ok(())
+    }
+
+    /// Changes the index, on this thread if that `is_quick`.
+    async fn change<T: Send + 'static>(
+        &mut self,
+        is_quick: bool,
+        act: impl FnOnce(&mut Content) -> T + Send + 'static,
+    ) -> T {
+        let mut content = self.lock_or_copy().await;
+        let change = move || (act(&mut content), content.index.memory());
+        let (result, memory) = if is_quick { change() } else { off_thread(change).await };
+        self.memory.resize(memory);
+        self.followed.state.lock().memory = memory;
+        result
+    }
+
+    /// Locks the index for a change. It waits for long searches only as long as a copy would take, and then changes such a copy.
+    /// Otherwise all later searches would wait behind it.
+    async fn lock_or_copy(&mut self) -> OwnedRwLockWriteGuard<Content> {
+        let shared = Arc::clone(&self.followed.content.lock());
+        let memory = self.followed.state.lock().memory;
+        let patience = COPY_DELAY_MIN + Duration::from_micros((memory / COPIED_BYTES_PER_MICROSECOND) as u64);
+        loop {
+            if let Ok(content) = timeout(patience, Arc::clone(&shared).write_owned()).await {
+                return content;
+            }
+            self.forget_unused_copies();
+            if self.former_copies.len() < FORMER_COPIES_MAX {
+                break;
+            }
+        }
+        let charge = self.indexes.coordinator.node.memory.indexes.charge(memory);
+        self.former_copies.push((Arc::downgrade(&shared), charge));
+        let former = shared.read_owned().await;
+        let copy = Arc::new(RwLock::new(off_thread(move || Content::clone(&former)).await));
+        let former = std::mem::replace(&mut *self.followed.content.lock(), Arc::clone(&copy));
+        task::spawn_blocking(move || drop(former));
+        copy.write_owned().await
+    }
+
+    fn forget_unused_copies(&mut self) {
+        self.former_copies.retain(|(content, _)| content.strong_count() > 0);
+    }
+
+    /// Ends the running refresh if it is complete or cannot be. Returns whether it has.
+    fn conclude(&mut self) -> bool {
+        self.followed.state.lock().open_keys = self.sources.open_keys();
+        let outcome = match self.sources.progress() {
+            _ if self.running.is_none() => return false,
+            Progress::Running => return false,
+            Progress::Complete => Ok(Refreshed {
+                epoch: self.epoch.unwrap_or_default(),
+                has_other_definitions: self.has_other_definitions,
+            }),
+            Progress::Failed(node, reason) => {
+                Err(Failure::Unavailable(format!("{}: {reason}", self.replica.topology.name(node))))
+            }
+        };
+        self.end(&outcome);
+        true
+    }
+
+    fn end(&mut self, outcome: &Result<Refreshed, Failure>) {
+        let Some(waiters) = self.running.take() else { return };
+        let mut state = self.followed.state.lock();
+        // A node that keeps no slots yet has its build before it.
+        state.is_built |= outcome.is_ok() && self.sources.cursor(self.replica.number).is_some();
+        state.has_failed = outcome.is_err();
+        for waiter in waiters {
+            // The search may have ended.
+            drop(waiter.send(outcome.clone()));
+        }
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.followed.close();
+    }
+}
+
+/// Makes the index agree with what was read. Returns the keys that are no documents, with their versions.
+fn apply(index: &mut Index, found: Vec<(u16, Found)>, now: UnixMs) -> Vec<(Bytes, Version)> {
+    let mut absent = Vec::new();
+    for (shard, Found { key, version, record, .. }) in found {
+        match record.filter(|(record, _)| record.is_live(now)) {
+            Some((record, is_copy)) => index.put(record, (shard, is_copy), now),
+            None => {
+                index.remove(&key);
+                absent.push((key, version));
+            }
+        }
+    }
+    absent
+}
+
+fn answer_in(mut response: PeerResponse) -> Result<Answer, String> {
+    match (response.replies.pop(), response.fault) {
+        (Some(PeerReply::Text(bytes)), _) => {
+            Wire::decode(bytes).unwrap_or_else(|| Err("its answer is malformed".to_owned()))
+        }
+        (Some(PeerReply::Refused(reason)), _) => Err(reason),
+        (_, fault) => Err(fault.map_or_else(|| "its answer is malformed".to_owned(), |fault| fault.to_string())),
+    }
+}

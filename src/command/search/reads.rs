@@ -1,0 +1,142 @@
+//! The strict reads of a follower. They are no use of their keys, and return the records of this node's store where they can.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, QuorumError, StrictReads};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{ReadRecord, ReadValue};
+use crate::record::Record;
+use crate::ring::Slot;
+use crate::store::{Lookup, NewValue, StoredRecord};
+use crate::topology::Quorum;
+use crate::util::task::{boxed, join_all};
+use crate::value::{Kind, ValueRef};
+use crate::version::Version;
+
+/// How often a large value is fetched from another node, while it keeps changing.
+const FETCHES_MAX: usize = 3;
+
+/// What a strict read has returned.
+pub(super) struct Found {
+    pub(super) key: Bytes,
+    pub(super) slot: Slot,
+    pub(super) version: Version,
+    /// The record, if the key has a value of the wanted kind, and whether it is a copy that the store does not hold.
+    pub(super) record: Option<(StoredRecord, bool)>,
+}
+
+/// Reads keys of which this node is a replica, in any order.
+pub(super) async fn read(
+    coordinator: &Arc<ConsistentHashingKvStore>,
+    keys: Vec<Bytes>,
+    kind: Kind,
+) -> Result<Vec<Found>, QuorumError> {
+    let replica = &coordinator.replica;
+    let (mut found, mut by_shard) = (Vec::with_capacity(keys.len()), BTreeMap::<_, Vec<Operation>>::new());
+    let is_only_replica = replica.topology.quorum.replicas == 1 || is_on(Mutation::OwnCopyIsIndexed);
+    let (permit, now) = (is_only_replica.then(|| replica.topology.try_permit()).flatten(), replica.wall.now());
+    for key in keys {
+        let slot = Slot::of_key(&key);
+        let is_wanted = |record: &&StoredRecord| record.value().map(ValueRef::kind) == Some(kind);
+        let copy =
+            |lookup: Lookup<'_>| (lookup.version().unwrap_or_default(), lookup.live().filter(is_wanted).cloned());
+        let may_read_own = permit.is_some() && coordinator.is_replica(slot) && replica.may_serve_reads(slot);
+        match may_read_own.then(|| replica.store.read_accepted(slot, &key, false, now, copy)).flatten() {
+            Some((version, record)) => {
+                found.push(Found { key, slot, version, record: record.map(|record| (record, false)) });
+            }
+            None => {
+                let read = Operation { slot, key, kind: OperationKind::ReadBrief };
+                by_shard.entry(replica.topology.shards().of_slot(slot)).or_default().push(read);
+            }
+        }
+    }
+    drop(permit);
+    // One other replica can check all keys of a shard.
+    for read in join_all(by_shard.values().map(|reads| boxed(read_shard(coordinator, reads, kind))).collect()).await {
+        found.extend(read?);
+    }
+    Ok(found)
+}
+
+async fn read_shard(
+    coordinator: &Arc<ConsistentHashingKvStore>,
+    reads: &[Operation],
+    kind: Kind,
+) -> Result<Vec<Found>, QuorumError> {
+    let mut found = Vec::with_capacity(reads.len());
+    for (read, record) in reads.iter().zip(read_strictly(coordinator, reads).await?) {
+        found.push(match to_found(coordinator, read, record, kind) {
+            Some(found) => found,
+            None => Box::pin(fetch(coordinator, read, kind)).await?,
+        });
+    }
+    Ok(found)
+}
+
+/// With so many replicas, a read meets each acknowledged write, and leaves what it returns on W of them.
+fn strict_quorum(coordinator: &ConsistentHashingKvStore) -> Quorum {
+    let quorum = coordinator.quorum();
+    Quorum { read: quorum.stale_limit().max(quorum.replicas.min(2)), ..quorum }
+}
+
+async fn read_strictly(
+    coordinator: &Arc<ConsistentHashingKvStore>,
+    reads: &[Operation],
+) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
+    let mut strict = StrictReads::new(coordinator, strict_quorum(coordinator), reads).without_use();
+    strict
+        .read(false, coordinator.replica.wall.now())
+        .await
+        .into_iter()
+        .map(crate::coordinator::Outcome::into_read)
+        .collect()
+}
+
+/// `None` if the value is large, and has stayed at another node.
+fn to_found(
+    coordinator: &ConsistentHashingKvStore,
+    read: &Operation,
+    record: Option<ReadRecord>,
+    kind: Kind,
+) -> Option<Found> {
+    let (key, slot) = (read.key.clone(), read.slot);
+    let Some(ReadRecord { version, expires_at, value }) = record else {
+        return Some(Found { key, slot, version: Version::default(), record: None });
+    };
+    let Some(value) = value.filter(|value| value.kind() == kind) else {
+        return Some(Found { key, slot, version, record: None });
+    };
+    let record =
+        match (coordinator.replica.store.record_at(slot, &key, version).filter(|own| own.value().is_some()), value) {
+            (Some(own), _) => (own, false),
+            (None, ReadValue::Whole(value)) => (
+                StoredRecord::detached(Record { key: &key, value: Some(NewValue::from(&value)), expires_at }, version),
+                true,
+            ),
+            (None, ReadValue::Summary(_)) => return None,
+        };
+    Some(Found { key, slot, version, record: Some(record) })
+}
+
+/// Fetches a large value. That may bring a newer version than a quorum has, so a strict read has to confirm it.
+async fn fetch(
+    coordinator: &Arc<ConsistentHashingKvStore>,
+    read: &Operation,
+    kind: Kind,
+) -> Result<Found, QuorumError> {
+    let version = |record: &Option<ReadRecord>| record.as_ref().map(|record| record.version);
+    for _ in 0..FETCHES_MAX {
+        let fetched =
+            coordinator.read_whole(strict_quorum(coordinator), std::slice::from_ref(&read.key)).await?.remove(0);
+        let confirmed = read_strictly(coordinator, std::slice::from_ref(read)).await?.remove(0);
+        let record = if version(&fetched) == version(&confirmed) { fetched } else { confirmed };
+        if let Some(found) = to_found(coordinator, read, record, kind) {
+            return Ok(found);
+        }
+    }
+    Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some("a large value keeps changing".to_owned()) })
+}

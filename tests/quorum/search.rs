@@ -1,0 +1,205 @@
+//! Search through the commands, on clusters of several sizes. `tests/simulation` has the rules that keep an index up to date.
+
+use ringkv::config::MaxmemoryPolicy;
+
+use super::*;
+
+const CREATE: &str = "FT.CREATE items PREFIX 1 item: SCHEMA name TEXT kind TAG price NUMERIC";
+const COUNT: &str = "FT.SEARCH items * LIMIT 0 0";
+
+async fn ask(cluster: &TestCluster, node: usize, command: &str) -> String {
+    cluster.connect(node).pipeline(&[command]).await.remove(0).unwrap()
+}
+
+async fn count(cluster: &TestCluster, node: usize) -> usize {
+    let reply = ask(cluster, node, COUNT).await;
+    reply.strip_prefix("*1\r\n:").and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("{reply}"))
+}
+
+/// Creates the index and so many items, which are written one after the other.
+async fn with_items(setup: Setup, items: usize) -> Arc<TestCluster> {
+    let cluster = setup.start().await;
+    assert_eq!(ask(&cluster, 0, CREATE).await, "+OK");
+    let mut client = cluster.connect(0);
+    for item in 0..items {
+        let name = ["tea", "green tea", "tea for tea lovers", "cup", "green cup"][item * item % 7 % 5];
+        let command = format!("HSET item:{item} name \"{name}\" kind k{} price {}", item % 3, item * 37 % 101);
+        assert_eq!(client.call(&command).await, ClientReply::value(":3"));
+        cluster.sleep_ms(2).await;
+    }
+    cluster
+}
+
+fn five() -> Setup {
+    Setup::new(5, (3, 2, 1))
+}
+
+#[tokio::test(start_paused = true)]
+async fn replies_are_the_same_on_one_three_and_five_nodes_and_with_one_down() {
+    let requests = [
+        "FT.SEARCH items \"tea | green\" WITHSCORES",
+        "FT.SEARCH items tea WITHSCORES LIMIT 260 5",
+        "FT.SEARCH items * SORTBY price DESC LIMIT 300 7",
+        "FT.SEARCH items * LIMIT 499 10",
+        "FT.SEARCH items * LIMIT 600 10",
+        "FT.SEARCH items \"@kind:{k1} @price:[10 20]\" RETURN 1 price LIMIT 2 3",
+        "FT.AGGREGATE items cup GROUPBY 1 @kind REDUCE AVG 1 @price REDUCE COUNT_DISTINCT 1 @price",
+    ];
+    let expected = with_items(Setup::new(1, (1, 1, 1)), 500).await.call_all(0, &requests).await;
+    assert!(expected.iter().all(|reply| matches!(reply, ClientReply::Value(Some(_)))), "{expected:?}");
+    for setup in [three(), five()] {
+        let cluster = with_items(setup, 500).await;
+        assert_eq!(cluster.call_all(1, &requests).await, expected);
+        cluster.crash(0);
+        for node in cluster.running() {
+            assert_eq!(cluster.call_all(node, &requests).await, expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_quorum_of_some_key_a_search_is_an_error() {
+    for setup in [three(), five()] {
+        let cluster = with_items(setup, 50).await;
+        let replicas = cluster.replicas_of("item:0");
+        replicas[..2].iter().for_each(|&node| cluster.crash(node));
+        for node in cluster.running() {
+            for request in [COUNT, "FT.AGGREGATE items *"] {
+                let reply = ask(&cluster, node, request).await;
+                assert!(reply.starts_with("-NOQUORUM"), "{reply}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pipeline_searches_between_its_writes() {
+    let cluster = with_items(five(), 0).await;
+    let commands = (0..20).flat_map(|item| [format!("HSET item:{item} price 1"), COUNT.to_owned()]);
+    let replies = cluster.call_all(0, &commands.collect::<Vec<_>>()).await;
+    for (item, replies) in replies.chunks(2).enumerate() {
+        assert_eq!(replies[1], ClientReply::value(&format!("*1\r\n:{}", item + 1)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_learns_the_definitions_that_it_has_missed() {
+    let cluster = with_items(three(), 5).await;
+    cluster.crash(2);
+    for command in ["FT.ALTER items SCHEMA ADD size NUMERIC", "FT.ALIASADD stock items"] {
+        assert_eq!(ask(&cluster, 0, command).await, "+OK");
+    }
+    ask(&cluster, 0, "HSET item:1 size 4").await;
+    cluster.start(2);
+    cluster.until_in_sync().await;
+    assert_eq!(ask(&cluster, 2, "FT.SEARCH stock @size:[4] NOCONTENT").await, "*2\r\n:1\r\n$6\r\nitem:1");
+
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    assert_eq!(ask(&cluster, 0, "FT.DROPINDEX stock").await, "+OK");
+    cluster.network.heal_all();
+    cluster.until_in_sync().await;
+    assert_eq!(ask(&cluster, 2, COUNT).await, "-items: no such index");
+    assert_eq!(ask(&cluster, 2, "FT.ALIASDEL stock").await, "-Alias does not exist");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_an_index_deletes_its_documents_only_with_dd_and_frees_its_memory() {
+    let cluster = with_items(five(), 30).await;
+    ask(&cluster, 0, "HSET other name tea").await;
+    for (drop, keys) in [("FT.DROPINDEX items", 31), ("FT.DROPINDEX items DD", 1), ("FLUSHALL", 0)] {
+        assert_eq!(ask(&cluster, 1, drop).await, "+OK");
+        cluster.sleep_ms(200).await;
+        assert_eq!(cluster.count(0).await, Ok(keys));
+        for node in cluster.indices() {
+            assert_eq!(ask(&cluster, node, "FT._LIST").await, "*0");
+            assert!(ask(&cluster, node, "INFO memory").await.contains("used_memory_indexes:0\r\n"));
+        }
+        assert_eq!(ask(&cluster, 2, CREATE).await, "+OK");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn documents_follow_renames_other_types_expiries_and_databases() {
+    let cluster = with_items(five(), 10).await;
+    for (command, expected) in [
+        ("RENAME item:0 other", 9),
+        ("COPY other item:copy", 10),
+        ("SET item:1 text", 9),
+        ("MOVE item:2 1", 8),
+        ("EVAL redis.call('DEL','item:3') 0", 7),
+        ("PEXPIRE item:4 500", 7),
+    ] {
+        ask(&cluster, 0, command).await;
+        assert_eq!(count(&cluster, 3).await, expected, "{command}");
+    }
+    cluster.sleep_ms(500).await;
+    assert_eq!(count(&cluster, 4).await, 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn indexing_is_no_use_of_a_key_and_evicted_documents_leave() {
+    let cluster = with_items(three().with(|config| config.maxmemory_policy = MaxmemoryPolicy::AllKeysLfu), 20).await;
+    assert_eq!(ask(&cluster, 0, "CONFIG SET maxmemory 4gb").await, "+OK");
+    let frequency = ask(&cluster, 0, "OBJECT FREQ item:0").await;
+    assert!(frequency.starts_with(':'), "{frequency}");
+    assert_eq!(ask(&cluster, 0, "FT.ALTER items SCHEMA ADD size NUMERIC").await, "+OK");
+    for node in cluster.indices() {
+        assert_eq!(count(&cluster, node).await, 20);
+    }
+    assert_eq!(ask(&cluster, 0, "OBJECT FREQ item:0").await, frequency);
+    cluster.node(0).local().memory.set_limit(1);
+    cluster.sleep_ms(3_000).await;
+    assert_eq!((cluster.count(1).await, count(&cluster, 1).await), (Ok(0), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_searches_only_indexes_whose_keys_it_may_read() {
+    let cluster = with_items(three(), 3).await;
+    ask(&cluster, 0, "FT.CREATE everything SCHEMA name TEXT").await;
+    ask(&cluster, 0, "FT.ALIASADD all everything").await;
+    ask(&cluster, 0, "ACL SETUSER reader on >secret %R~item:* +@search").await;
+    let mut client = cluster.connect(1);
+    client.call("AUTH reader secret").await;
+    assert_eq!(client.call(COUNT).await, ClientReply::value("*1\r\n:3"));
+    for command in [
+        "FT.SEARCH everything *",
+        "FT.AGGREGATE all *",
+        "FT.INFO everything",
+        "FT.CREATE own SCHEMA name TEXT",
+        "FT.DROPINDEX items DD",
+        "FT.ALIASUPDATE all items",
+    ] {
+        let reply = client.pipeline(&[command]).await.remove(0).unwrap();
+        assert!(reply.starts_with("-NOPERM"), "{command}: {reply}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_is_refused_in_a_script_and_served_in_a_transaction() {
+    let cluster = with_items(three(), 3).await;
+    assert!(ask(&cluster, 0, "EVAL return(redis.call('FT.SEARCH','items','*')) 0").await.contains("not allowed"));
+    let reply = cluster.connect(0).transaction([COUNT.to_owned(), COUNT.to_owned()]).await;
+    assert_eq!(reply, ClientReply::value("*2\r\n*1\r\n:3\r\n*1\r\n:3"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_documents_and_results_cross_the_links() {
+    let cluster = with_items(five(), 0).await;
+    let blob = "x".repeat(600_000);
+    for item in 0..20 {
+        ask(&cluster, 0, &format!("HSET item:{item} price {item} blob {blob}")).await;
+    }
+    let reply = ask(&cluster, 1, "FT.SEARCH items * LIMIT 0 20").await;
+    assert_eq!(reply.lines().filter(|line| *line == blob).count(), 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_is_refused_while_a_node_runs_the_release_before() {
+    let cluster = three().old_release(&[2]).start().await;
+    assert_eq!(
+        ask(&cluster, 0, CREATE).await,
+        "-ERR Search can be used when all nodes run this release; upgrade node-3"
+    );
+    assert_eq!(ask(&cluster, 0, "FLUSHALL").await, "+OK");
+}
