@@ -14,6 +14,8 @@ mod files;
 mod follow;
 #[path = "transfer/functions.rs"]
 mod functions;
+#[path = "transfer/indexes.rs"]
+mod indexes;
 #[path = "transfer/live.rs"]
 mod live;
 #[path = "transfer/moment.rs"]

@@ -26,7 +26,10 @@ pub(super) fn run(arguments: &ImportArguments, target: &Target, warnings: &Warni
         None => {
             for mut source in Sources::find(arguments, target.retry_period, warnings)?.servers {
                 match if arguments.scan { None } else { source.request_snapshot()? } {
-                    Some(snapshot) => drop(snapshot.read(&mut visit)?),
+                    Some(snapshot) => {
+                        snapshot.read(&mut visit)?;
+                        source.indexes()?.try_for_each(&mut visit)?;
+                    }
                     None => source.scan(&mut |item, _| visit(item))?,
                 }
             }
@@ -63,10 +66,12 @@ impl Findings {
                 },
             }
         }
-        if let Item::Library(source) = item
-            && parts.is_empty()
-        {
-            self.summary.libraries.extend(Library::name_in(source));
+        match item {
+            Item::Library(source) if parts.is_empty() => self.summary.libraries.extend(Library::name_in(source)),
+            Item::Index(index) if parts.is_empty() => {
+                _ = self.summary.indexes.insert(index.name.clone(), index.clone());
+            }
+            _ => {}
         }
         for what in parts {
             let place = key.map(|(database, key)| format!(": {}", describe_key(database, key))).unwrap_or_default();

@@ -198,6 +198,14 @@ pub(super) fn write_items(
                 summary.libraries.insert(name);
                 return writer.library(&source).map_err(unwritable);
             }
+            Item::Index(index) => {
+                if target != Target::Backup {
+                    warnings.add("only ringkv reads the search indexes in the file; for Redis, create them again, or use --follow");
+                }
+                writer.index(&index).map_err(unwritable)?;
+                summary.indexes.insert(index.name.clone(), index);
+                return Ok(());
+            }
             _ => return Err(failure("the cluster holds data that this release cannot write; use that of its nodes")),
         };
         let value = value.as_ref();

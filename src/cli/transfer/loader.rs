@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use super::client::Client;
+use super::progress::Warnings;
 use super::summary::{Omissions, Summary};
-use super::{describe_key, failure, libraries};
+use super::{describe_key, failure, indexes, libraries};
 use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
 use crate::codec::DecodeLimits;
-use crate::rdb::{self, Entry, Item};
+use crate::rdb::{self, Entry, IndexDefinition, Item};
 use crate::time::WallClock;
 use crate::value::{Kind, StringRef, ValueRef};
 
@@ -114,8 +115,10 @@ impl Loader {
 
     /// Adds an item to the batches, which are sent when they are full.
     pub(super) fn add(&mut self, item: Item) -> Result<(), Failure> {
-        if let Item::Library(source) = &item {
-            return self.add_library(source);
+        match item {
+            Item::Library(source) => return self.add_library(&source),
+            Item::Index(index) => return self.add_index(index),
+            Item::Entry(_) | Item::Unsupported(_) => {}
         }
         self.omissions.inspect(&item, self.limits.databases);
         self.omissions.check(self.skips_unsupported)?;
@@ -155,6 +158,26 @@ impl Loader {
     pub(super) fn mirror_libraries(&mut self, server: &mut Client) -> Result<(), Failure> {
         let omitted = libraries::mirror(server, &mut self.cluster, &mut self.summary.libraries)?;
         omitted.into_iter().try_for_each(|what| self.omit(what, None))
+    }
+
+    /// Creates a search index at once.
+    fn add_index(&mut self, index: IndexDefinition) -> Result<(), Failure> {
+        if let Err(what) = indexes::check(&index) {
+            return self.omit(what, None);
+        } else if self.mode == Mode::Keep && indexes::exists(&mut self.cluster, &index.name)? {
+            self.summary.existing_indexes.insert(index.name);
+            return Ok(());
+        } else if let Err(what) = indexes::replace(&mut self.cluster, &index)? {
+            return self.omit(what, None);
+        }
+        self.summary.indexes.insert(index.name.clone(), index);
+        Ok(())
+    }
+
+    /// Makes the search indexes that were imported equal to those which a followed server has now.
+    pub(super) fn mirror_indexes(&mut self, server: &mut Client, warnings: &Warnings) -> Result<(), Failure> {
+        let refused = indexes::mirror(&mut self.cluster, indexes::read(server, warnings)?, &mut self.summary.indexes)?;
+        refused.into_iter().try_for_each(|what| self.omit(what, None))
     }
 
     /// Records something that is left out, and fails unless the user has allowed that.

@@ -14,6 +14,7 @@ mod export;
 mod files;
 mod follow;
 mod import;
+mod indexes;
 mod libraries;
 mod live;
 mod loader;

@@ -7,7 +7,7 @@ use super::progress::{self, Progress, Warnings};
 use super::seen::Seen;
 use super::snapshot::{Snapshot, SnapshotError};
 use super::summary::{Omissions, keys};
-use super::{describe_key, failure, libraries};
+use super::{describe_key, failure, indexes, libraries};
 use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
 use crate::rdb::{Entry, Item, Payload};
@@ -140,6 +140,8 @@ impl<'a> Scan<'a> {
                     visit(Item::Library(source))?;
                 }
             }
+            let indexes = indexes::of_cluster(self.server)?.into_iter().map(Item::Index);
+            indexes.filter(|index| self.seen.is_new_item(index)).try_for_each(&mut *visit)?;
             while let Some(page) = capture.next_page(self.server)? {
                 for dumped in page.iter().filter_map(Captured::dumped) {
                     if self.seen.is_new(dumped.database, dumped.key) {
@@ -179,6 +181,8 @@ impl<'a> Scan<'a> {
                 visit(Item::Library(source))?;
             }
         }
+        let indexes = indexes::read(self.server, self.warnings)?.into_iter().map(Item::Index);
+        indexes.filter(|index| self.seen.is_new_item(index)).try_for_each(&mut *visit)?;
         let query = ExpiryQuery::of(self.server)?;
         if self.databases.len() as u64 == DATABASES_MAX {
             self.warnings.add(format!("only the first {DATABASES_MAX} databases are read"));

@@ -1,4 +1,4 @@
-//! The keys and libraries that a copy has visited. SCAN may repeat keys, and several nodes hold each one.
+//! The keys, libraries and indexes that a copy has visited. SCAN may repeat keys, and several nodes hold each one.
 
 use std::collections::HashSet;
 
@@ -12,12 +12,14 @@ pub(super) struct Seen {
     /// A digest of each key.
     keys: HashSet<[u8; 16]>,
     libraries: HashSet<String>,
+    indexes: HashSet<Vec<u8>>,
 }
 
 impl Seen {
     pub(super) fn is_new_item(&mut self, item: &Item) -> bool {
         match item {
             Item::Library(source) => self.is_new_library(source),
+            Item::Index(index) => self.indexes.insert(index.name.clone()),
             Item::Entry(entry) => self.is_new(entry.database, &entry.key),
             Item::Unsupported(_) => true,
         }

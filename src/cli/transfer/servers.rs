@@ -215,6 +215,8 @@ impl Job {
     /// Copies the keys from a snapshot, which a link follows, or else with SCAN.
     fn copy(&self, source: &mut Source, state: &Mutex<State>) -> Result<(Loader, Option<Link>), Failure> {
         let snapshot = if self.wants_replication { source.request_snapshot()? } else { None };
+        // They are read when the snapshot has begun, so the link tells of each later change.
+        let indexes = snapshot.is_some().then(|| source.indexes()).transpose()?;
         let mode = if snapshot.is_some() { Mode::Mirror } else { self.mode };
         let mut loader = Loader::new(self.target.connect()?, mode, self.skips_unsupported)?;
         let mut add = |item, total| {
@@ -224,7 +226,10 @@ impl Job {
             Ok(())
         };
         let read = match snapshot {
-            Some(snapshot) => snapshot.read(|item| add(item, 0)).map(Some),
+            Some(snapshot) => {
+                let added = indexes.into_iter().flatten().try_for_each(|index| add(index, 0));
+                added.and_then(|()| snapshot.read(|item| add(item, 0)).map(Some))
+            }
             None => source.scan(&mut add).map(|()| None),
         };
         match read.and_then(|link| loader.flush().map(|()| link)) {

@@ -166,6 +166,11 @@ impl Source {
         Ok(outcome.inspect_err(warn).ok())
     }
 
+    /// The search indexes of the server. Its snapshot has them only in a form of its own.
+    pub(super) fn indexes(&mut self) -> Result<impl Iterator<Item = Item> + use<>, Failure> {
+        Ok(super::indexes::read(&mut self.client, &self.warnings)?.into_iter().map(Item::Index))
+    }
+
     /// Visits all that the server holds once, without replication. `visit` also gets the approximate number of keys.
     pub(super) fn scan(&mut self, visit: &mut dyn FnMut(Item, u64) -> Result<(), Failure>) -> Result<(), Failure> {
         if self.is_ringkv() {
@@ -215,7 +220,7 @@ impl Source {
         names.retain(|name| !is_built_in(name) && name != "vectorset");
         if !names.is_empty() {
             self.warnings.add(format!(
-                "the source has modules ({}). What they keep beside keys, such as search indexes, is not imported.",
+                "the source has modules ({}). What they keep beside keys is not imported.",
                 names.join(", ")
             ));
         }
@@ -236,7 +241,7 @@ impl Source {
 
 /// Whether ringkv has all that this module of Redis or Valkey keeps.
 fn is_built_in(module: &str) -> bool {
-    matches!(module, "lua" | "ReJSON" | "json")
+    matches!(module, "lua" | "ReJSON" | "json" | "search")
 }
 
 /// Whether a server sends its client elsewhere for a key at either end of the slots. Every user of an import may ask this.

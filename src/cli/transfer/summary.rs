@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::indexes::Copied;
 use super::{describe_key, failure};
 use crate::cli::Failure;
 use crate::rdb::{Item, Unsupported};
@@ -14,7 +15,7 @@ const OMISSIONS_MAX: usize = 100;
 /// How many keys are named for each of them.
 const NAMED_KEYS_MAX: usize = 10;
 
-/// Counts of keys, and names of libraries.
+/// Counts of keys, and names of libraries and indexes.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Summary {
     by_type: BTreeMap<&'static str, u64>,
@@ -23,6 +24,9 @@ pub(super) struct Summary {
     /// The libraries of functions that were transferred. Every shard of a Redis Cluster has the same ones.
     pub(super) libraries: BTreeSet<String>,
     pub(super) existing_libraries: BTreeSet<String>,
+    /// The same for search indexes.
+    pub(super) indexes: Copied,
+    pub(super) existing_indexes: BTreeSet<Vec<u8>>,
 }
 
 impl Summary {
@@ -44,6 +48,8 @@ impl Summary {
         self.expired += other.expired;
         self.libraries.extend(other.libraries.iter().cloned());
         self.existing_libraries.extend(other.existing_libraries.iter().cloned());
+        self.indexes.extend(other.indexes.clone());
+        self.existing_indexes.extend(other.existing_indexes.iter().cloned());
     }
 }
 
@@ -55,6 +61,12 @@ impl fmt::Display for Summary {
         }
         if !self.libraries.is_empty() {
             writeln!(f, "and {}", libraries(self.libraries.len()))?;
+        }
+        if !self.indexes.is_empty() {
+            writeln!(f, "and {}", indexes(self.indexes.len()))?;
+        }
+        if let kept @ 1.. = self.existing_indexes.iter().filter(|name| !self.indexes.contains_key(*name)).count() {
+            writeln!(f, "Kept {} that the cluster already had (--replace overwrites)", indexes(kept))?;
         }
         if let kept @ 1.. = self.existing_libraries.difference(&self.libraries).count() {
             writeln!(f, "Kept {} that the cluster already had (--replace overwrites)", libraries(kept))?;
@@ -75,6 +87,10 @@ pub(super) fn keys(count: u64) -> String {
 
 pub(super) fn libraries(count: usize) -> String {
     format!("{count} function librar{}", if count == 1 { "y" } else { "ies" })
+}
+
+fn indexes(count: usize) -> String {
+    format!("{count} search index{}", if count == 1 { "" } else { "es" })
 }
 
 /// What the source holds and ringkv cannot keep.
@@ -147,6 +163,7 @@ pub(super) fn unsupported_parts(item: &Item, databases: u64) -> Vec<String> {
         Item::Unsupported(Unsupported::ModuleData(_)) => Vec::new(),
         Item::Unsupported(what) => vec![what.to_string()],
         Item::Library(source) => super::libraries::check(source).err().into_iter().collect(),
+        Item::Index(index) => super::indexes::check(index).err().into_iter().collect(),
         Item::Entry(entry) => {
             let beyond = (entry.database >= databases)
                 .then(|| format!("a key in a database above {}", databases.saturating_sub(1)));

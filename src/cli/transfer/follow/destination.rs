@@ -10,8 +10,8 @@ use crate::cli::transfer::client::Client;
 use crate::cli::transfer::endpoint::Endpoint;
 use crate::cli::transfer::progress::Warnings;
 use crate::cli::transfer::scan::{Dumped, unreadable};
-use crate::cli::transfer::{ExportArguments, describe_key, failure, libraries, with_advice};
-use crate::rdb::{self, Payload, RdbVersion, StreamFormat};
+use crate::cli::transfer::{ExportArguments, describe_key, failure, indexes, libraries, with_advice};
+use crate::rdb::{self, IndexDefinition, Payload, RdbVersion, StreamFormat};
 use crate::time::WallClock;
 use crate::value::Kind;
 
@@ -31,6 +31,7 @@ pub(super) struct Destination {
     stream_format: Option<StreamFormat>,
     /// The texts of the libraries that it was given, sorted.
     libraries: Vec<Vec<u8>>,
+    indexes: indexes::Copied,
     written: WrittenKeys,
     counted_at: Instant,
     warnings: Warnings,
@@ -54,6 +55,7 @@ impl Destination {
             accepts_losses: arguments.rdb_version.is_some(),
             stream_format: arguments.stream_format,
             libraries: Vec::new(),
+            indexes: indexes::Copied::new(),
             written: WrittenKeys::default(),
             counted_at: Instant::now(),
             warnings: warnings.clone(),
@@ -197,6 +199,22 @@ impl Destination {
             require(&mut self.server, &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"])?;
         }
         self.libraries = sources;
+        Ok(true)
+    }
+
+    /// Gives the server these search indexes, if it has Search. Returns whether it had others.
+    pub(super) fn set_indexes(&mut self, wanted: Vec<IndexDefinition>) -> Result<bool, Failure> {
+        if self.indexes.values().eq(&wanted) {
+            return Ok(false);
+        }
+        if indexes::has_search(&mut self.server)? {
+            for refused in indexes::mirror(&mut self.server, wanted, &mut self.indexes)? {
+                self.warnings.add(format!("the target refuses {refused}"));
+            }
+        } else {
+            self.warnings.add("the target has no module for Search, so it gets the keys without their search indexes");
+            self.indexes = wanted.into_iter().map(|index| (index.name.clone(), index)).collect();
+        }
         Ok(true)
     }
 

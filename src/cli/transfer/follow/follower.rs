@@ -7,16 +7,16 @@ use super::destination::Destination;
 use super::large_keys::LargeKeys;
 use crate::cli::transfer::capture::{Capture, CaptureError, Captured};
 use crate::cli::transfer::client::Client;
-use crate::cli::transfer::libraries;
 use crate::cli::transfer::progress::{Progress, bar};
 use crate::cli::transfer::summary::keys;
+use crate::cli::transfer::{indexes, libraries};
 
 /// A pass takes at most so many batches of changes. Further ones wait at the nodes.
 const PASS_BATCHES_MAX: usize = 64;
 /// The first copy is interrupted for a pass so often, or changes would pile up at the nodes.
 const COPY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the libraries of functions are compared.
-const LIBRARIES_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the libraries of functions and the search indexes are compared.
+const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a pass has ended, from the furthest behind on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Follower<'a> {
     pub(super) is_finishing: bool,
     /// The target has all writes from before this time, except those of the large keys that wait.
     complete_at: Instant,
-    libraries_due_at: Instant,
+    definitions_due_at: Instant,
     /// How many changed keys were copied.
     pub(super) changes: u64,
 }
@@ -58,14 +58,14 @@ impl<'a> Follower<'a> {
             large_keys: LargeKeys::default(),
             is_finishing: false,
             complete_at: now,
-            libraries_due_at: now,
+            definitions_due_at: now,
             changes: 0,
         }
     }
 
     /// Copies every key once, and returns how many there were. `total` is an estimate of that.
     pub(super) fn copy_all(&mut self, total: u64) -> Result<u64, CaptureError> {
-        self.copy_libraries()?;
+        self.copy_definitions()?;
         let mut progress = Progress::new();
         let mut passed_at = Instant::now();
         let mut done = 0;
@@ -87,7 +87,7 @@ impl<'a> Follower<'a> {
         let began = Instant::now();
         let mut pass = self.take_changes()?;
         self.copy_due(|follower| progress.show(|| follower.lag_line()))?;
-        if began >= self.libraries_due_at && self.copy_libraries()? {
+        if began >= self.definitions_due_at && self.copy_definitions()? {
             pass = pass.min(Pass::Copied);
         }
         self.destination.check(false)?;
@@ -102,10 +102,11 @@ impl<'a> Follower<'a> {
         self.destination.check(true)
     }
 
-    /// Returns whether the libraries had changed.
-    pub(super) fn copy_libraries(&mut self) -> Result<bool, CaptureError> {
-        self.libraries_due_at = Instant::now() + LIBRARIES_INTERVAL;
-        Ok(self.destination.set_libraries(libraries::require(self.cluster)?)?)
+    /// Returns whether the libraries or the search indexes had changed.
+    pub(super) fn copy_definitions(&mut self) -> Result<bool, CaptureError> {
+        self.definitions_due_at = Instant::now() + DEFINITIONS_INTERVAL;
+        let has_new_libraries = self.destination.set_libraries(libraries::require(self.cluster)?)?;
+        Ok(self.destination.set_indexes(indexes::of_cluster(self.cluster)?)? || has_new_libraries)
     }
 
     pub(super) fn lag_line(&self) -> String {

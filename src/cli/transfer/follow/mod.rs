@@ -128,7 +128,7 @@ fn finish(follower: &mut Follower<'_>) -> Result<(), CaptureError> {
     loop {
         thread::sleep(PASS_INTERVAL);
         let is_last = Instant::now() >= deadline;
-        if follower.pass(&mut progress)? == Pass::Equal && !follower.copy_libraries()? {
+        if follower.pass(&mut progress)? == Pass::Equal && !follower.copy_definitions()? {
             return follower.verify_at_end();
         }
         if is_last {

@@ -55,6 +55,12 @@ impl<'a> Follower<'a> {
         if !of_libraries.is_empty() {
             loader.mirror_libraries(self.source)?;
         }
+        let is_of_indexes =
+            |write: &Write| [&b"FT."[..], b"_FT."].iter().any(|family| write.words[0].starts_with(family));
+        let (of_indexes, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_of_indexes);
+        if !of_indexes.is_empty() {
+            loader.mirror_indexes(self.source, &self.warnings)?;
+        }
         let requests: Vec<_> = others.iter().map(keys_request).collect::<Result<_, _>>()?;
         self.source.run(0, &requests, |index, mut replies| {
             let (write, reply) = (&others[index], replies.remove(0));
