@@ -59,6 +59,8 @@ mod runner;
 mod scenario;
 #[path = "simulation/schedules/mod.rs"]
 mod schedules;
+#[path = "simulation/search_scenarios.rs"]
+mod search_scenarios;
 #[path = "simulation/sessions/mod.rs"]
 mod sessions;
 #[path = "simulation/settling_scenarios.rs"]

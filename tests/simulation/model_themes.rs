@@ -1,6 +1,8 @@
 //! The themes in which a cluster has to behave as one Redis (`model/`). A request of their clients is a whole trial.
 
-use super::themes::{CRASHES, CUTS, DELAYS, FREEZES, LINK_FAULTS, MIX, ONE_WAY_CUTS, RESTARTS};
+use super::themes::{
+    CRASHES, CUTS, DELAYS, FREEZES, ISOLATIONS, LATE_MESSAGES, LINK_FAULTS, MESSAGE_LOSS, MIX, ONE_WAY_CUTS, RESTARTS,
+};
 use super::{QuorumSizes, SKEW_MS_MAX, SpecialNode, Theme};
 use crate::fault_injector::{FaultAction, FaultInjector};
 use crate::model::Workload;
@@ -86,7 +88,7 @@ const LAGGING: Theme = Theme {
 const SINGLE_NODE: Theme =
     Theme { name: "model of a single node as a healthy cluster", weight: 1, clusters: &[(1, (1, 1, 1))], ..HEALTHY };
 
-pub(super) static MODEL_THEMES: [(Workload, Theme); 17] = [
+pub(super) static MODEL_THEMES: [(Workload, Theme); 23] = [
     (Workload::AllCommands, HEALTHY),
     (Workload::AllCommands, FAULTS),
     (Workload::AllCommands, SINGLE_FAILURES),
@@ -119,4 +121,27 @@ pub(super) static MODEL_THEMES: [(Workload, Theme); 17] = [
         Workload::BlockedClients,
         Theme { name: "model of blocked clients in a healthy cluster", skews_ms: &[1], requests: 2..4, ..HEALTHY },
     ),
+    (Workload::Searches, Theme { name: "model of searches in a healthy cluster", weight: 1, ..LAGGING }),
+    (Workload::Searches, Theme { name: "model of searches under faults", ..FAULTS }),
+    (
+        Workload::Searches,
+        Theme {
+            name: "model of searches amid reverts",
+            weight: 1,
+            clusters: &[(3, (3, 3, 1)), (4, (3, 3, 1)), (3, (3, 2, 2)), (4, (2, 2, 1))],
+            fault_groups: &[(100, CUTS), (60, LATE_MESSAGES), (60, MESSAGE_LOSS), (40, UNEVEN_LINKS)],
+            ..FAULTS
+        },
+    ),
+    (
+        Workload::Searches,
+        Theme {
+            name: "model of searches amid eviction",
+            weight: 1,
+            fault_groups: &[(100, &[FaultInjector::limit_memory]), (50, ISOLATIONS), (50, UNEVEN_LINKS)],
+            ..FAULTS
+        },
+    ),
+    (Workload::Searches, Theme { name: "model of searches under single failures", ..SINGLE_FAILURES }),
+    (Workload::Searches, Theme { name: "model of searches while nodes join and leave", ..MEMBERS }),
 ];

@@ -45,7 +45,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::LeftoversStay
         | Mutation::WriteKeepsFormerQuorum => &["members"],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
-        Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction"],
+        Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],
         Mutation::OldDirectoryIsBelieved
         | Mutation::SyncingLogsPosition
@@ -172,6 +172,21 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::UpdatesGoSideBySide => &["model of all commands"],
         Mutation::InvalidationOvertakesWrite => &["model of notifications", "model of caches"],
         Mutation::UnlinkedProposerIsGone => &["model of caches"],
+        Mutation::PeersAreNotAsked
+        | Mutation::OwnCopyIsIndexed
+        | Mutation::KeyIsReadOnce
+        | Mutation::AbsencesAreEqual
+        | Mutation::RunningRefreshIsJoined
+        | Mutation::EarlierAnswerCounts
+        | Mutation::FirstBatchCounts
+        | Mutation::NewSourceListsNothing
+        | Mutation::UnlistedKeyStays
+        | Mutation::SyncingSourceCounts
+        | Mutation::AnyPeerCovers
+        | Mutation::IndexIgnoresSwitch
+        | Mutation::ShardsAreNotFiltered
+        | Mutation::FailedSearcherIsLeftOut
+        | Mutation::ExpiredDocumentStays => &["model of searches"],
         Mutation::ListedIntentIsDropped | Mutation::SyncingNodeEndsIntent => &["disks and transfers across power cuts"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase

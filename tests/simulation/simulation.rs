@@ -177,6 +177,9 @@ impl Simulation {
         if let Some(collections) = &self.collections {
             collections.fill(self).await;
         }
+        if let Some(model) = &self.model {
+            model.prepare(&self.cluster).await;
+        }
         if self.scenario.theme.takes_backups() {
             crate::sessions::create_groups(&self.cluster).await;
         }
@@ -232,7 +235,7 @@ impl Simulation {
         // Some links will still be found dead because of earlier losses.
         cluster.sleep_ms(cluster.config.request_timeout_ms).await;
         cluster.until_in_sync().await;
-        if self.scenario.theme.name.starts_with("eviction") {
+        if self.scenario.theme.evicts() {
             // Other nodes learn at their next comparison that a node is no longer full.
             tokio::time::sleep(cluster.settings.anti_entropy_interval().unwrap_or_default()).await;
         }
@@ -333,11 +336,7 @@ impl Simulation {
     /// Checks that FLUSHDB has left the keys of the other database. With W = 1 a crash may have lost them.
     async fn check_other_database(&self) -> Result<(), Violation> {
         let (_, w, _) = self.scenario.quorum;
-        if !self.has_two_databases
-            || w == 1
-            || self.scenario.theme.name.starts_with("eviction")
-            || !self.cluster.converges()
-        {
+        if !self.has_two_databases || w == 1 || self.scenario.theme.evicts() || !self.cluster.converges() {
             return Ok(());
         }
         let replies = self.in_other_database(|key| format!("GET {key}")).await;
@@ -351,7 +350,7 @@ impl Simulation {
     fn check_history(&self) -> Result<(), Violation> {
         let mut requests = self.history.requests();
         checker::no_reverted_reads(&requests)?;
-        if self.scenario.theme.name.starts_with("eviction") {
+        if self.scenario.theme.evicts() {
             requests = requests.into_iter().map(despite_eviction).collect();
         }
         let (n, w, r) = self.scenario.quorum;

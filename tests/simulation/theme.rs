@@ -120,6 +120,11 @@ impl Theme {
     pub(crate) fn is_healthy(&self) -> bool {
         self.name.ends_with("healthy cluster")
     }
+
+    /// Whether keys may vanish for lack of memory.
+    pub(crate) fn evicts(&self) -> bool {
+        self.name.contains("eviction")
+    }
 }
 
 /// How the special node differs from the others.

@@ -7,6 +7,7 @@ mod commands;
 mod histories;
 mod node_reads;
 mod notifications;
+mod searches;
 mod trial;
 
 use std::sync::{Arc, OnceLock};
@@ -37,6 +38,8 @@ pub(crate) enum Workload {
     Caches,
     /// With R = 2, blocked clients are served in their order, and before later commands.
     BlockedClients,
+    /// With any R, a search is a strict read of each key.
+    Searches,
 }
 
 /// What the trials of a seed share.
@@ -45,12 +48,13 @@ pub(crate) struct Model {
     mix: CommandMix,
     histories: histories::Histories,
     caches: caches::Caches,
+    searches: Option<searches::Searches>,
     first_violation: OnceLock<Violation>,
 }
 
 impl Workload {
     fn read_quorum(self) -> u16 {
-        if matches!(self, Self::Writes | Self::NodeReads) { 1 } else { 2 }
+        if matches!(self, Self::Writes | Self::NodeReads | Self::Searches) { 1 } else { 2 }
     }
 
     fn order(self) -> Order {
@@ -59,7 +63,7 @@ impl Workload {
 
     fn admits(self, command: &Command) -> bool {
         match self {
-            Self::AllCommands | Self::Notifications | Self::Caches | Self::BlockedClients => true,
+            Self::AllCommands | Self::Notifications | Self::Caches | Self::BlockedClients | Self::Searches => true,
             Self::SimpleCommands if command.form == Form::Plain => command.keys().len() == 1,
             Self::SimpleCommands | Self::Writes => command.may_write(),
             Self::NodeReads => !command.is_watch(),
@@ -74,7 +78,15 @@ impl Model {
             mix: CommandMix::draw(workload, rng),
             histories: histories::Histories::default(),
             caches: caches::Caches::default(),
+            searches: (workload == Workload::Searches).then(|| searches::Searches::new(rng.happens(30))),
             first_violation: OnceLock::new(),
+        }
+    }
+
+    /// Makes what all trials share.
+    pub(crate) async fn prepare(&self, cluster: &TestCluster) {
+        if let Some(searches) = &self.searches {
+            searches.create_index(cluster).await;
         }
     }
 
@@ -92,6 +104,7 @@ impl Model {
             Workload::Notifications => notifications::read_when_told(&trial, rng, node).await,
             Workload::BlockedClients => blocked_clients::take_jobs(&trial, rng).await,
             Workload::Caches => self.caches.add(&trial, rng, node).await,
+            Workload::Searches => self.searches.as_ref().expect("it is made for them").add(&trial, rng).await,
         };
     }
 
@@ -101,6 +114,7 @@ impl Model {
         cluster.wait_until("all transactions are decided", |_| cluster.running().into_iter().all(is_settled)).await;
         let histories = self.histories.check().await;
         let caches = self.caches.check().await;
-        self.first_violation.get().cloned().map_or(histories.and(caches), Err)
+        let searches = if let Some(searches) = &self.searches { searches.check(cluster).await } else { Ok(()) };
+        self.first_violation.get().cloned().map_or(histories.and(caches).and(searches), Err)
     }
 }

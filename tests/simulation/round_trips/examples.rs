@@ -66,6 +66,8 @@ const PIPELINES: &str = "
     XREADGROUP GROUP group me STREAMS $x >,
     XREVRANGE $x + -, XSETID $x 2-2, XTRIM $x MAXLEN 0,
 
+    FT.AGGREGATE examples * GROUPBY 0 REDUCE COUNT 0, FT.SEARCH examples word, FT.SEARCH examples * LIMIT 300 10,
+
     JSON.ARRAPPEND $j . 1, JSON.ARRINDEX $j . 1, JSON.ARRINSERT $j . 0 1, JSON.ARRLEN $j, JSON.ARRPOP $j, JSON.ARRTRIM $j . 0 1,
     JSON.CLEAR $j, JSON.DEBUG MEMORY $j, JSON.DEL $j, JSON.FORGET $j .*, JSON.GET $j, JSON.MERGE $j . 1, JSON.MGET $j $j2 .,
     JSON.MSET $d . 1 $d2 . 2, JSON.NUMINCRBY $j .* 1, JSON.NUMMULTBY $j .* 2, JSON.OBJKEYS $j .[3], JSON.OBJLEN $j .[3],
@@ -129,6 +131,10 @@ pub(super) const EXCEPTED: &[(&str, &str)] = &[
     ("script|exists script|load script|show", "the setup of an application, which is sent once for each script"),
     ("dbsize flushall flushdb keys randomkey scan", "about all keys of the cluster, and none that it names"),
     ("pubsub|channels pubsub|numpat pubsub|shardchannels", "about all channels of the cluster, and none that it names"),
+    (
+        "ft._list ft.aliasadd ft.aliasdel ft.aliasupdate ft.alter ft.create ft.dropindex ft.info",
+        "the setup of an application, which is sent once for each index",
+    ),
     ("wait waitaof", "its purpose is that the commands behind it wait for the replicas"),
 ];
 

@@ -1,0 +1,186 @@
+//! A few connections write and search the same documents. Each search counts as a read of each of their keys, and has to be
+//! linearizable. After the last fault, the searches at all nodes are compared with a plain scan.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use tokio::task::JoinSet;
+
+use super::trial::{Connection, Trial};
+use crate::checker::{self, Violation};
+use crate::fault_injector::eviction::despite_eviction;
+use crate::support::cluster::{ClientReply, TestCluster};
+use crate::support::history::{Action, FINAL_READER, History};
+use crate::support::rng::SeededRng;
+
+const KEYS_PER_TRIAL: usize = 3;
+const REQUESTS_PER_CONNECTION: usize = 6;
+const SEARCH_OF_ALL: &str = "FT.SEARCH all * RETURN 1 v LIMIT 0 10000";
+
+/// The values of documents, by their keys.
+type Documents = BTreeMap<String, String>;
+
+pub(super) struct Searches {
+    /// Whether the documents are JSON, and not hashes.
+    has_json: bool,
+    next_number: AtomicUsize,
+    trials: Mutex<Vec<Arc<SearchTrial>>>,
+}
+
+/// Its documents have its number in one field, and a value that is written only once in another.
+struct SearchTrial {
+    trial: Arc<Trial>,
+    number: usize,
+    has_json: bool,
+    keys: Vec<String>,
+    history: History,
+}
+
+impl Searches {
+    pub(super) fn new(has_json: bool) -> Self {
+        Self { has_json, next_number: AtomicUsize::new(0), trials: Mutex::default() }
+    }
+
+    pub(super) async fn create_index(&self, cluster: &TestCluster) {
+        let command = match self.has_json {
+            true => "FT.CREATE all ON JSON PREFIX 1 d: SCHEMA $[0] AS trial NUMERIC $[1] AS v NUMERIC",
+            false => "FT.CREATE all PREFIX 1 d: SCHEMA trial NUMERIC v NUMERIC",
+        };
+        assert_eq!(cluster.call(0, command).await, ClientReply::value("+OK"));
+    }
+
+    pub(super) async fn add(&self, trial: &Arc<Trial>, rng: &mut SeededRng) -> Option<()> {
+        let trial = Arc::new(SearchTrial {
+            trial: Arc::clone(trial),
+            number: self.next_number.fetch_add(1, Ordering::Relaxed),
+            has_json: self.has_json,
+            keys: (0..KEYS_PER_TRIAL).map(|key| format!("d:{}:{key}", trial.name)).collect(),
+            history: History::default(),
+        });
+        self.trials.lock().unwrap().push(Arc::clone(&trial));
+        let mut tasks = JoinSet::new();
+        for client in 0..2 + rng.index(3) {
+            let node = rng.pick(&trial.trial.simulation.cluster.running());
+            let Some(connection) = trial.trial.connect(node).await else { break };
+            tasks.spawn(Arc::clone(&trial).send(connection, (client, node), rng.fork()));
+        }
+        tasks.join_all().await;
+        Some(())
+    }
+
+    /// Checks all trials, and drops the index.
+    pub(super) async fn check(&self, cluster: &TestCluster) -> Result<(), Violation> {
+        let scanned = self.scan(cluster).await;
+        for node in cluster.running() {
+            let found = cluster.call(node, SEARCH_OF_ALL).await;
+            if !matches!(&found, ClientReply::Value(Some(text)) if documents_in(text).as_ref() == Ok(&scanned)) {
+                return Err(format!("a search differs from a plain scan:\nnode {node}: {found:?}\n{scanned:?}"));
+            }
+        }
+        let trials = std::mem::take(&mut *self.trials.lock().unwrap());
+        for trial in trials {
+            trial.check(&scanned).await?;
+        }
+        assert_eq!(cluster.call(cluster.running()[0], "FT.DROPINDEX all").await, ClientReply::value("+OK"));
+        Ok(())
+    }
+
+    /// Reads each key of each trial strictly.
+    async fn scan(&self, cluster: &TestCluster) -> Documents {
+        let keys: Vec<String> = self.trials.lock().unwrap().iter().flat_map(|trial| trial.keys.clone()).collect();
+        let mut client = cluster.connect(cluster.running()[0]);
+        let quorum = cluster.config.replication_factor.min(2);
+        assert_eq!(client.call(&format!("QUORUM READ {quorum}")).await, ClientReply::value("+OK"));
+        let mut documents = Documents::new();
+        for key in keys {
+            let read = if self.has_json { format!("JSON.GET {key} [1]") } else { format!("HGET {key} v") };
+            match client.call(&read).await {
+                ClientReply::Value(value) => documents.extend(value.map(|value| (key, value))),
+                failed => panic!("{read} fails although all is well: {failed:?}"),
+            }
+        }
+        documents
+    }
+}
+
+impl SearchTrial {
+    async fn send(self: Arc<Self>, mut connection: Connection, (client, node): (usize, usize), mut rng: SeededRng) {
+        let (pause_ms_max, search_percent) = (rng.pick(&[1, 4, 20, 150]), rng.pick(&[20, 50, 90]));
+        for request in 0..REQUESTS_PER_CONNECTION {
+            tokio::time::sleep(rng.millis(0..pause_ms_max)).await;
+            let (key, value) = (&self.keys[rng.index(KEYS_PER_TRIAL)], (10 * client + request + 1).to_string());
+            let (command, value) = match rng.index(10) {
+                _ if rng.happens(search_percent) => {
+                    let reads = self.keys.iter().map(|key| (key.clone(), Action::Read)).collect();
+                    self.history.record_all((client, node), reads, self.search(&mut connection)).await;
+                    continue;
+                }
+                0 | 1 => (format!("DEL {key}"), None),
+                // It is a plain write, which is reverted if it finds no quorum.
+                2 | 3 => (format!("SET {key} gone PXAT 1"), None),
+                _ if self.has_json => (format!("JSON.SET {key} . [{},{value}]", self.number), Some(value)),
+                _ => (format!("HSET {key} trial {} v {value}", self.number), Some(value)),
+            };
+            let write = async {
+                match self.call(&mut connection, &command).await {
+                    ClientReply::Value(_) => ClientReply::value("+OK").of_write(),
+                    failed => failed,
+                }
+            };
+            self.history.record((client, node), key, Action::Write(value), write).await;
+        }
+    }
+
+    /// What a search shows of each key.
+    async fn search(&self, connection: &mut Connection) -> Vec<ClientReply> {
+        let command = format!("FT.SEARCH all \"@trial:[{0} {0}]\" RETURN 1 v", self.number);
+        let found = match self.call(connection, &command).await {
+            ClientReply::Value(text) => documents_in(&text.unwrap_or_default()),
+            failed => return vec![failed.of_read(); KEYS_PER_TRIAL],
+        };
+        let found = found.inspect_err(|reply| self.trial.fail("a search has a wrong count, or a key twice", reply));
+        let mut found = found.unwrap_or_default();
+        let values = self.keys.iter().map(|key| ClientReply::Value(found.remove(key))).collect();
+        assert!(found.is_empty(), "a search has found documents that do not match: {found:?}");
+        values
+    }
+
+    async fn call(&self, connection: &mut Connection, command: &str) -> ClientReply {
+        connection.send(command);
+        let reply = connection.reply().await;
+        let is_expected = |error: &str| {
+            !self.trial.is_healthy()
+                && ["-NOQUORUM", "-INDETERMINATE", "-OOM"].iter().any(|code| error.starts_with(code))
+        };
+        if let Some(error) = reply.as_ref().filter(|reply| reply.starts_with('-') && !is_expected(reply)) {
+            self.trial.fail("no fault explains an error", &format!("{command}: {error}"));
+        }
+        ClientReply::of(reply)
+    }
+
+    async fn check(&self, scanned: &Documents) -> Result<(), Violation> {
+        for key in &self.keys {
+            let value = ClientReply::Value(scanned.get(key).cloned());
+            self.history.record((FINAL_READER, 0), key, Action::Read, async { value }).await;
+        }
+        let mut requests = self.history.requests();
+        let with_context = |violation: Violation| self.trial.with_context(&violation);
+        checker::no_reverted_reads(&requests).map_err(with_context)?;
+        if self.trial.simulation.scenario.theme.evicts() {
+            requests = requests.into_iter().map(despite_eviction).collect();
+        }
+        checker::by_key(&requests)
+            .iter()
+            .try_for_each(|requests| checker::is_linearizable(requests))
+            .map_err(with_context)
+    }
+}
+
+/// The documents in a reply with one field. The reply is the error if its count is not their number.
+fn documents_in(reply: &str) -> Result<Documents, String> {
+    let words: Vec<&str> = reply.lines().filter(|line| !line.starts_with(['*', '$'])).collect();
+    let documents: Documents = words[1..].chunks(3).map(|row| (row[0].to_owned(), row[2].to_owned())).collect();
+    let is_consistent = words[0] == format!(":{}", documents.len()) && words.len() == 1 + 3 * documents.len();
+    if is_consistent { Ok(documents) } else { Err(reply.to_owned()) }
+}

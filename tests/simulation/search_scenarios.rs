@@ -1,0 +1,219 @@
+//! Fixed scenarios for the rules by which a search sees every acknowledged write (docs/internals/search.md).
+
+use std::sync::Arc;
+
+use ringkv::mutation::Mutation;
+use ringkv::record::Record;
+use ringkv::store::NewValue;
+use ringkv::value::Hash;
+use ringkv::version::Version;
+
+use crate::ledger_scenarios::steps::{majorities, mute, reply, send, start, unlink};
+use crate::support::cluster::members::join;
+use crate::support::cluster::{ClientReply, Setup, TestCluster, slot};
+
+const SEARCH: &str = "FT.SEARCH all * NOCONTENT LIMIT 0 10000";
+const NOTHING: [&str; 0] = [];
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    Some(match mutation {
+        Mutation::PeersAreNotAsked | Mutation::OwnCopyIsIndexed => a_search_finds_a_write_that_its_node_has_missed,
+        Mutation::KeyIsReadOnce => a_key_stays_open_while_a_source_has_another_version,
+        Mutation::AbsencesAreEqual => an_absent_key_stays_open_too,
+        Mutation::RunningRefreshIsJoined => a_search_waits_for_a_refresh_that_begins_after_it,
+        Mutation::EarlierAnswerCounts => a_late_answer_does_not_count_in_the_next_refresh,
+        Mutation::FirstBatchCounts | Mutation::NewSourceListsNothing => a_new_index_has_all_earlier_documents,
+        Mutation::UnlistedKeyStays => a_document_whose_deletion_no_log_has_is_removed,
+        Mutation::SyncingSourceCounts => a_node_that_has_lost_its_records_is_no_source,
+        Mutation::AnyPeerCovers => each_shard_needs_its_own_sources,
+        Mutation::IndexIgnoresSwitch => an_index_follows_its_keys_to_other_nodes,
+        Mutation::ShardsAreNotFiltered | Mutation::FailedSearcherIsLeftOut => each_key_is_found_once_while_a_node_dies,
+        Mutation::ExpiredDocumentStays => a_document_leaves_the_results_when_it_expires,
+        _ => return None,
+    })
+}
+
+/// Creates the index, and waits until all nodes have built it.
+async fn create_index(cluster: &TestCluster) {
+    assert_eq!(cluster.call(0, "FT.CREATE all SCHEMA v NUMERIC").await, ClientReply::value("+OK"));
+    cluster.sleep_ms(500).await;
+}
+
+async fn indexed<const NODES: usize>(setup: Setup) -> (Arc<TestCluster>, [usize; NODES]) {
+    let (cluster, nodes) = start(setup).await;
+    create_index(&cluster).await;
+    (cluster, nodes)
+}
+
+/// The sorted keys in the reply to a search.
+fn keys_in(reply: ClientReply) -> Vec<String> {
+    let ClientReply::Value(Some(text)) = reply else { panic!("the search has failed: {reply:?}") };
+    let mut keys: Vec<String> =
+        text.lines().filter(|line| !line.starts_with(['*', '$', ':'])).map(String::from).collect();
+    keys.sort();
+    keys
+}
+
+async fn found(cluster: &TestCluster, node: usize) -> Vec<String> {
+    keys_in(cluster.call(node, SEARCH).await)
+}
+
+async fn add(cluster: &TestCluster, node: usize, key: &str) {
+    assert_eq!(cluster.call(node, &format!("HSET {key} v 1")).await, ClientReply::value(":1"));
+}
+
+/// Adds so many documents, and returns their sorted keys.
+async fn add_many(cluster: &TestCluster, prefix: &str, count: usize) -> Vec<String> {
+    let keys: Vec<String> = (0..count).map(|number| format!("{prefix}{number:04}")).collect();
+    let commands: Vec<String> = keys.iter().map(|key| format!("HSET {key} v 1")).collect();
+    assert_eq!(cluster.call_all(0, &commands).await, vec![ClientReply::value(":1"); count]);
+    keys
+}
+
+/// Gives one node a record of `k`, as a message of a write would.
+fn store(cluster: &TestCluster, node: usize, value: Option<NewValue<'_>>, version: Version) {
+    let node = cluster.node(node);
+    let replica = node.replica();
+    replica.store.copy_fetched(slot("k"), Record::new(b"k", value, None), version, replica.wall.now());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_finds_a_write_that_its_node_has_missed() {
+    let (cluster, [writer, _, searcher]) = indexed(majorities(3, 3)).await;
+    unlink(&cluster, writer, searcher).await;
+    add(&cluster, writer, "k").await;
+    assert_eq!(found(&cluster, searcher).await, ["k"]);
+}
+
+/// A write has reached only `early`, which shows it to the searcher while the strict read asks the others. Then it reaches `late`,
+/// and so has its quorum, without another change at `early`. A refresh that hears only `early` has to read the key again.
+async fn write_gets_its_quorum_later(is_deletion: bool) -> Vec<String> {
+    let mut results = Vec::new();
+    for turn in 0..2 {
+        let (cluster, [searcher, one, other]) = indexed(majorities(3, 3)).await;
+        let (early, late) = if turn == 0 { (one, other) } else { (other, one) };
+        let mut hash = Hash::open(None).unwrap();
+        if is_deletion {
+            add(&cluster, searcher, "k").await;
+            cluster.sleep_ms(100).await;
+        } else {
+            hash.insert(b"v", b"1");
+        }
+        let value = hash.into_value();
+        let value = || value.as_ref().map(NewValue::from);
+        let version = cluster.next_version(early);
+        store(&cluster, early, value(), version);
+        cluster.sleep_ms(2_500).await;
+        store(&cluster, late, value(), version);
+        mute(&cluster, late, &[searcher]);
+        results.extend(found(&cluster, searcher).await);
+    }
+    results
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_stays_open_while_a_source_has_another_version() {
+    assert_eq!(write_gets_its_quorum_later(true).await, NOTHING);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_key_stays_open_too() {
+    assert_eq!(write_gets_its_quorum_later(false).await, ["k", "k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_waits_for_a_refresh_that_begins_after_it() {
+    let (cluster, [writer, other, searcher]) = indexed(majorities(3, 3)).await;
+    cluster.delay(writer, &[searcher], 300);
+    cluster.delay(other, &[searcher], 300);
+    let _earlier = send(&cluster, searcher, SEARCH).await;
+    add(&cluster, writer, "k").await;
+    assert_eq!(found(&cluster, searcher).await, ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_answer_does_not_count_in_the_next_refresh() {
+    let (cluster, [writer, other, searcher]) = indexed(majorities(3, 3)).await;
+    cluster.delay(writer, &[searcher], 100);
+    assert_eq!(found(&cluster, searcher).await, NOTHING);
+    cluster.delay(other, &[searcher], 300);
+    add(&cluster, writer, "k").await;
+    assert_eq!(found(&cluster, searcher).await, ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_index_has_all_earlier_documents() {
+    let cluster = majorities(3, 3).start().await;
+    let keys = add_many(&cluster, "d", 3000).await;
+    assert_eq!(cluster.call(0, "FT.CREATE all SCHEMA v NUMERIC").await, ClientReply::value("+OK"));
+    assert_eq!(found(&cluster, 0).await, keys);
+}
+
+/// One transaction logs more than a log holds. A single node keeps no tombstone, so no listing shows the deleted key.
+#[tokio::test(start_paused = true)]
+async fn a_document_whose_deletion_no_log_has_is_removed() {
+    let (cluster, [node]) = indexed(Setup::new(1, (1, 1, 1))).await;
+    add(&cluster, node, "k").await;
+    assert_eq!(found(&cluster, node).await, ["k"]);
+    let long_keys = (0..17).map(|number| format!("SET {number}{} v", "x".repeat(1 << 20)));
+    let reply = cluster.connect(node).transaction(["DEL k".to_owned()].into_iter().chain(long_keys)).await;
+    assert!(matches!(reply, ClientReply::Value(Some(_))), "{reply:?}");
+    assert_eq!(found(&cluster, node).await, NOTHING);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_lost_its_records_is_no_source() {
+    let (cluster, [writer, restarted, searcher]) = indexed(majorities(3, 3)).await;
+    cluster.delay(writer, &[searcher], 700);
+    add(&cluster, writer, "k").await;
+    cluster.start(restarted);
+    cluster.delay(writer, &[restarted], 700);
+    cluster.wait_until("the link is up", |_| cluster.is_linked(searcher, restarted)).await;
+    cluster.sleep_ms(20).await;
+    assert_eq!(found(&cluster, searcher).await, ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_shard_needs_its_own_sources() {
+    let setup = majorities(5, 3).with(|config| config.virtual_nodes = 64);
+    let (cluster, [writer, other, searcher, ..]) = indexed::<5>(setup).await;
+    cluster.delay(writer, &[searcher], 300);
+    cluster.delay(other, &[searcher], 300);
+    add(&cluster, writer, "k").await;
+    assert_eq!(found(&cluster, searcher).await, ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_index_follows_its_keys_to_other_nodes() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    create_index(&cluster).await;
+    let mut keys = add_many(&cluster, "d", 100).await;
+    cluster.sleep_ms(500).await;
+    cluster.change(join(3, None)).await;
+    keys.extend(add_many(&cluster, "e", 100).await);
+    for node in 0..4 {
+        assert_eq!(found(&cluster, node).await, keys);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_key_is_found_once_while_a_node_dies() {
+    let (cluster, _) = indexed::<5>(majorities(5, 3).with(|config| config.virtual_nodes = 64)).await;
+    let keys = add_many(&cluster, "d", 200).await;
+    assert_eq!(found(&cluster, 0).await, keys);
+    mute(&cluster, 1, &[0]);
+    let search = send(&cluster, 0, SEARCH).await;
+    cluster.crash(1);
+    assert_eq!(keys_in(reply(search).await), keys);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_document_leaves_the_results_when_it_expires() {
+    let (cluster, [node, ..]) = indexed::<3>(majorities(3, 3)).await;
+    add(&cluster, node, "k").await;
+    assert_eq!(cluster.call(node, "HPEXPIRE k 200 FIELDS 1 v").await, ClientReply::value("*1\r\n:1"));
+    assert_eq!(found(&cluster, node).await, ["k"]);
+    cluster.sleep_ms(201).await;
+    assert_eq!(found(&cluster, node).await, NOTHING);
+}
