@@ -4,7 +4,7 @@
 # Usage: scripts/fuzz.sh [--seconds N] [--targets NAME,...] [--replay FILE]
 #
 #   --seconds N         how long each target runs (default: 600)
-#   --targets NAME,...  of script, rdb, resp, redis_conf, json and disk (default: all); each is described in fuzz/src/NAME.rs
+#   --targets NAME,...  of script, rdb, resp, redis_conf, json, search and disk (default: all); each is described in fuzz/src/NAME.rs
 #   --replay FILE       only run this input, such as one that has failed
 #   --help              this text
 #
@@ -18,7 +18,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 SECONDS_EACH=600
-TARGETS=script,rdb,resp,redis_conf,json,disk
+TARGETS=script,rdb,resp,redis_conf,json,search,disk
 REPLAY=''
 CARGO=${CARGO:-cargo}
 # An input fails if it runs or allocates without bounds. The targets themselves check tighter limits.

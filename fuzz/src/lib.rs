@@ -7,6 +7,7 @@ pub mod rdb;
 pub mod redis_conf;
 pub mod resp;
 pub mod script;
+pub mod search;
 mod value;
 
 /// The parts of `bytes` between the occurrences of `mark`.

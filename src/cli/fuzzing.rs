@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::connection::Reply;
@@ -11,11 +12,14 @@ use super::redis_conf::RedisConf;
 use crate::command::Users;
 use crate::config::{ClusterConfig, DiskConfig};
 use crate::disk::{Identity, SimulatedDirectory, Writer};
+use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{Body, Entry, LocalKvStore, StoreOptions};
+use crate::search::{Definition, Index, Plan, Selection, Verb, Work};
+use crate::store::{Body, Entry, LocalKvStore, StoreOptions, StoredRecord};
 use crate::time::UnixMs;
 use crate::topology::Topology;
-use crate::value::Value;
+use crate::value::{Hash, Kind, Value};
+use crate::version::Version;
 
 /// The time at which directories are loaded.
 const NOW: UnixMs = UnixMs(1_700_000_000_000);
@@ -60,4 +64,44 @@ pub fn password_in_redis_conf(bytes: &[u8]) -> Result<Option<String>, String> {
 /// Reads replies as an import reads those of its source, up to the first error.
 pub fn read_replies_of_source(mut bytes: &[u8]) {
     while Reply::read(&mut bytes).is_ok() {}
+}
+
+/// Parses these words as those of FT.CREATE, FT.SEARCH and FT.AGGREGATE, and carries out what parses on a few hashes.
+///
+/// # Panics
+/// If an index that has lost all its documents holds more memory than a new one.
+pub fn search(words: &[&[u8]]) {
+    const SCHEMA: &str = "SCHEMA t TEXT g TAG INDEXEMPTY n NUMERIC INDEXMISSING p GEO \
+        v VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC COSINE";
+    const DOCUMENTS: [[&str; 5]; 3] = [
+        ["red wood", "a,b c", "1", "1,2", "12345678"],
+        ["Green woods, red", "", "-2.5", "179,-85", "\0\0\0\0\0\0\0\0"],
+        ["", "a", "inf", "1,3", "abcdefgh"],
+    ];
+    let words: Vec<Bytes> = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
+    let own = Definition::parse(words.clone()).ok().filter(|definition| definition.kind == Kind::Hash);
+    let usual = || Definition::parse(SCHEMA.split(' ').map(Bytes::from).collect()).expect("it is valid");
+    let definition = Arc::new(own.unwrap_or_else(usual));
+    let mut index = Index::new(Arc::clone(&definition));
+    let empty = index.memory();
+    for values in DOCUMENTS {
+        let mut hash = Hash::open(None).expect("it is new");
+        for (name, value) in ["t", "g", "n", "p", "v"].into_iter().zip(values) {
+            hash.insert(name.as_bytes(), value.as_bytes());
+        }
+        let value = hash.into_value().expect("it has fields");
+        let record = Record::new(values[2].as_bytes(), Some((&value).into()), None);
+        index.put(StoredRecord::detached(record, Version::default()), (0, true), NOW);
+    }
+    for plan in [Verb::Search, Verb::Aggregate].into_iter().flat_map(|verb| Plan::parse(&definition, verb, &words)) {
+        let work = &mut Work::new(&|| false);
+        let selection = Selection::new((&index, &[0]), (&plan, &plan.page_after(0)), None, work);
+        let rows = selection.and_then(|selection| selection.load(&plan, work));
+        // A bound may be exceeded.
+        drop(rows.and_then(|rows| plan.finish(vec![rows.clone(), rows], 0, work)));
+    }
+    for values in DOCUMENTS {
+        index.remove(values[2].as_bytes());
+    }
+    assert_eq!(index.memory(), empty);
 }
