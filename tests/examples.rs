@@ -11,6 +11,9 @@ mod job_queue;
 #[allow(dead_code, reason = "the tests take the place of `main`")]
 #[path = "../examples/lock.rs"]
 mod lock;
+#[allow(dead_code, reason = "the tests take the place of `main`")]
+#[path = "../examples/search.rs"]
+mod search;
 
 use std::collections::BTreeSet;
 
@@ -107,4 +110,21 @@ fn the_cache_keeps_its_entries_when_a_node_dies_and_falls_back_when_all_do() {
 
     (0..3).filter(|&node| node != killed).for_each(|node| cluster.kill(node));
     assert_eq!(lookup(&mut client, "third"), "third");
+}
+
+#[test]
+fn each_search_finds_the_last_product_although_a_node_dies() {
+    let (mut cluster, sentinels) = start();
+    let mut client = search::client::Client::new(&sentinels).unwrap();
+    for id in 0..20 {
+        search::create(&mut client).unwrap();
+        let color = [f32::from(id), 0.0, 0.0];
+        search::add(&mut client, id, "Running shoes", id, color).unwrap();
+        if id == 10 {
+            cluster.kill(client.retry(|redis| node_of(&cluster, redis)).unwrap());
+        }
+        let nearest: Vec<String> = (0..=id).rev().take(3).map(|id| format!("product:{id}")).collect();
+        assert_eq!(search::find(&mut client, "shoe", 100, color), Ok(nearest));
+    }
+    assert_eq!(search::find(&mut client, "shoe", 0, [9.0; 3]), Ok(vec!["product:0".to_owned()]));
 }
