@@ -64,7 +64,7 @@ async fn without_a_quorum_of_some_key_a_search_is_an_error() {
         let replicas = cluster.replicas_of("item:0");
         replicas[..2].iter().for_each(|&node| cluster.crash(node));
         for node in cluster.running() {
-            for request in [COUNT, "FT.AGGREGATE items *"] {
+            for request in [COUNT, "FT.AGGREGATE items *", "FT.INFO unknown", "FT._LIST"] {
                 let reply = ask(&cluster, node, request).await;
                 assert!(reply.starts_with("-NOQUORUM"), "{reply}");
             }

@@ -102,9 +102,13 @@ async fn write_gets_its_quorum_later(is_deletion: bool) -> Vec<String> {
         }
         let value = hash.into_value();
         let value = || value.as_ref().map(NewValue::from);
+        // The followers look for changes every 100 ms from their start.
+        cluster.sleep_ms(30).await;
         let version = cluster.next_version(early);
         store(&cluster, early, value(), version);
-        cluster.sleep_ms(2_500).await;
+        // The time is too short for the other followers, whose reads would pass the write on.
+        found(&cluster, searcher).await;
+        cluster.sleep_ms(1).await;
         store(&cluster, late, value(), version);
         mute(&cluster, late, &[searcher]);
         results.extend(found(&cluster, searcher).await);
@@ -169,9 +173,20 @@ async fn a_node_that_has_lost_its_records_is_no_source() {
     add(&cluster, writer, "k").await;
     cluster.start(restarted);
     cluster.delay(writer, &[restarted], 700);
-    cluster.wait_until("the link is up", |_| cluster.is_linked(searcher, restarted)).await;
     cluster.sleep_ms(20).await;
+    cluster.dial_all();
+    cluster.sleep_ms(20).await;
+    assert!(cluster.is_linked(searcher, restarted) && cluster.is_syncing(restarted));
     assert_eq!(found(&cluster, searcher).await, ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_lost_the_definitions_does_not_deny_the_index() {
+    let (cluster, [node, ..]) = indexed::<3>(majorities(3, 3)).await;
+    cluster.isolate(node);
+    cluster.start(node);
+    let reply = cluster.connect(node).pipeline(&[SEARCH]).await.remove(0).unwrap();
+    assert!(reply.starts_with("-NOQUORUM"), "{reply}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,7 +201,7 @@ async fn each_shard_needs_its_own_sources() {
 
 #[tokio::test(start_paused = true)]
 async fn an_index_follows_its_keys_to_other_nodes() {
-    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let cluster = Setup::new(3, (3, 2, 2)).with(|config| config.request_timeout_ms = 4_000).start().await;
     create_index(&cluster).await;
     let mut keys = add_many(&cluster, "d", 100).await;
     cluster.sleep_ms(500).await;
@@ -195,6 +210,12 @@ async fn an_index_follows_its_keys_to_other_nodes() {
     for node in 0..4 {
         assert_eq!(found(&cluster, node).await, keys);
     }
+    // Its write reaches only one of the former replicas in time.
+    let key = cluster.key_kept_by(&[0, 1, 3]);
+    cluster.delay(1, &[0], 100);
+    cluster.delay(3, &[0], 100);
+    assert_eq!(cluster.call(1, &format!("HSET {key} v 1")).await, ClientReply::value(":1"));
+    assert!(found(&cluster, 0).await.contains(&key));
 }
 
 #[tokio::test(start_paused = true)]

@@ -87,7 +87,7 @@ async fn serve(
     if id == CommandId::FtInfo {
         return describe(attempts.next(|| UNKNOWN_INDEX).await?, protocol).await;
     }
-    indexes.catch_up().await;
+    indexes.catch_up_with_quorum().await?;
     let changed = match (id, words) {
         (CommandId::FtList, []) => {
             let (names, mut out) = (indexes.definitions.read().indexes().collect::<Vec<_>>(), Vec::new());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 use super::definitions::Defined;
-use super::indexes::Indexes;
+use super::indexes::{Indexes, require_quorum};
 use super::messages::{Failure, Order, Part, Task};
 use super::{remote, searcher};
 use crate::command::batch::quorum_errors::EncodedReply;
@@ -28,6 +28,12 @@ pub(super) enum Unserved {
 
 impl From<CommandError> for Unserved {
     fn from(error: CommandError) -> Self {
+        Self::Error(error.into())
+    }
+}
+
+impl From<QuorumError> for Unserved {
+    fn from(error: QuorumError) -> Self {
         Self::Error(error.into())
     }
 }
@@ -111,16 +117,11 @@ impl<'a> Gathering<'a> {
         let (coordinator, replica) = (&self.indexes.coordinator, &self.indexes.coordinator.replica);
         let version = self.indexes.definitions.read().get(&self.index.name).map(|(version, _)| version);
         if replica.topology.epoch != self.topology.epoch || version != Some(self.index.version) {
-            return Err(if self.deadline.has_passed(replica) { self.no_quorum(0, reason) } else { Unserved::Outdated });
+            return Err(if self.deadline.has_passed(replica) { self.no_quorum(reason) } else { Unserved::Outdated });
         }
         let mut nodes = coordinator.in_sync_nodes(&[]);
         nodes.retain(|&node| node == replica.number || replica.peer_has(node, Release::Fifth));
-        let reachable =
-            |(_, replicas): (Shard, &[NodeNumber])| replicas.iter().filter(|node| nodes.contains(node)).count();
-        let fewest = self.topology.shards().iter().map(reachable).min().unwrap_or_default();
-        if fewest < self.topology.quorum.stale_limit().into() {
-            return Err(self.no_quorum(fewest, None));
-        }
+        require_quorum(self.topology, &nodes)?;
         // Each node prefers those behind it, so that all get a share of the searches.
         let is_late = |node| coordinator.silence().may_give_up(node) || replica.slow_nodes.contains(node);
         nodes.sort_unstable_by_key(|&node| (is_late(node), node < replica.number, node));
@@ -131,16 +132,15 @@ impl<'a> Gathering<'a> {
     async fn pause(&mut self, reason: Option<&String>) -> Result<(), Unserved> {
         let coordinator = &self.indexes.coordinator;
         if self.deadline.has_passed(&coordinator.replica) {
-            return Err(self.no_quorum(0, reason));
+            return Err(self.no_quorum(reason));
         }
         sleep(coordinator.silence().check_interval()).await;
         Ok(())
     }
 
-    fn no_quorum(&self, answers: usize, reason: Option<&String>) -> Unserved {
-        let (answers, needed) = (u16::try_from(answers).unwrap_or(u16::MAX), self.topology.quorum.stale_limit());
-        let reason = reason.cloned().unwrap_or_else(|| "a search needs a quorum of every key".to_owned());
-        Unserved::Error(QuorumError::TooFewForRead { answers, needed, reason: Some(reason) }.into())
+    fn no_quorum(&self, reason: Option<&String>) -> Unserved {
+        QuorumError::TooFewForRead { answers: 0, needed: self.topology.quorum.stale_limit(), reason: reason.cloned() }
+            .into()
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::sleep;
 
 use super::definitions::{Defined, Definitions, Entry};
 use super::followed::Followed;
@@ -13,10 +14,11 @@ use super::results::Results;
 use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::errors::CommandError;
 use crate::command::named_table::{self, Edit, NamedTable, sharing};
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::{ConsistentHashingKvStore, Deadline, QuorumError};
 use crate::rdb::IndexDefinition;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
+use crate::topology::Topology;
 
 pub(in crate::command) struct Indexes {
     pub(super) coordinator: Arc<ConsistentHashingKvStore>,
@@ -45,14 +47,27 @@ impl Indexes {
         sharing(&self.definitions, &self.coordinator).catch_up().await;
     }
 
-    /// The index with this name or alias. Before it says that there is none, it asks the peers.
-    pub(super) async fn resolve(&self, name: &[u8]) -> Option<Defined> {
-        let known = self.definitions.read().resolve(name);
-        if known.is_some() {
-            return known;
+    /// The same, from as many nodes as a search needs. Only then may this node say that some index does not exist.
+    pub(super) async fn catch_up_with_quorum(&self) -> Result<(), QuorumError> {
+        let (coordinator, replica) = (&self.coordinator, &self.coordinator.replica);
+        let mut deadline = Deadline::default();
+        loop {
+            let heard = sharing(&self.definitions, coordinator).catch_up().await;
+            let mut nodes = coordinator.in_sync_nodes(&[]);
+            require_quorum(&replica.topology, &nodes)?;
+            nodes.retain(|node| *node == replica.number || heard.contains(node));
+            match require_quorum(&replica.topology, &nodes) {
+                Err(_) if !deadline.has_passed(replica) => sleep(coordinator.silence().check_interval()).await,
+                result => return result,
+            }
         }
-        self.catch_up().await;
-        self.definitions.read().resolve(name)
+    }
+
+    /// The index with this name or alias.
+    pub(super) async fn resolve(&self, name: &[u8]) -> Result<Option<Defined>, QuorumError> {
+        let known = || self.definitions.read().resolve(name);
+        let caught_up = if known().is_none() { self.catch_up_with_quorum().await } else { Ok(()) };
+        known().map_or(caught_up.map(|()| None), |index| Ok(Some(index)))
     }
 
     /// Carries out a change of the definitions, and returns once all nodes that can be reached have stored it.
@@ -137,5 +152,17 @@ impl Indexes {
             }
         }
         followed
+    }
+}
+
+/// Fails unless so many replicas of every key are among these nodes that one of them has each acknowledged write.
+pub(super) fn require_quorum(topology: &Topology, nodes: &[NodeNumber]) -> Result<(), QuorumError> {
+    let counts = topology.shards().iter().map(|(_, replicas)| replicas.iter().filter(|it| nodes.contains(it)).count());
+    let answers = u16::try_from(counts.min().unwrap_or_default()).unwrap_or(u16::MAX);
+    let (needed, reason) = (topology.quorum.stale_limit(), "a search needs a quorum of every key");
+    if answers >= needed {
+        Ok(())
+    } else {
+        Err(QuorumError::TooFewForRead { answers, needed, reason: Some(reason.to_owned()) })
     }
 }

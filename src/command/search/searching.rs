@@ -68,7 +68,7 @@ impl<'a> Attempts<'a> {
     /// Looks up the index, and checks that the user may use its keys.
     pub(super) async fn next(&mut self, missing: impl FnOnce() -> CommandError) -> Result<Gathering<'_>, Unserved> {
         let indexes = &*self.caller.0.indexes;
-        let index = indexes.resolve(self.name).await.ok_or_else(missing)?;
+        let index = indexes.resolve(self.name).await?.ok_or_else(missing)?;
         acl::check_index(self.caller, self.permission, self.name, &index.definition.prefixes)?;
         Ok(Gathering::new(indexes, index, &mut self.deadline))
     }

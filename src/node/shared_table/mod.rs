@@ -115,10 +115,11 @@ impl Sharing<'_> {
     }
 
     /// Makes an offer to the peers that answer in time, for a table that learns from their replies what it has missed.
-    pub(crate) async fn catch_up(&self) {
+    /// Returns those that have replied.
+    pub(crate) async fn catch_up(&self) -> Vec<NodeNumber> {
         let alive = self.linked().filter(|&node| self.peers.health(node) == Health::Alive);
         let offers = alive.map(|node| (node, 0)).collect();
-        self.offer(offers).await;
+        self.offer(offers).await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect()
     }
 
     /// Saves and passes on all changes, until the future is dropped.
