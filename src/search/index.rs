@@ -126,7 +126,7 @@ impl Index {
             let Self { by_key, entries, hasher, .. } = self;
             by_key.insert_unique(hash, id, |&id| hasher.hash_one(entry_in(entries, id).record.key()));
         }
-        self.renew_signs();
+        self.renew_sketches();
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
@@ -151,13 +151,13 @@ impl Index {
         const QUICK_BYTES_MAX: usize = 32 << 10;
         const CHANGE_BYTES: usize = 100;
         let count = changes.len() as u64;
-        let renews_signs = |field: &FieldIndex| matches!(&field.lookup, Lookup::Vectors(vectors) if vectors.needs_signs(field.present.len() + count));
+        let renews_sketches = |field: &FieldIndex| matches!(&field.lookup, Lookup::Vectors(vectors) if vectors.needs_sketches(field.present.len() + count));
         let size = |record: Option<&StoredRecord>| record.and_then(StoredRecord::value).map_or(0, ValueRef::byte_len);
         let mut sums = changes.scan(0, |sum, (key, new)| {
             *sum += CHANGE_BYTES + size(new) + size(self.id_of(key).map(|id| &self.entry(id).record));
             Some(*sum)
         });
-        sums.all(|sum| sum <= QUICK_BYTES_MAX) && !self.fields.iter().any(renews_signs)
+        sums.all(|sum| sum <= QUICK_BYTES_MAX) && !self.fields.iter().any(renews_sketches)
     }
 
     /// Replaces a copy by a record of the same version that the store holds anyway.
@@ -306,13 +306,13 @@ impl Index {
         length
     }
 
-    fn renew_signs(&mut self) {
+    fn renew_sketches(&mut self) {
         for field in 0..self.fields.len() {
             let FieldIndex { present, lookup: Lookup::Vectors(vectors) } = &self.fields[field] else { continue };
-            if vectors.needs_signs(present.len()) {
-                let signs = vectors.compute_signs(&self.vectors(field), present);
+            if vectors.needs_sketches(present.len()) {
+                let sketches = vectors.compute_sketches(&self.vectors(field), present);
                 if let Lookup::Vectors(vectors) = &mut self.fields[field].lookup {
-                    vectors.set_signs(signs);
+                    vectors.set_sketches(sketches);
                 }
             }
         }

@@ -162,13 +162,7 @@ impl<'a> Matcher<'a, '_> {
     fn find_near(&mut self, wanted: &WantedVector, distance: f64, within: &RoaringBitmap) -> Result<RoaringBitmap> {
         let source = self.index.vectors(wanted.field);
         let candidates = within & &self.index.fields[wanted.field].present;
-        self.work.spend_each(candidates.len(), SET_STEPS)?;
-        let (ids, mut found) = (Vec::from_iter(&candidates), Vec::new());
-        source.vectors.measure(&source, (&wanted.bytes, &ids), self.work, &mut |id, measured| {
-            found.extend((measured <= distance).then_some(id));
-            true
-        })?;
-        Ok(bitmap_of(found))
+        source.vectors.within(&source, (&wanted.bytes, &candidates), distance, self.work).map(bitmap_of)
     }
 
     fn text(&self, field: usize) -> &'a Text {

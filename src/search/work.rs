@@ -28,9 +28,28 @@ impl<'a> Work<'a> {
         if (self.may_go_on)() { Ok(()) } else { Err(SearchError::Interrupted) }
     }
 
-    /// The same for so many items of `steps` each.
+    /// As [`Self::spend_each`], for a scan that further work follows. If there is no room for as much again, the owner is asked at once.
+    /// An owner that begins long work again elsewhere would otherwise pay for the scan twice.
+    pub(super) fn spend_on_scan(&mut self, items: u64, steps: usize) -> Result<()> {
+        let scan = usize::try_from(items).unwrap_or(usize::MAX).saturating_mul(steps);
+        let has_room = self.steps.saturating_add(scan.saturating_mul(2)) < STEPS_PER_CHECK;
+        self.spend(if has_room { scan } else { STEPS_PER_CHECK })
+    }
+
+    /// As [`Self::spend`], for so many items of `steps` each.
     #[inline]
     pub(super) fn spend_each(&mut self, items: u64, steps: usize) -> Result<()> {
         self.spend(usize::try_from(items).unwrap_or(usize::MAX).saturating_mul(steps))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_that_only_just_fits_is_interrupted_before_it_begins() {
+        let begins = |items: usize| Work::new(&|| false).spend_on_scan(items as u64, 1).is_ok();
+        assert!(begins(STEPS_PER_CHECK / 3) && !begins(STEPS_PER_CHECK - 1));
     }
 }

@@ -73,6 +73,39 @@ fn flat_fields_filters_and_ranges_are_exact() {
 }
 
 #[test]
+fn the_sketches_of_a_flat_field_lose_no_neighbour_whatever_the_numbers_are() {
+    let kinds: [fn(usize, f32) -> f32; 6] = [
+        |_, element| element,
+        |_, element| element + 3000.0,
+        |_, element| element * 1e-22,
+        |_, element| (element * 0.6).round(),
+        |_, element| element.powi(15),
+        |number, element| element * [1.0, 1e-20, 1e19, 0.0, 1e38, f32::NAN, -1.0][number % 7],
+    ];
+    for (seed, kind) in (0..).zip(kinds) {
+        let mut all = vectors(2100, &mut Rng::with_seed(seed));
+        for (number, vector) in all.iter_mut().enumerate() {
+            *vector = vector.iter().map(|&element| kind(number, element)).collect();
+        }
+        for metric in METRICS {
+            let bench = filled("FLAT", metric, &all);
+            for wanted in &all[..7] {
+                let found =
+                    |query: &str| bench.run_on(&[&super::SHARDS], Verb::Search, &request(query, wanted)).unwrap();
+                // So many are all measured.
+                let expected = found("*=>[KNN 600 @v $q AS d]");
+                assert_eq!(keys_of(&found("*=>[KNN 10 @v $q AS d]")), keys_of(&expected), "{seed} {metric}");
+                let radius = expected.rows[9].distance;
+                if (0.0..1e9).contains(&radius) {
+                    let within = found(&format!("@v:[VECTOR_RANGE {radius} $q]=>{{$yield_distance_as: d}}"));
+                    assert_eq!(keys_of(&within), keys_of(&expected), "{seed} {metric}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn the_scan_of_signs_finds_nearly_all_neighbours_and_no_removed_one() {
     let all = vectors(5020, &mut Rng::with_seed(2));
     let (all, queries) = all.split_at(5000);

@@ -1,12 +1,14 @@
 //! The vectors of a field, and the search for the nearest ones.
 //!
 //! The vector of a hash stays in its record. That of a JSON document is kept here, since it would have to be parsed.
-//! There is no graph. A FLAT field measures each candidate. An HNSW field first estimates all distances from [`Signs`].
+//! There is no graph. A search bounds all distances by [`Sketches`], and measures the vectors that may be near.
 
 mod distance;
+mod levels;
 mod options;
 mod rotation;
 mod signs;
+mod sketches;
 
 use std::borrow::Cow;
 use std::collections::BinaryHeap;
@@ -14,7 +16,7 @@ use std::collections::BinaryHeap;
 use roaring::RoaringBitmap;
 
 pub(super) use self::options::VectorOptions;
-use self::signs::Signs;
+use self::sketches::Sketches;
 use super::error::Result;
 use super::ids::{DocumentId, entry_of, ordered};
 use super::work::Work;
@@ -22,8 +24,8 @@ use crate::value::allocated;
 
 /// Up to so many candidates are all measured.
 const EXACT_CANDIDATES_MAX: u64 = 2000;
-/// The signs are computed anew when a field first has so many vectors. Their mean is known well enough by then.
-const SIGNED_AT: [u64; 2] = [1 << 10, 1 << 14];
+/// The sketches are computed anew when a field first has so many vectors. Their mean is known well enough by then.
+const SKETCHED_AT: [u64; 2] = [1 << 10, 1 << 14];
 /// The steps for finding a vector in memory.
 const FETCH_STEPS: usize = 200;
 /// While a vector is measured, the one so many places later is loaded into the cache.
@@ -49,9 +51,9 @@ pub(super) struct Vectors {
     /// The vectors of JSON documents.
     parsed: Vec<Option<Box<[u8]>>>,
     parsed_count: usize,
-    signs: Option<Signs>,
-    /// How many of [`SIGNED_AT`] the field has reached.
-    times_signed: usize,
+    sketches: Option<Sketches>,
+    /// How many of [`SKETCHED_AT`] the field has reached.
+    times_sketched: usize,
 }
 
 /// The search for the nearest vectors.
@@ -64,13 +66,13 @@ pub(super) struct Nearest {
 
 impl Vectors {
     pub(super) fn new(options: VectorOptions) -> Self {
-        Self { options, parsed: Vec::new(), parsed_count: 0, signs: None, times_signed: 0 }
+        Self { options, parsed: Vec::new(), parsed_count: 0, sketches: None, times_sketched: 0 }
     }
 
     /// Adds a vector, which is kept if no record holds its bytes.
     pub(super) fn insert(&mut self, id: DocumentId, vector: Cow<'_, [u8]>) {
-        if let Some(signs) = &mut self.signs {
-            signs.insert(&self.options, id, &vector);
+        if let Some(sketches) = &mut self.sketches {
+            sketches.insert(&self.options, id, &vector);
         }
         if let Cow::Owned(vector) = vector {
             *entry_of(&mut self.parsed, id, None) = Some(vector.into());
@@ -89,24 +91,24 @@ impl Vectors {
         self.parsed.get(id as usize)?.as_deref()
     }
 
-    /// Whether the field should get [new signs](Self::set_signs), now that it has so many vectors.
-    pub(super) fn needs_signs(&self, count: u64) -> bool {
-        self.options.graph.is_some() && SIGNED_AT.get(self.times_signed).is_some_and(|&due| count >= due)
+    /// Whether the field should get [new sketches](Self::set_sketches), now that it has so many vectors.
+    pub(super) fn needs_sketches(&self, count: u64) -> bool {
+        SKETCHED_AT.get(self.times_sketched).is_some_and(|&due| count >= due)
     }
 
-    /// The signs of the vectors of these documents, around their mean.
-    pub(super) fn compute_signs(&self, source: &impl VectorSource, ids: &RoaringBitmap) -> Signs {
+    /// The sketches of the vectors of these documents, around their mean.
+    pub(super) fn compute_sketches(&self, source: &impl VectorSource, ids: &RoaringBitmap) -> Sketches {
         let floats = |id| source.with_vector(id, |vector| self.options.floats(vector));
-        let mut signs = Signs::around_mean(&self.options, ids.iter().map(floats));
+        let mut sketches = Sketches::around_mean(&self.options, ids.iter().map(floats));
         for id in ids {
-            source.with_vector(id, |vector| signs.insert(&self.options, id, vector));
+            source.with_vector(id, |vector| sketches.insert(&self.options, id, vector));
         }
-        signs
+        sketches
     }
 
-    pub(super) fn set_signs(&mut self, signs: Signs) {
-        self.signs = Some(signs);
-        self.times_signed += 1;
+    pub(super) fn set_sketches(&mut self, sketches: Sketches) {
+        self.sketches = Some(sketches);
+        self.times_sketched += 1;
     }
 
     pub(super) fn distance(&self, source: &impl VectorSource, id: DocumentId, wanted: &[u8]) -> f64 {
@@ -114,7 +116,7 @@ impl Vectors {
     }
 
     /// Measures the distance of each of these documents, as long as `visit` returns true.
-    pub(super) fn measure(
+    fn measure(
         &self,
         source: &impl VectorSource,
         (wanted, ids): (&[u8], &[DocumentId]),
@@ -134,6 +136,29 @@ impl Vectors {
         Ok(())
     }
 
+    /// Those of these documents that are within a distance, in order.
+    pub(super) fn within(
+        &self,
+        source: &impl VectorSource,
+        (wanted, candidates): (&[u8], &RoaringBitmap),
+        distance: f64,
+        work: &mut Work<'_>,
+    ) -> Result<Vec<DocumentId>> {
+        let sketches = self.sketches.as_ref().filter(|sketches| sketches.is_exact());
+        work.spend_on_scan(candidates.len(), sketches.map_or_else(|| self.measuring_steps(), Sketches::steps))?;
+        let mut ids = ids_of(candidates);
+        if let Some(sketches) = sketches {
+            let mut bounds = sketches.lower_bounds(&self.options, wanted, &ids).into_iter();
+            ids.retain(|_| bounds.next().is_some_and(|bound| may_be_within(bound, distance)));
+        }
+        let mut found = Vec::new();
+        self.measure(source, (wanted, &ids), work, &mut |id, measured| {
+            found.extend((measured <= distance).then_some(id));
+            true
+        })?;
+        Ok(found)
+    }
+
     /// The nearest of these documents, which all have a vector, in any order.
     pub(super) fn nearest(
         &self,
@@ -149,18 +174,14 @@ impl Vectors {
         let measured_min =
             measured_min.or(self.options.graph.map(|graph| graph.ef_runtime)).unwrap_or(0).max(2 * count);
         let is_large = candidates.len() > EXACT_CANDIDATES_MAX.max(2 * measured_min as u64);
-        let signs = self.signs.as_ref().filter(|_| is_large);
-        work.spend_each(candidates.len(), signs.map_or_else(|| self.measuring_steps(), Signs::steps))?;
-        let mut ids = Vec::with_capacity(usize::try_from(candidates.len()).unwrap_or_default());
-        let mut ranges = candidates.iter();
-        while let Some(range) = ranges.next_range() {
-            ids.extend(range);
-        }
-        let Some(signs) = signs else {
+        let sketches = self.sketches.as_ref().filter(|_| is_large);
+        work.spend_on_scan(candidates.len(), sketches.map_or_else(|| self.measuring_steps(), Sketches::steps))?;
+        let ids = ids_of(candidates);
+        let Some(sketches) = sketches else {
             self.measure(source, (wanted, &ids), work, &mut |id, distance| best.offer(source, id, distance))?;
             return Ok(best.into_vec());
         };
-        let bounds = signs.lower_bounds(&self.options, wanted, &ids);
+        let bounds = sketches.lower_bounds(&self.options, wanted, &ids);
         // The most promising candidates show how near the others have to be.
         let first_bound = smallest_bound(&bounds, measured_min);
         let (first, _) = sorted_between(&ids, &bounds, f32::NEG_INFINITY, first_bound);
@@ -170,7 +191,7 @@ impl Vectors {
         let mut next_bounds = bounds.into_iter().skip(1);
         self.measure(source, (wanted, &further), work, &mut |id, distance| {
             best.offer(source, id, distance)
-                && next_bounds.next().is_some_and(|next| f64::from(next) <= best.farthest())
+                && next_bounds.next().is_some_and(|next| may_be_within(next, best.farthest()))
         })?;
         Ok(best.into_vec())
     }
@@ -181,8 +202,21 @@ impl Vectors {
 
     pub(super) fn memory(&self) -> usize {
         let parsed = size_of_val(&*self.parsed) + self.parsed_count * allocated(self.options.byte_len());
-        parsed + self.signs.as_ref().map_or(0, Signs::memory)
+        parsed + self.sketches.as_ref().map_or(0, Sketches::memory)
     }
+}
+
+fn ids_of(documents: &RoaringBitmap) -> Vec<DocumentId> {
+    let mut ids = Vec::with_capacity(usize::try_from(documents.len()).unwrap_or_default());
+    let mut ranges = documents.iter();
+    while let Some(range) = ranges.next_range() {
+        ids.extend(range);
+    }
+    ids
+}
+
+fn may_be_within(bound: f32, distance: f64) -> bool {
+    f64::from(bound) <= distance.max(f32::MIN.into())
 }
 
 /// The nearest documents so far.
@@ -225,7 +259,7 @@ fn smallest_bound(bounds: &[f32], count: usize) -> f32 {
         largest
     };
     for chunk in bounds.chunks(CHUNK_LEN) {
-        if has_any_up_to(chunk, limit) {
+        if may_have_any_up_to(chunk, limit) {
             kept.extend(chunk.iter().filter(|&&bound| bound <= limit));
             if kept.len() >= 2 * count {
                 limit = narrow(&mut kept);
@@ -239,7 +273,7 @@ fn smallest_bound(bounds: &[f32], count: usize) -> f32 {
 fn sorted_between(ids: &[DocumentId], bounds: &[f32], low: f32, high: f32) -> (Vec<DocumentId>, Vec<f32>) {
     let mut found = Vec::new();
     for (ids, bounds) in ids.chunks(CHUNK_LEN).zip(bounds.chunks(CHUNK_LEN)) {
-        if has_any_up_to(bounds, high) {
+        if may_have_any_up_to(bounds, high) {
             let pairs = ids.iter().copied().zip(bounds.iter().copied());
             found.extend(pairs.filter(|&(_, bound)| bound <= high && bound > low));
         }
@@ -248,7 +282,9 @@ fn sorted_between(ids: &[DocumentId], bounds: &[f32], low: f32, high: f32) -> (V
     found.into_iter().unzip()
 }
 
-/// It does not stop at the first, so that it compares several at once.
-fn has_any_up_to(bounds: &[f32], limit: f32) -> bool {
-    bounds.iter().map(|&bound| u32::from(bound <= limit)).sum::<u32>() > 0
+/// It does not stop at the first, so that it compares several at once. The last chunk, which is shorter, is always looked at.
+#[expect(clippy::needless_bitwise_bool, reason = "a branch for each bound would be slower")]
+fn may_have_any_up_to(bounds: &[f32], limit: f32) -> bool {
+    let whole = <&[f32; CHUNK_LEN]>::try_from(bounds);
+    whole.ok().is_none_or(|bounds| bounds.iter().fold(false, |has_any, &bound| has_any | (bound <= limit)))
 }

@@ -87,7 +87,9 @@ impl VectorOptions {
             Element::Float64 => vector.as_chunks().0.iter().map(|&bytes| f64::from_le_bytes(bytes) as f32).collect(),
         };
         if self.metric == Metric::Cosine {
-            let factor = super::rotation::inner_product(&floats, &floats).sqrt().recip();
+            // Beyond this range the square is imprecise. Such a vector gets no bound, and so is always measured.
+            let square = super::rotation::inner_product(&floats, &floats);
+            let factor = if (1e-30..1e30).contains(&square) { square.sqrt().recip() } else { f32::NAN };
             for float in &mut floats {
                 *float *= factor;
             }
