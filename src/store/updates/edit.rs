@@ -234,10 +234,17 @@ impl KeyEditor for SlotEditor<'_> {
 /// The slots of some keys as they have to be locked: in ascending order, each once.
 #[must_use]
 pub fn ascending_slots(slots: impl Iterator<Item = Slot>) -> SmallVec<[Slot; 4]> {
-    let mut slots: SmallVec<[Slot; 4]> = slots.collect();
-    slots.sort_unstable();
-    slots.dedup();
-    slots
+    let mut distinct = SmallVec::new();
+    slots.for_each(|slot| {
+        if distinct.last() != Some(&slot) {
+            distinct.push(slot);
+        }
+    });
+    if distinct.len() > 1 {
+        distinct.sort_unstable();
+        distinct.dedup();
+    }
+    distinct
 }
 
 /// The position of a slot among the locked ones.
