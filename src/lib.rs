@@ -27,6 +27,7 @@ pub mod ring;
 pub mod version;
 pub use util::glob;
 
+mod activity;
 mod binary;
 mod deprecated;
 mod health;

@@ -217,7 +217,8 @@ fn writes_that_wait_for_hanging_nodes_are_logged_as_slow_and_failed() {
     }
     let entries = slow_log(node, "SET");
     let (micros, words) = &entries[0];
-    assert_eq!(*words, ["SET", "longer", "value", "... (2 more commands)"], "{entries:?}");
+    assert_eq!(words[..4], ["SET", "longer", "value", "... (2 more commands)"], "{entries:?}");
+    assert!(matches!(&words[4..], [note] if note.starts_with("... (peer node-")), "{entries:?}");
     assert!(*micros >= SLOW_MICROS.into(), "{micros}");
     assert_eq!(entries.len(), 1, "{entries:?}");
     assert_eq!(field(node, "commandstats", "cmdstat_set", "failed_calls"), Some(3.0));
@@ -239,7 +240,10 @@ fn a_cluster_wide_command_is_timed_alone() {
         client.reply();
     }
     let entries = slow_log(node, "DBSIZE");
-    assert!(matches!(&entries[..], [(_, words)] if words.len() == 1), "{entries:?}");
+    assert!(
+        matches!(&entries[..], [(_, words)] if words.len() == 2 && words[1].contains("peer node-2")),
+        "{entries:?}"
+    );
     assert_eq!(field(node, "commandstats", "cmdstat_dbsize", "calls"), Some(1.0));
     let micros = |line: &str| field(node, "commandstats", line, "usec").unwrap();
     assert!(micros("cmdstat_ping") < micros("cmdstat_dbsize") / 2.0);

@@ -43,6 +43,8 @@ mod model;
 mod mutations;
 #[path = "simulation/overlapping_intents.rs"]
 mod overlapping_intents;
+#[path = "simulation/phases.rs"]
+mod phases;
 #[path = "simulation/quiet.rs"]
 mod quiet;
 #[path = "simulation/quorum_scenarios.rs"]

@@ -33,7 +33,7 @@ const LAYERS: &[&[&str]] = &[
     &["disk", "handler", "search"],
     &["store", "peer"],
     &["pubsub", "tls", "rdb"],
-    &["topology", "health"],
+    &["topology", "health", "activity"],
     &["config", "codec", "clock", "flush", "ledger"],
     &["binary"],
     &["version", "value", "database", "record"],

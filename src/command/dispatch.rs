@@ -11,9 +11,11 @@ use tokio::time::Instant;
 use crate::codec::{Request, reply};
 use crate::ring::Slot;
 use crate::time::UnixMs;
+use crate::util::phases::{PhaseTimer, PhaseTimes};
 
 use super::admin::persistence::{self, sync};
-use super::admin::{cluster, config_get, config_set, info, latency, membership, ready, slowlog};
+use super::admin::slowlog::Served;
+use super::admin::{audit, cluster, config_get, config_set, info, latency, membership, ready, slowlog};
 use super::admission::Disposition;
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec, Flags, Group};
@@ -176,7 +178,7 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
     if is_watched && let Err(error) = monitor::check_allowed(context.state, spec) {
         return reject(&error, Some(spec), server, context.state, request, context.batch);
     }
-    let began = Instant::now();
+    let (began, pending) = (Instant::now(), context.batch.reply_count());
     let flow = context.serve(spec, |context| {
         let flow = if context.is_notified_write(spec) {
             context.write_by_updates(spec)?
@@ -185,6 +187,9 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
         } else {
             context.run(spec)?
         };
+        if audit::is_logged(spec.id) && flow != Flow::Barrier {
+            audit::log_command(client, spec, request);
+        }
         Ok(if flow == Flow::Next && spec.is_slow() { Flow::Yield } else { flow })
     });
     let batch = &mut *context.batch;
@@ -192,9 +197,19 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
         monitor::broadcast(server, client, spec, request);
     }
     let elapsed = began.elapsed();
-    let took = record_time(&flow, Some(elapsed), batch);
-    if took.is_some_and(|took| slowlog::log_if_slow(server, client, (spec, request), 0, took)) {
-        batch.timer.exclude_up_to(request.frame_len());
+    match record_time(&flow, Some(elapsed), batch) {
+        Some(took) if from == 0 && batch.reply_count() > pending => batch.timer.time_of_pending += took,
+        Some(took) => {
+            let times =
+                if from > 0 { std::mem::take(&mut batch.timer.unfinished_waits) } else { PhaseTimes::default() };
+            if server.metrics.slow_log.is_slow(took) {
+                let phases = Some(&PhaseTimer { times, ..PhaseTimer::new(began, None) });
+                let served = Served { spec, request, database: None, others: 0, took, phases };
+                slowlog::log_slow(server, client, context.state, served);
+                batch.timer.exclude_up_to(request.frame_len());
+            }
+        }
+        None => {}
     }
     if flow == Flow::Next && batch.timer.ends_turn(elapsed) { Flow::Yield } else { flow }
 }

@@ -28,6 +28,9 @@ pub const QUOTE_BYTES_MAX: usize = 128;
 /// clients wait for it.
 pub const SLOW_REQUEST_BYTES_MAX: usize = 64 << 10;
 
+/// The beginning of [`CommandError::ScriptTimedOut`].
+pub(super) const SCRIPT_ENDED: &str = "ERR the script was ended";
+
 /// The reason why a command is not executed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CommandError {
@@ -101,7 +104,7 @@ pub enum CommandError {
     Script(String),
     /// A script that ran for too long. Nothing of it has taken effect. The text is our own.
     #[error(
-        "ERR the script was ended after {0} s, and nothing of it was done; divide its work among several calls, or raise \
+        "{SCRIPT_ENDED} after {0} s, and nothing of it was done; divide its work among several calls, or raise \
          script-time-limit-ms at all nodes"
     )]
     ScriptTimedOut(String),

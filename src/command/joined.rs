@@ -12,6 +12,7 @@ use super::scripting::subscribers;
 use super::search::searching::search_all;
 use super::server::Server;
 use super::transaction::watch::watch_all;
+use crate::util::phases::{self, Phase};
 
 /// Makes their replies, once the other commands of the batch have ended.
 pub(crate) async fn serve_joined(server: &Server, client: &Client, state: &mut SessionState, batch: &mut RequestBatch) {
@@ -38,6 +39,7 @@ pub(crate) async fn serve_joined(server: &Server, client: &Client, state: &mut S
         }
         if let Some(until) = confirmations.iter().flatten().max() {
             tokio::time::sleep_until(*until).await;
+            phases::spent(Phase::Peer);
         }
         // The confirmations stand among the replies already.
         batch.query_replies.extend(confirmations.iter().map(|_| EncodedReply::from(Bytes::new())));

@@ -78,13 +78,14 @@ pub use self::{
 pub use crate::deprecated::command::*;
 
 pub(crate) use acl::{confirm_peer, replicate_users};
+pub(crate) use admin::activity::advance_activity;
 pub(crate) use admin::backup_state::is_restored;
 pub(crate) use admin::cluster::{hex_node_id, is_wildcard, split_address};
 pub(crate) use admin::cluster_settings::{disk_settings, load_settings, replicate_settings};
 pub(crate) use admin::live_settings::{apply_settings, on_log_level};
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;
-pub(crate) use admin::slowlog::log_if_slow;
+pub(crate) use admin::slowlog::{Served, first_key, log_slow};
 pub(crate) use blocking::{BlockingCommand, let_blocked_clients_go_first, may_follow_blocking, serve_blocking};
 pub(crate) use capture::expire_captures;
 pub(crate) use client::commands::printable;

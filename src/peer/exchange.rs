@@ -13,6 +13,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::{PeerMessage, PeerReply};
+use crate::ring::NodeNumber;
+use crate::util::phases;
 use crate::version::Incarnation;
 
 /// The replies to a message.
@@ -81,7 +83,7 @@ pub struct Exchange(ExchangeState);
 #[derive(Debug)]
 enum ExchangeState {
     Done(Option<PeerResponse>),
-    Waiting(oneshot::Receiver<PeerResponse>),
+    Waiting(oneshot::Receiver<PeerResponse>, Option<NodeNumber>),
 }
 
 impl Exchange {
@@ -105,7 +107,7 @@ impl Exchange {
     pub fn detach(self) -> Option<PeerResponse> {
         match self.0 {
             ExchangeState::Done(response) => response,
-            ExchangeState::Waiting(mut receiver) => {
+            ExchangeState::Waiting(mut receiver, _) => {
                 receiver.close();
                 receiver.try_recv().ok()
             }
@@ -114,7 +116,16 @@ impl Exchange {
 
     /// An exchange that ends when `receiver` gets the response.
     pub(crate) fn waiting(receiver: oneshot::Receiver<PeerResponse>) -> Self {
-        Self(ExchangeState::Waiting(receiver))
+        Self(ExchangeState::Waiting(receiver, None))
+    }
+
+    /// Has the wait for it count as a wait for this node.
+    #[inline]
+    pub(super) fn with_peer(mut self, node: NodeNumber) -> Self {
+        if let ExchangeState::Waiting(_, peer) = &mut self.0 {
+            *peer = Some(node);
+        }
+        self
     }
 }
 
@@ -124,9 +135,14 @@ impl Future for Exchange {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<PeerResponse> {
         let response = match &mut self.0 {
             ExchangeState::Done(response) => response.take(),
-            ExchangeState::Waiting(receiver) => match Pin::new(receiver).poll(context) {
+            ExchangeState::Waiting(receiver, peer) => match Pin::new(receiver).poll(context) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(response) => response.ok(),
+                Poll::Ready(response) => {
+                    if let Some(peer) = peer {
+                        phases::waited_for(peer.0);
+                    }
+                    response.ok()
+                }
             },
         };
         Poll::Ready(response.unwrap_or_else(shutdown_response))

@@ -16,6 +16,8 @@
 //!
 //! It takes each step of a round as a request of its own (`coordinator/batch/mod.rs`).
 //!
+//! It takes no times with the result of a forwarded update (`proposer/replies.rs`).
+//!
 //! It knows no JSON documents (`replica/peers/releases.rs`), and no search indexes (`command/search`).
 //!
 //! It does not note whether it has an incarnation from a `Hello` or from a reply (`replica/peers/contact.rs`).

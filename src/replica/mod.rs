@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::activity::Recorder;
 use crate::clock::HybridClock;
 use crate::config::{ClusterConfig, DiskConfig};
 use crate::disk::{Directory, Disk, Identity, OpenError, Writer};
@@ -49,7 +50,7 @@ pub(crate) use requests::writes::listed;
 
 pub(crate) use update::assignments::Upkeep;
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
-pub(crate) use update::forwarded::{PendingForward, Repair, SettleCause};
+pub(crate) use update::forwarded::{PendingForward, Repair, SettleCause, TimedResult};
 pub use update::limits::UpdateLimits;
 pub use working_memory::{Charge, WorkingMemory};
 
@@ -90,6 +91,8 @@ pub struct Replica {
     pub syncing: SyncingSlots,
     /// The nodes that requests should not wait for.
     pub slow_nodes: SlowNodes,
+    /// What clients have lately done here, and what has held them up.
+    pub(crate) activity: Recorder,
     /// Counters of what it took to keep the replicas equal.
     pub convergence: Convergence,
     /// Writes of this node's coordinator that peers have missed.
@@ -165,6 +168,7 @@ impl Replica {
             has_later_epoch: AtomicBool::new(false),
             syncing,
             slow_nodes: SlowNodes::default(),
+            activity: Recorder::default(),
             clock: HybridClock::default(),
             convergence: Convergence::default(),
             hints: Hints::new(numbers),

@@ -1,11 +1,11 @@
-//! Measures ten times a second: the rates in INFO, and how busy the threads are.
+//! Measures ten times a second: the rates in INFO, the activity of clients, and how busy the threads are.
 
 use std::sync::Arc;
 
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::workers::Workers;
-use crate::command::{OpsPerSecond, Server};
+use crate::command::{OpsPerSecond, Server, advance_activity};
 
 /// Runs until it is dropped.
 pub(super) async fn sample(server: Arc<Server>, mut workers: Workers) {
@@ -17,6 +17,7 @@ pub(super) async fn sample(server: Arc<Server>, mut workers: Workers) {
         let now = Instant::now();
         server.metrics.rates.sample(&server.statistics, now - last);
         last = now;
+        advance_activity(&server);
         workers.rebalance();
         server.node.pace.set_cpu_time(workers.cpu_time());
     }

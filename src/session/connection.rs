@@ -188,8 +188,13 @@ impl Connection {
         mut input_limits: Option<InputLimits<'_>>,
     ) -> io::Result<()> {
         let mut slow_reader: Option<SlowReader> = None;
+        let progress = input_limits.map(|limits| &limits.client.progress);
         loop {
-            match self.transport.try_write(&pending.slices(WRITE_BYTES_MAX)) {
+            let written = self.transport.try_write(&pending.slices(WRITE_BYTES_MAX));
+            if let Some(progress) = progress.filter(|_| slow_reader.is_some() || written.is_err()) {
+                progress.note_write(written.is_ok());
+            }
+            match written {
                 Ok(0) if pending.len() > 0 => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) if count == pending.len() && !self.transport.has_unsent() => return Ok(()),
                 Ok(count) => {

@@ -8,6 +8,7 @@ mod admission;
 mod buffers;
 mod connection;
 mod disconnect;
+mod durability;
 mod in_memory;
 mod login;
 mod lookahead;
@@ -15,6 +16,7 @@ mod pending_output;
 mod prefetch;
 mod pushes;
 mod read_ahead;
+mod sampling;
 mod slow_reader;
 mod tls;
 mod transport;
@@ -23,6 +25,7 @@ mod wait;
 mod worker;
 
 use std::io::ErrorKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,16 +37,18 @@ use crate::codec::{ProtocolError, Request, reply};
 use crate::command::Purpose;
 use crate::command::{
     self, BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
-    RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
+    RequestBatch, RuntimeConfig, Served, Server, SessionState, Statistics, WaitRequest,
 };
 use crate::config::QuorumErrors;
 use crate::coordinator::SpeculativeRetry;
 use crate::peer::HELLO_COMMAND;
 use crate::time::UnixMs;
+use crate::util::phases::{Phase, PhaseTimer};
 
 use admission::{decode_limits, is_unauthenticated};
 use buffers::READ_BYTES_MAX;
 use connection::{Connection, LINGER, Received};
+use durability::await_disk;
 use lookahead::Lookahead;
 use read_ahead::InputLimits;
 use transport::Transport;
@@ -99,6 +104,9 @@ impl Drop for Session {
         if let Some(peer) = self.state.peer {
             self.server.replica.note_disconnection(peer);
             self.server.coordinator.claims.end_all_of(peer);
+        }
+        if self.client.account.is_evicted() {
+            self.server.replica.activity.note_closed(&self.client.application());
         }
         self.server.clients.disconnect(&self.client);
     }
@@ -156,13 +164,13 @@ impl Session {
         match self.run(&killed).await {
             Ok(None) => {}
             Ok(Some(worker)) => worker.adopt(self),
-            Err(error) => log_loss(&self.client, &error),
+            Err(error) => log_loss(&self.server, &self.client, &error),
         }
     }
 
     /// Serves the connection. Returns the worker that continues with it, or `None` if it has ended.
     async fn run(&mut self, killed: &KillToken) -> std::io::Result<Option<Arc<Worker>>> {
-        let mut kill_signal = std::pin::pin!(killed.killed());
+        let mut kill_signal = pin!(killed.killed());
         let hello_deadline = Instant::now() + LINGER;
         loop {
             self.client.set_waiting();
@@ -281,7 +289,9 @@ impl Session {
     /// Dispatches what has arrived, waits for the operations that this starts, and sends the replies.
     async fn serve_batch(&mut self, killed: &KillToken) -> std::io::Result<BatchEnd> {
         let is_alone = self.requests.refill(self.connection.input(), &self.server.replica.store) == 1;
+        let mut queued_at = None;
         if turns::must_queue() && !self.is_urgent(is_alone) {
+            queued_at = Some(Instant::now());
             Box::pin(turns::wait()).await;
             if killed.is_killed() && !self.may_go_on() {
                 return Ok(BatchEnd::Close);
@@ -295,7 +305,6 @@ impl Session {
         if self.state.login.is_outdated(self.server.users()) && !Box::pin(self.refresh_login(killed)).await {
             return Ok(BatchEnd::Close);
         }
-        // The time in which other sessions ran does not count for this batch.
         let began = Instant::now();
         let now = self.server.replica.wall.now_at(began);
         self.batch.out = buffers::acquire_output();
@@ -307,29 +316,46 @@ impl Session {
         }
         self.batch.is_strict = self.state.is_strict();
         self.batch.share_with(self.server.coordinator.throttle.waiting());
+        let first = self.requests.position();
         let mut end = self.dispatch_batch(now);
         let has_pending = self.batch.has_pending();
-        let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
-        if let Some(operation) = self.batch.take_single() {
-            self.await_single(operation, quorum, began, now).await;
-        } else if has_pending && !self.await_batch(quorum, began, now).await {
-            end = BatchEnd::Continue;
+        // Most batches wait for nothing, and need no timer.
+        let mut phases = queued_at.map(|queued_at| self.phases_after_turn(queued_at, began));
+        if has_pending {
+            let phases = phases.get_or_insert_with(|| PhaseTimer::new(began, Some(self.client.id)));
+            let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
+            self.client.progress.begin_request(phases.began, self.batch.awaited());
+            match self.batch.take_single() {
+                Some(write) if prefetch::decide_to_coalesce(&self.server.coordinator, quorum, &write) => {
+                    let (outcome, wait) = self.server.coordinator.submit(write).await;
+                    phases.group_wait = Some(wait);
+                    self.batch.finish_single(&outcome);
+                }
+                Some(operation) => phases.measure(pin!(self.await_single(operation, quorum, began, now))).await,
+                None => {
+                    if !phases.measure(pin!(self.await_batch(quorum, began, now))).await {
+                        end = BatchEnd::Continue;
+                    }
+                }
+            }
         }
-        self.record_metrics(began, has_pending);
         if self.closes_for_quorum_error() {
             end = BatchEnd::Close;
         }
-        match end {
-            BatchEnd::Deferred(request) => end = Box::pin(self.run_deferred(*request)).await,
-            BatchEnd::Blocked(command) => end = Box::pin(self.block(*command, killed)).await,
-            BatchEnd::Sync => end = Box::pin(self.sync(killed)).await,
-            BatchEnd::Wait(request) => end = Box::pin(self.wait(*request, killed)).await,
-            BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => {}
+        let is_complete = matches!(end, BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close);
+        if is_complete && let Some(hold) = self.server.node.persistence.hold_replies(began) {
+            if !has_pending {
+                self.client.progress.begin_request(began, self.batch.awaited());
+            }
+            await_disk(hold, phases.get_or_insert_with(|| PhaseTimer::new(began, None))).await?;
         }
-        if let Some(hold) = self.server.node.persistence.hold_replies(began)
-            && !hold.await
-        {
-            return Err(std::io::Error::other("the disk has failed before the replies were durable"));
+        let is_activity = self.record_metrics(began, has_pending, phases.as_mut());
+        if !is_complete {
+            let queued = phases.map_or(Duration::ZERO, |phases| began - phases.began);
+            end = Box::pin(self.serve_last_command(end, (began, queued), killed)).await?;
+        }
+        if is_activity {
+            sampling::count(&self.server, &self.client, self.state.database, &self.requests, first);
         }
         if end == BatchEnd::Drained {
             self.state.detach_transaction();
@@ -408,24 +434,53 @@ impl Session {
 
     /// Adds the batch to the node's statistics, and to the slow log if it was slow. A command that was alone in its
     /// batch took all the time; the commands of a pipeline share the time that none of them took alone.
+    /// Returns whether it counts toward the node's activity.
     #[inline(never)]
-    fn record_metrics(&mut self, began: Instant, has_waited: bool) {
-        let timer = &mut self.batch.timer;
+    fn record_metrics(&mut self, began: Instant, has_pending: bool, phases: Option<&mut PhaseTimer>) -> bool {
+        let (server, timer) = (&*self.server, &mut self.batch.timer);
         let commands = timer.command_count();
+        let is_activity = self.state.peer.is_none() && (timer.current().is_of_applications() || commands != 1);
+        self.client.progress.end_request();
         if commands > 0 {
             let elapsed = began.elapsed();
-            if !has_waited && self.state.peer.is_none() {
-                turns::count_batch(elapsed);
+            let phases = phases.map(|phases| {
+                phases.end_group_wait(elapsed);
+                timer.note_waits(&phases.times);
+                &*phases
+            });
+            let shared = timer.finish(elapsed, &server.metrics);
+            let mut took = if commands == 1 { elapsed } else { shared };
+            let (mut latency, mut busy) = (elapsed, elapsed);
+            if let Some(phases) = phases.filter(|phases| !has_pending || phases.began != began) {
+                let queued = began - phases.began;
+                (took, latency) = (took + queued, elapsed + queued);
+                busy = elapsed.saturating_sub(Duration::from_micros(phases.times.micros(Phase::Disk)));
             }
-            let shared = timer.finish(elapsed, &self.server.metrics);
-            let waited = if commands == 1 { elapsed } else { shared };
-            if let Some((position, spec)) = timer.longest_request()
-                && let Some(request) = self.requests.at(position)
+            if !has_pending && self.state.peer.is_none() {
+                turns::count_batch(busy);
+            }
+            if is_activity {
+                server.replica.activity.latencies.add(commands, latency, phases.map(|phases| &phases.times));
+            }
+            if server.metrics.slow_log.is_slow(took)
+                && let Some((position, spec)) = timer.longest_request()
+                && let Some(request) = &self.requests.at(position)
             {
-                command::log_if_slow(&self.server, &self.client, (spec, &request), commands - 1, waited);
+                let (database, others) = (Some(self.state.database), commands - 1);
+                let served = Served { spec, request, database, others, took, phases };
+                command::log_slow(server, &self.client, &self.state, served);
             }
         }
         timer.reset_longest();
+        is_activity
+    }
+
+    /// The timer of a batch that has had to wait for its turn.
+    #[cold]
+    fn phases_after_turn(&self, queued_at: Instant, began: Instant) -> PhaseTimer {
+        let mut phases = PhaseTimer::new(queued_at, Some(self.client.id));
+        phases.spent_until(Phase::Throttle, began);
+        phases
     }
 
     /// Whether the client wants the replies of the batch that has ended (CLIENT REPLY).
@@ -560,9 +615,12 @@ impl Session {
 }
 
 /// Logs why a connection has ended: as a warning if it has exceeded a limit.
-fn log_loss(Client { id, address, .. }: &Client, error: &std::io::Error) {
+fn log_loss(server: &Server, client @ Client { id, address, .. }: &Client, error: &std::io::Error) {
     match error.kind() {
-        ErrorKind::QuotaExceeded => tracing::warn!(client = id, %address, %error, "closed a client"),
+        ErrorKind::QuotaExceeded => {
+            server.replica.activity.note_closed(&client.application());
+            tracing::warn!(client = id, %address, %error, "closed a client");
+        }
         _ => tracing::debug!(client = id, %address, %error, "connection lost"),
     }
 }

@@ -37,7 +37,7 @@ const WAITING_MAX: usize = 64;
 const SKIPPED_REQUESTS: usize = 256;
 
 /// A lone operation with a shorter value is not throttled: one of each client that a node allows ends in time.
-const THROTTLED_BYTES_MIN: usize = 4 << 10;
+const THROTTLED_BYTES_MIN: usize = (4 << 10) + 1;
 
 thread_local! {
     static PREFETCH_QUEUE: PrefetchQueue<PrefetchedKey> = const { PrefetchQueue::new() };
@@ -49,7 +49,12 @@ pub(super) fn disable_briefly() {
 }
 
 /// Whether a batch's only operation may be sent with those of other clients, and no session had a long batch just now.
-fn decide_to_coalesce(coordinator: &ConsistentHashingKvStore, quorum: Quorum, operation: &Operation) -> bool {
+#[inline]
+pub(super) fn decide_to_coalesce(
+    coordinator: &ConsistentHashingKvStore,
+    quorum: Quorum,
+    operation: &Operation,
+) -> bool {
     quorum == coordinator.quorum()
         && coordinator.may_coalesce(operation)
         && !PREFETCH_QUEUE.with(PrefetchQueue::take_skip)
@@ -132,7 +137,7 @@ impl Session {
         }
     }
 
-    /// Runs the only operation of a batch, and makes its only reply.
+    /// Runs the only operation of a batch by itself, and makes its only reply.
     pub(super) async fn await_single(&mut self, operation: Operation, quorum: Quorum, began: Instant, now: UnixMs) {
         let Self { server, state, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
@@ -143,9 +148,7 @@ impl Session {
             let (ticket, began, now) = Box::pin(pass_throttle(coordinator, cost)).await;
             (Some(ticket), began, now)
         };
-        let outcome = if decide_to_coalesce(coordinator, quorum, &operation) {
-            coordinator.submit(operation).await
-        } else if batch.is_strict && operation.is_read() {
+        let outcome = if batch.is_strict && operation.is_read() {
             let mut reads = StrictReads::new(coordinator, quorum, std::slice::from_ref(&operation));
             reads.read(false, now).await.swap_remove(0)
         } else {

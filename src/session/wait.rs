@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,16 +10,18 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
+use super::durability::await_disk;
 use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss};
 use crate::codec::reply;
 use crate::command::Purpose;
 use crate::command::{
-    self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, Statistics, WaitRequest,
+    self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, Served, Statistics, WaitRequest,
 };
 use crate::coordinator::{Cost, Outcomes, pass_throttle};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+use crate::util::phases::{self, Phase, PhaseTimer};
 
 impl Session {
     /// Runs the operations and updates of the batch, and completes its replies. False if some of its commands were taken back.
@@ -34,6 +37,7 @@ impl Session {
         let (operations, (mut updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
         let (began, now) = if !updates.is_empty() && server.clients.blocked.are_any_in_cluster() {
             Box::pin(command::let_blocked_clients_go_first(server, &updates, batch.is_strict)).await;
+            phases::spent(Phase::Queue);
             (Instant::now(), coordinator.replica.wall.now())
         } else {
             (began, now)
@@ -51,6 +55,7 @@ impl Session {
             Some(_) => (None, Some(coordinator.start_for(state.client_quorum(quorum), operations, now))),
             None => (None, None),
         };
+        phases::spent(Phase::Work);
         speculative_retry.set_start(began);
         let operation_outcomes = async {
             if let Some(reads) = &strict_reads {
@@ -132,29 +137,67 @@ impl Session {
         }
     }
 
+    /// Serves the command at which a batch has ended, and waits for the disk. The batch `began` after it was `queued` for so long.
+    pub(super) async fn serve_last_command(
+        &mut self,
+        end: BatchEnd,
+        (began, queued): (Instant, Duration),
+        killed: &KillToken,
+    ) -> io::Result<BatchEnd> {
+        let end = match end {
+            BatchEnd::Deferred(command) => return self.run_deferred(*command, began, queued).await,
+            BatchEnd::Blocked(command) => Box::pin(self.block(*command, killed)).await,
+            BatchEnd::Sync => Box::pin(self.sync(killed)).await,
+            BatchEnd::Wait(request) => Box::pin(self.wait(*request, killed)).await,
+            BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => end,
+        };
+        if let Some(hold) = self.server.node.persistence.hold_replies(began) {
+            await_disk(hold, &mut PhaseTimer::new(began, None)).await?;
+        }
+        Ok(end)
+    }
+
     /// Runs the command that was dispatched last, which has to ask the whole cluster. It is timed alone.
-    pub(super) async fn run_deferred(&mut self, request: DeferredCommand) -> BatchEnd {
-        let (began, reply_at) = (Instant::now(), self.batch.out.len());
-        let (quorum, spec) = (self.read_quorum(), self.batch.timer.current());
-        let Self { server, client, state, batch, .. } = self;
-        request.run(DeferredContext { server, client, state, quorum, batch }).await;
-        let elapsed = began.elapsed();
-        self.server.metrics.add_deferred(spec.id, elapsed, &self.batch.out[reply_at..]);
-        if let Some((request, _)) = self.requests.current() {
-            command::log_if_slow(&self.server, &self.client, (spec, &request), 0, elapsed);
+    async fn run_deferred(
+        &mut self,
+        command: DeferredCommand,
+        batch_began: Instant,
+        queued: Duration,
+    ) -> io::Result<BatchEnd> {
+        let (quorum, spec, reply_at) = (self.read_quorum(), self.batch.timer.current(), self.batch.out.len());
+        let Self { server, client, state, batch, requests, .. } = self;
+        let (request, database) = (requests.current().map(|(request, _)| request), Some(state.database));
+        let key = request.as_ref().and_then(|request| command::first_key(state, (spec, request), database));
+        let mut phases = PhaseTimer::new(Instant::now(), Some(client.id));
+        phases.times.add(Phase::Throttle, queued);
+        client.progress.begin_request(phases.began, (spec.id, key.as_deref()));
+        phases.measure(pin!(command.run(DeferredContext { server, client, state, quorum, batch }))).await;
+        if let Some(hold) = server.node.persistence.hold_replies(batch_began) {
+            await_disk(hold, &mut phases).await?;
+        }
+        client.progress.end_request();
+        let took = phases.began.elapsed();
+        server.metrics.add_deferred(spec.id, took, &batch.out[reply_at..]);
+        let took = took + queued;
+        if spec.is_of_applications() {
+            server.replica.activity.latencies.add(1, took, Some(&phases.times));
+        }
+        if let Some(request) = request.as_ref().filter(|_| server.metrics.slow_log.is_slow(took)) {
+            let served = Served { spec, request, database, others: 0, took, phases: Some(&phases) };
+            command::log_slow(server, client, state, served);
         }
         self.requests.advance(&self.server.replica.store);
-        if self.closes_for_quorum_error() { BatchEnd::Close } else { BatchEnd::Continue }
+        Ok(if self.closes_for_quorum_error() { BatchEnd::Close } else { BatchEnd::Continue })
     }
 
     /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
     /// neither as the command's time nor for the slow log.
-    pub(super) async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
+    async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
         let (quorum, slots) = (self.read_quorum(), command.updated_slots());
         let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
         // The command has left the query buffer, and counts by itself while it waits.
         if let Err(error) = self.connection.check_input(limits) {
-            log_loss(&self.client, &error);
+            log_loss(&self.server, &self.client, &error);
             return BatchEnd::Close;
         }
         let _charge = self.client.account.charge(
@@ -176,7 +219,7 @@ impl Session {
     }
 
     /// Serves SYNC, no faster than the client reads. A file that cannot be completed lacks its end.
-    pub(super) async fn sync(&mut self, killed: &KillToken) -> BatchEnd {
+    async fn sync(&mut self, killed: &KillToken) -> BatchEnd {
         let (coordinator, began) = (Arc::clone(&self.server.coordinator), Instant::now());
         let (mut file, mut has_begun) = (RdbStream::new(&self.server, self.state.sync_options).await, false);
         let sent = async {
@@ -206,7 +249,7 @@ impl Session {
 
     /// Serves WAIT, which may take for ever: until it is done, or the client leaves or is killed. If the client has left, the
     /// replicas still get the time to reply, since the requests behind a WAIT that need not block are carried out.
-    pub(super) async fn wait(&mut self, request: WaitRequest, killed: &KillToken) -> BatchEnd {
+    async fn wait(&mut self, request: WaitRequest, killed: &KillToken) -> BatchEnd {
         let began = Instant::now();
         let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
         let connection = Mutex::new(&mut self.connection);
@@ -233,7 +276,7 @@ async fn until_left(connection: &Mutex<&mut Connection>, limits: InputLimits<'_>
         () = killed.killed() => {}
         closed = poll_fn(|context| connection.lock().poll_closed(context, limits)) => {
             if let Err(error) = closed {
-                log_loss(limits.client, &error);
+                log_loss(limits.server, limits.client, &error);
                 killed.kill();
             }
         }

@@ -7,6 +7,7 @@ pub(crate) mod earth;
 pub mod fsync;
 pub mod glob;
 pub(crate) mod name_index;
+pub(crate) mod phases;
 pub(crate) mod prefetch;
 pub(crate) mod rate_limiter;
 pub(crate) mod script_digest;

@@ -15,6 +15,8 @@ use std::thread::{self, Thread};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
 
+use super::phases::{self, Phase};
+
 pub use lockstep::run_threads_in_lockstep;
 
 /// The slow commands that a process runs at a time. Each may take the memory of a script; further ones wait.
@@ -54,9 +56,13 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 
 /// Does the slow `work` of a command on a thread that serves no clients.
 pub(crate) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    phases::spent(Phase::Work);
     // The simulations in one process must not wait for each other.
     let _permit = if lockstep::is_on() { None } else { Some(SLOW_THREADS.acquire().await) };
-    match spawn_blocking(work).await {
+    phases::spent(Phase::Throttle);
+    let ended = spawn_blocking(work).await;
+    phases::spent(Phase::Work);
+    match ended {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime is stopping, and drops this task next.

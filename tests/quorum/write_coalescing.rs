@@ -25,7 +25,7 @@ fn counted(cluster: &TestCluster) -> (Arc<ConsistentHashingKvStore>, Arc<Countin
 async fn submit_all(coordinator: &Arc<ConsistentHashingKvStore>, operations: Vec<Operation>) -> Vec<ClientReply> {
     let submit = |operation| {
         let coordinator = Arc::clone(coordinator);
-        tokio::spawn(async move { coordinator.submit(operation).await })
+        tokio::spawn(async move { coordinator.submit(operation).await.0 })
     };
     let asked: Vec<_> = operations.into_iter().map(submit).collect();
     let mut replies = Vec::new();
@@ -142,9 +142,9 @@ async fn a_client_that_hangs_up_does_not_affect_the_others() {
     let coordinator = cluster.node(0).coordinator;
     let gone = tokio::spawn({
         let coordinator = Arc::clone(&coordinator);
-        async move { coordinator.submit(write("gone", Some("v"))).await }
+        async move { coordinator.submit(write("gone", Some("v"))).await.0 }
     });
-    let stays = tokio::spawn(async move { coordinator.submit(write("stays", Some("v"))).await });
+    let stays = tokio::spawn(async move { coordinator.submit(write("stays", Some("v"))).await.0 });
     tokio::task::yield_now().await;
     gone.abort();
 

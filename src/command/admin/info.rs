@@ -13,7 +13,6 @@ mod convergence;
 mod line;
 mod memory_stats;
 mod persistence;
-mod process;
 mod section;
 mod statistics;
 
@@ -26,6 +25,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
+use super::activity::slots_owned;
+use super::{activity, process};
+use crate::activity::report::{ACTIVITY, HISTORY, encode};
 use crate::codec::reply;
 use crate::command::acl;
 use crate::command::catalog::spec::{CommandId, Module};
@@ -37,10 +39,10 @@ use crate::database::Database;
 use crate::health::placement::Placement;
 use crate::peer::{Health, LinkState, LinkStatus, SlowCause};
 use crate::pubsub::SubscriptionKind;
-use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::store::{ExpiryStats, StoreCounts};
 use crate::time::UnixMs;
+use crate::util::phases::Phase;
 use crate::version::Hlc;
 
 use convergence::sync_percent;
@@ -54,6 +56,7 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let sections = Section::select(context.request.args().skip(1));
     let mut report = Report::new(context.server, context.now, acl::allows(context, CommandId::ConfigGet));
+    report.shows_names = acl::allows(context, CommandId::SlowLogGet) && !context.client.is_unlisted();
     for section in sections {
         report.add(section);
     }
@@ -81,6 +84,8 @@ struct Report<'a> {
     now: UnixMs,
     /// Whether the user may read the values of the settings.
     shows_settings: bool,
+    /// Whether the user may see the names of keys and clients.
+    shows_names: bool,
     /// Computed at most once per reply, because it visits every slot.
     counts: OnceCell<StoreCounts>,
     /// The names of the fields so far.
@@ -90,7 +95,15 @@ struct Report<'a> {
 
 impl<'a> Report<'a> {
     fn new(server: &'a Server, now: UnixMs, shows_settings: bool) -> Self {
-        Self { server, now, shows_settings, counts: OnceCell::new(), field_names: HashSet::new(), text: String::new() }
+        Self {
+            server,
+            now,
+            shows_settings,
+            shows_names: false,
+            counts: OnceCell::new(),
+            field_names: HashSet::new(),
+            text: String::new(),
+        }
     }
 
     fn add(&mut self, section: Section) {
@@ -117,6 +130,14 @@ impl<'a> Report<'a> {
             Section::Keyspace => self.add_keyspace(),
             Section::Ring => self.add_ring(),
             Section::Convergence => self.add_convergence(),
+            Section::Activity => {
+                let mut report = activity::report(self.server);
+                if !self.shows_names {
+                    report.hide_names();
+                }
+                self.field(ACTIVITY, encode(&report));
+            }
+            Section::History => self.field(HISTORY, encode(&self.server.replica.activity.history())),
             Section::Settings => {
                 for (name, value) in super::cluster_settings::info_fields(self.server, self.shows_settings) {
                     self.field(name, value);
@@ -169,7 +190,7 @@ impl<'a> Report<'a> {
     fn add_clients(&mut self) {
         let server = self.server;
         let clients = server.clients.all();
-        let peers = clients.iter().filter(|client| client.info().peer.is_some()).count();
+        let peers = clients.iter().filter(|client| client.is_peer()).count();
         self.field("connected_clients", clients.len() - peers);
         self.field("cluster_connections", peers);
         self.field("maxclients", server.runtime_config.max_clients());
@@ -234,6 +255,12 @@ impl<'a> Report<'a> {
         self.field("pubsub_patterns", subscriptions.name_count(SubscriptionKind::Pattern));
         self.field("pubsubshard_channels", subscriptions.name_count(SubscriptionKind::ShardChannel));
         self.field("total_error_replies", self.server.metrics.errors.total());
+        for phase in Phase::ALL {
+            self.field(
+                format_args!("phase_{}_usec", phase.word()),
+                self.server.replica.activity.latencies.micros(phase),
+            );
+        }
         for (name, total) in self.server.users().denials() {
             self.counter(name, total);
         }
@@ -367,12 +394,6 @@ impl<'a> Report<'a> {
             self.field(format_args!("peer{position}"), line);
         }
     }
-}
-
-/// The number of slots of which this node is a replica.
-fn slots_owned(replica: &Replica) -> u16 {
-    let share = replica.topology.ring.shares().get(replica.number.as_usize()).copied().unwrap_or_default();
-    share.primary_slots + share.replica_slots
 }
 
 /// The health of a peer in one word. A syncing peer replies, but does not count toward any quorum.

@@ -132,7 +132,7 @@ mod tests {
         let requests = Requests::of_one(&["GET".into(), "k".into()]);
         for millis in [4_999, 7_000, 6_000] {
             let command = (table::lookup(b"get").unwrap(), &requests.first());
-            bench.server.metrics.slow_log.add(command, 0, &bench.client, Duration::from_millis(millis), NOW);
+            bench.server.metrics.slow_log.add(command, (0, None), &bench.client, Duration::from_millis(millis), NOW);
         }
         let (second, log) = (NOW.0 / 1000, &bench.server.metrics.slow_log);
         assert_eq!([4_999, 5_000].map(|millis| log.is_slow(Duration::from_millis(millis))), [false, true]);

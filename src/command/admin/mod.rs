@@ -1,5 +1,7 @@
 //! Commands for operators: the state of the node and of the cluster, and their settings.
 
+pub(super) mod activity;
+pub(super) mod audit;
 pub(super) mod backup_state;
 pub(super) mod cluster;
 pub(super) mod cluster_settings;
@@ -10,6 +12,7 @@ pub(super) mod latency;
 pub(super) mod live_settings;
 pub(super) mod membership;
 pub(super) mod persistence;
+mod process;
 pub(super) mod ready;
 pub(super) mod report_exchange;
 pub(super) mod runtime_config;

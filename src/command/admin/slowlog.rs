@@ -6,42 +6,87 @@
 //! [`crate::command::metrics`]). The other commands of a pipeline are served together: if they are slow, there is one entry for
 //! all of them, with their total time, the arguments of the longest one, and the number of the others. Commands of
 //! peers are not logged.
+//!
+//! Tools expect the six fields of Redis, so the phases and the key of an entry are a further word of its command.
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use crate::activity::report::{self, Phases};
+use crate::activity::{micros, text};
 use crate::codec::{Request, reply};
-use crate::command::catalog::spec::CommandSpec;
+use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::client::registry::Client;
+use crate::command::client::state::SessionState;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::{parse_i64, saturating_i64};
+use crate::command::metrics::SlowLog;
 use crate::command::server::Server;
+use crate::database::Database;
+use crate::ring::NodeNumber;
+use crate::util::phases::{Phase, PhaseTimer};
 
 /// The number of entries that SLOWLOG GET returns without a count.
 const COUNT_DEFAULT: usize = 10;
 
-/// Logs a request of `client` if it was slow, and returns whether it was. `others` is the number of other commands in
-/// its batch.
-#[inline]
-pub(crate) fn log_if_slow(
-    server: &Server,
-    client: &Client,
-    (spec, request): (&CommandSpec, &Request<'_>),
-    others: u64,
-    took: Duration,
-) -> bool {
-    let is_slow = server.metrics.slow_log.is_slow(took);
-    if is_slow {
-        log(server, client, (spec, request), others, took);
-    }
-    is_slow
+/// A request that has ended.
+#[derive(Clone, Copy)]
+pub(crate) struct Served<'a> {
+    pub(crate) spec: &'a CommandSpec,
+    pub(crate) request: &'a Request<'a>,
+    /// The database of its names; `None` if they are keys already.
+    pub(crate) database: Option<Database>,
+    /// The number of other commands in its batch.
+    pub(crate) others: u64,
+    pub(crate) took: Duration,
+    /// `None` if it has waited for nothing.
+    pub(crate) phases: Option<&'a PhaseTimer>,
 }
 
+/// Logs a request of `client` that was slow.
 #[cold]
 #[inline(never)]
-fn log(server: &Server, client: &Client, (spec, request): (&CommandSpec, &Request<'_>), others: u64, took: Duration) {
-    if !spec.is_internal() {
-        server.metrics.slow_log.add((spec, request), others, client, took, server.replica.wall.now());
+pub(crate) fn log_slow(server: &Server, client: &Client, state: &SessionState, served: Served<'_>) {
+    let (Served { spec, request, database, others, took, phases }, replica) = (served, &server.replica);
+    if spec.is_internal() {
+        return;
+    }
+    let times = phases.map(|timer| timer.times.waits()).unwrap_or_default().fitted_to(took);
+    let awaited_key = phases.and_then(|timer| Some(timer.slowest_update.as_ref()?.1.clone()));
+    let slow = report::Request {
+        node: replica.topology.name(replica.number).to_owned(),
+        command: if others == 0 { spec.title() } else { format!("{} (+{others})", spec.title()) },
+        key: awaited_key.or_else(|| first_key(state, (spec, request), database)).as_deref().map(text::key),
+        client: Some(client.label()),
+        usec: micros(took),
+        age_usec: 0,
+        phases_usec: Phases::of(|phase| times.micros(phase)),
+        peer: times.peer().map(|peer| replica.topology.name(NodeNumber(peer)).to_owned()),
+    };
+    // A threshold of 0 records all commands, and those who read them back expect their words alone.
+    let is_explained = server.metrics.slow_log.slower_than() > 0 || took >= SlowLog::SLOWER_THAN_DEFAULT;
+    let has_waited = slow.phases_usec.main() != [Phase::Work];
+    let note = (is_explained && (has_waited || spec.id == CommandId::Exec)).then(|| {
+        let key = slow.key.as_ref().map(|key| format!("; key {key}")).unwrap_or_default();
+        format!("... ({}{key})", slow.phases_text())
+    });
+    server.metrics.slow_log.add((spec, request), (others, note), client, took, replica.wall.now());
+    if spec.is_of_applications() {
+        replica.activity.note_slow(slow);
+    }
+}
+
+/// As much of the first key of a request as is shown. That of EXEC is the first of its transaction.
+pub(crate) fn first_key(
+    state: &SessionState,
+    (spec, request): (&CommandSpec, &Request<'_>),
+    database: Option<Database>,
+) -> Option<Bytes> {
+    match spec.id {
+        CommandId::Exec => state.transaction_key.as_deref().map(Bytes::copy_from_slice),
+        _ => spec.shown_keys(request, database, 1).pop(),
     }
 }
 
@@ -100,7 +145,10 @@ mod tests {
         let requests = request(line);
         let request = requests.first();
         let spec = table::resolve(request.args()).unwrap();
-        log_if_slow(&bench.server, &bench.client, (spec, &request), 0, Duration::from_millis(millis))
+        let took = Duration::from_millis(millis);
+        let served = Served { spec, request: &request, database: None, others: 0, took, phases: None };
+        super::log_slow(&bench.server, &bench.client, &bench.state, served);
+        bench.server.metrics.slow_log.is_slow(took)
     }
 
     #[test]

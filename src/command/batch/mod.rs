@@ -44,6 +44,7 @@ use read_your_writes::ReadYourWrites;
 use recent_updates::RecentUpdates;
 use reply_writer::{LargeValue, push_encoded, push_large};
 
+use super::catalog::spec::CommandId;
 use super::client::own_writes::OwnWrites;
 use super::metrics::BatchTimer;
 
@@ -385,6 +386,16 @@ impl RequestBatch {
     #[inline]
     pub(crate) fn has_pending(&self) -> bool {
         !self.replies.is_empty() || !self.operations.is_empty() || self.long_command.is_due()
+    }
+
+    /// The command and the key by which the batch is shown while it waits: those of its first update, or else of its first operation.
+    #[inline]
+    pub(crate) fn awaited(&self) -> (CommandId, Option<&[u8]>) {
+        let (reply, key) = match self.updates.first() {
+            Some(update) => (self.replies.iter().find(|reply| reply.updates > 0), update.keys.first()),
+            None => (self.replies.first(), self.operations.first().map(|operation| &operation.key)),
+        };
+        (reply.map_or(self.timer.current().id, |reply| reply.command), key.map(|key| &key[..]))
     }
 
     /// The quorum for the operations of this batch, given the client's `own` one. It is larger if a read has to see a

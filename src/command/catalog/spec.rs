@@ -11,10 +11,14 @@ mod group;
 mod id;
 mod keys;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
+use crate::activity::text;
+use crate::codec::Request;
 use crate::command::key::read_query::ParseRead;
 use crate::command::updates::Handler;
+use crate::database::Database;
 
 pub use super::argument::{Argument, ArgumentKind};
 pub use flags::{Categories, Flags};
@@ -139,6 +143,25 @@ impl CommandSpec {
     #[must_use]
     pub fn is_internal(&self) -> bool {
         self.flags.contains(Flags::INTERNAL)
+    }
+
+    /// Whether it counts toward the activity of a node. The commands of peers, operators and monitoring do not.
+    #[inline]
+    pub(crate) fn is_of_applications(&self) -> bool {
+        !self.flags.intersects(Flags::INTERNAL.union(Flags::ADMIN))
+            && !matches!(self.id, CommandId::Info | CommandId::Auth)
+    }
+
+    /// Its name as people write it, such as `CONFIG SET`.
+    pub(crate) fn title(&self) -> String {
+        self.name.to_uppercase().replace('|', " ")
+    }
+
+    /// As much of each key of a request as is shown to operators. Without a `database`, its names are keys already.
+    pub(crate) fn shown_keys(&self, request: &Request<'_>, database: Option<Database>, count_max: usize) -> Vec<Bytes> {
+        let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+        let names = self.keys_with_access(&args).take(count_max).map(|(position, _)| text::kept(args[position]));
+        names.map(|name| database.map_or_else(|| Bytes::copy_from_slice(name), |it| it.qualify(name))).collect()
     }
 
     /// The keys in a request of a command with [`Flags::COUNTED_KEYS`]: its third argument, counted from the name, says

@@ -123,7 +123,7 @@ impl Account {
     }
 
     /// The bytes of its input, its arguments and its output.
-    pub(super) fn bytes(&self) -> [usize; 3] {
+    pub(in crate::command) fn bytes(&self) -> [usize; 3] {
         self.usage.lock().bytes
     }
 

@@ -12,6 +12,7 @@ pub(super) mod monitor;
 pub(super) mod own_writes;
 pub(super) mod pause;
 mod paused_requests;
+mod progress;
 pub(super) mod redirect;
 pub(super) mod registry;
 pub(super) mod remote_tracking;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::activity::text;
 use crate::codec::Protocol;
 use crate::command::acl::DEFAULT_USER;
 use crate::command::blocking::BlockedClients;
@@ -23,6 +24,7 @@ use crate::time::{LastClockStep, UnixMs};
 
 use super::kill_token::KillToken;
 use super::memory::{Account, ClientMemory, Purpose};
+use super::progress::Progress;
 
 /// The settings that a client has made for its connection. CLIENT LIST shows it to other clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -127,6 +129,8 @@ pub struct Client {
     pub(crate) inbox: Inbox,
     /// The memory that the node holds for it.
     pub(crate) account: Arc<Account>,
+    /// What it waits for.
+    pub(crate) progress: Progress,
 }
 
 impl Client {
@@ -146,7 +150,37 @@ impl Client {
             kill_token: KillToken::default(),
             inbox: Inbox::default(),
             account: Arc::default(),
+            progress: Progress::default(),
         }
+    }
+
+    /// Whether it stands for a script, whose user it does not know.
+    pub(crate) fn is_unlisted(&self) -> bool {
+        self.id == 0
+    }
+
+    /// Whether this is the link from another node.
+    pub(crate) fn is_peer(&self) -> bool {
+        self.info.lock().peer.is_some()
+    }
+
+    /// The connection for people, such as `worker (app@10.0.0.7:50312)`.
+    pub(crate) fn label(&self) -> String {
+        self.label_with(&self.address)
+    }
+
+    /// The same without its port, so that it is equal for all connections of a pool.
+    pub(crate) fn application(&self) -> String {
+        self.label_with(self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host))
+    }
+
+    fn label_with(&self, address: &str) -> String {
+        let info = self.info.lock();
+        let origin = match info.user_name() {
+            DEFAULT_USER => address.to_owned(),
+            user => [&text::name(user), "@", address].concat(),
+        };
+        if info.name.is_empty() { origin } else { [&text::name(info.name.as_bytes()), " (", &origin, ")"].concat() }
     }
 
     /// Changes what the client has set for its connection.

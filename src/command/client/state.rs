@@ -9,7 +9,7 @@ use crate::command::metrics::MonitorFeed;
 use crate::command::pubsub::subscriber::Subscriber;
 use crate::command::server::Server;
 use crate::command::transaction::Watch;
-use crate::command::transaction::state::Transaction;
+use crate::command::transaction::state::{ShownKey, Transaction};
 use crate::config::{ClientView, QuorumErrors};
 use crate::database::Database;
 use crate::peer::{ConnectionValues, HandshakeResponder};
@@ -47,6 +47,8 @@ pub struct SessionState {
     pub(crate) login: Login,
     /// The commands since MULTI, until EXEC or DISCARD.
     pub(in crate::command) transaction: Option<Box<Transaction>>,
+    /// The beginning of the first key of the last transaction, which the slow log shows for its EXEC.
+    pub(in crate::command) transaction_key: Option<ShownKey>,
     /// The keys that EXEC compares. Meanwhile, [`Self::quorum`] is larger.
     pub(in crate::command) watch: Option<Box<Watch>>,
     /// What the cluster looks like to the client.
@@ -87,6 +89,7 @@ impl SessionState {
             authenticated: login.is_authenticated(),
             login,
             transaction: None,
+            transaction_key: None,
             watch: None,
             view: server.settings.client_view,
             reply_mode: ReplyMode::On,

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
+use crate::util::phases::PhaseTimes;
 
 use super::{Metrics, nanos};
 
@@ -23,6 +24,10 @@ pub(crate) struct BatchTimer {
     unfinished: Option<TimedCommand>,
     /// Time that this command took in earlier batches.
     unfinished_nanos: u64,
+    /// What it has waited for in those.
+    pub(crate) unfinished_waits: PhaseTimes,
+    /// The time of the commands that were timed individually and then had to wait. The slow log has it with that of the batch.
+    pub(crate) time_of_pending: Duration,
     /// Position and command of the longest request so far, which is logged if the batch turns out to be slow. Requests
     /// of up to `longest_bytes` do not count.
     longest: Option<(usize, &'static CommandSpec)>,
@@ -64,6 +69,8 @@ impl Default for BatchTimer {
             timed: SmallVec::new(),
             unfinished: None,
             unfinished_nanos: 0,
+            unfinished_waits: PhaseTimes::default(),
+            time_of_pending: Duration::ZERO,
             longest: None,
             longest_bytes: 0,
             failures: Vec::new(),
@@ -166,6 +173,13 @@ impl BatchTimer {
         self.longest
     }
 
+    /// Lets the EXEC that is being served stand for its transaction, although MULTI and the queued requests are longer.
+    pub(crate) fn prefer_exec(&mut self) {
+        if self.longest.is_none_or(|(_, spec)| matches!(spec.id, CommandId::Multi | CommandId::Exec)) {
+            self.reset_longest();
+        }
+    }
+
     /// Forgets the longest request at the end of a batch.
     #[inline]
     pub(crate) fn reset_longest(&mut self) {
@@ -200,6 +214,14 @@ impl BatchTimer {
         }
     }
 
+    /// Notes what this batch has waited for, if a command of it continues in the next one.
+    #[inline]
+    pub(crate) fn note_waits(&mut self, waits: &PhaseTimes) {
+        if self.unfinished.is_some() {
+            self.unfinished_waits.add_all(waits);
+        }
+    }
+
     pub(crate) fn command_count(&self) -> u64 {
         let in_runs = self.run_length + self.earlier_runs.iter().map(|(_, count)| count).sum::<u64>();
         in_runs + self.timed.len() as u64 + u64::from(self.unfinished.is_some())
@@ -216,7 +238,7 @@ impl BatchTimer {
     }
 
     /// Adds the batch, which took `elapsed`, to the node's metrics and resets the timer. Time that was not measured
-    /// individually is divided evenly among all commands. Returns that time.
+    /// individually is divided evenly among all commands. Returns that time, with [`Self::time_of_pending`].
     pub(crate) fn finish(&mut self, elapsed: Duration, metrics: &Metrics) -> Duration {
         let elapsed = nanos(elapsed);
         if self.lookups != [0; 2] {
@@ -243,7 +265,7 @@ impl BatchTimer {
         for (command, code) in self.failures.drain(..) {
             metrics.add_failure(command, &code);
         }
-        Duration::from_nanos(rest)
+        Duration::from_nanos(rest) + std::mem::take(&mut self.time_of_pending)
     }
 }
 

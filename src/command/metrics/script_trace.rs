@@ -13,7 +13,7 @@ use bytes::Buf;
 use smallvec::SmallVec;
 
 use crate::codec::reply;
-use crate::command::catalog::spec::{CommandSpec, Flags};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::integer::parse_i64;
 use crate::database::Database;
@@ -111,10 +111,11 @@ impl ScriptTrace {
     }
 
     /// Records the trace with which the reply of an update begins, if it has one. Returns where the client's reply begins.
+    /// It calls `on_flush` if a script has called FLUSHALL or FLUSHDB.
     #[inline]
-    pub(crate) fn record(reply: &[u8], metrics: &Metrics, wall: &WallClock) -> usize {
+    pub(crate) fn record(reply: &[u8], metrics: &Metrics, wall: &WallClock, on_flush: &dyn Fn(&CommandSpec)) -> usize {
         let Some((trace, rest)) = reply.strip_prefix(HEADER).and_then(split_bulk) else { return 0 };
-        match record_calls(trace, metrics) {
+        match record_calls(trace, metrics, on_flush) {
             Some([]) => {}
             Some(lines) => show_lines(lines, metrics, wall.now_micros()),
             None => tracing::warn!("another node has sent a malformed trace of a script"),
@@ -132,7 +133,7 @@ fn split_bulk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Counts the commands of a trace, as far as this release knows them, and returns its lines.
-fn record_calls<'a>(mut trace: &'a [u8], metrics: &Metrics) -> Option<&'a [u8]> {
+fn record_calls<'a>(mut trace: &'a [u8], metrics: &Metrics, on_flush: &dyn Fn(&CommandSpec)) -> Option<&'a [u8]> {
     while let length @ 1.. = *trace.split_off_first()? {
         let name = trace.split_off(..usize::from(length))?;
         let mut number = || trace.try_get_u64_le().ok();
@@ -141,6 +142,9 @@ fn record_calls<'a>(mut trace: &'a [u8], metrics: &Metrics) -> Option<&'a [u8]> 
             metrics.lookups.add([calls.served, calls.nanos]);
         } else if let Some(spec) = table::find_visible(name) {
             metrics.commands.counters(spec.id).add_calls(calls);
+            if matches!(spec.id, CommandId::FlushAll | CommandId::FlushDb) && calls.served > calls.failed {
+                on_flush(spec);
+            }
         }
     }
     Some(trace)

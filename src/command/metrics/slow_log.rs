@@ -61,12 +61,15 @@ impl Default for SlowLog {
             len_max: AtomicU64::new(128),
             log: Mutex::default(),
         };
-        log.set_slower_than(10_000);
+        log.set_slower_than(Self::SLOWER_THAN_DEFAULT.subsec_micros().into());
         log
     }
 }
 
 impl SlowLog {
+    /// As in Redis.
+    pub(crate) const SLOWER_THAN_DEFAULT: Duration = Duration::from_millis(10);
+
     /// `slowlog-log-slower-than`: commands that take this many microseconds or more are slow; if negative, none are.
     #[must_use]
     pub fn slower_than(&self) -> i64 {
@@ -126,11 +129,11 @@ impl SlowLog {
         took.as_nanos() >= u128::from(self.threshold_nanos.load(Ordering::Relaxed))
     }
 
-    /// Adds a slow request of `client`; `others` is the number of other commands in its batch.
+    /// Adds a slow request of `client`; `others` is the number of other commands in its batch, and `note` a last word.
     pub(crate) fn add(
         &self,
         (spec, request): (&CommandSpec, &Request<'_>),
-        others: u64,
+        (others, note): (u64, Option<String>),
         client: &Client,
         took: Duration,
         at: UnixMs,
@@ -142,7 +145,7 @@ impl SlowLog {
         if took < of_log {
             return;
         }
-        let args = shortened(spec, request, others);
+        let args = shortened(spec, request, others, note);
         let (address, client_name) = (client.address.clone(), client.info().name);
         let len_max = usize::try_from(self.len_max()).unwrap_or(usize::MAX);
         let mut log = self.log.lock();
@@ -167,9 +170,9 @@ impl SlowLog {
     }
 }
 
-/// A request's words, shortened as Redis does it, and the number of other commands in its batch.
-fn shortened(spec: &CommandSpec, request: &Request<'_>, others: u64) -> Vec<Vec<u8>> {
-    let places = ARGS_MAX - usize::from(others > 0);
+/// A request's words, shortened as Redis does it, the number of other commands in its batch, and the note.
+fn shortened(spec: &CommandSpec, request: &Request<'_>, others: u64, note: Option<String>) -> Vec<Vec<u8>> {
+    let places = ARGS_MAX - usize::from(others > 0) - usize::from(note.is_some());
     let kept = if request.len() > places { places - 1 } else { request.len() };
     let mut args: Vec<Vec<u8>> = (0..kept).map(|index| cut(redact_arg(spec, request, index))).collect();
     if kept < request.len() {
@@ -178,6 +181,7 @@ fn shortened(spec: &CommandSpec, request: &Request<'_>, others: u64) -> Vec<Vec<
     if others > 0 {
         args.push(format!("... ({others} more commands)").into_bytes());
     }
+    args.extend(note.map(String::into_bytes));
     args
 }
 
@@ -200,7 +204,7 @@ mod tests {
         let requests = request(line);
         let request = requests.first();
         let spec = table::resolve(request.args()).unwrap();
-        shortened(spec, &request, others).into_iter().map(|word| String::from_utf8(word).unwrap()).collect()
+        shortened(spec, &request, others, None).into_iter().map(|word| String::from_utf8(word).unwrap()).collect()
     }
 
     #[test]

@@ -74,7 +74,7 @@ pub(in crate::command) fn execute(
     let is_read_only = call.mode == ScriptMode::ReadOnly || flags.no_writes;
     let limits =
         call.permissions.as_deref().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
-    let _running = context.note_running(call);
+    let _running = (context.note_running(call), context.note_slow_run(call));
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
     context.is_in_script = true;
     context.origin = call.origin.map(|origin| origin.node);

@@ -17,6 +17,7 @@ use crate::peer::{CHUNK_BYTES, PeerReply};
 use crate::replica::{FanOut, Patience};
 use crate::ring::NodeNumber;
 use crate::search::Row;
+use crate::util::phases;
 use crate::util::task::{self, off_thread};
 use crate::version::Version;
 
@@ -45,6 +46,7 @@ pub(super) async fn ask(indexes: &Indexes, node: NodeNumber, order: Order) -> Re
         Ok(bytes) = outcome => bytes,
         None::<()> = until_gone => return Err(unavailable("has not carried out the search")),
     };
+    phases::waited_for(node.0);
     let outcome =
         if bytes.len() <= QUICK_BYTES_MAX { Wire::decode(bytes) } else { off_thread(|| Wire::decode(bytes)).await };
     outcome.unwrap_or_else(|| Err(unavailable("its rows are malformed")))

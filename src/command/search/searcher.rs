@@ -15,6 +15,7 @@ use super::indexes::Indexes;
 use super::messages::{Description, Failure, Order, Part, Search, Task};
 use crate::mutation::{Mutation, is_on};
 use crate::search::{Definition, Index, Plan, SearchError, Selection, Statistics, Work};
+use crate::util::phases::{self, Phase};
 use crate::util::task::off_thread;
 
 /// How long a search may compute at each of its steps, unless it names a time of its own.
@@ -67,7 +68,10 @@ async fn refreshed(
     followed: &Followed,
     order: &Order,
 ) -> Result<OwnedRwLockReadGuard<Content>, Failure> {
-    let refreshed = followed.refresh().await?;
+    let is_indexing = followed.percent().is_some() || indexes.coordinator.replica.topology.is_unreplicated();
+    let refreshed = followed.refresh().await;
+    phases::spent(if is_indexing { Phase::Queue } else { Phase::Peer });
+    let refreshed = refreshed?;
     if refreshed.has_other_definitions {
         indexes.catch_up().await;
     }

@@ -110,9 +110,11 @@ impl Context<'_> {
             return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {refusal}")));
         }
         // Without keys there are no writes whose order the messages have to keep.
-        if transaction.has_keys || transaction.queue.has_scripts {
+        if transaction.first_key.is_some() || transaction.queue.has_scripts {
             transaction.queue.move_messages_into_update();
         }
+        self.state.transaction_key = transaction.first_key;
+        self.batch.timer.prefer_exec();
         let (queue, server) = (transaction.queue, self.server);
         let unknown = queue.has_scripts.then(|| scripting::unknown_digests(server, queue.digests()));
         if let Some(unknown) = unknown.filter(|unknown| !unknown.is_empty()) {

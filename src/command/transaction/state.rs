@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use crate::activity::text;
 use crate::codec::Request;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::errors::CommandError;
@@ -9,12 +10,15 @@ use crate::database::Database;
 
 use super::queue::{self, QueuedCommands};
 
+/// As much of a key as is shown to operators.
+pub(crate) type ShownKey = SmallVec<[u8; 32]>;
+
 /// A transaction between MULTI and EXEC.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Transaction {
     pub(super) queue: QueuedCommands,
-    /// Whether a command of its update names a key.
-    pub(super) has_keys: bool,
+    /// The beginning of the first key that a command or a script of its update names.
+    pub(super) first_key: Option<ShownKey>,
     /// The database that the commands so far leave selected.
     pub(super) database: Database,
     /// Whether a command was refused, so that EXEC does nothing.
@@ -42,9 +46,9 @@ impl Transaction {
         if spec.id == CommandId::Select {
             self.database = selected(request.arg(1)).unwrap_or(self.database);
         }
-        if !self.has_keys && queue::is_in_update(spec) {
-            let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-            self.has_keys = !spec.key_positions(&args).is_empty();
+        if self.first_key.is_none() && queue::is_in_update(spec) {
+            let key = if spec.writes_one_key() { Some(request.arg(1)) } else { first_key(spec, request) };
+            self.first_key = key.map(|key| ShownKey::from_slice(text::kept(key)));
         }
         Ok(())
     }
@@ -81,4 +85,10 @@ impl Transaction {
     pub(crate) fn detach(&mut self) {
         self.queue.detach();
     }
+}
+
+fn first_key<'a>(spec: &CommandSpec, request: &Request<'a>) -> Option<&'a [u8]> {
+    let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+    let of_script = || spec.script_keys()?.positions_in(&args).next();
+    spec.key_positions(&args).first().copied().or_else(of_script).map(|position| args[position])
 }

@@ -79,7 +79,9 @@ pub(in crate::command) fn apply(
     mut context: TransactionContext<'_>,
     update: &mut UpdateContext<'_>,
 ) -> Result<(), CommandError> {
-    if transaction.watched.iter().any(|WatchedKey { key, version }| context.version_of(key) != *version) {
+    let has_changed = |WatchedKey { key, version }: &&WatchedKey| context.version_of(key) != *version;
+    if let Some(changed) = transaction.watched.iter().find(has_changed) {
+        context.note_conflict(&changed.key);
         reply::null_array(update.out, update.protocol);
         return Ok(());
     }

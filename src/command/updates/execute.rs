@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Buf;
 
+use crate::codec::is_error;
+use crate::command::admin::audit;
 use crate::command::client::own_writes::OwnWrites;
+use crate::command::client::registry::Client;
 use crate::command::key::rename::in_steps;
 use crate::command::metrics::ScriptTrace;
 use crate::command::server::Server;
@@ -18,20 +21,26 @@ use super::chains::{Chains, Step, are_independent, is_push};
 use super::stages::{Order, stages};
 
 /// Carries out an update at once if it uses no key, or is quick and this node is the only replica of its keys.
-pub(super) fn run_now(server: &Server, update: &Update, now: UnixMs, out: &mut Vec<u8>) -> LocalResult {
+pub(super) fn run_now(
+    server: &Server,
+    client: Option<&Client>,
+    update: &Update,
+    now: UnixMs,
+    out: &mut Vec<u8>,
+) -> LocalResult {
     let (engine, reply_at) = (&server.updates, out.len());
     if update.keys.is_empty() && !update.is_open() {
         return engine.update_without_keys_now(update, out);
     }
     let result = update.with_ref(|update| engine.update_local(update, now, out));
-    out.drain(reply_at..reply_at + ScriptTrace::record(&out[reply_at..], &server.metrics, &server.replica.wall));
+    out.drain(reply_at..reply_at + record_trace(server, client, &out[reply_at..]));
     result
 }
 
 /// Carries out an update on its own, here if that is possible.
 pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
     let mut out = Vec::new();
-    match run_now(server, &update, server.replica.wall.now(), &mut out) {
+    match run_now(server, None, &update, server.replica.wall.now(), &mut out) {
         LocalResult::Done => UpdateResult::Done { reply: out.into(), changed_slots: update.slots() },
         LocalResult::Failed(result) => *result,
         LocalResult::NotHere => {
@@ -47,8 +56,19 @@ pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
 #[inline]
 fn take_trace(server: &Server, result: &mut UpdateResult) {
     if let UpdateResult::Done { reply, .. } = result {
-        reply.advance(ScriptTrace::record(reply, &server.metrics, &server.replica.wall));
+        reply.advance(record_trace(server, None, reply));
     }
+    if !result.is_done() || is_error(result.bytes()) {
+        audit::log_if_ended(server, result.bytes());
+    }
+}
+
+/// Returns where the client's reply begins. Without a `client`, it is the one whose session waits.
+#[inline]
+fn record_trace(server: &Server, client: Option<&Client>, reply: &[u8]) -> usize {
+    ScriptTrace::record(reply, &server.metrics, &server.replica.wall, &|flush| {
+        audit::log_script(server, client, &format!("a script has called {}", flush.title()));
+    })
 }
 
 /// As [`run_in_order`], for a client of this server. If that `is_strict`, the order holds across keys, except within a run.

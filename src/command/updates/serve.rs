@@ -176,10 +176,11 @@ impl Context<'_> {
         let local = match route {
             Route::NextBatch => return Flow::Barrier,
             Route::Now if let Some(own_writes) = &mut self.batch.own_writes => {
-                own_writes
-                    .run_now(&update, &mut self.batch.out, |update, out| run_now(self.server, update, self.now, out))
+                own_writes.run_now(&update, &mut self.batch.out, |update, out| {
+                    run_now(self.server, Some(self.client), update, self.now, out)
+                })
             }
-            Route::Now => run_now(self.server, &update, self.now, &mut self.batch.out),
+            Route::Now => run_now(self.server, Some(self.client), &update, self.now, &mut self.batch.out),
             Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
         };
         if self.has_ended(local) {

@@ -9,6 +9,7 @@ use super::write_backs::WriteBacks;
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::peer::{LinkFault, PeerResponse};
 use crate::time::UnixMs;
+use crate::util::phases::{self, Phase};
 use tokio::time::sleep;
 
 use crate::coordinator::writes::write::WriteReply;
@@ -75,7 +76,7 @@ impl<'a> Batch<'a> {
             self.silence_check = None;
             let mut lost = Vec::new();
             for message in &mut self.in_flight {
-                if !message.reply_map.is_given_up && silence.may_give_up(message.to) {
+                if !message.reply_map.is_given_up && silence.gives_up(message.to) {
                     lost.push((message.to, message.reply_map.clone()));
                     message.reply_map.is_given_up = true;
                 }
@@ -126,7 +127,14 @@ impl<'a> Batch<'a> {
             FollowUp::Ack { operation, attempt, replica, reply } => {
                 let write =
                     self.operations[*operation].progress.as_write().filter(|write| write.attempt() == *attempt)?;
-                Some(reply.as_mut().poll(context).map(|reply| write.answered(*replica, *attempt, reply)))
+                // The replica holds its reply back for a transaction, so the wait is none for that peer.
+                let polled = phases::unmeasured(|| reply.as_mut().poll(context));
+                let polled = polled.map(|reply| write.answered(*replica, *attempt, reply));
+                if polled.is_ready() {
+                    let key = std::iter::once(&self.operations[*operation].key[..]);
+                    self.coordinator.replica.activity.note_wait(key, phases::spent(Phase::Conflicts));
+                }
+                Some(polled)
             }
             FollowUp::Entries(copies) => copies.retain_current(&self.operations).then(|| {
                 let excerpt = copies.poll_excerpt(self.coordinator, &self.operations, context);

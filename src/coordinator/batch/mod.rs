@@ -51,6 +51,7 @@ use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::topology::{Permit, Quorum};
+use crate::util::phases;
 use crate::version::{Hlc, Incarnation};
 
 use counted_reads::SingleReply;
@@ -255,7 +256,10 @@ impl<'a> Batch<'a> {
                     }
                 }
                 None if self.coordinator.are_delivering(&self.in_flight) => {}
-                None => self.speculate(self.coordinator.replica.wall.now()),
+                None => {
+                    self.in_flight.iter().take(1).for_each(|late| phases::waited_for(late.to.0));
+                    self.speculate(self.coordinator.replica.wall.now());
+                }
             }
             self.notify_completed(waiters);
         }

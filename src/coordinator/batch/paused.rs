@@ -8,6 +8,7 @@ use crate::coordinator::{
 };
 use crate::timeouts::PAUSE_WAIT_TIMEOUTS;
 use crate::topology::{ClientQuorum, Permit};
+use crate::util::phases::{self, Phase};
 
 /// A batch of which nothing was stamped or sent.
 pub(super) struct PausedBatch<'a> {
@@ -20,10 +21,13 @@ impl PausedBatch<'_> {
     pub(in crate::coordinator) async fn wait(self, timer: &mut SpeculativeRetry) -> Outcomes {
         let Self { coordinator, quorum, operations } = self;
         let age = coordinator.replica.next_id();
+        let is_claimed = |key: &&[u8]| coordinator.claims.hold_up(std::iter::once(*key), Some(age));
+        let claimed = written_keys(&operations).find(is_claimed);
         loop {
             let Some(change) = coordinator.claims.next_change(&mut written_keys(&operations), age) else { break };
             change.await;
         }
+        coordinator.replica.activity.note_wait(claimed.into_iter(), phases::spent(Phase::Conflicts));
         match coordinator.permit().await {
             Ok(permit) => {
                 timer.set_start(Instant::now());
@@ -48,6 +52,8 @@ impl ConsistentHashingKvStore {
             return Ok(permit);
         }
         let limit = self.replica.config.request_timeout() * PAUSE_WAIT_TIMEOUTS;
-        Box::pin(self.replica.topology.permit(limit)).await.ok_or(QuorumError::Paused)
+        let permit = Box::pin(self.replica.topology.permit(limit)).await;
+        phases::spent(Phase::Throttle);
+        permit.ok_or(QuorumError::Paused)
     }
 }

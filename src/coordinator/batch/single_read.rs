@@ -19,6 +19,7 @@ use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, R
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+use crate::util::phases;
 
 /// The size of a read request without its key.
 const REQUEST_BYTES: usize = 40;
@@ -79,6 +80,10 @@ impl<'a> SingleRead<'a> {
                 let request_timeout = coordinator.replica.config.request_timeout();
                 match timer.wait_or_retry(request_timeout, &mut self.exchange).await {
                     None if coordinator.peers.is_fetching_value(from) => {}
+                    None => {
+                        phases::waited_for(from.0);
+                        break None;
+                    }
                     response => break response,
                 }
             },

@@ -26,6 +26,7 @@ use crate::ring::NodeNumber;
 use crate::store::{IntentPart, UpdateWrite};
 use crate::time::UnixMs;
 use crate::timeouts::PAUSED_REREAD_TIMEOUTS;
+use crate::util::phases::{self, Phase};
 use crate::version::Version;
 
 /// How long a read waits for the decision of a transaction before it starts again for the second time.
@@ -182,6 +183,8 @@ impl Batch<'_> {
             // An intent mostly ends within the round trip that the last attempt has taken.
             if attempts > 0 {
                 tokio::time::sleep(DECISION_PAUSE.max(began.elapsed() / PAUSE_DIVISOR)).await;
+                let keys = undecided.iter().map(|&at| &self.operations[at].key[..]);
+                coordinator.replica.activity.note_wait(keys, phases::spent(Phase::Conflicts));
             }
             // Such a read has started over several times within its attempt.
             let was_overtaken = |&at: &usize| matches!(self.error_of(at), Some(QuorumError::NotWrittenBack { .. }));

@@ -20,6 +20,7 @@ use crate::peer::{CheckedKey, Difference, ReadRecord, ReadValue};
 use crate::replica::Replica;
 use crate::time::UnixMs;
 use crate::topology::{Permit, Quorum};
+use crate::util::phases;
 use crate::version::Base;
 
 /// The most keys that are checked or read at a time.
@@ -124,11 +125,13 @@ impl<'a> StrictReads<'a> {
             } else {
                 let keys =
                     positions.iter().map(|&position| checked_key(&reads[position], &outcomes[position], self.is_use));
-                checks.push((check(coordinator, node, keys), positions));
+                checks.push((node, check(coordinator, node, keys), positions));
             }
         }
-        for (reply, positions) in checks {
-            match reply.await {
+        for (node, reply, positions) in checks {
+            let reply = reply.await;
+            phases::waited_for(node.0);
+            match reply {
                 Ok(found) => differences
                     .extend(found.into_iter().map(|one| Difference { position: positions[one.position], ..one })),
                 Err(_) => {
@@ -180,7 +183,9 @@ impl<'a> StrictReads<'a> {
         }
         let keys = reads.iter().zip(outcomes.iter()).map(|(read, copy)| checked_key(read, copy, is_use));
         let passes = std::iter::repeat_n(keys, 1 + usize::from(wants_one_moment));
-        let mut differences = check(coordinator, peer, passes.flatten()).await.ok()?;
+        let differences = check(coordinator, peer, passes.flatten()).await;
+        phases::waited_for(peer.0);
+        let mut differences = differences.ok()?;
         let is_unchanged = |(read, outcome): (&Operation, &Outcome)| {
             replica.checked_state(read.slot, &read.key, is_use, now) == state_of(outcome)
                 || is_on(Mutation::OwnCopiesAreReadOnce)

@@ -19,6 +19,7 @@ use super::{ConsistentHashingKvStore, Update};
 use crate::peer::{Health, LinkStatus};
 use crate::time::UnixMs;
 use crate::util::admission::{Admission, Ticket};
+use crate::util::phases::{self, Phase};
 use capacity::{Capacity, LIMIT_MIN, RATE_MIN};
 use cost::CLASSES;
 
@@ -98,7 +99,9 @@ impl Throttle {
             return ticket;
         }
         let _wait = self.count_wait();
-        self.classes[cost.class()].enter(cost).await
+        let ticket = self.classes[cost.class()].enter(cost).await;
+        phases::spent(Phase::Throttle);
+        ticket
     }
 
     /// Counts work that waits here, or for another limit of overload.

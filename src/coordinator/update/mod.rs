@@ -48,6 +48,7 @@ use crate::peer::{Place, ReplyHold, UpdateResult};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::util::admission::{Admission, Ticket};
+use crate::util::phases;
 
 use crate::version::Version;
 use forwarding::Target;
@@ -68,6 +69,7 @@ use request::RequestId;
 
 pub use compute::executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
 pub use compute::local::LocalResult;
+pub(crate) use request::result::KILLED;
 pub use request::word_list::{Word, WordList, Words};
 pub use request::{
     Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
@@ -163,7 +165,11 @@ impl UpdateEngine {
                 UpdateResult::unchanged("")
             }
         };
-        let mut results: Vec<_> = resolved.await.unwrap_or_default().into_iter().enumerate().map(result).collect();
+        let resolved = resolved.await.unwrap_or_default();
+        if let Some((times, key)) = &resolved.last {
+            phases::waited_for_update(times, key.as_ref(), None);
+        }
+        let mut results: Vec<_> = resolved.each.into_iter().enumerate().map(result).collect();
         if !returned.is_empty() {
             let finished = Box::pin(finish_returned(self, returned, &mut deadline)).await;
             for (position, result) in positions.into_iter().zip(finished) {

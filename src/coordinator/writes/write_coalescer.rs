@@ -8,14 +8,18 @@
 //! A group has only writes with the same replicas, and each client gets its outcome as soon as that is known. So no
 //! write waits for the replicas of another client's key.
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::write_group::WriteGroup;
 use crate::coordinator::batch::message_builder::{SHARED_BYTES_MAX, SHARING_VALUE_BYTES_MAX, message_bytes};
 use crate::coordinator::{ConsistentHashingKvStore, Operation, Outcome, PendingBatch, QuorumError, SpeculativeRetry};
 use crate::topology::ClientQuorum;
+use crate::util::phases::{MainWait, PhaseTimer};
 
 /// How often a growing group waits for more writes.
 const GATHERING_ROUNDS_MAX: usize = 3;
@@ -32,10 +36,11 @@ impl ConsistentHashingKvStore {
             && !self.claims.hold_up(std::iter::once(&operation.key[..]), None)
     }
 
-    /// Adds a write that [may join a group](Self::may_coalesce) to the next one, and waits for its outcome. For clients
-    /// with the configured quorum. Must be called within a Tokio runtime.
-    pub async fn submit(self: &Arc<Self>, operation: Operation) -> Outcome {
-        let (waiter, outcome) = oneshot::channel();
+    /// Adds a write that [may join a group](Self::may_coalesce) to the next one at once. Returns its outcome, and what the group has
+    /// waited for. For clients with the configured quorum. Must be called within a Tokio runtime.
+    #[inline]
+    pub fn submit(self: &Arc<Self>, operation: Operation) -> impl Future<Output = (Outcome, MainWait)> {
+        let (waiter, mut outcome) = oneshot::channel();
         let (count, full) = {
             let mut group = self.next_group.lock();
             group.bytes += message_bytes(&operation.key, operation.value());
@@ -49,11 +54,16 @@ impl ConsistentHashingKvStore {
         } else if count == 1 {
             tokio::spawn(flush(Arc::clone(self)));
         }
-        outcome.await.unwrap_or_else(|_| {
-            let reason = Some("an internal error at this node; see its log".to_owned());
-            Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed: self.quorum().write, reason })
-        })
+        poll_fn(move |context| Pin::new(&mut outcome).poll(context).map(|sent| sent.unwrap_or_else(|_| lost(self))))
     }
+}
+
+/// The outcome of a write whose group has panicked.
+#[cold]
+fn lost(coordinator: &ConsistentHashingKvStore) -> (Outcome, MainWait) {
+    let reason = Some("an internal error at this node; see its log".to_owned());
+    let error = QuorumError::Indeterminate { acks: 0, needed: coordinator.quorum().write, reason };
+    (Outcome::Failed(error), MainWait::NOTHING)
 }
 
 /// Waits until all ready clients have joined a group of this `size`, and further ones as long as some do, but not for ever.
@@ -80,7 +90,9 @@ async fn flush(coordinator: Arc<ConsistentHashingKvStore>) {
 async fn run_group(coordinator: Arc<ConsistentHashingKvStore>, WriteGroup { operations, mut waiters, .. }: WriteGroup) {
     // A claim that has come since a write joined must not hold up the others.
     let quorum = ClientQuorum { chosen: coordinator.quorum(), configured: coordinator.quorum() };
-    let pending = PendingBatch::new(&coordinator, quorum, operations, coordinator.replica.wall.now());
+    let mut timer = PhaseTimer::new(Instant::now(), None);
+    let pending = PendingBatch::new(&coordinator, quorum, operations, coordinator.replica.wall.now_at(timer.began));
     coordinator.peers.send_now();
-    pending.wait_notifying(&mut SpeculativeRetry::default(), &mut waiters).await;
+    let mut retry = SpeculativeRetry::default();
+    timer.measure(pin!(pending.wait_notifying(&mut retry, &mut waiters))).await;
 }

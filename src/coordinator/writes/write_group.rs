@@ -3,6 +3,7 @@
 use tokio::sync::oneshot;
 
 use crate::coordinator::{Operations, Outcome};
+use crate::util::phases::MainWait;
 
 /// The next group: its writes, and who waits for each.
 #[derive(Default)]
@@ -16,7 +17,7 @@ pub(in crate::coordinator) struct WriteGroup {
 /// The clients that wait for the outcomes of a batch's operations, one for each. Empty if one client waits for all
 /// outcomes.
 #[derive(Default)]
-pub(in crate::coordinator) struct Waiters(pub(in crate::coordinator) Vec<Option<oneshot::Sender<Outcome>>>);
+pub(in crate::coordinator) struct Waiters(pub(in crate::coordinator) Vec<Option<oneshot::Sender<(Outcome, MainWait)>>>);
 
 impl Waiters {
     /// For a batch with one client.
@@ -32,7 +33,7 @@ impl Waiters {
     pub(in crate::coordinator) fn notify(&mut self, operation: usize, outcome: impl FnOnce() -> Outcome) -> bool {
         let Some(waiter) = self.0.get_mut(operation).and_then(Option::take) else { return false };
         // The session may have ended.
-        let _ = waiter.send(outcome());
+        let _ = waiter.send((outcome(), MainWait::so_far()));
         true
     }
 }

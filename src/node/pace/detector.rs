@@ -16,7 +16,7 @@ use crate::util::sort;
 /// How many samples count.
 const WINDOW: usize = 32;
 /// A delay is *frequent* if so many of them reach it.
-const FREQUENT_SAMPLES: usize = 12;
+pub(super) const FREQUENT_SAMPLES: usize = 12;
 /// The *peak* delay is the longest but for one in so many samples.
 const SAMPLES_PER_OUTLIER: usize = 16;
 /// How many times as long as another a delay has to be in order to differ from it.
@@ -147,7 +147,7 @@ impl Detector {
     fn lateness(&self, baseline: Baseline) -> Option<Slowness> {
         let of_majority = nth_shortest(baseline.peak_delays, baseline.members / 2)?;
         let expected = of_majority.max(self.peak(Sample::delay_by_own_work)?);
-        let limit = expected.saturating_mul(FACTOR).max(baseline.request_timeout / LIMIT_DIVISOR).max(LIMIT_MIN);
+        let limit = expected.saturating_mul(FACTOR).max(limit_min(baseline.request_timeout));
         let limit = if self.slowness().is_some() { limit / 2 } else { limit };
         let delay = self.frequent(Sample::delay);
         if delay < limit {
@@ -169,6 +169,11 @@ impl Detector {
     fn reached_by(&self, count: usize, delay: impl Fn(&Sample) -> Duration) -> Option<Duration> {
         nth_shortest(self.samples.iter().map(delay).collect(), self.samples.len().checked_sub(count)?)
     }
+}
+
+/// No shorter delay makes a node late.
+pub(super) fn limit_min(request_timeout: Duration) -> Duration {
+    LIMIT_MIN.max(request_timeout / LIMIT_DIVISOR)
 }
 
 /// The delay at this position in ascending order.

@@ -10,6 +10,7 @@
 mod detector;
 pub(crate) mod probe;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::ring::NodeNumber;
 use crate::util::vec_map::VecMap;
 
 pub(crate) use detector::Slowness;
-use detector::{Baseline, Detector, Sample};
+use detector::{Baseline, Detector, FREQUENT_SAMPLES, Sample};
 
 /// A report holds for so much longer than `request_timeout`. Its sender may have left.
 const REPORT_VALIDITY: Duration = Duration::from_secs(10);
@@ -35,13 +36,21 @@ pub(crate) struct Pace {
     detector: Mutex<Detector>,
     /// The latest report of each peer, and when it came.
     reports: Mutex<VecMap<NodeNumber, (PaceReport, Instant)>>,
+    /// The latest round trips to each peer that answers, the newest first.
+    round_trips: Mutex<VecMap<NodeNumber, VecDeque<Duration>>>,
     /// The processor time that the serving threads have used. It stays zero in a simulation.
     cpu_time: Mutex<Duration>,
 }
 
 impl Pace {
     pub(super) fn new(replica: Arc<Replica>) -> Self {
-        Self { replica, detector: Mutex::default(), reports: Mutex::default(), cpu_time: Mutex::default() }
+        Self {
+            replica,
+            detector: Mutex::default(),
+            reports: Mutex::default(),
+            round_trips: Mutex::default(),
+            cpu_time: Mutex::default(),
+        }
     }
 
     /// RPACE.
@@ -59,6 +68,30 @@ impl Pace {
     /// The delay that this node often has by one cause, whether it is slow or not.
     pub(crate) fn frequent_delay_by(&self, cause: SlowCause) -> Duration {
         self.detector.lock().frequent_delay_by(cause)
+    }
+
+    /// No shorter delay is a trouble.
+    pub(crate) fn delay_limit_min(&self) -> Duration {
+        detector::limit_min(self.replica.config.request_timeout())
+    }
+
+    /// The shortest round trip to each peer during the last few seconds. Load hardly changes it.
+    pub(crate) fn shortest_round_trips(&self) -> Vec<(NodeNumber, Duration)> {
+        let round_trips = self.round_trips.lock();
+        let known = round_trips.iter().filter(|(_, samples)| samples.len() == FREQUENT_SAMPLES);
+        known.filter_map(|(&peer, samples)| Some((peer, *samples.iter().min()?))).collect()
+    }
+
+    /// Adds a round trip for each peer that has answered, and forgets the others.
+    fn add_round_trips(&self, answered: impl Iterator<Item = (NodeNumber, Duration)>) {
+        let mut round_trips = self.round_trips.lock();
+        let mut earlier = std::mem::take(&mut *round_trips);
+        for (peer, round_trip) in answered {
+            let mut samples = earlier.remove(&peer).unwrap_or_default();
+            samples.push_front(round_trip);
+            samples.truncate(FREQUENT_SAMPLES);
+            round_trips.insert(peer, samples);
+        }
     }
 
     /// How slow this node is, if it is, and if it reaches a node that would serve its clients better.

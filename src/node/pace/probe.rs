@@ -40,6 +40,7 @@ pub(crate) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) {
         let activity = activity(&local, cpu_time, began.elapsed());
         let sample = Sample { processor, disk, link: link_delay(&local, &answers), activity };
         local.pace.add_sample(sample, baseline(&local, &answers));
+        local.pace.add_round_trips(answers.iter().map(|(&peer, answer)| (peer, answer.round_trip)));
         local.pace.forget_old_reports();
         follow_slow_peers(&local, &*peers);
         previous = answers;

@@ -560,7 +560,8 @@ fn conditional_write() -> PeerRequest<'static> {
 }
 
 fn contention_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
-    let done = |result, versions| PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions });
+    let done =
+        |result, versions| PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions, times: None });
     let not_done = |reason| done(UpdateResult::NotDone { reason, message: b"ERR" }, Vec::new());
     let changed_slots = [Slot::of_key(b"k")].as_slice().into();
     let part = TransactionRequest::Part { ballot: version(9), settles: true, before: 2, total: 5, keys: vec![b"k"] };

@@ -76,7 +76,10 @@ fn update_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("conditional", PeerRequest::Update(UpdateRequest::Conditional(vec![conditional]))),
         ("conditional-group", PeerRequest::Update(UpdateRequest::Conditional(vec![read, conditional]))),
         ("assign", PeerRequest::Transaction(TransactionRequest::Assign { id: ballot, keys: vec![b"k"] })),
-        ("done-fenced", PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions: Vec::new() })),
+        (
+            "done-fenced",
+            PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions: Vec::new(), times: None }),
+        ),
     ]
 }
 

@@ -99,6 +99,7 @@ fn update(parts: &Parts) -> UpdateRequest<'_> {
             command: [b"INCR".as_slice(), key].as_slice().into(),
         },
         _ => UpdateRequest::ForwardResult {
+            times: id.is_multiple_of(2).then(Box::default),
             id,
             result: UpdateResult::Unknown { message: key },
             versions: [(key, parts.version)].into_iter().collect(),

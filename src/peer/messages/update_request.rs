@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use super::wire::{ENTRY, number_of};
 use crate::codec::{Protocol, reply};
 use crate::record::Record;
+use crate::util::phases::PhaseTimes;
 use crate::version::{Hlc, Incarnation, Version};
 
 use super::update_result::UpdateResult;
@@ -94,7 +95,7 @@ pub enum UpdateRequest<'a> {
         command: SmallVec<[&'a [u8]; 4]>,
     },
     /// The result of an update that the receiver has forwarded:
-    /// `RDONE id end slots (key version)* reply|error`.
+    /// `RDONE id end slots (key version)* [times] reply|error`.
     ForwardResult {
         /// The `id` of the forwarded update.
         id: u64,
@@ -102,6 +103,8 @@ pub enum UpdateRequest<'a> {
         result: UpdateResult<&'a [u8]>,
         /// The versions with which it has left those of its keys that the receiver keeps.
         versions: Vec<(&'a [u8], Version)>,
+        /// Where its time has gone at the sender. A node of 0.3.0 is not told.
+        times: Option<Box<PhaseTimes>>,
     },
     /// This incarnation of the sender stops, so no further updates are to be forwarded to it: `RSTOP incarnation`. The reply
     /// is the number of results that the receiver still awaits from it.
@@ -163,14 +166,17 @@ impl<'a> UpdateRequest<'a> {
                 reply::bulk(out, protocol_word(*protocol));
                 command.iter().for_each(|word| reply::bulk(out, word));
             }
-            Self::ForwardResult { id, result, versions } => {
-                reply::array(out, 5 + 2 * versions.len());
+            Self::ForwardResult { id, result, versions, times } => {
+                reply::array(out, 5 + 2 * versions.len() + usize::from(times.is_some()));
                 out.extend_from_slice(b"$5\r\nRDONE\r\n");
                 bulk_number(*id, out);
                 result.encode_head(out);
                 for &(key, version) in versions {
                     reply::bulk(out, key);
                     bulk_version(version, out);
+                }
+                if let Some(times) = times {
+                    reply::bulk(out, &times.encode());
                 }
                 reply::bulk(out, result.bytes());
             }
@@ -210,10 +216,15 @@ impl<'a> UpdateRequest<'a> {
                 let protocol = parse_protocol(protocol)?;
                 Ok(Self::Forward { id: parse_id(id)?, protocol, command: command.into() })
             }
-            ("RDONE", &[id, end, slots, ref pairs @ .., reply]) if pairs.len().is_multiple_of(2) => {
-                let versions = pairs.chunks_exact(2).map(|pair| Ok((pair[0], parse_version(pair[1])?)));
+            ("RDONE", &[id, end, slots, ref details @ .., reply]) => {
+                let (pairs, times) = details.as_chunks();
+                let parse_times =
+                    |&times| PhaseTimes::decode(times).map(Box::new).ok_or_else(|| wrong_arguments(name.as_bytes()));
+                let times = times.first().map(parse_times).transpose()?;
+                let versions = pairs.iter().map(|&[key, version]| Ok((key, parse_version(version)?)));
                 let versions = versions.collect::<Result<_, ParseError>>()?;
-                Ok(Self::ForwardResult { id: parse_id(id)?, result: UpdateResult::parse(end, slots, reply)?, versions })
+                let id = parse_id(id)?;
+                Ok(Self::ForwardResult { id, result: UpdateResult::parse(end, slots, reply)?, versions, times })
             }
             ("RSTOP", &[text]) => {
                 parse_incarnation(text).map(Self::Stop).ok_or_else(|| wrong_argument("incarnation", text))

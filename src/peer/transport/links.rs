@@ -146,7 +146,7 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
         if message.is_empty() {
             return Exchange::done(PeerResponse::new(link.status_cell().incarnation(), Vec::new(), None));
         }
-        link.exchange(message)
+        link.exchange(message).with_peer(to)
     }
 
     fn transfer_value(&self, to: NodeNumber, value: &Bytes) -> ValueTransfer {

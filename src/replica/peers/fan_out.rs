@@ -56,7 +56,7 @@ impl FanOut {
             if let Ok(response) = timeout(silence.check_interval(), self.receive()).await {
                 return Some(response);
             }
-            for (_, exchange) in self.0.iter_mut().filter(|(node, _)| silence.may_give_up(*node)) {
+            for (_, exchange) in self.0.iter_mut().filter(|(node, _)| silence.gives_up(*node)) {
                 let timed_out = PeerResponse::new(Incarnation::default(), Vec::new(), Some(LinkFault::TimedOut));
                 *exchange = Exchange::done(timed_out);
             }

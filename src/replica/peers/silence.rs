@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use crate::peer::{Health, NodeCommunicator};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
+use crate::util::phases;
 
 /// How often a waiting request looks at its peers in each `request_timeout`.
 const CHECKS_PER_TIMEOUT: u32 = 40;
@@ -38,12 +39,21 @@ impl Silence<'_> {
             && replica.topology.every_slot_keeps(replica.topology.quorum.write, &is_missing)
     }
 
+    /// The same for a request that has waited for `node` until now, and stops if so.
+    pub(crate) fn gives_up(self, node: NodeNumber) -> bool {
+        let gives_up = self.may_give_up(node);
+        if gives_up {
+            phases::waited_for(node.0);
+        }
+        gives_up
+    }
+
     /// Waits for something that `node` has to send; `None` if that node is given up first.
     pub(crate) async fn wait_for<T>(self, node: NodeNumber, mut awaited: impl Future<Output = T> + Unpin) -> Option<T> {
         loop {
             match timeout(self.check_interval(), &mut awaited).await {
                 Ok(arrived) => return Some(arrived),
-                Err(_) if self.may_give_up(node) => return None,
+                Err(_) if self.gives_up(node) => return None,
                 Err(_) => {}
             }
         }

@@ -16,6 +16,7 @@ use crate::codec::Protocol;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
+use crate::util::phases::PhaseTimes;
 use crate::util::vec_map::VecMap;
 use crate::version::{Incarnation, Version};
 
@@ -32,6 +33,9 @@ const REPAIRS_MAX: usize = 4096;
 const RUNNING_REPAIRS_MAX: usize = 16;
 /// Ids start at the incarnation shifted by this: 2^16 for each millisecond of a process's life.
 const IDS_PER_MS_BITS: u32 = 16;
+
+/// The result of an update, and where its time has gone at its proposer.
+pub(crate) type TimedResult = (UpdateResult, PhaseTimes);
 
 /// An update that a peer has forwarded to this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -116,7 +120,7 @@ pub struct ForwardedUpdates {
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
     /// This node's forwarded updates that wait for their replies, by id, each with its proposer.
-    pending: Mutex<FnvHashMap<u64, (NodeNumber, oneshot::Sender<UpdateResult>)>>,
+    pending: Mutex<FnvHashMap<u64, (NodeNumber, oneshot::Sender<TimedResult>)>>,
     next_id: AtomicU64,
     stops: Mutex<VecMap<NodeNumber, AnnouncedStop>>,
 }
@@ -235,7 +239,7 @@ impl ForwardedUpdates {
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.
-    pub(crate) fn begin(&self, proposer: NodeNumber) -> (PendingForward<'_>, oneshot::Receiver<UpdateResult>) {
+    pub(crate) fn begin(&self, proposer: NodeNumber) -> (PendingForward<'_>, oneshot::Receiver<TimedResult>) {
         let (sender, receiver) = oneshot::channel();
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.pending.lock().insert(id, (proposer, sender));
@@ -264,11 +268,11 @@ impl ForwardedUpdates {
     }
 
     /// Delivers the reply to an update that this node has forwarded.
-    pub(in crate::replica) fn complete(&self, id: u64, result: UpdateResult) {
+    pub(in crate::replica) fn complete(&self, id: u64, result: UpdateResult, times: PhaseTimes) {
         let sender = self.pending.lock().remove(&id);
         if let Some((_, sender)) = sender {
             // The session may have stopped waiting just now.
-            let _ = sender.send(result);
+            let _ = sender.send((result, times));
         }
     }
 }
@@ -338,7 +342,7 @@ mod tests {
         assert!(!updates.is_stopping(proposer, old));
         assert_eq!(updates.note_stop(proposer, old), 1);
         let _later = updates.begin(proposer);
-        updates.complete(sent.id, UpdateResult::unchanged(Bytes::new()));
+        updates.complete(sent.id, UpdateResult::unchanged(Bytes::new()), PhaseTimes::default());
         assert_eq!(updates.note_stop(proposer, old), 0);
         assert!(updates.is_stopping(proposer, old) && !updates.is_stopping(proposer, old.next()));
 
@@ -355,10 +359,10 @@ mod tests {
         let (first_id, second_id) = (first.id, second.id);
         drop(first);
         let result = |number| UpdateResult::unchanged(format!(":{number}\r\n"));
-        updates.complete(first_id, result(1));
-        updates.complete(second_id, result(2));
-        updates.complete(second_id, result(3));
+        updates.complete(first_id, result(1), PhaseTimes::default());
+        updates.complete(second_id, result(2), PhaseTimes::default());
+        updates.complete(second_id, result(3), PhaseTimes::default());
         assert!(one.await.is_err());
-        assert_eq!(other.await, Ok(result(2)));
+        assert_eq!(other.await, Ok((result(2), PhaseTimes::default())));
     }
 }

@@ -77,11 +77,15 @@ impl Replica {
                 let command = command.iter().map(|word| share(word, values));
                 self.forwarded.enqueue(from, id, protocol, command).encode(out);
             }
-            UpdateRequest::ForwardResult { id, result, versions } => {
+            UpdateRequest::ForwardResult { id, result, versions, times } => {
                 for (key, version) in versions {
                     self.expect_version(key, version, now);
                 }
-                self.forwarded.complete(id, result.with_bytes(share(result.bytes(), values)));
+                self.forwarded.complete(
+                    id,
+                    result.with_bytes(share(result.bytes(), values)),
+                    times.as_deref().copied().unwrap_or_default(),
+                );
                 PeerReply::Ok.encode(out);
             }
             UpdateRequest::Stop(incarnation) => {

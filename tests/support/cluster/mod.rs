@@ -240,7 +240,7 @@ impl TestCluster {
             return self.batch(node, vec![operation]).await.remove(0);
         }
         process
-            .serve(Box::pin(process.coordinator.submit(operation)))
+            .serve(Box::pin(async { process.coordinator.submit(operation).await.0 }))
             .await
             .map_or(ClientReply::Died, ClientReply::from)
     }

@@ -19,10 +19,12 @@ pub(super) enum Section {
     Ring,
     Convergence,
     Settings,
+    Activity,
+    History,
 }
 
 impl Section {
-    /// All sections, in the order of the reply.
+    /// The sections that `all` selects, in the order of the reply.
     pub(super) const ALL: [Self; 16] = [
         Self::Server,
         Self::Clients,
@@ -41,6 +43,9 @@ impl Section {
         Self::Convergence,
         Self::Settings,
     ];
+
+    /// The sections for `ringkv top` and the dashboard, which are selected only by their names.
+    const ENCODED: [Self; 2] = [Self::Activity, Self::History];
 
     /// The title in the section's first line, which also selects it.
     pub(super) fn title(self) -> &'static str {
@@ -61,6 +66,8 @@ impl Section {
             Self::Ring => "Ring",
             Self::Convergence => "Convergence",
             Self::Settings => "Settings",
+            Self::Activity => "Activity",
+            Self::History => "History",
         }
     }
 
@@ -72,16 +79,12 @@ impl Section {
     /// The sections that `names` select, each once and in the order of [`Self::ALL`]. Unknown names select none, no
     /// names the default sections.
     pub(super) fn select<'a>(names: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<Self> {
-        let has_none = names.len() == 0;
-        let mut selected = Self::ALL.map(|section| has_none && !section.is_on_demand());
-        for name in names {
-            let is = |word: &str| name.eq_ignore_ascii_case(word.as_bytes());
-            let (is_all, is_default) = (is("all") || is("everything"), is("default"));
-            for (selected, section) in selected.iter_mut().zip(Self::ALL) {
-                *selected |= is_all || (is_default && !section.is_on_demand()) || is(section.title());
-            }
-        }
-        Self::ALL.into_iter().zip(selected).filter(|(_, asked)| *asked).map(|(section, _)| section).collect()
+        let names: Vec<&[u8]> = names.collect();
+        let has = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
+        let (has_all, has_default) = (has("all") || has("everything"), names.is_empty() || has("default"));
+        let is_selected = |section: &Self| has_all || has_default && !section.is_on_demand() || has(section.title());
+        let encoded = Self::ENCODED.into_iter().filter(|section| has(section.title()));
+        Self::ALL.into_iter().filter(is_selected).chain(encoded).collect()
     }
 }
 

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use tokio::time::timeout;
 
+use crate::activity::ScriptRun;
 use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
@@ -17,6 +18,8 @@ use crate::coordinator::{RunScope, ScriptCall, ScriptCode};
 use crate::database::Database;
 use crate::handler::Interruption;
 use crate::pubsub::Message;
+use crate::util::phases::{self, Phase};
+use crate::util::script_digest::ScriptDigest;
 use crate::util::task::block_on;
 use crate::version::Version;
 
@@ -137,6 +140,24 @@ impl<'a> TransactionContext<'a> {
         self.has_passed_barrier
     }
 
+    /// Notes that a watched key has changed.
+    pub(in crate::command) fn note_conflict(&self, key: &[u8]) {
+        if let Some(scope) = self.scope {
+            scope.replica.activity.note_conflict(std::iter::once(key));
+        }
+    }
+
+    /// Shows a slow run of a script or a function in the node's activity, until the result is dropped.
+    pub(in crate::command) fn note_slow_run(&self, call: &ScriptCall) -> Option<ScriptRun<'a>> {
+        let activity = &self.scope.filter(|scope| scope.may_block)?.replica.activity;
+        Some(match &call.code {
+            ScriptCode::Function { name, .. } => activity.begin_script(name),
+            ScriptCode::Text(text) => {
+                activity.begin_script(call.digest.unwrap_or_else(|| ScriptDigest::of(text)).to_string().as_bytes())
+            }
+        })
+    }
+
     /// Shows a slow call of a function in FUNCTION STATS, until the result is dropped.
     pub(in crate::command) fn note_running(&self, call: &ScriptCall) -> Option<Arc<RunningCall>> {
         let ScriptCode::Function { name, .. } = &call.code else { return None };
@@ -162,6 +183,7 @@ impl<'a> TransactionContext<'a> {
     /// Blocks the thread until other nodes have answered. `None`: the run is stopped, because it has no time for that.
     pub(super) fn wait_for<F: Future>(&mut self, begin: impl FnOnce() -> F) -> Option<F::Output> {
         let time_left = self.time_left();
+        phases::spent(Phase::Work);
         let result = if self.may_block() { block_on(timeout(time_left, begin())).ok() } else { None };
         if result.is_none() {
             self.time_out();

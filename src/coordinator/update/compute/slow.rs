@@ -14,10 +14,18 @@ use crate::coordinator::update::request::result::KILLED;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::coordinator::update::two_rounds::round::Retries;
 use crate::coordinator::update::{LocalResult, Update};
+use crate::util::phases::Phase;
 use crate::util::task::{block_on, off_thread};
 
 /// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
-pub(in crate::coordinator::update) async fn propose(engine: Arc<UpdateEngine>, proposal: Proposal, retries: Retries) {
+pub(in crate::coordinator::update) async fn propose(
+    engine: Arc<UpdateEngine>,
+    mut proposal: Proposal,
+    retries: Retries,
+) {
+    if proposal.pause().is_zero() {
+        proposal.begin_wait(Phase::Throttle);
+    }
     let (_running, dropped) = oneshot::channel::<()>();
     off_thread(move || {
         if engine.replica.topology.is_unreplicated() {

@@ -1,5 +1,7 @@
 //! One attempt of the client's node: sends updates to their proposers, waits for the results, and has those in doubt decided.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,9 +22,10 @@ use crate::peer::{
     Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason, Release,
     UpdateRequest, UpdateResult,
 };
-use crate::replica::PendingForward;
+use crate::replica::{PendingForward, TimedResult};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
+use crate::util::phases;
 use crate::version::Incarnation;
 
 /// How long an update waits for an unreachable proposer at most, as a fraction of `request_timeout`: its result may still come on the other link.
@@ -45,7 +48,7 @@ struct Sent<'a> {
     id: Option<RequestId>,
     /// If its proposer is another node: the position of that, its place in the message, and the entry for its result.
     peer: Option<(usize, usize, PendingForward<'a>)>,
-    result: oneshot::Receiver<UpdateResult>,
+    result: oneshot::Receiver<TimedResult>,
 }
 
 /// Another node that proposes some of the updates. If it stops replying, that costs the time once for all of them.
@@ -85,7 +88,10 @@ pub(in crate::coordinator::update) async fn run(
         let update = &updates[sent.position];
         let node = node_of(&sent, &proposers);
         let result = match &sent.peer {
-            None => Some((&mut sent.result).await.unwrap_or_else(|_| engine.unknown_outcome(node))),
+            None => {
+                let result = (&mut sent.result).await;
+                Some(result.map_or_else(|_| engine.unknown_outcome(node), |result| take_times(update, result, None)))
+            }
             Some((proposer, place, _)) if proposers[*proposer].has_rejected(*place) => {
                 forwarding.rejected(sent.position, node);
                 continue;
@@ -98,7 +104,7 @@ pub(in crate::coordinator::update) async fn run(
                 } else {
                     WaitUntil::Silent
                 };
-                proposers[*proposer].wait(pending.id, &mut sent.result, until).await
+                proposers[*proposer].wait((update, pending.id), &mut sent.result, until).await
             }
         };
         match (sent.id, result) {
@@ -120,12 +126,19 @@ pub(in crate::coordinator::update) async fn run(
             (Decision::NoEffect, None, _) if may_be_killed => Some(refused_with(KILLED)),
             (Decision::NoEffect, ..) => Some(fenced(id.version.hlc())),
             (Decision::Unknown, None, Some((proposer, _, pending))) => {
-                proposers[*proposer].wait(pending.id, &mut sent.result, WaitUntil::Overdue).await
+                let update = (&updates[sent.position], pending.id);
+                proposers[*proposer].wait(update, &mut sent.result, WaitUntil::Overdue).await
             }
             (Decision::Unknown, result, _) => result,
         };
         forwarding.answered(sent.position, node, conclude(engine, &updates[sent.position], node, result));
     }
+}
+
+/// Counts the wait for an update by the phases that it has had here, or at a `peer`.
+fn take_times(update: &Update, (result, times): TimedResult, peer: Option<NodeNumber>) -> UpdateResult {
+    phases::waited_for_update(&times, update.keys.first(), peer.map(|node| node.0));
+    result
 }
 
 /// Queues this node's own updates, and sends the others. Returns when each proposer has responded or is silent.
@@ -255,17 +268,19 @@ impl<'a> Proposer<'a> {
     /// Waits for the result of the update with this number; `None` if it is in doubt.
     async fn wait(
         &mut self,
-        number: u64,
-        result: &mut oneshot::Receiver<UpdateResult>,
+        (update, number): (&Update, u64),
+        result: &mut oneshot::Receiver<TimedResult>,
         until: WaitUntil,
     ) -> Option<UpdateResult> {
         let interval = self.engine.coordinator.silence().check_interval();
         loop {
             if self.is_given_up(number, until) {
-                return result.try_recv().ok();
+                phases::waited_for(self.node.0);
+                return result.try_recv().ok().map(|(result, _)| result);
             }
             if let Ok(result) = timeout(interval, &mut *result).await {
                 self.active_at = Instant::now();
+                let result = result.map(|result| take_times(update, result, Some(self.node)));
                 return Some(result.unwrap_or_else(|_| self.engine.unknown_outcome(self.node)));
             }
             self.ask_for_losses().await;
@@ -301,7 +316,9 @@ impl<'a> Proposer<'a> {
     /// Takes the answer to the last question if it is there, or asks again.
     async fn ask_for_losses(&mut self) {
         if let Some(question) = &mut self.question {
-            let Ok(response) = timeout(Duration::ZERO, question).await else { return };
+            // The update has waited for its proposer's work, and not for this answer.
+            let answer = poll_fn(|context| phases::unmeasured(|| Pin::new(&mut *question).poll(context)));
+            let Ok(response) = timeout(Duration::ZERO, answer).await else { return };
             self.question = None;
             if let [PeerReply::Integer(last_lost)] = response.replies[..] {
                 self.last_lost = last_lost;

@@ -183,7 +183,7 @@ impl<'a> Peers<'a> {
     pub(super) fn give_up_silent(&self, groups: &mut [Group]) {
         for InFlight { peer, request, .. } in &self.in_flight {
             let peer = &self.all[*peer];
-            if self.coordinator.silence().may_give_up(peer.node) {
+            if self.coordinator.silence().gives_up(peer.node) {
                 request.places(peer).iter().for_each(|&(place, vote)| groups[place].votes[vote] = Vote::Kept);
             }
         }

@@ -4,6 +4,7 @@
 //! the writes that this has refused or missed.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -33,6 +34,7 @@ use crate::ring::NodeNumber;
 use crate::store::PREFETCH_KEYS_MAX;
 use crate::time::UnixMs;
 use crate::util::admission::Ticket;
+use crate::util::phases::{self, Phase, PhaseTimer};
 use crate::util::task::{self, BoxedFuture};
 use crate::version::{Hlc, Version};
 
@@ -87,8 +89,9 @@ fn spawn(engine: Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>) {
 #[cold]
 fn spawn_rest(engine: &Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>, turn: Option<Ticket>) {
     let must_wait = turn.is_some() || !engine.open_keys.admits(None);
-    let open: Vec<_> = groups.extract_if(.., |group| must_wait && has_open(&group.updates)).collect();
+    let mut open: Vec<_> = groups.extract_if(.., |group| must_wait && has_open(&group.updates)).collect();
     if !open.is_empty() {
+        open.iter_mut().flat_map(|group| &mut group.updates).for_each(|update| update.begin_wait(Phase::Throttle));
         let engine = Arc::clone(engine);
         tokio::spawn(task::boxed(async move {
             let turn = engine.wait_for_open_keys(turn).await;
@@ -101,6 +104,10 @@ fn spawn_rest(engine: &Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>, turn: Op
 }
 
 async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<Ticket>) {
+    PhaseTimer::new(Instant::now(), None).measure(pin!(propose(engine, groups, turn))).await;
+}
+
+async fn propose(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<Ticket>) {
     let permit = engine.coordinator.permit().await;
     if permit.is_err() || !allows_one_round(&engine.replica) {
         return groups.into_iter().for_each(|group| take_two_rounds(engine, group));
@@ -109,6 +116,7 @@ async fn run(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Option<
     let now = engine.replica.wall.now_at(round.began);
     round.compute(turn);
     let (mut guard, is_all_sent) = round.send(now);
+    phases::spent(Phase::Work);
     if !is_all_sent {
         round.advance(now);
     }
@@ -415,9 +423,14 @@ impl<'a> Round<'a> {
         let mut queued = std::mem::take(&mut self.computed.queued[group.queued]);
         engine.replica.convergence.one_round_fallbacks.fetch_add(queued.updates.len() as u64, Ordering::Relaxed);
         let mut keys: Vec<Bytes> = group.keys(&self.computed).iter().map(|key| key.name.clone()).collect();
+        if let Some(first) = queued.updates.first().filter(|_| group.is_refused) {
+            engine.replica.activity.note_conflict(first.key_names());
+        }
         if let Some(assigner) = assigner.filter(|_| group.is_refused) {
             give_way(engine, &mut queued, assigner.note_conflict(&keys));
         }
+        let waits_for = if group.is_refused { Phase::Conflicts } else { Phase::Queue };
+        queued.updates.iter_mut().for_each(|update| update.begin_wait(waits_for));
         keys.retain(|key| queued.keys.binary_search(key).is_err());
         engine.release_keys(&keys, false);
         take_two_rounds(engine, queued);

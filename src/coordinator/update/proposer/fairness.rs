@@ -7,6 +7,7 @@ use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::update::UpdateEngine;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::mutation::{Mutation, is_on};
+use crate::util::phases::Phase;
 use crate::version::Version;
 
 /// Whether the next attempt of a proposal has to be preceded by [`await_turn`].
@@ -35,6 +36,7 @@ pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
     let (UpdateEngine { coordinator, replica, .. }, began) = (engine, Instant::now());
     let of_doubt = proposal.oldest_doubt().map(|id| Version::new(id.hlc(), replica.number, replica.incarnation()));
     let age = *proposal.priority.age.get_or_insert_with(|| of_doubt.unwrap_or_else(|| replica.next_id()));
+    proposal.begin_wait(Phase::Conflicts);
     proposal.leave_open_keys();
     if needs_claim(engine, proposal) {
         tracing::debug!(keys = proposal.key_count(), "an update claims its keys");

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::mutation::{Mutation, is_on};
 use crate::replica::Replica;
+use crate::util::phases::{self, Phase};
 use crate::version::Version;
 
 /// The longest wait and the time between two looks, as fractions of `request_timeout`.
@@ -38,5 +39,6 @@ pub(in crate::coordinator::update) async fn wait_for_messages(replica: &Replica,
     let deadline = Instant::now() + request_timeout / PATIENCE_DIVISOR;
     while bases.iter().any(|&base| is_open(replica, base)) && Instant::now() < deadline {
         sleep(request_timeout / CHECK_DIVISOR).await;
+        phases::spent(Phase::Peer);
     }
 }

@@ -9,6 +9,7 @@ pub(super) mod queued_update;
 pub(super) mod renewals;
 pub(super) mod replies;
 pub(super) mod stopping;
+mod timing;
 pub(super) mod waves;
 
 use std::sync::Arc;
@@ -33,11 +34,12 @@ use super::{Action, LocalResult, Traits, Update, UpdateEngine, one_round};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Place, Reason, UpdateResult};
+use crate::peer::{Place, Reason, ReplyHold, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
 use crate::util::admission::Admission;
+use crate::util::phases::{Phase, PhaseTimer, PhaseTimes};
 use crate::util::task;
 use crate::version::Version;
 use queue::UpdateGroup;
@@ -99,6 +101,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
             tasks.spawn(task::boxed(async move {
                 let began = Instant::now();
+                proposal.begin_wait(Phase::Throttle);
                 let turn = engine.wait_for_open_keys(None).await;
                 proposal.extend_time_limit(began.elapsed());
                 Box::pin(engine.run_round(vec![proposal], &retries, Some(turn))).await;
@@ -110,6 +113,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             for mut proposal in proposals.extract_if(.., |proposal| proposal.has_values_to_fetch()) {
                 let (engine, retries) = (Arc::clone(&engine), retries.clone());
                 tasks.spawn(task::boxed(async move {
+                    proposal.begin_wait(Phase::Peer);
                     driver::fetch_values(&engine, &mut proposal).await;
                     retries.push(&engine, proposal);
                 }));
@@ -125,17 +129,8 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         for (key, repair) in engine.replica.forwarded.begin_repairs() {
             tasks.spawn(task::boxed(repair::request(Arc::clone(&engine), key, repair)));
         }
-        for (hold, to, replies) in std::mem::take(&mut *engine.held.lock()) {
-            let engine = Arc::clone(&engine);
-            tasks.spawn(task::boxed(async move {
-                if hold.await {
-                    replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies);
-                } else {
-                    for reply in &replies {
-                        engine.replica.sent_results.note_lost(to, reply.id);
-                    }
-                }
-            }));
+        for held in std::mem::take(&mut *engine.held.lock()) {
+            tasks.spawn(task::boxed(send_held(Arc::clone(&engine), held)));
         }
         tokio::select! {
             biased;
@@ -146,6 +141,17 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         // Tasks that have ended must not pile up while updates keep arriving.
         while tasks.try_join_next().is_some() {}
     }
+}
+
+/// Sends replies once they no longer wait for the disk. If that fails, they count as lost.
+async fn send_held(engine: Arc<UpdateEngine>, (hold, to, mut replies): (ReplyHold, NodeNumber, Vec<UpdateReply>)) {
+    let began = Instant::now();
+    if !hold.await {
+        return replies.iter().for_each(|reply| engine.replica.sent_results.note_lost(to, reply.id));
+    }
+    let waited = began.elapsed();
+    replies.iter_mut().filter_map(|reply| reply.times.as_mut()).for_each(|times| times.add(Phase::Disk, waited));
+    replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies);
 }
 
 /// The update that refreshes these keys. Nobody gets its reply.
@@ -183,7 +189,7 @@ impl UpdateEngine {
             Err(message) => refused_with(message),
         };
         let mut replies = PeerReplies::default();
-        replies.push(&self.replica, (from, id), result, &[]);
+        replies.push(&self.replica, (from, id), (result, PhaseTimes::default()), &[]);
         self.send_all_replies(&mut replies, Instant::now());
         None
     }
@@ -299,8 +305,10 @@ impl UpdateEngine {
     /// Carries out updates of keys whose only replica is this node. Unless the thread `may_block`, a slow one and those
     /// behind it are left.
     pub(super) fn apply_local(&self, updates: &mut SmallVec<[QueuedUpdate; 1]>, may_block: bool) {
+        updates.iter_mut().skip(1).for_each(|update| update.begin_wait(Phase::Queue));
         for update in std::mem::take(updates) {
             let (command, mut out) = (&update.command, Vec::new());
+            let mut timer = PhaseTimer::new(Instant::now(), None);
             let local = match command.action {
                 _ if !updates.is_empty() => LocalResult::NotHere,
                 Action::Series(_) => LocalResult::Failed(Box::new(too_much_at_once())),
@@ -319,7 +327,8 @@ impl UpdateEngine {
                 }
             };
             let began = update.arrived_at;
-            self.send_result(update, result, began);
+            timer.spent_until(Phase::Work, Instant::now());
+            timer.measure_call(|| self.send_result(update, result, began));
         }
     }
 

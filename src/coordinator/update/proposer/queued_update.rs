@@ -5,18 +5,21 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::timing::Timing;
 use crate::coordinator::update::forwarding::batch_results::BatchResults;
 use crate::coordinator::update::request::RequestId;
 use crate::coordinator::update::{KeyListings, Update};
-use crate::peer::UpdateResult;
+use crate::replica::TimedResult;
 use crate::ring::NodeNumber;
 use crate::util::admission::Ticket;
+use crate::util::phases::Phase;
 
 /// An update at its proposer.
 pub(in crate::coordinator::update) struct QueuedUpdate {
     pub(in crate::coordinator::update) command: Update,
     pub(in crate::coordinator::update) reply_to: ReplyTo,
     pub(in crate::coordinator::update) arrived_at: Instant,
+    pub(in crate::coordinator::update) timing: Timing,
     /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
     pub(in crate::coordinator::update) may_forward: bool,
     /// Set if its client's node has it decided when in doubt.
@@ -53,6 +56,7 @@ impl QueuedUpdate {
             command,
             reply_to,
             arrived_at,
+            timing: Timing::default(),
             may_forward: false,
             id: None,
             company: Company::Any,
@@ -70,7 +74,18 @@ impl QueuedUpdate {
     /// A copy that is answered in its place.
     pub(in crate::coordinator::update) fn take_client(&mut self) -> Self {
         let reply_to = std::mem::replace(&mut self.reply_to, ReplyTo::Discard);
-        Self::arrived(self.command.clone(), reply_to, self.arrived_at).with_id(self.id)
+        let timing = std::mem::take(&mut self.timing);
+        Self { timing, id: self.id, ..Self::arrived(self.command.clone(), reply_to, self.arrived_at) }
+    }
+
+    /// The keys that it names. Those of the first update of a group are likely to have what all have in common.
+    pub(in crate::coordinator::update) fn key_names(&self) -> impl Iterator<Item = &[u8]> {
+        self.command.keys.iter().map(|key| &key[..])
+    }
+
+    /// Notes that it leaves the round that calls this, if one does, and then `waits_for` something.
+    pub(in crate::coordinator::update) fn begin_wait(&mut self, waits_for: Phase) {
+        self.timing.begin_wait(self.arrived_at, waits_for);
     }
 
     /// The node of its client, unless that is this one.
@@ -84,7 +99,7 @@ pub(in crate::coordinator::update) enum ReplyTo {
     /// This position among the results of a batch of this node, whose first attempt it is.
     Batch(Arc<BatchResults>, usize),
     /// A session of this node.
-    Session(oneshot::Sender<UpdateResult>),
+    Session(oneshot::Sender<TimedResult>),
     /// The node that has forwarded the update, and its id there.
     Peer(NodeNumber, u64),
     /// Nowhere: the node itself has started the update.

@@ -2,6 +2,7 @@
 //! Each is sent once. `replica/update/sent_results.rs` says what happens if it is lost.
 
 use std::slice;
+use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -9,9 +10,10 @@ use smallvec::SmallVec;
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::update::forwarding::batch_results::Resolution;
-use crate::peer::{NodeCommunicator, PeerMessage, PeerRequest, UpdateRequest, UpdateResult};
-use crate::replica::Replica;
+use crate::peer::{NodeCommunicator, PeerMessage, PeerRequest, Reason, Release, UpdateRequest, UpdateResult};
+use crate::replica::{Replica, TimedResult};
 use crate::ring::{NodeNumber, Slot};
+use crate::util::phases::{Phase, PhaseTimes};
 use crate::version::Version;
 
 /// The reply to an update that a peer has forwarded.
@@ -20,6 +22,7 @@ pub(in crate::coordinator::update) struct UpdateReply {
     pub(in crate::coordinator::update) id: u64,
     result: UpdateResult,
     versions: KeyVersions,
+    pub(super) times: Option<PhaseTimes>,
 }
 
 /// Keys, and the versions with which an update has left them.
@@ -33,6 +36,7 @@ impl UpdateReply {
             id: self.id,
             result: self.result.with_bytes(reply),
             versions,
+            times: self.times.map(Box::new),
         })
     }
 }
@@ -51,6 +55,7 @@ impl PeerReplies {
         result: UpdateResult,
         versions: &[(Slot, Bytes, Version)],
     ) {
+        let has_lost = matches!(result, UpdateResult::NotDone { reason: Reason::InUseAt(_) | Reason::Contended, .. });
         if !versions.is_empty() && matches!(update.reply_to, ReplyTo::Batch(..) | ReplyTo::Session(_)) {
             let now = replica.wall.now();
             for (_, key, version) in versions {
@@ -58,13 +63,19 @@ impl PeerReplies {
             }
         }
         match std::mem::replace(&mut update.reply_to, ReplyTo::Discard) {
-            ReplyTo::Batch(results, position) if result.is_done() => results.set(position, Resolution::Ended(result)),
             ReplyTo::Batch(results, position) => {
-                results.set(position, Resolution::Returned(Box::new((update.command.clone(), update.id, result))));
+                let resolution = match result.is_done() {
+                    true => Resolution::Ended(result),
+                    false => Resolution::Returned(Box::new((update.command.clone(), update.id, result))),
+                };
+                results.set(position, resolution);
+                results.leave(|| (final_times(replica, update, has_lost), update.command.keys.first().cloned()));
             }
             // The session may have ended.
-            ReplyTo::Session(session) => drop(session.send(result)),
-            ReplyTo::Peer(node, id) => self.push(replica, (node, id), result, versions),
+            ReplyTo::Session(session) => drop(session.send((result, final_times(replica, update, has_lost)))),
+            ReplyTo::Peer(node, id) => {
+                self.push(replica, (node, id), (result, final_times(replica, update, has_lost)), versions);
+            }
             ReplyTo::Discard => {}
         }
     }
@@ -74,16 +85,27 @@ impl PeerReplies {
         &mut self,
         replica: &Replica,
         (node, id): (NodeNumber, u64),
-        result: UpdateResult,
+        (result, times): TimedResult,
         versions: &[(Slot, Bytes, Version)],
     ) {
         let kept = versions.iter().filter(|&&(slot, ..)| replica.topology.replicas(slot).contains(node));
         let versions = kept.map(|(_, key, version)| (key.clone(), *version)).collect();
+        let times = replica.peer_has(node, Release::Fifth).then_some(times);
+        let reply = UpdateReply { id, result, versions, times };
         match self.0.iter_mut().find(|(to, _)| *to == node) {
-            Some((_, replies)) => replies.push(UpdateReply { id, result, versions }),
-            None => self.0.push((node, vec![UpdateReply { id, result, versions }])),
+            Some((_, replies)) => replies.push(reply),
+            None => self.0.push((node, vec![reply])),
         }
     }
+}
+
+/// The times of an update that ends now. Its wait for other requests counts toward the contention of its keys.
+#[inline(never)]
+fn final_times(replica: &Replica, update: &QueuedUpdate, has_lost: bool) -> PhaseTimes {
+    let times = update.timing.so_far(update.arrived_at, has_lost);
+    let waited = Duration::from_micros(times.micros(Phase::Queue) + times.micros(Phase::Conflicts));
+    replica.activity.note_wait(update.key_names(), waited);
+    times
 }
 
 /// Sends replies to the node that has forwarded the updates.

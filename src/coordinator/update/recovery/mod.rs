@@ -28,6 +28,7 @@ use crate::ledger::Doubt;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
+use crate::util::phases::{self, Phase};
 use crate::util::task::{self, BoxedFuture};
 use decision::Decision;
 
@@ -97,6 +98,7 @@ async fn repeat(
             break;
         }
         sleep(pause(repetition, request_timeout)).await;
+        phases::spent(Phase::Conflicts);
         let repeated: Vec<Update> = left.iter().map(|&position| updates[position].clone()).collect();
         for (position, result) in left.into_iter().zip(Box::pin(engine.forward(&repeated, deadline)).await) {
             if let UpdateResult::NotDone { reason: Reason::Fenced(_), .. } =

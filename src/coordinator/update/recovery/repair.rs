@@ -42,7 +42,10 @@ pub(in crate::coordinator::update) async fn request(
     let is_accepted =
         proposer != replica.number && engine.send_to_proposer(proposer, message).await.replies == [PeerReply::Ok];
     let reply = match is_accepted {
-        true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done).await.ok().and_then(Result::ok),
+        true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done)
+            .await
+            .ok()
+            .and_then(|done| Some(done.ok()?.0)),
         false => engine.forward(&[update], &mut Deadline::default()).await.pop(),
     };
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");

@@ -16,7 +16,7 @@ pub(in crate::coordinator::update) const INTERRUPTED: &str =
     "NOQUORUM the request was interrupted and could not be repeated; it has had no effect";
 
 /// The error of an update that SCRIPT KILL has ended.
-pub(in crate::coordinator::update) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+pub(crate) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
 /// The result of an update that has met this error, for this reason unless its outcome is unknown.
 pub(in crate::coordinator::update) fn failed(error: &QuorumError, reason: Reason) -> UpdateResult {

@@ -19,6 +19,7 @@ use crate::replica::{Repair, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{StoredRecord, is_large_record};
 use crate::time::UnixMs;
+use crate::util::phases::{self, Phase};
 use crate::value::Value;
 use crate::version::Version;
 
@@ -116,7 +117,9 @@ impl Host for UpdateEngine {
         times: &TimeReadings,
     ) -> (Result<(), Stop>, Moment) {
         let result = workspace.compute(self, updates, may_block, Some(times), Instant::now());
-        (result, read_clocks(&self.replica))
+        let now = read_clocks(&self.replica);
+        phases::with_timer(|timer| timer.spent_until(Phase::Work, now.instant));
+        (result, now)
     }
 
     fn try_acquire(&self, keys: &[Bytes], arrived_at: Instant) -> bool {

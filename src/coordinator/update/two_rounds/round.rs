@@ -5,6 +5,7 @@
 //! itself.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -29,6 +30,7 @@ use crate::coordinator::{Keys, UpdateEngine};
 use crate::ledger::Excerpt;
 use crate::peer::UpdateResult;
 use crate::util::admission::Ticket;
+use crate::util::phases::{self, Phase, PhaseTimer};
 use crate::util::task::{self, BoxedFuture};
 use crate::util::vec_map::VecMap;
 use crate::version::Version;
@@ -99,7 +101,7 @@ impl UpdateEngine {
     /// are queued.
     pub(in crate::coordinator::update) async fn run_round(
         &self,
-        mut proposals: Vec<Proposal>,
+        proposals: Vec<Proposal>,
         retries: &Retries,
         turn: Option<Ticket>,
     ) {
@@ -107,6 +109,10 @@ impl UpdateEngine {
         if !pause.is_zero() {
             sleep(pause).await;
         }
+        PhaseTimer::new(Instant::now(), None).measure(pin!(self.make_attempt(proposals, retries, turn))).await;
+    }
+
+    async fn make_attempt(&self, mut proposals: Vec<Proposal>, retries: &Retries, turn: Option<Ticket>) {
         // A slow update is computed on own copies, which needs no permit. So a pause of the node does not have to wait for it.
         let leaves = |proposal: &mut Proposal| {
             proposal.is_slow() && !proposal.settles() && !driver::step(self, |context| proposal.find_keys(context))
@@ -150,7 +156,8 @@ impl UpdateEngine {
     }
 
     /// Queues a proposal whose attempt has not begun, or releases its keys if it has no update left.
-    fn leave_round(&self, proposal: Proposal, retries: &Retries) {
+    fn leave_round(&self, mut proposal: Proposal, retries: &Retries) {
+        proposal.begin_wait(Phase::Throttle);
         let settles = proposal.settles();
         match proposal.is_empty() {
             true => self.release_keys(&proposal.into_parts().0, settles),
@@ -165,6 +172,7 @@ impl Round<'_> {
         let proposal = self.proposals.first_mut()?.as_mut().filter(|proposal| proposal.slow_keys() > 0)?;
         let began = Instant::now();
         let _turn = self.engine.slow_keys.wait_for_turn(None).await;
+        phases::spent(Phase::Throttle);
         proposal.extend_time_limit(began.elapsed());
         Some(self.engine.slow_keys.charge(proposal.slow_keys()))
     }
@@ -252,6 +260,7 @@ impl Round<'_> {
                         }
                     }
                     Next::WriteInSteps(writes) => {
+                        self.engine.replica.activity.note_distributed(proposal.key_names(), proposal.updates().len());
                         let writes = DistributedWrites::new(&self.engine.coordinator, writes, proposal);
                         let written = Box::new(writes).write(&self.engine.coordinator);
                         self.steps.push(task::boxed(async move { StepEnd::Written(place, written.await) }));
@@ -290,7 +299,11 @@ impl Round<'_> {
 
     /// Queues a proposal to start again.
     fn retry(&mut self, place: usize) {
-        let Some(proposal) = self.proposals[place].take() else { return };
+        let Some(mut proposal) = self.proposals[place].take() else { return };
+        if let Some(first) = proposal.updates().first().filter(|_| proposal.has_lost()) {
+            self.engine.replica.activity.note_conflict(first.key_names());
+        }
+        proposal.begin_wait(if proposal.has_lost() { Phase::Conflicts } else { Phase::Throttle });
         self.retries.push(self.engine, proposal);
         self.large.retain(|(other, _)| *other != place);
     }

@@ -57,6 +57,7 @@ use crate::pubsub::OwnedMessage;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::util::admission::{Admission, Ticket};
+use crate::util::phases::Phase as TimedPhase;
 use crate::version::Version;
 
 pub(in crate::coordinator::update) use context::{Effect, Host, KeysToSettle, Moment, PeerState, StepContext};
@@ -231,6 +232,20 @@ impl Proposal {
     /// Whether it settles transactions that their proposers have left. Then it has not waited for its keys.
     pub(in crate::coordinator::update) fn settles(&self) -> bool {
         matches!(self.purpose, Purpose::Settle(_))
+    }
+
+    pub(super) fn updates(&self) -> &[QueuedUpdate] {
+        &self.updates
+    }
+
+    /// Notes that its updates leave the round that calls this, if one does, and then wait for something.
+    pub(in crate::coordinator::update) fn begin_wait(&mut self, waits_for: TimedPhase) {
+        self.updates.iter_mut().for_each(|update| update.begin_wait(waits_for));
+    }
+
+    /// Whether another request was in the way of its last attempt.
+    pub(super) fn has_lost(&self) -> bool {
+        self.attempts.last_conflict.is_some()
     }
 
     /// How long to wait before this attempt.

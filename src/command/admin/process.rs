@@ -1,10 +1,11 @@
-//! Memory and processor time of this process, from Linux' `/proc`, which is in memory, not on disk.
+//! Memory, processor time and writes of this process, from Linux' `/proc`, which is in memory, not on disk.
 //!
 //! On other systems, and for files that cannot be read, the numbers are 0.
 
 use std::env::consts;
 use std::fmt;
 use std::fs;
+use std::time::Duration;
 
 /// Clock ticks per second in `/proc`: the same on every Linux, whatever the kernel's own tick is.
 const TICKS_PER_SECOND: u64 = 100;
@@ -33,6 +34,13 @@ pub(super) struct Cpu {
     pub(super) children_system: Ticks,
 }
 
+impl Cpu {
+    /// That of the process itself.
+    pub(super) fn total(self) -> Duration {
+        Duration::from_millis((self.user.0 + self.system.0) * (1000 / TICKS_PER_SECOND))
+    }
+}
+
 /// A time in the kernel's ticks; displays as seconds with six decimals, as Redis has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Ticks(u64);
@@ -57,9 +65,9 @@ pub(super) fn memory() -> Memory {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     Memory {
-        resident: kilobytes(&status, "VmRSS:") * 1024,
-        resident_peak: kilobytes(&status, "VmHWM:") * 1024,
-        system: kilobytes(&machine, "MemTotal:") * 1024,
+        resident: number_after(&status, "VmRSS:") * 1024,
+        resident_peak: number_after(&status, "VmHWM:") * 1024,
+        system: number_after(&machine, "MemTotal:") * 1024,
     }
 }
 
@@ -68,8 +76,13 @@ pub(super) fn cpu() -> Cpu {
     parse_cpu(&fs::read_to_string("/proc/self/stat").unwrap_or_default())
 }
 
+/// How many bytes this process has written to disks.
+pub(super) fn written_bytes() -> u64 {
+    number_after(&fs::read_to_string("/proc/self/io").unwrap_or_default(), "write_bytes:")
+}
+
 /// The number behind `name` at the start of a line.
-fn kilobytes(text: &str, name: &str) -> u64 {
+fn number_after(text: &str, name: &str) -> u64 {
     let value = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
     value.trim().trim_end_matches(" kB").parse().unwrap_or_default()
 }
@@ -97,13 +110,13 @@ mod tests {
     #[test]
     fn kilobytes_are_found_by_name() {
         let status = "Name:\tringkv\nVmHWM:\t    1712 kB\nVmRSS:\t    1700 kB\n";
-        assert_eq!((kilobytes(status, "VmHWM:"), kilobytes(status, "VmRSS:")), (1712, 1700));
+        assert_eq!((number_after(status, "VmHWM:"), number_after(status, "VmRSS:")), (1712, 1700));
     }
 
     #[test]
     fn what_cannot_be_read_is_zero() {
         assert_eq!(parse_cpu(""), Cpu::default());
         assert_eq!(parse_cpu("1 (x) R 1 2"), Cpu::default());
-        assert_eq!((kilobytes("", "VmRSS:"), kilobytes("VmRSS:\tlots kB\n", "VmRSS:")), (0, 0));
+        assert_eq!((number_after("", "VmRSS:"), number_after("VmRSS:\tlots kB\n", "VmRSS:")), (0, 0));
     }
 }

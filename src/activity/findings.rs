@@ -1,0 +1,208 @@
+//! The rules that name the cause of a trouble. A cluster that is only busy meets none of them. `docs/top.md` has the same limits.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::report::{Contention, Name, Report, Request, Tables};
+use super::text::{bytes, duration, number};
+use super::{keep_largest_of_each, ratio};
+use crate::util::phases::Phase;
+
+const MILLISECOND: u64 = 1000;
+const SECOND: u64 = 1000 * MILLISECOND;
+
+/// One of these errors is a trouble, since no client is to blame for it.
+const CLUSTER_ERRORS: [&str; 5] = ["NOQUORUM", "INDETERMINATE", "OOM", "MISCONF", "TRYAGAIN"];
+/// Libraries expect these, and deal with them.
+const ROUTINE_ERRORS: [&str; 3] = ["NOSCRIPT", "BUSYGROUP", "NOPROTO"];
+/// Other errors are a trouble from this rate on. Some libraries get one with each new connection.
+const ERRORS_PER_SECOND_MIN: f64 = 5.0;
+/// Or if there are so many, and they are this share of all commands.
+const ERRORS_MIN: u64 = 10;
+const ERROR_SHARE_MIN: f64 = 0.01;
+/// Another delay explains one that is less than so many times as long.
+const DELAY_FACTOR: u64 = 4;
+const SCRIPT_TIME_MIN: u64 = 100 * MILLISECOND;
+/// A key is contended if its waits have this sum and this mean, or if it has so many conflicts.
+const WAITED_MIN: u64 = 10 * SECOND;
+const MEAN_WAIT_MIN: u64 = 25 * MILLISECOND;
+const CONFLICTS_MIN: u64 = 300;
+/// A client does not read if it has taken nothing for so long. A subscriber does not keep up if so much waits for it.
+const UNREAD_TIME_MIN: u64 = 2 * SECOND;
+const UNREAD_BYTES_MIN: u64 = 8 << 20;
+/// A node is overloaded if its mean latency is so long, and mostly a wait for the throttle.
+const THROTTLED_MEAN_MIN: u64 = 100 * MILLISECOND;
+const REQUEST_TIME_MIN: u64 = SECOND;
+/// So many findings of one cause are shown.
+const FINDINGS_MAX: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cause {
+    FailingRequests,
+    SlowDisk,
+    SlowProcessor,
+    SlowLink,
+    SlowScript,
+    ContendedKey,
+    SlowReader,
+    Overload,
+    SlowRequest,
+    NoReport,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    pub(crate) cause: Cause,
+    pub(crate) text: String,
+}
+
+impl Finding {
+    pub(super) fn no_report(node: &str, reason: &str) -> Self {
+        Self { cause: Cause::NoReport, text: format!("There is no report of {node}: {reason}.") }
+    }
+}
+
+type Reports<'a> = [(&'a str, &'a Report)];
+
+/// The troubles of a cluster. Errors come first, and then each cause before those that may follow from it.
+pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
+    let of_nodes = |rule: fn(&str, &Report) -> Option<String>| {
+        reports.iter().filter_map(|(node, report)| rule(node, report)).collect()
+    };
+    let mut texts: Vec<(Cause, Vec<String>)> = vec![
+        (Cause::FailingRequests, failing_requests(reports).into_iter().collect()),
+        (Cause::SlowDisk, of_nodes(slow_disk)),
+        (Cause::SlowProcessor, of_nodes(slow_processor)),
+        (Cause::SlowLink, slow_links(reports)),
+        (Cause::SlowScript, slow_scripts(tables)),
+        (Cause::ContendedKey, contended_keys(reports)),
+        (Cause::SlowReader, slow_readers(tables)),
+        (Cause::Overload, of_nodes(overload)),
+    ];
+    let may_explain = |cause| !matches!(cause, Cause::FailingRequests | Cause::SlowLink | Cause::SlowReader);
+    if !texts.iter().any(|(cause, texts)| may_explain(*cause) && !texts.is_empty()) {
+        texts.push((Cause::SlowRequest, of_nodes(|_, report| slow_request(report))));
+    }
+    let findings = |(cause, texts): (Cause, Vec<String>)| texts.into_iter().map(move |text| Finding { cause, text });
+    texts.into_iter().flat_map(|texts| findings(texts).take(FINDINGS_MAX)).collect()
+}
+
+/// "The key k", or "A key" if its name is hidden.
+fn subject(noun: &str, name: &Name) -> String {
+    name.as_ref().map_or_else(|| format!("A {noun}"), |name| format!("The {noun} {name}"))
+}
+
+fn failing_requests(reports: &Reports<'_>) -> Option<String> {
+    let (mut counts, mut nodes) = (BTreeMap::<&str, u64>::new(), Vec::new());
+    for &(node, report) in reports {
+        for (code, count) in report.errors.iter().filter(|(code, _)| !ROUTINE_ERRORS.contains(&code.as_str())) {
+            *counts.entry(code).or_default() += count;
+            nodes.push(node);
+        }
+    }
+    nodes.dedup();
+    let (count, window) = (counts.values().sum::<u64>(), reports.iter().map(|(_, report)| report.window_usec).max()?);
+    let commands: f64 = reports.iter().map(|(_, report)| report.figures.commands_per_second).sum();
+    let is_frequent = ratio(count * SECOND, window) >= ERRORS_PER_SECOND_MIN.min(commands * ERROR_SHARE_MIN);
+    let is_trouble = CLUSTER_ERRORS.iter().any(|code| counts.contains_key(code)) || count >= ERRORS_MIN && is_frequent;
+    let counts: Vec<String> = counts.iter().map(|(code, count)| format!("{count} with {code}")).collect();
+    is_trouble.then(|| {
+        format!("Requests fail at {}: {} in the last {}.", nodes.join(", "), counts.join(", "), duration(window))
+    })
+}
+
+fn slow_disk(node: &str, Report { figures, delays, .. }: &Report) -> Option<String> {
+    if delays.is_disk_unwell {
+        return Some(format!("The disk of {node} has failed or is far behind. INFO persistence has the reason."));
+    }
+    (figures.disk_delay_usec >= delays.limit_usec.max(DELAY_FACTOR * delays.processor_usec))
+        .then(|| format!("The disk of {node} is slow: replies wait {} for it.", duration(figures.disk_delay_usec)))
+}
+
+fn slow_processor(node: &str, Report { delays, .. }: &Report) -> Option<String> {
+    (delays.has_slow_processor && delays.processor_usec >= delays.limit_usec / 2).then(|| {
+        format!("{node} gets too little processor time: its tasks run {} late.", duration(delays.processor_usec))
+    })
+}
+
+fn slow_links(reports: &Reports<'_>) -> Vec<String> {
+    let unexplained = |from: &Report, (to, peer): (&str, &Report)| {
+        let own_delay = from.delays.processor_usec.max(peer.delays.processor_usec).max(peer.figures.disk_delay_usec);
+        let limit = from.delays.limit_usec.max(DELAY_FACTOR * own_delay);
+        from.delays.round_trips_usec.get(to).copied().filter(|&round_trip| round_trip >= limit)
+    };
+    let mut texts = Vec::new();
+    for (position, &one) in reports.iter().enumerate() {
+        for &other in &reports[position + 1..] {
+            if let Some(round_trip) = unexplained(one.1, other).max(unexplained(other.1, one)) {
+                let (one, other, time) = (one.0, other.0, duration(round_trip));
+                texts.push(format!("The link between {one} and {other} is slow: a round trip takes {time}."));
+            }
+        }
+    }
+    // A link that loses packets still has some quick round trips.
+    if texts.is_empty() {
+        let slow = reports.iter().filter(|(_, report)| report.delays.has_slow_links);
+        texts.extend(slow.map(|(node, _)| format!("The links of {node} are often slow.")));
+    }
+    texts
+}
+
+fn slow_scripts(tables: &Tables) -> Vec<String> {
+    let slow = tables.slow_scripts.iter().filter(|script| script.longest_usec >= SCRIPT_TIME_MIN);
+    slow.map(|script| {
+        let (subject, time) = (subject("script", &script.name), duration(script.longest_usec));
+        format!("{subject} is slow: it has run for {time} at {}. Updates of its keys wait for it.", script.node)
+    })
+    .collect()
+}
+
+/// Each node counts by itself, since rows whose names are hidden cannot be added up.
+fn contended_keys(reports: &Reports<'_>) -> Vec<String> {
+    let rows = reports.iter().flat_map(|(_, report)| &report.tables.contended_keys);
+    let mut found: Vec<_> = rows.filter_map(|row| Some((row, contended_key(row)?))).collect();
+    keep_largest_of_each(&mut found, |(row, _)| row.weight(), |one, other| one.0.name == other.0.name);
+    found.into_iter().map(|(_, text)| text).collect()
+}
+
+fn contended_key(&Contention { ref name, waits, waited_usec, conflicts }: &Contention) -> Option<String> {
+    let (subject, mean) = (subject("key", name), waited_usec.checked_div(waits).unwrap_or(0));
+    if waited_usec >= WAITED_MIN && mean >= MEAN_WAIT_MIN {
+        return Some(format!("{subject} is contended: its requests have waited {} on average.", duration(mean)));
+    }
+    (conflicts >= CONFLICTS_MIN)
+        .then(|| format!("{subject} is contended: {conflicts} attempts have lost to other requests."))
+}
+
+fn slow_readers(tables: &Tables) -> Vec<String> {
+    let mut texts = Vec::new();
+    for client in &tables.largest_clients {
+        let trouble = match client {
+            _ if client.unread_usec >= UNREAD_TIME_MIN => "does not read",
+            _ if client.is_subscriber && client.unread_bytes >= UNREAD_BYTES_MIN => "reads too slowly",
+            _ => continue,
+        };
+        let subject = subject(if client.is_subscriber { "subscriber" } else { "client" }, &client.name);
+        texts.push(format!("{subject} {trouble}: {} wait for it at {}.", bytes(client.unread_bytes), client.node));
+    }
+    let closed = tables.closed_clients.iter().map(|client| subject("client", &client.name));
+    texts.extend(closed.map(|subject| format!("{subject} was closed, because its buffers had reached their limit.")));
+    texts
+}
+
+fn overload(node: &str, Report { figures, phases, .. }: &Report) -> Option<String> {
+    let (rate, mean) = (number(figures.commands_per_second), duration(figures.mean_usec));
+    (figures.mean_usec >= THROTTLED_MEAN_MIN && phases.get(Phase::Throttle) >= phases.total() / 2)
+        .then(|| format!("{node} is overloaded: it serves {rate} commands a second, which wait {mean} on average."))
+}
+
+fn slow_request(Report { tables, slowest_in_window, .. }: &Report) -> Option<String> {
+    let is_trouble = |request: &&Request| request.usec >= REQUEST_TIME_MIN;
+    if let Some(Request { command, usec, node, .. }) = tables.running_requests.iter().find(is_trouble) {
+        return Some(format!("{command} has been running for {} at {node}.", duration(*usec)));
+    }
+    let request @ Request { command, usec, node, .. } = slowest_in_window.as_ref().filter(is_trouble)?;
+    Some(format!("{command} took {} at {node}: {}.", duration(*usec), request.phases_text()))
+}

@@ -1,0 +1,237 @@
+//! What one node reports of its recent activity. Most of these types are also in the output of `ringkv top --json`.
+//!
+//! A report travels as one field of INFO, so a client and a peer get it in the same way, and a node of 0.3.0 simply has none.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::text;
+use crate::util::phases::Phase;
+use crate::util::sort;
+
+/// The section and the field of INFO that have a [`Report`].
+pub(crate) const ACTIVITY: &str = "activity";
+/// Those that have the [`Point`]s of the last hour.
+pub(crate) const HISTORY: &str = "history";
+
+/// The name of a key, a script or a client; `None` for a user who may not see it.
+pub(crate) type Name = Option<String>;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// How far back its rates and sums go.
+    pub(crate) window_usec: u64,
+    pub(crate) figures: Figures,
+    /// The time of all commands.
+    pub(crate) phases: Phases,
+    /// How many error replies began with each word.
+    pub(crate) errors: BTreeMap<String, u64>,
+    /// The end of its history.
+    pub(crate) points: Vec<Point>,
+    pub(crate) delays: Delays,
+    /// Without its names. In the table, slower ones from before the window may have taken its place.
+    pub(crate) slowest_in_window: Option<Request>,
+    pub(crate) tables: Tables,
+    pub(crate) hides_names: bool,
+}
+
+/// The load of one node.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Figures {
+    pub(crate) commands_per_second: f64,
+    pub(crate) errors_per_second: f64,
+    pub(crate) hits_per_second: f64,
+    pub(crate) misses_per_second: f64,
+    pub(crate) evictions_per_second: f64,
+    pub(crate) mean_usec: u64,
+    pub(crate) p99_usec: u64,
+    /// Of one core.
+    pub(crate) processor_percent: f64,
+    pub(crate) disk_bytes_per_second: u64,
+    pub(crate) disk_delay_usec: u64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) keys: u64,
+    pub(crate) slots: u64,
+    pub(crate) clients: u64,
+}
+
+/// The figures of one period, and the Unix time of its end in seconds.
+pub(crate) type Point = (u64, Figures);
+
+/// Microseconds by the word of each phase.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Phases(BTreeMap<String, u64>);
+
+/// What a node measures of its machine and its links.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Delays {
+    /// No shorter delay is a trouble.
+    pub(crate) limit_usec: u64,
+    pub(crate) processor_usec: u64,
+    /// The shortest recent round trip to each peer.
+    pub(crate) round_trips_usec: BTreeMap<String, u64>,
+    /// Whether it counts as a slow node for one of these causes.
+    pub(crate) has_slow_processor: bool,
+    pub(crate) has_slow_links: bool,
+    /// Whether its log has failed, or lags so far that the node counts for no write.
+    pub(crate) is_disk_unwell: bool,
+}
+
+/// The tables of a node, or of the whole cluster. Each has its largest row first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Tables {
+    pub(crate) running_requests: Vec<Request>,
+    pub(crate) slowest_requests: Vec<Request>,
+    pub(crate) slow_scripts: Vec<Script>,
+    pub(crate) busiest_keys: Vec<Rate>,
+    pub(crate) contended_keys: Vec<Contention>,
+    pub(crate) distributed_prefixes: Vec<Rate>,
+    pub(crate) busiest_clients: Vec<Rate>,
+    pub(crate) largest_clients: Vec<Connection>,
+    /// Those that were closed for a limit of memory.
+    pub(crate) closed_clients: Vec<Rate>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) node: String,
+    pub(crate) command: String,
+    pub(crate) key: Name,
+    pub(crate) client: Name,
+    pub(crate) usec: u64,
+    /// How long ago it has ended.
+    pub(crate) age_usec: u64,
+    /// Empty while it runs.
+    pub(crate) phases_usec: Phases,
+    /// The node for which it has waited longest.
+    pub(crate) peer: Option<String>,
+}
+
+/// The runs of a script that were too long for a thread that serves clients, also those that have not ended.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Script {
+    pub(crate) node: String,
+    pub(crate) name: Name,
+    pub(crate) runs: u64,
+    pub(crate) longest_usec: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Rate {
+    pub(crate) name: Name,
+    pub(crate) per_second: f64,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Contention {
+    pub(crate) name: Name,
+    /// How many requests have waited for others of this key, and how long in all.
+    pub(crate) waits: u64,
+    pub(crate) waited_usec: u64,
+    /// How many attempts have lost to another request.
+    pub(crate) conflicts: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Connection {
+    pub(crate) node: String,
+    pub(crate) name: Name,
+    pub(crate) is_subscriber: bool,
+    pub(crate) memory_bytes: u64,
+    /// The part of that which waits to be sent to it, and for how long it has taken nothing.
+    pub(crate) unread_bytes: u64,
+    pub(crate) unread_usec: u64,
+}
+
+impl Phases {
+    pub(crate) fn of(micros: impl Fn(Phase) -> u64) -> Self {
+        let mut phases = Self::default();
+        phases.0.extend(Phase::ALL.map(|phase| (phase.word().to_owned(), micros(phase))));
+        phases
+    }
+
+    pub(crate) fn get(&self, phase: Phase) -> u64 {
+        self.0.get(phase.word()).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn total(&self) -> u64 {
+        self.0.values().sum()
+    }
+
+    /// The phases that have a hundredth of the time or more, the longest first.
+    pub(crate) fn main(&self) -> Vec<Phase> {
+        let mut phases = Phase::ALL.to_vec();
+        phases.retain(|&phase| self.get(phase) > self.total() / 100);
+        sort::by_key(&mut phases, |&phase| std::cmp::Reverse(self.get(phase)));
+        phases
+    }
+}
+
+impl Request {
+    /// Whether both have the same command and key.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.key == other.key && self.command == other.command
+    }
+
+    /// Where its time went, such as `queue 1.2 s, peer node-2 30 ms`.
+    pub(crate) fn phases_text(&self) -> String {
+        let describe = |phase: Phase| {
+            let peer = self.peer.as_deref().filter(|_| phase == Phase::Peer);
+            let time = text::duration(self.phases_usec.get(phase));
+            [Some(phase.word()), peer, Some(&time)].into_iter().flatten().collect::<Vec<_>>().join(" ")
+        };
+        self.phases_usec.main().into_iter().map(describe).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Contention {
+    /// What orders contended keys. A conflict costs a round trip or two, so it weighs as much as a short wait.
+    pub(super) fn weight(&self) -> u64 {
+        self.waited_usec + 5000 * self.conflicts
+    }
+}
+
+impl Report {
+    /// Removes all names that come from clients. The rows stay, so the same troubles are found.
+    pub(crate) fn hide_names(&mut self) {
+        let Tables {
+            running_requests,
+            slowest_requests,
+            slow_scripts,
+            busiest_keys,
+            contended_keys,
+            distributed_prefixes,
+            busiest_clients,
+            largest_clients,
+            closed_clients,
+        } = &mut self.tables;
+        let requests = running_requests.iter_mut().chain(slowest_requests);
+        let rates = [busiest_keys, distributed_prefixes, busiest_clients, closed_clients].into_iter().flatten();
+        let names = requests
+            .flat_map(|request| [&mut request.key, &mut request.client])
+            .chain(rates.map(|row| &mut row.name))
+            .chain(slow_scripts.iter_mut().map(|row| &mut row.name))
+            .chain(contended_keys.iter_mut().map(|row| &mut row.name))
+            .chain(largest_clients.iter_mut().map(|row| &mut row.name));
+        for name in names {
+            *name = None;
+        }
+        self.hides_names = true;
+    }
+}
+
+/// The value of a field of INFO, in which tools would split plain JSON at its colons and commas.
+pub(crate) fn encode(value: &impl Serialize) -> String {
+    BASE64_STANDARD_NO_PAD.encode(serde_json::to_vec(value).expect("all its maps have text as keys"))
+}
+
+/// Reads such a field from the text of INFO. The error says why there is none.
+pub(crate) fn decode<T: DeserializeOwned>(info: &str, field: &str) -> Result<T, String> {
+    let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    let json = BASE64_STANDARD_NO_PAD.decode(value.ok_or("its release is too old to report its activity")?).ok();
+    json.and_then(|json| serde_json::from_slice(&json).ok()).ok_or_else(|| "its report is malformed".to_owned())
+}

@@ -1,0 +1,68 @@
+//! What a connection waits for at present, as other connections can see it: a request that runs, or a client that does not read.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::activity::text::{KEPT_BYTES_MAX, kept};
+use crate::command::catalog::spec::CommandId;
+
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    is_running: AtomicBool,
+    request: Mutex<RunningRequest>,
+    unread_since: Mutex<Option<Instant>>,
+}
+
+/// The key is copied, since a handle would keep the buffer of all requests.
+#[derive(Debug)]
+struct RunningRequest {
+    start: Option<(Instant, CommandId)>,
+    key: [u8; KEPT_BYTES_MAX],
+    key_len: Option<usize>,
+}
+
+impl Default for RunningRequest {
+    fn default() -> Self {
+        Self { start: None, key: [0; KEPT_BYTES_MAX], key_len: None }
+    }
+}
+
+impl Progress {
+    /// Shows a request that has to wait, until [`Self::end_request`].
+    #[inline]
+    pub(crate) fn begin_request(&self, began: Instant, (command, key): (CommandId, Option<&[u8]>)) {
+        let (mut request, key) = (self.request.lock(), key.map(kept));
+        request.start = Some((began, command));
+        request.key_len = key.map(<[u8]>::len);
+        if let Some(key) = key {
+            request.key[..key.len()].copy_from_slice(key);
+        }
+        self.is_running.store(true, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn end_request(&self) {
+        self.is_running.store(false, Ordering::Relaxed);
+    }
+
+    /// For how long a request has been running, with its command and its key.
+    pub(crate) fn request(&self, time_min: Duration) -> Option<(Duration, CommandId, Option<Vec<u8>>)> {
+        let request = self.is_running.load(Ordering::Relaxed).then(|| self.request.lock())?;
+        let (began, command) = request.start.filter(|(began, _)| began.elapsed() >= time_min)?;
+        Some((began.elapsed(), command, request.key_len.map(|len| request.key[..len].to_vec())))
+    }
+
+    /// Notes whether the client has taken some of the output that waits.
+    pub(crate) fn note_write(&self, is_taken: bool) {
+        let mut since = self.unread_since.lock();
+        *since = (!is_taken).then(|| since.unwrap_or_else(Instant::now));
+    }
+
+    /// For how long it has taken nothing.
+    pub(crate) fn unread_time(&self) -> Duration {
+        self.unread_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
