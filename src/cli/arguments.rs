@@ -18,6 +18,7 @@ use super::set::SetArguments;
 use super::setting_flags::SettingFlags;
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
+use super::top::TopArguments;
 use super::transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
 
 const EXAMPLES: &str = "\
@@ -33,6 +34,7 @@ Examples:
   ringkv ring --simulate --nodes 3..1000         How even rings of other sizes would be
   ringkv status --addr 127.0.0.1:7001 --watch    Keep showing the state of the running cluster
   ringkv status --config cluster.toml --wait ready Wait until another node may be restarted
+  ringkv top --addr 127.0.0.1:7001               Find out why requests are slow
   ringkv join --seed 10.0.0.1:7001 --node node-4 Add a node to a running cluster
   ringkv set maxmemory=4gb --addr 10.0.0.1:7001  Change a setting of all nodes
   ringkv import dump.rdb --addr 127.0.0.1:7001   Import the keys of a Redis snapshot
@@ -111,6 +113,9 @@ pub enum Command {
     /// Show running nodes at a glance: who is up, holds how much, and lags how far behind; exits by what it finds
     #[command(after_help = STATUS_EXIT_CODES)]
     Status(StatusArguments),
+    /// Show what clients do and what holds them up: slow requests, busy and contended keys, and the causes of trouble
+    #[command(after_help = "Exit codes: 0 no trouble was found, 1 some was, 2 no node answers")]
+    Top(TopArguments),
     /// Serve as a new member of a running cluster, which gives it a share of the keys; the same command restarts it
     Join(JoinArguments),
     /// As `join`, but take exactly the slots of another member, which may be dead and is removed

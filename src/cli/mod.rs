@@ -29,6 +29,7 @@ mod spelling;
 mod status;
 mod strict_names;
 mod tls_arguments;
+mod top;
 mod transfer;
 
 use std::error::Error;
@@ -48,6 +49,7 @@ pub use serve::ServeOptions;
 pub use set::SetArguments;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
+pub use top::TopArguments;
 pub use transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
 
 /// The file that `check` and `ring` read where none is named.
@@ -122,6 +124,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Export(arguments)) => transfer::export(&arguments, config)?,
         Some(Command::Backup(arguments)) => transfer::backup(&arguments, config)?,
         Some(Command::Restore(arguments)) => transfer::restore(&arguments, config)?,
+        Some(Command::Top(arguments)) => return arguments.run(config),
         Some(Command::Status(arguments)) => return status::run(&arguments, cli.config.as_deref()),
     }
     Ok(0)

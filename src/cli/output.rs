@@ -63,3 +63,24 @@ impl From<ConfigError> for Failure {
         Self::usage_error(error.to_string())
     }
 }
+
+/// A table. Its first `text_columns` are aligned left, and the others right.
+pub(super) fn aligned(lines: &[impl AsRef<[String]>], text_columns: usize) -> String {
+    let mut widths = vec![0; lines.first().map_or(0, |line| line.as_ref().len())];
+    for line in lines {
+        for (width, cell) in widths.iter_mut().zip(line.as_ref()) {
+            *width = (*width).max(cell.chars().count());
+        }
+    }
+    let mut text = String::new();
+    for line in lines {
+        let cells =
+            line.as_ref().iter().zip(&widths).enumerate().map(|(column, (cell, width))| match column < text_columns {
+                true => format!("{cell:width$}"),
+                false => format!("{cell:>width$}"),
+            });
+        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
+        text.push('\n');
+    }
+    text
+}

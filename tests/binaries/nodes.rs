@@ -55,5 +55,7 @@ mod server;
 mod signals;
 #[path = "../status.rs"]
 mod status;
+#[path = "../top.rs"]
+mod top;
 #[path = "../transfer.rs"]
 mod transfer;

@@ -39,8 +39,24 @@ pub(in crate::cli) async fn report_at(
     access: Access,
     timeout: Duration,
 ) -> Result<NodeReport, String> {
-    let report = report_of(address, access, timeout).await;
-    report.map_err(|(NoReport::Silent(reason) | NoReport::Refused(reason) | NoReport::Busy(reason))| reason)
+    report_of(address, access, timeout).await.map_err(NoReport::into_reason)
+}
+
+/// The same for one section of its INFO.
+pub(in crate::cli) async fn info_at(
+    address: &str,
+    access: &Access,
+    section: &str,
+    timeout: Duration,
+) -> Result<String, String> {
+    info(address, access, &[b"INFO", section.as_bytes()], timeout).await.map_err(NoReport::into_reason)
+}
+
+impl NoReport {
+    fn into_reason(self) -> String {
+        let (Self::Silent(reason) | Self::Refused(reason) | Self::Busy(reason)) = self;
+        reason
+    }
 }
 
 impl Survey {
@@ -87,21 +103,20 @@ impl Survey {
             NoReport::Refused(_) => drop(self.refused.insert(address.clone())),
             NoReport::Busy(_) => drop(self.busy.insert(address.clone())),
         }
-        let (NoReport::Silent(reason) | NoReport::Refused(reason) | NoReport::Busy(reason)) = why;
-        self.errors.insert(address, reason);
+        self.errors.insert(address, why.into_reason());
     }
 }
 
 async fn report_of(address: String, access: Access, timeout: Duration) -> Result<NodeReport, NoReport> {
-    let text = tokio::time::timeout(timeout, info(&address, &access)).await;
-    let text = text.map_err(|_| NoReport::Silent(format!("no answer within {} ms", timeout.as_millis())))??;
+    let text = info(&address, &access, INFO, timeout).await?;
     let report = NodeReport::parse(&text).map_err(NoReport::Silent)?;
     Ok(if access.tls.is_some() { report.with_tls_addresses() } else { report })
 }
 
 /// The INFO of the node at `address`.
-async fn info(address: &str, access: &Access) -> Result<String, NoReport> {
-    match send_request(address, access, Request::new(INFO)).await {
+async fn info(address: &str, access: &Access, words: &[&[u8]], timeout: Duration) -> Result<String, NoReport> {
+    let reply = tokio::time::timeout(timeout, send_request(address, access, Request::new(words))).await;
+    match reply.map_err(|_| NoReport::Silent(format!("no answer within {} ms", timeout.as_millis())))? {
         Ok(Reply::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
         Ok(Reply::Error(text)) => Err(NoReport::Busy(sanitize(&text))),
         Ok(Reply::Simple(_) | Reply::Integer(_) | Reply::Null | Reply::Array(_)) => {
@@ -146,7 +161,10 @@ mod tests {
             stream.read_buf(&mut BytesMut::new()).await.unwrap();
         });
         let access = Access { password: Some(crate::config::Secret::new("secret".to_owned())), ..Access::default() };
-        assert_eq!(info(&address, &access).await, Err(NoReport::Busy("ERR max number of clients reached".to_owned())));
+        assert_eq!(
+            info(&address, &access, INFO, Duration::from_secs(10)).await,
+            Err(NoReport::Busy("ERR max number of clients reached".to_owned()))
+        );
     }
 
     #[tokio::test]

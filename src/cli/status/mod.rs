@@ -29,7 +29,7 @@ use super::{Failure, membership};
 use wait::Goal;
 
 pub(super) use access::LoginArguments;
-pub(super) use client::{report_at, survey};
+pub(super) use client::{info_at, report_at, survey};
 pub(super) use stop::{StopTimes, report, wait_stoppable};
 pub(super) use table::no_reply_reason;
 
@@ -137,15 +137,16 @@ fn seeds(arguments: &StatusArguments, config: Option<&Path>) -> Result<Vec<Strin
     Ok(if seeds.is_empty() { vec![DEFAULT_ADDRESS.to_owned()] } else { seeds })
 }
 
-fn show_once((text, exit_code): (String, u8)) -> Result<u8, Failure> {
+/// Prints the text, and returns the exit code.
+pub(super) fn show_once((text, exit_code): (String, u8)) -> Result<u8, Failure> {
     match write(&text) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Failure::from_error(&error)),
         _ => Ok(exit_code),
     }
 }
 
-/// Shows the status until Ctrl-C or until the output is closed. It goes on if no node replies: one may do so later.
-async fn watch(fetch: impl AsyncFn() -> String, period: Duration) -> Result<u8, Failure> {
+/// Shows a text anew until Ctrl-C or until the output is closed. It goes on if no node replies: one may do so later.
+pub(super) async fn watch(fetch: impl AsyncFn() -> String, period: Duration) -> Result<u8, Failure> {
     let frames = async {
         let is_terminal = io::stdout().is_terminal();
         let mut rounds = tokio::time::interval(period);

@@ -1,5 +1,6 @@
 //! The text of `ringkv status`: a line for each node, and the verdict.
 
+use crate::cli::output::aligned;
 use crate::health::Survey;
 use crate::health::node_report::NodeState;
 use crate::health::verdict::{Assessment, Row};
@@ -19,7 +20,7 @@ pub(super) fn text(assessment: &Assessment, change: Option<&str>) -> String {
     let Assessment { cluster, quorum: (n, w, r), rows, backups, warnings, verdict } = assessment;
     let mut lines = vec![HEADS.map(str::to_owned)];
     lines.extend(rows.iter().map(cells));
-    let table = aligned(&lines);
+    let table = aligned(&lines, TEXT_COLUMNS);
     let warnings: String = warnings.iter().flat_map(|warning| ["warning: ", warning, "\n"]).collect();
     let change = change.map(|line| format!("{line}\n")).unwrap_or_default();
     let age = backups.and_then(|backups| backups.age_seconds).map(|seconds| duration(seconds.saturating_mul(1000)));
@@ -79,25 +80,6 @@ fn duration(ms: u64) -> String {
         60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
         _ => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
     }
-}
-
-fn aligned(lines: &[[String; COLUMNS]]) -> String {
-    let mut widths = [0; COLUMNS];
-    for line in lines {
-        for (width, cell) in widths.iter_mut().zip(line) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
-    let mut text = String::new();
-    for line in lines {
-        let cells = line.iter().zip(widths).enumerate().map(|(column, (cell, width))| match column < TEXT_COLUMNS {
-            true => format!("{cell:width$}"),
-            false => format!("{cell:>width$}"),
-        });
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
-    }
-    text
 }
 
 #[cfg(test)]

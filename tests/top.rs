@@ -1,0 +1,78 @@
+//! `ringkv top` at real nodes, and the lines that say in the log who has done what. `scripts/dashboard.sh` plants troubles.
+
+use serde_json::Value;
+
+use crate::harness::{Cluster, Layout, Reply, ringkv_command, wait_until};
+
+/// The exit code and the output of `ringkv top` at this port.
+fn top(port: u16, arguments: &[&str]) -> (i32, String) {
+    let address = format!("127.0.0.1:{port}");
+    let output = ringkv_command(None).args(["top", "--addr", &address]).args(arguments).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+fn keys_and_prefixes_of_all_nodes_are_shown_while_one_is_down() {
+    let mut cluster = Cluster::start(&Layout::of(5));
+    let (port, mut client) = (cluster.node(0).port, cluster.node(1).client());
+    cluster.kill(4);
+    wait_until("the tables are filled", || {
+        for number in 0..20 {
+            client.ask(&["WATCH", "stock"]);
+            client.ask(&["INCR", "stock"]);
+            client.ask(&["MULTI"]);
+            client.ask(&["EXEC"]);
+            client.ask(&["MSET", &format!("order:{number}"), "v", &format!("order:{number}:items"), "v"]);
+        }
+        let (code, text) = top(port, &["--json"]);
+        let view: Value = serde_json::from_str(&text).unwrap();
+        assert!(code == 1 && text.contains("no_report") && view["nodes"][4]["figures"].is_null(), "{text}");
+        [("busiest_keys", "stock"), ("contended_keys", "stock"), ("distributed_prefixes", "order:*")]
+            .iter()
+            .all(|&(table, name)| view["tables"][table][0]["name"] == name)
+    });
+    (0..4).for_each(|node| cluster.kill(node));
+    assert_eq!(top(port, &[]).0, 2);
+}
+
+#[test]
+fn names_need_the_permission_for_the_slow_log_also_in_a_script() {
+    use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+    let cluster = Cluster::start(&Layout::of(1));
+    let (port, mut client) = (cluster.node(0).port, cluster.node(0).client());
+    client.ask(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+    client.ask(&["GET", "secret"]);
+    for (rule, is_shown) in [("+info", false), ("+slowlog|get", true)] {
+        assert_eq!(client.ask(&["ACL", "SETUSER", "viewer", "on", ">sesame", rule]), Reply::ok());
+        let (code, text) = top(port, &["--user", "viewer", "--password", "sesame", "--rows", "10"]);
+        assert!(code < 2 && text.contains("secret") == is_shown, "{text}");
+    }
+    let info = client.ask(&["EVAL", "return redis.call('INFO', 'activity')", "0"]).text();
+    let report = BASE64_STANDARD_NO_PAD.decode(info.split_once(':').unwrap().1.trim()).unwrap();
+    assert!(!String::from_utf8(report).unwrap().contains("secret"));
+}
+
+#[test]
+fn flushes_ended_scripts_and_settings_are_logged_with_their_user() {
+    for nodes in [1, 3] {
+        let cluster = Cluster::start(&Layout::of(nodes));
+        let mut client = cluster.node(0).client();
+        client.ask(&["CONFIG", "SET", "loglevel", "notice"]);
+        client.ask(&["ACL", "SETUSER", "deployer", "on", ">sesame", "~*", "+@all"]);
+        client.ask(&["AUTH", "deployer", "sesame"]);
+        let cases: [(&[&str], _); 6] = [
+            (&["FLUSHALL"], "FLUSHALL"),
+            (&["EVAL", "redis.call('FLUSHDB')", "0"], "a script has called FLUSHDB"),
+            (&["CONFIG", "SET", "script-time-limit-ms", "100"], "CONFIG SET script-time-limit-ms 100"),
+            (&["EVAL", "while true do end", "1", "k"], "a script was ended at its time limit"),
+            (&["CLUSTER", "SET", "timeout", "900"], "CLUSTER SET timeout 900"),
+            (&["CONFIG", "SET", "requirepass", "sesame"], "requirepass (redacted)"),
+        ];
+        for (command, text) in cases {
+            client.ask(command);
+            let is_logged = |line: &str| line.contains(text) && line.contains(r#"user="deployer""#);
+            wait_until(text, || cluster.node(0).log().lines().any(is_logged));
+        }
+        assert!(!cluster.node(0).log().contains("sesame"));
+    }
+}
