@@ -150,7 +150,22 @@ fn users_have_their_permissions_and_databases() {
     assert_eq!([app.kv("get", r#"{"key":"app:1"}"#).0, app.get("/metrics").0, app.get("/overview").0], [403; 3]);
     client.ask(&["ACL", "SETUSER", "app", "+info"]);
     assert!(app.get("/metrics").1.contains(r#"redis_db_keys{db="db3"} 1"#));
-    assert_eq!(app.overview().get("slow_commands"), Some(&Value::Null));
+    assert_eq!(app.overview()["activity"].get("tables"), Some(&Value::Null));
+}
+
+#[test]
+fn the_names_that_other_nodes_report_are_shown_only_with_the_slow_log() {
+    let cluster = start(2);
+    let (app, mut client) = (Http::of(cluster.node(0)).as_user("app:sesame"), cluster.node(1).client());
+    assert_eq!(client.ask(&["ACL", "SETUSER", "app", "on", ">sesame"]), Reply::ok());
+    assert_eq!(app.get("/history").0, 403);
+    client.ask(&["ACL", "SETUSER", "app", "+info"]);
+    client.ask(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+    client.ask(&["SET", "confidential", "v"]);
+    assert!(Http::of(cluster.node(0)).overview().to_string().contains("confidential"));
+    assert!(!app.overview().to_string().contains("confidential"));
+    assert_eq!(serde_json::from_str::<Vec<Value>>(&app.get("/history").1).unwrap().len(), 2);
+    assert!(app.get("/metrics").1.contains(r#"ringkv_phase_seconds_total{phase="peer"}"#));
 }
 
 #[test]

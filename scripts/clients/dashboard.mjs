@@ -34,12 +34,13 @@ try {
   await shows("#keys b", /^1,234$/);
   await shows("#throughput b", /^[1-9]/);
   await shows("#commands td", "GET");
+  await shows("#verdict", "converged");
 
-  await redis.pipeline().config("SET", "slowlog-log-slower-than", 0).keys(MARKUP + "x".repeat(90)).config("SET", "slowlog-log-slower-than", -1).exec();
+  await redis.eval("for i = 1, 5e7 do end", 1, MARKUP + "x".repeat(90));
+  await redis.config("SET", "slowlog-log-slower-than", -1);
   await shows("#slow td", MARKUP);
   assert.equal(await page.locator("#stored").count(), 0);
   await shows("#warnings", "slowlog_log_slower_than differs (-1 at node-1;");
-  await shows("#verdict", "converged");
   await screenshot("desktop");
 
   // A join lasts as long as the new node does not answer.

@@ -1,4 +1,4 @@
-//! `/overview`: the state of the whole cluster as JSON, which the dashboard draws.
+//! `/overview` and `/history`: the state of the whole cluster and its last hour as JSON, which the dashboard draws.
 //!
 //! The other nodes are asked for their INFO over the links, so they need no HTTP port and no password leaves this node.
 //! States and verdict are those of `ringkv status`.
@@ -7,11 +7,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::activity::View;
+use crate::activity::report::{ACTIVITY, HISTORY, Point, Report, decode};
 use crate::command::Server;
 use crate::command::catalog::table;
 use crate::health::Survey;
@@ -30,8 +31,18 @@ use super::local_client::LocalClient;
 use super::response::HttpError;
 
 /// The sections of INFO that each node is asked for.
-const SECTIONS: [&str; 9] =
-    ["server", "clients", "memory", "persistence", "commandstats", "latencystats", "ring", "convergence", "settings"];
+const SECTIONS: [&str; 10] = [
+    "server",
+    "clients",
+    "memory",
+    "persistence",
+    "commandstats",
+    "latencystats",
+    "ring",
+    "convergence",
+    "settings",
+    ACTIVITY,
+];
 /// The numbers of INFO that are passed on as they are.
 const NUMBERS: [&str; 14] = [
     "server_time_usec",
@@ -51,38 +62,40 @@ const NUMBERS: [&str; 14] = [
 ];
 /// How long one overview serves all viewers.
 const CACHE_TIME: Duration = Duration::from_secs(1);
-/// How many slow commands are shown.
-const SLOW_COMMANDS: usize = 10;
 
-/// The last overview, and when it was made: for users who may not read the settings, and for those who may.
+/// The last overview, and when it was made: by whether its users may read the settings, and whether they may see names.
 #[derive(Default)]
-pub(super) struct Cache([Mutex<Option<(Instant, Value)>>; 2]);
+pub(super) struct Cache([[Mutex<Cached>; 2]; 2]);
 
-/// The overview for the user of `client`, who needs INFO, and SLOWLOG GET to see slow commands.
+type Cached = Option<(Instant, Value)>;
+
+/// The overview for the user of `client`, who needs INFO. It has what this node's own INFO shows that user.
 pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Value, HttpError> {
     let own_info = client.info(&SECTIONS).await?;
-    let slow = match client.call(&["SLOWLOG", "GET", "0"]).await {
-        Ok(_) => slow_commands(&service.server),
-        Err(error) if error.status == StatusCode::FORBIDDEN => Value::Null,
-        Err(error) => return Err(error),
-    };
     drop(client);
     let shows_settings = own_info.lines().any(|line| line.starts_with(VALUE_PREFIX));
-    let mut cache = service.overview.0[usize::from(shows_settings)].lock().await;
-    let mut overview = match &*cache {
-        Some((made_at, overview)) if made_at.elapsed() < CACHE_TIME => overview.clone(),
-        _ => {
-            let server = Arc::clone(&service.server);
-            let (infos, change) = tokio::join!(ask_peers(&server, &own_info, shows_settings), describe_change(&server));
-            // The verdict visits every slot for every node, which clients should not wait for.
-            let overview = task::spawn_blocking(move || describe(&server, &infos)).await;
-            let mut overview = overview.map_err(HttpError::internal)??;
-            overview["change"] = change.into();
-            cache.insert((Instant::now(), overview)).1.clone()
-        }
-    };
-    overview["slow_commands"] = slow;
-    Ok(overview)
+    let shows_names = !decode::<Report>(&own_info, ACTIVITY).map_err(HttpError::internal)?.hides_names;
+    let mut cache = service.overview.0[usize::from(shows_settings)][usize::from(shows_names)].lock().await;
+    if let Some((_, overview)) = cache.as_ref().filter(|(made_at, _)| made_at.elapsed() < CACHE_TIME) {
+        return Ok(overview.clone());
+    }
+    let server = Arc::clone(&service.server);
+    let (infos, change) =
+        tokio::join!(ask_peers(&server, &SECTIONS, &own_info, shows_settings), describe_change(&server));
+    // The verdict visits every slot for every node, which clients should not wait for.
+    let overview = task::spawn_blocking(move || describe(&server, &infos, shows_names)).await;
+    let mut overview = overview.map_err(HttpError::internal)??;
+    overview["change"] = change.into();
+    Ok(cache.insert((Instant::now(), overview)).1.clone())
+}
+
+/// The id and the history of each node that has one. The overview says why a node has none.
+pub(super) async fn history(service: &Service, mut client: LocalClient) -> Result<String, HttpError> {
+    let own_info = client.info(&[HISTORY]).await?;
+    let infos = ask_peers(&service.server, &[HISTORY], &own_info, false).await;
+    let points = |(id, info): NodeInfo| Some((id, decode::<Vec<Point>>(&info.ok()?, HISTORY).ok()?));
+    let encode = move || serde_json::to_string(&infos.into_iter().filter_map(points).collect::<Vec<_>>());
+    task::spawn_blocking(encode).await.map_err(HttpError::internal)?.map_err(HttpError::internal)
 }
 
 /// The line of CLUSTER PROGRESS, if a change is under way.
@@ -91,14 +104,17 @@ async fn describe_change(server: &Server) -> Option<String> {
     if node.membership.state().is_stable() { None } else { Some(Proposer { node, peers }.describe().await) }
 }
 
-/// The INFO of each node in the order of their numbers, or why there is none.
-async fn ask_peers(server: &Server, own_info: &str, shows_settings: bool) -> Vec<Result<String, String>> {
+/// The id of a node, and its INFO or the reason why there is none.
+type NodeInfo = (String, Result<String, String>);
+
+/// These sections of each node, in the order of their numbers.
+async fn ask_peers(server: &Server, sections: &[&str], own_info: &str, shows_settings: bool) -> Vec<NodeInfo> {
     let is_shown = |line: &&str| shows_settings || !line.starts_with(VALUE_PREFIX);
     let replica = &server.replica;
-    let message = PeerMessage::from(ServerRequest::Info(SECTIONS.map(str::as_bytes).into()));
+    let message = PeerMessage::from(ServerRequest::Info(sections.iter().map(|name| name.as_bytes()).collect()));
     let others = replica.topology.numbers().filter(|&node| node != replica.number);
     let mut replies = FanOut::to_all(&*server.coordinator.peers, others, &message).replies(Patience::UntilDown).await;
-    let info_of = |node| match replies.remove(&node).flatten() {
+    let mut info_of = |node| match replies.remove(&node).flatten() {
         _ if node == replica.number => Ok(own_info.to_owned()),
         Some(PeerReply::Text(text)) => {
             Ok(String::from_utf8_lossy(&text).split_inclusive('\n').filter(is_shown).collect())
@@ -106,14 +122,14 @@ async fn ask_peers(server: &Server, own_info: &str, shows_settings: bool) -> Vec
         Some(PeerReply::Refused(reason)) => Err(reason),
         _ => Err("it does not answer".to_owned()),
     };
-    replica.topology.numbers().map(info_of).collect()
+    replica.topology.numbers().map(|node| (replica.topology.name(node).to_owned(), info_of(node))).collect()
 }
 
-fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, HttpError> {
+fn describe(server: &Server, infos: &[NodeInfo], shows_names: bool) -> Result<Value, HttpError> {
     let replica = &server.replica;
     let (mut survey, mut fields) = (Survey::default(), VecMap::new());
     let topology = &*replica.topology;
-    for (node, info) in topology.members().iter().map(|member| &member.node).zip(infos) {
+    for (node, (_, info)) in topology.members().iter().map(|member| &member.node).zip(infos) {
         let address = node.announced().to_owned();
         match info.as_deref().map_err(String::clone).and_then(NodeReport::parse) {
             Ok(report) => drop(survey.reports.insert(address, report)),
@@ -129,7 +145,11 @@ fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, 
     let (ranges, row) = (topology.ring.ranges(), |node| rows.iter().position(|row| row.id == topology.name(node)));
     let ranges: Value =
         ranges.map(|(first, last, list)| json!([first.number(), last.number(), row(list.primary())])).collect();
+    let reports = activity_reports(infos, shows_names);
+    let points: Vec<_> = reports.iter().filter_map(|(id, report)| Some((id, &report.as_ref().ok()?.points))).collect();
     Ok(json!({
+        "activity": View::of(&reports),
+        "points": points,
         "cluster": cluster,
         "node": replica.topology.name(replica.number),
         "quorum": { "n": n, "w": w, "r": r },
@@ -168,10 +188,13 @@ fn describe_node(row: &Row, survey: &Survey, info: Option<&Fields<'_>>, internal
     node
 }
 
-fn slow_commands(server: &Server) -> Value {
-    let entries = server.metrics.slow_log.latest(SLOW_COMMANDS).into_iter().map(|entry| {
-        let command = String::from_utf8_lossy(&entry.args.join(&b' ')).into_owned();
-        json!({ "at_ms": entry.at.0, "usec": entry.took.as_secs_f64() * 1e6, "command": command })
-    });
-    entries.collect()
+fn activity_reports(infos: &[NodeInfo], shows_names: bool) -> Vec<(String, Result<Report, String>)> {
+    let report = |info: &Result<String, String>| {
+        let mut report: Report = decode(info.as_ref()?, ACTIVITY)?;
+        if !shows_names {
+            report.hide_names();
+        }
+        Ok(report)
+    };
+    infos.iter().map(|(id, info)| (id.clone(), report(info))).collect()
 }

@@ -18,6 +18,7 @@ use crate::config::TlsAuthClients;
 /// Up to this size a body that is too large is still received, because many clients read no response before they have
 /// sent everything.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
+const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 const PROTECTED: &str = "DENIED this node is in protected mode and serves only its own machine; set a password, or \
                          switch protected mode off";
 const NOT_RESTORED: &str = "LOADING this cluster waits for `ringkv restore`";
@@ -33,6 +34,7 @@ enum Route {
     /// A file of the dashboard, with its content type. It holds no data.
     File(&'static str, &'static str),
     Overview,
+    History,
     Metrics,
     Key(Operation),
 }
@@ -45,9 +47,13 @@ impl Route {
             "/health/restored" => Self::Restored,
             "/" => Self::File("text/html; charset=utf-8", include_str!("page/index.html")),
             "/dashboard.css" => Self::File("text/css; charset=utf-8", include_str!("page/dashboard.css")),
-            "/dashboard.js" => Self::File("text/javascript; charset=utf-8", include_str!("page/dashboard.js")),
+            "/dashboard.js" => Self::File(JAVASCRIPT, include_str!("page/dashboard.js")),
+            "/activity.js" => Self::File(JAVASCRIPT, include_str!("page/activity.js")),
+            "/charts.js" => Self::File(JAVASCRIPT, include_str!("page/charts.js")),
+            "/elements.js" => Self::File(JAVASCRIPT, include_str!("page/elements.js")),
             "/icon.svg" => Self::File("image/svg+xml", include_str!("page/icon.svg")),
             "/overview" => Self::Overview,
+            "/history" => Self::History,
             "/metrics" => Self::Metrics,
             "/kv/get" => Self::Key(Operation::Get),
             "/kv/set" => Self::Key(Operation::Set),
@@ -89,6 +95,7 @@ pub(super) async fn respond(
         Route::Live | Route::Ready | Route::Restored => Ok(with_json(&json!({ "ok": true }))),
         Route::File(content_type, content) => client.await.map(|_| with_body(content_type, content)),
         Route::Overview => Ok(with_json(&overview::get(service, client.await?).await?)),
+        Route::History => Ok(with_body("application/json", overview::history(service, client.await?).await?)),
         Route::Metrics => {
             let info = client.await?.info(&["everything"]).await?;
             Ok(with_body(metrics::CONTENT_TYPE, metrics::render(server, &info)))

@@ -6,6 +6,7 @@ mod names;
 use crate::command::catalog::table;
 use crate::command::{Server, not_ready_reason};
 use crate::peer::SlowCause;
+use crate::util::phases::Phase;
 
 use super::info::Fields;
 
@@ -36,6 +37,10 @@ pub(super) fn render(server: &Server, info: &str) -> String {
     );
     add_fields(&mut out, names::NODE, &info, &[]);
     add_delays(&mut out, &info);
+    for phase in Phase::ALL.map(Phase::word) {
+        let seconds = info.number(&format!("phase_{phase}_usec")).unwrap_or(0.0) / 1e6;
+        out.add("ringkv_phase_seconds_total", "The time of commands, by where it went.", &[("phase", phase)], seconds);
+    }
     for (command, line) in info.lines("cmdstat_") {
         add_fields(&mut out, names::COMMAND, &line, &[("cmd", command)]);
     }

@@ -1,30 +1,17 @@
-// Fetches /overview over and over and draws it. Whatever comes from the cluster enters the page as text, never as markup.
+// Fetches /overview over and over and draws it.
+
+import { drawActivity } from "./activity.js";
+import { addPoints, drawCharts } from "./charts.js";
+import { SLOTS, byId, bytes, count, duration, facts, html, note, share, show, sum, svg, table } from "./elements.js";
 
 const PERIOD_MS = 2000;
 const TIMEOUT_MS = 10000;
-const HISTORY_LENGTH = 90;
 const COMMANDS_SHOWN = 6;
-const SLOTS = 16384;
 const COLORS = ["#4f7df3", "#19b3a6", "#b06ee8", "#e9963a", "#e5679c", "#7fae3a", "#3cb1e6", "#a98867"];
 // The page's own commands, which would be the only traffic of an idle cluster.
-const OWN_COMMANDS = new Set(["info", "slowlog|get", "auth"]);
+const OWN_COMMANDS = new Set(["info", "auth"]);
 
 // ---- numbers ----
-
-const sum = (items, of) => items.reduce((total, item) => total + (of(item) ?? 0), 0);
-const orDash = (format) => (value) => (Number.isFinite(value) ? format(value) : "–");
-const count = orDash((value) => Math.round(value).toLocaleString("en"));
-const share = orDash((slots) => `${((100 * slots) / SLOTS).toFixed(1)}%`);
-const bytes = withUnits({ B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, TiB: 2 ** 40 });
-const duration = withUnits({ µs: 1, ms: 1e3, s: 1e6, min: 6e7, h: 3.6e9, d: 8.64e10 });
-
-function withUnits(sizes) {
-  const units = Object.entries(sizes);
-  return orDash((value) => {
-    const [unit, size] = units.findLast(([, size]) => value >= size) ?? units[0];
-    return `${Number((value / size).toPrecision(3))} ${unit}`;
-  });
-}
 
 // The calls and microseconds per second of each command of a node since its report `before`; undefined if unknown.
 function ratesOf(node, before) {
@@ -44,53 +31,23 @@ function ratesOf(node, before) {
 const throughput = (rates) => rates && sum(rates, (rate) => rate.calls);
 const latency = (rates) => rates && sum(rates, (rate) => rate.usec) / throughput(rates);
 
-// ---- elements ----
-
-const byId = (id) => document.getElementById(id);
-const color = (index) => COLORS[index] ?? `hsl(${(index * 137.5) % 360} 55% 58%)`;
-const html = (tag, ...rest) => filled(document.createElement(tag), ...rest);
-const svg = (tag, ...rest) => filled(document.createElementNS(byId("ring").namespaceURI, tag), ...rest);
-const note = (text) => html("p", { class: "note" }, text);
-const facts = (values) =>
-  Object.entries(values).map(([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value)));
-
-function filled(element, attributes, ...children) {
-  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
-  element.replaceChildren(...children);
-  return element;
-}
-
-// Replaces an element's content only if it differs, which keeps selections and spares screen readers repetitions.
-function show(id, ...children) {
-  const next = filled(byId(id).cloneNode(), {}, ...children);
-  if (!next.isEqualNode(byId(id))) byId(id).replaceChildren(...next.childNodes);
-}
-
-function table(heads, rows, ifEmpty) {
-  const row = (tag, cells) => html("tr", {}, ...cells.map((cell) => html(tag, {}, cell)));
-  return rows.length ? html("table", {}, row("th", heads), ...rows.map((cells) => row("td", cells))) : note(ifEmpty);
-}
-
 // ---- parts of the page ----
+
+const color = (index) => COLORS[index] ?? `hsl(${(index * 137.5) % 360} 55% 58%)`;
+
+// The verdict is about nodes and replicas. Requests may fail or wait although these are well.
+function statusOf({ verdict, reason, activity: { findings } }) {
+  const causes = findings.map(({ cause }) => cause).filter((cause) => cause !== "no_report");
+  if (verdict !== "unavailable" && causes.includes("failing_requests")) return ["failing", `Requests fail. The nodes are ${verdict}: ${reason}`];
+  if (verdict === "converged" && causes.length) return ["trouble", "All nodes are up, but some clients are held up."];
+  return [verdict, reason];
+}
 
 function drawStatus(verdict, reason) {
   byId("status").className = verdict;
   show("verdict", verdict);
   show("reason", reason);
   document.title = `${byId("cluster").textContent}: ${verdict}`;
-}
-
-const histories = {};
-
-function drawFigure(id, value, format) {
-  byId(id).querySelector("b").textContent = format(value);
-  if (value === undefined) return;
-  const history = (histories[id] = [...(histories[id] ?? []), value || 0].slice(-HISTORY_LENGTH));
-  if (history.length < 2) return;
-  const top = Math.max(...history) || 1;
-  const points = history.map((y, x) => `${(100 * x) / (history.length - 1)},${96 - (80 * y) / top}`).join(" ");
-  const shapes = [svg("polygon", { points: `0,100 ${points} 100,100` }), svg("polyline", { points })];
-  filled(byId(id).querySelector("svg"), { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, ...shapes);
 }
 
 // The path along a circle between two slots. It has two halves, because one arc cannot be a whole circle.
@@ -133,8 +90,8 @@ function describeNode(node, index) {
     ...(node.maxmemory > 0 && { "Of the limit": `${count((100 * node.used_memory_dataset) / (node.maxmemory_dataset ?? node.maxmemory))}%` }),
     Clients: count(node.connected_clients),
     ...(node.throttled_clients > 0 && { "Throttled clients": count(node.throttled_clients) }),
-    "Commands/s": count(throughput(node.rates)),
-    Latency: duration(latency(node.rates)),
+    "Commands/s": count(node.figures?.commands_per_second),
+    p99: duration(node.figures?.p99_usec),
   });
   const title = html("h3", {}, swatch, node.id, state, html("span", { class: "note" }, node.address + running));
   return html("article", {}, title, html("dl", {}, ...values));
@@ -175,46 +132,33 @@ function drawCommands(rates) {
   show("commands", table(heads, rows, rates ? "No client has sent a command yet." : "Measuring…"));
 }
 
-function drawSlowCommands({ node, slow_commands: entries }) {
-  const rows = (entries ?? []).map(({ command, usec, at_ms }) => [command, duration(usec), new Date(at_ms).toLocaleTimeString()]);
-  show("slow-title", `Slow commands on ${node}`);
-  show("slow", table(["Command", "Took", "At"], rows, entries ? "No command was slow." : "This user may not run SLOWLOG GET."));
-}
-
 function draw(overview, previous) {
   const { nodes, quorum } = overview;
   nodes.forEach((node, index) => {
     node.rates = ratesOf(node, previous?.nodes.find(({ id }) => id === node.id));
+    node.figures = overview.activity.nodes.find(({ id }) => id === node.id)?.figures;
     node.ranges = overview.ranges.filter(([, , primary]) => primary === index);
     node.primary = sum(node.ranges, ([first, last]) => last - first + 1);
   });
   const rates = previous && nodes.flatMap((node) => node.rates ?? []);
-  // Each key is on several nodes. If some of them cannot tell, the number is extrapolated from the slots of the others.
-  // During a change, some also hold keys of slots that are not theirs yet.
-  const complete = nodes.filter((node) => node.keys !== null && node.slots > 0 && node.state !== "syncing");
-  const isEstimate = complete.length < nodes.length || nodes.some((node) => node.topology_changing);
-  const keys = (sum(complete, (node) => node.keys) * SLOTS) / sum(complete, (node) => node.slots);
 
   show("cluster", overview.cluster);
   show("summary", `Replicas ${quorum.n} · write quorum ${quorum.w} · read quorum ${quorum.r} · seen from ${overview.node}`);
-  drawStatus(overview.verdict, overview.reason);
+  drawStatus(...statusOf(overview));
   show("warnings", ...overview.warnings.map((warning) => html("li", {}, warning)));
-  drawFigure("throughput", throughput(rates), count);
-  drawFigure("latency", latency(rates), duration);
-  drawFigure("keys", keys, (value) => (isEstimate && value ? "≈ " : "") + count(value));
-  drawFigure("memory", sum(nodes, (node) => node.used_memory), bytes);
+  drawCharts(overview);
   drawRing(nodes);
   // A node keeps its colour when it moves to the top.
   const troubledFirst = [...nodes].sort((a, b) => b.in_trouble - a.in_trouble);
   show("nodes", ...troubledFirst.map((node) => describeNode(node, nodes.indexOf(node))));
   drawRepairs(overview);
   drawCommands(rates);
-  drawSlowCommands(overview);
+  drawActivity(overview.activity);
 }
 
-async function fetchOverview() {
+async function fetchJson(path) {
   // A relative address would inherit a password from that of the page, which fetch refuses.
-  const address = new URL("overview", location.origin + location.pathname);
+  const address = new URL(path, location.origin + location.pathname);
   const response = await fetch(address, { signal: AbortSignal.timeout(TIMEOUT_MS) });
   const body = await response.json();
   if (!response.ok) throw new Error(body.error);
@@ -224,7 +168,12 @@ async function fetchOverview() {
 async function refresh(previous) {
   let overview;
   try {
-    if (!document.hidden) overview = await fetchOverview();
+    if (!document.hidden) {
+      // An overview has only the latest points, so the page needs the history when it opens and after each pause.
+      if (!previous) addPoints(await fetchJson("history"));
+      overview = await fetchJson("overview");
+      addPoints(overview.points);
+    }
   } catch (error) {
     drawStatus("disconnected", `This node sends no data (${error.message}). The page keeps trying.`);
   }
