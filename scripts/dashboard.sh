@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests the dashboard of a cluster of three nodes in headless Chromium: what it shows, that it follows changes and failures, that
-# stored markup stays text, that it fits a phone, and that it loads nothing from elsewhere.
+# stored markup stays text, that it fits a phone, and that it loads nothing from elsewhere. Then it plants a contended key, a slow script,
+# a slow disk, a slow link, a subscriber that does not read and failing requests. `ringkv top` and the page have to name each.
 #
 # Usage: scripts/dashboard.sh [--help]
 #
@@ -32,6 +33,9 @@ main() {
     start_on_free_ports 3 start_cluster
     run_interruptible timeout 300 node "$ROOT/target/clients/dashboard.mjs" "$browser" "$PORT" \
         "$(pid_of node-1 "$TEMP/state")" "$(pid_of node-3 "$TEMP/state")"
+    require_tool gcc gcc
+    gcc -Wall -Werror -shared -fPIC -o "$TEMP/slow_sync.so" "$ROOT/scripts/clients/slow_sync.c"
+    run_interruptible timeout 600 node "$ROOT/target/clients/troubles.mjs" "$browser" "$TEMP" "$(free_base_port 3)" "$TEMP/slow_sync.so"
     say "dashboard: all checks passed"
 }
 
