@@ -39,7 +39,7 @@ UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-le
 SEEDS_TESTS=_hold_under_random_
 
 ALL_STAGES=(
-    format lints script-lints docs unit-tests rdb-samples test-build tests doc-tests earlier-releases release-build
+    format lints script-lints docs unit-tests rdb-samples test-build tests node-tests doc-tests earlier-releases release-build
     image smoke upgrade clients job-queue workers growth trouble dashboard seeds budget
 )
 QUICK_STAGES=(format lints script-lints unit-tests rdb-samples test-build tests load-tests doc-tests simulated-tests)
@@ -167,6 +167,11 @@ await_background_tests() {
     end_stage "$status" $((SECONDS - begin))
 }
 
+# Prints the names of the test binaries.
+test_binaries() {
+    sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml
+}
+
 run_quick_stages() {
     local name simulated=() under_load=() others=()
     while read -r name; do
@@ -175,7 +180,7 @@ run_quick_stages() {
             under_load) under_load+=(--test "$name") ;;
             *) others+=(--test "$name") ;;
         esac
-    done < <(sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml)
+    done < <(test_binaries)
     export RINGKV_SIM_SEEDS=${RINGKV_SIM_SEEDS:-40} RINGKV_CONFORMANCE_SEEDS=${RINGKV_CONFORMANCE_SEEDS:-30}
     export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15} RINGKV_SCHEDULE_SEEDS=${RINGKV_SCHEDULE_SEEDS:-6}
     check_style
@@ -189,6 +194,10 @@ run_quick_stages() {
 }
 
 run_all_stages() {
+    local name others=()
+    while read -r name; do
+        [[ $name == nodes ]] || others+=(--test "$name")
+    done < <(test_binaries)
     if is_pending budget; then require_valgrind; fi
     if is_pending clients; then
         require_redis_py
@@ -200,7 +209,9 @@ run_all_stages() {
     check_style
     stage docs env RUSTDOCFLAGS='-D warnings --cfg internal_docs' cargo doc --no-deps --locked
     test_units_and_build
-    stage tests cargo test --locked --test '*' -- --skip "$SEEDS_TESTS"
+    stage tests cargo test --locked "${others[@]}" -- --skip "$SEEDS_TESTS"
+    # These tests spend much of their time waiting.
+    stage node-tests cargo test --locked --test nodes -- --test-threads $((2 * $(nproc)))
     stage doc-tests cargo test --locked --doc
     stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only
     # Without this variable, each script brings the release build up to date itself.
