@@ -114,7 +114,9 @@ const TROUBLES = {
     // At full load the links to that node would time out as well, which is a second trouble (docs/persistence.md).
     pauseMs: 100,
     text: /The disk of node-2 is slow/,
-    shows: ({ slowest_requests }) => slowest_requests.some(({ node, phases_usec }) => node === "node-2" && phases_usec.disk >= 80000),
+    // The slowest requests may all be those of other nodes, from before these have begun to avoid node-2.
+    shows: ({ slowest_requests }, sums) =>
+      sums.disk > sums.peer && slowest_requests.some(({ peer, phases_usec }) => peer === "node-2" || phases_usec.disk >= 80000),
   },
   slow_link: {
     hasProxies: true,
@@ -123,7 +125,7 @@ const TROUBLES = {
       cluster.repeat("counter", 1, (redis) => redis.dbsize());
     },
     text: /The link between node-1 and node-2 is slow/,
-    shows: ({ slowest_requests }) => slowest_requests.some(({ node, peer }) => node === "node-1" && peer === "node-2"),
+    shows: ({ slowest_requests }) => slowest_requests.some(({ node, peer }) => [node, peer].sort().join() === "node-1,node-2"),
   },
   slow_reader: {
     plant: async (cluster) => {
@@ -189,7 +191,7 @@ try {
     await inCluster(browser, cause, trouble, async (cluster, shows) => {
       await trouble.plant?.(cluster);
       const isNamed = (findings) => findings.every((finding) => finding.cause === cause) && findings.some(({ text }) => trouble.text.test(text));
-      await untilTop(1, ({ findings, tables }) => isNamed(findings) && trouble.shows(tables));
+      await untilTop(1, ({ findings, tables, phases_usec }) => isNamed(findings) && trouble.shows(tables, phases_usec));
       const { text } = await ringkv("top");
       assert.ok(text.includes("trouble: ") && !text.includes("\x1b"), text);
       console.log(text);
