@@ -10,7 +10,7 @@
 #
 # Usage: scripts/test.sh [STAGE...] [--from STAGE] [--quick] [--list] [--help]
 #
-#   STAGE         run only these stages, in their usual order. Each builds what it needs.
+#   STAGE         run only these stages, in their usual order. Each builds what it needs. Naming tests runs node-tests, too.
 #   --from STAGE  run this stage and all that follow it
 #   --quick       only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one. The
 #                 random tests run a tenth of their seeds, and the tests of faults a quarter of their time.
@@ -79,6 +79,7 @@ choose_stages() {
     for name in "${NAMED[@]}" ${FROM:+"$FROM"}; do
         is_among "$name" "${known[@]}" || usage_error "there is no stage '$name'; the stages are: ${known[*]}"
     done
+    if is_among tests "${NAMED[@]}"; then NAMED+=(node-tests); fi
     for name in "${known[@]}"; do
         [[ $name != "$first" ]] || first=''
         if [[ -z $first ]] && is_among "$name" "${NAMED[@]:-$name}"; then PENDING+=("$name"); fi
