@@ -49,8 +49,9 @@ fn sigterm_lets_running_pipelines_end_with_whole_replies() {
         while sender.stream().write_all(&requests).is_ok() {}
         drop(sender.try_reply());
     });
+    let mut replies = vec![0];
+    reader_of_sender.read_exact(&mut replies).unwrap();
     let replies = thread::spawn(move || {
-        let mut replies = Vec::new();
         let end = reader_of_sender.read_to_end(&mut replies);
         (replies, end)
     });
