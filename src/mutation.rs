@@ -143,6 +143,8 @@ pub enum Mutation {
     LearnedKeysAreForgotten,
     /// An attempt to settle that fails is not repeated with the keys that have joined it meanwhile.
     JoinedKeysAreForgotten,
+    /// Two settling transactions of one node both go on after they have come to share a key.
+    OverlappingSettlingGoesOn,
     /// A node agrees to settle a transaction for one that it cannot tell of the end.
     SettlesForUnlinkedNode,
     /// A node that is asked to settle a transaction asks another one in its turn.
@@ -458,6 +460,7 @@ impl Mutation {
         Self::PartTravelsAlone,
         Self::LearnedKeysAreForgotten,
         Self::JoinedKeysAreForgotten,
+        Self::OverlappingSettlingGoesOn,
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,

@@ -76,6 +76,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::PartTravelsAlone
         | Mutation::LearnedKeysAreForgotten
         | Mutation::JoinedKeysAreForgotten
+        | Mutation::OverlappingSettlingGoesOn
         | Mutation::SettlesForUnlinkedNode
         | Mutation::SettlingIsPassedOn
         | Mutation::LateRequestIsSettled

@@ -3,6 +3,7 @@
 //! `RINGKV_SIM_SEEDS` sets how many sets are tried with each cluster, and `RINGKV_SIM_FIRST` the first seed.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -102,17 +103,26 @@ fn break_link(cluster: &TestCluster, random: &mut fastrand::Rng) {
     }
 }
 
+/// The seeds that the environment asks for, or else the first `count`.
+fn seeds(count: u64) -> Range<u64> {
+    let first = env_number("RINGKV_SIM_FIRST").unwrap_or(0);
+    first..first + env_number("RINGKV_SIM_SEEDS").unwrap_or(count)
+}
+
 /// Settles the sets of all seeds in four clusters. `plan` gives the delays of a seed, and whether it has clients.
-async fn settle_random_sets(seeds: u64, read_quorum: u16, plan: impl Fn(u64, &mut fastrand::Rng) -> (Delays, bool)) {
+async fn settle_random_sets(
+    seeds: Range<u64>,
+    read_quorum: u16,
+    plan: impl Fn(u64, &mut fastrand::Rng) -> (Delays, bool),
+) {
     let synced = Some(AppendFsync::Always);
-    let (first, seeds) = (env_number("RINGKV_SIM_FIRST").unwrap_or(0), env_number("RINGKV_SIM_SEEDS").unwrap_or(seeds));
     let mut failures = Vec::new();
     for (nodes, is_one_dead, disks) in [(5, true, None), (5, false, synced), (3, true, synced), (3, false, None)] {
         let cluster = Setup { part_keys: &[2], disks, ..Setup::new(nodes, (3, 2, read_quorum)) }.start().await;
         if is_one_dead {
             cluster.crash(2);
         }
-        for seed in first..first + seeds {
+        for seed in seeds.clone() {
             let mut random = fastrand::Rng::with_seed(seed);
             let (delays, has_clients) = plan(seed, &mut random);
             for node in cluster.indices() {
@@ -144,12 +154,19 @@ async fn settle_random_sets(seeds: u64, read_quorum: u16, plan: impl Fn(u64, &mu
 
 #[tokio::test(start_paused = true)]
 async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
-    settle_random_sets(30, 2, |seed, random| (Delays::UpTo([0, 5, 30, 60][random.usize(..4)]), seed % 3 == 2)).await;
+    settle_random_sets(seeds(30), 2, |seed, random| (Delays::UpTo([0, 5, 30, 60][random.usize(..4)]), seed % 3 == 2))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn clients_get_no_error_although_each_round_trip_takes_three_tenths_of_the_timeout() {
     for read_quorum in [1, 2] {
-        settle_random_sets(4, read_quorum, |_, _| (Delays::All(30), true)).await;
+        settle_random_sets(seeds(4), read_quorum, |_, _| (Delays::All(30), true)).await;
     }
+}
+
+/// In this set a node begins to settle two intents that have no key in common, and a third intent then joins them.
+#[tokio::test(start_paused = true)]
+pub(crate) async fn two_settling_transactions_of_one_node_do_not_interrupt_each_other() {
+    settle_random_sets(39..40, 1, |_, _| (Delays::All(30), true)).await;
 }

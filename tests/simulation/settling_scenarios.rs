@@ -26,6 +26,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::JoinedKeysAreForgotten => {
             Some(an_attempt_whose_writes_are_refused_is_repeated_with_the_keys_in_its_way)
         }
+        Mutation::OverlappingSettlingGoesOn => {
+            Some(crate::overlapping_intents::two_settling_transactions_of_one_node_do_not_interrupt_each_other)
+        }
         Mutation::SettlesForUnlinkedNode | Mutation::SettlingIsPassedOn => {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
         }

@@ -278,10 +278,10 @@ impl UpdateEngine {
     async fn settle(&self, mut keys: Vec<Bytes>, cause: SettleCause, retries: &Retries) {
         let abandoned = (cause == SettleCause::AbandonedIntent).then(|| keys.clone());
         while cause != SettleCause::PeerRequest && self.hand_over_settling(&keys).await {
-            let count = keys.len();
-            keys = self.settling.next_attempt(keys, Instant::now());
-            if keys.len() == count {
-                return self.settling.end(&keys);
+            match self.settling.next_attempt(&keys, Instant::now()) {
+                Some(next) if next.len() > keys.len() => keys = next,
+                Some(_) => return self.settling.end(&keys),
+                None => return,
             }
         }
         let _turn = self.settled_keys.wait_for_turn(None).await;

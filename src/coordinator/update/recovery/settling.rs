@@ -104,6 +104,33 @@ impl Running {
     fn find(&self, current: &[Bytes]) -> Option<Bytes> {
         self.owners.get(current.first()?)?.iter().find(|owner| self.next[*owner].current == current).cloned()
     }
+
+    /// Adds keys to the next attempt of a transaction.
+    fn add(&mut self, owner: &Bytes, keys: &mut dyn Iterator<Item = &Bytes>) {
+        let next = self.next.get_mut(owner).expect("an owner is running");
+        for key in keys.filter(|&key| next.all.insert(key.clone())) {
+            self.owners.entry(key.clone()).or_default().push(owner.clone());
+        }
+    }
+
+    /// Forgets a transaction, and returns the keys of its next attempt.
+    fn remove(&mut self, owner: &Bytes) -> BTreeSet<Bytes> {
+        let keys = self.next.remove(owner).expect("an owner is running").all;
+        for key in &keys {
+            if let Entry::Occupied(mut owners) = self.owners.entry(key.clone()) {
+                owners.get_mut().retain(|other| other != owner);
+                if owners.get().is_empty() {
+                    owners.remove();
+                }
+            }
+        }
+        keys
+    }
+
+    /// Another transaction with which this one has come to share a key.
+    fn overlapping(&self, owner: &Bytes) -> Option<Bytes> {
+        self.next[owner].all.iter().flat_map(|key| &self.owners[key]).find(|&other| other != owner).cloned()
+    }
 }
 
 impl Settling {
@@ -126,29 +153,31 @@ impl Settling {
 
     /// Has these sorted keys settled. Returns whether they need a transaction of their own.
     pub(in crate::coordinator::update) fn begin(&self, keys: &[Bytes]) -> bool {
-        let Running { next, owners, .. } = &mut *self.0.lock();
-        let known = keys.iter().find_map(|key| owners.get(key)?.first().cloned());
-        let owner = known.as_ref().unwrap_or(&keys[0]);
-        let next = next.entry(owner.clone()).or_insert_with(|| NextKeys {
-            current: keys.to_vec(),
-            all: BTreeSet::new(),
-            began: None,
-        });
-        for key in keys {
-            if next.all.insert(key.clone()) {
-                owners.entry(key.clone()).or_default().push(owner.clone());
-            }
+        let mut running = self.0.lock();
+        let known = keys.iter().find_map(|key| running.owners.get(key)?.first().cloned());
+        if known.is_none() {
+            running
+                .next
+                .insert(keys[0].clone(), NextKeys { current: keys.to_vec(), all: BTreeSet::new(), began: None });
         }
+        running.add(known.as_ref().unwrap_or(&keys[0]), &mut keys.iter());
         known.is_none()
     }
 
-    /// The keys of the next attempt of the transaction that has `current`, sorted.
-    pub(in crate::coordinator::update) fn next_attempt(&self, current: Vec<Bytes>, now: Instant) -> Vec<Bytes> {
+    /// The keys of the next attempt of the transaction that has `current`, sorted. `None` if another transaction has one of
+    /// them, too. That one has then got them all, and this one has ended.
+    pub(in crate::coordinator::update) fn next_attempt(&self, current: &[Bytes], now: Instant) -> Option<Vec<Bytes>> {
         let mut running = self.0.lock();
-        let Some(next) = running.find(&current).and_then(|owner| running.next.get_mut(&owner)) else { return current };
+        let Some(owner) = running.find(current) else { return Some(current.to_vec()) };
+        if let Some(other) = running.overlapping(&owner).filter(|_| !is_on(Mutation::OverlappingSettlingGoesOn)) {
+            let keys = running.remove(&owner);
+            running.add(&other, &mut keys.iter());
+            return None;
+        }
+        let next = running.next.get_mut(&owner).expect("an owner is running");
         next.current = next.all.iter().cloned().collect();
         next.began = Some(now);
-        next.current.clone()
+        Some(next.current.clone())
     }
 
     /// Whether keys have joined the transaction that has `current` since its attempt began.
@@ -176,16 +205,8 @@ impl Settling {
     /// Forgets a transaction that has ended. Replicas ask again for what it has left unsettled.
     pub(in crate::coordinator::update) fn end(&self, current: &[Bytes]) {
         let mut running = self.0.lock();
-        let Some((owner, next)) = running.find(current).and_then(|owner| running.next.remove_entry(&owner)) else {
-            return;
-        };
-        for key in next.all {
-            if let Entry::Occupied(mut owners) = running.owners.entry(key) {
-                owners.get_mut().retain(|other| *other != owner);
-                if owners.get().is_empty() {
-                    owners.remove();
-                }
-            }
+        if let Some(owner) = running.find(current) {
+            running.remove(&owner);
         }
     }
 }
@@ -206,7 +227,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         for names in ["a b", "x y"] {
             assert!(settling.begin(&keys(names)));
-            settling.next_attempt(keys(names), start);
+            settling.next_attempt(&keys(names), start);
         }
         settling.note_success(&keys("a b"), at(100));
         settling.end(&keys("a b"));
@@ -223,7 +244,7 @@ mod tests {
         let (settling, start) = (Settling::default(), Instant::now());
         let now = start + Duration::from_millis(100);
         assert!(settling.begin(&keys("a b")));
-        settling.note_success(&settling.next_attempt(keys("a b"), start), now);
+        settling.note_success(&settling.next_attempt(&keys("a b"), start).unwrap(), now);
         settling.end(&keys("a b"));
         let requests = |names, count| vec![(keys(names), SettleCause::PeerRequest); count];
         let mut waiting = requests("a b", RUNNING_MAX).into_iter().chain(requests("x y", RUNNING_MAX + 1));
@@ -232,11 +253,26 @@ mod tests {
     }
 
     #[test]
+    fn of_two_transactions_that_have_come_to_share_a_key_only_one_goes_on() {
+        for (first, second) in [("a b", "x y"), ("x y", "a b")] {
+            let (settling, now) = (Settling::default(), Instant::now());
+            assert!(settling.begin(&keys("a b")) && settling.begin(&keys("x y")) && !settling.begin(&keys("b x")));
+            assert_eq!(settling.next_attempt(&keys(first), now), None);
+            assert!(settling.has_grown(&keys(second)));
+            assert_eq!(settling.next_attempt(&keys(second), now), Some(keys("a b x y")));
+            settling.end(&keys(first));
+            assert_eq!(settling.room(), RUNNING_MAX - 1);
+            settling.end(&keys("a b x y"));
+            assert!(settling.0.lock().owners.is_empty());
+        }
+    }
+
+    #[test]
     fn keys_join_the_transaction_that_has_one_of_them() {
         let settling = Settling::default();
         assert!(settling.begin(&keys("b c")) && settling.begin(&keys("x y")) && !settling.begin(&keys("a b")));
         assert!(settling.has_grown(&keys("b c")) && !settling.has_grown(&keys("x y")));
-        assert_eq!(settling.next_attempt(keys("b c"), Instant::now()), keys("a b c"));
+        assert_eq!(settling.next_attempt(&keys("b c"), Instant::now()), Some(keys("a b c")));
         assert!(!settling.has_grown(&keys("a b c")));
         settling.end(&keys("a b c"));
         assert!(settling.begin(&keys("a b")) && !settling.begin(&keys("x y")));

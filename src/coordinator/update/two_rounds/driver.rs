@@ -184,12 +184,12 @@ impl Host for UpdateEngine {
         self.coordinator.blocked_by_dead_nodes()
     }
 
-    fn next_to_settle(&self, requested: Vec<Bytes>) -> KeysToSettle {
-        let requested = self.settling.next_attempt(requested, Instant::now());
+    fn next_to_settle(&self, requested: &[Bytes]) -> Option<KeysToSettle> {
+        let requested = self.settling.next_attempt(requested, Instant::now())?;
         let left_out = self.keys_to_leave_out(&requested).unwrap_or_default();
         let records = requested.iter().filter(|key| is_large_record(key));
         let large_key_count = records.map(|record| self.replica.store.large_intents().key_count_of(record)).sum();
-        KeysToSettle { requested, left_out, large_key_count }
+        Some(KeysToSettle { requested, left_out, large_key_count })
     }
 
     fn has_more_to_settle(&self, requested: &[Bytes]) -> bool {

@@ -96,7 +96,8 @@ pub(in crate::coordinator::update) trait Host {
     fn blocked_by_dead_nodes(&self) -> Option<String>;
 
     /// What the next attempt has to settle, if the last one was asked to settle these keys.
-    fn next_to_settle(&self, requested: Vec<Bytes>) -> KeysToSettle;
+    /// `None` if another transaction of this node takes them over.
+    fn next_to_settle(&self, requested: &[Bytes]) -> Option<KeysToSettle>;
 
     /// Whether the next attempt would have more keys than these, which the last one was asked to settle.
     fn has_more_to_settle(&self, requested: &[Bytes]) -> bool;

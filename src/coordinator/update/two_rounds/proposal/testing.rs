@@ -332,8 +332,8 @@ impl Host for TestNode {
         None
     }
 
-    fn next_to_settle(&self, requested: Vec<Bytes>) -> KeysToSettle {
-        KeysToSettle { requested, ..KeysToSettle::default() }
+    fn next_to_settle(&self, requested: &[Bytes]) -> Option<KeysToSettle> {
+        Some(KeysToSettle { requested: requested.to_vec(), ..KeysToSettle::default() })
     }
 
     fn has_more_to_settle(&self, _: &[Bytes]) -> bool {

@@ -140,10 +140,14 @@ impl Proposal {
     }
 
     /// Takes in the keys that have to be settled with these, and leaves out those that have no quorum, if it may. False: it is
-    /// slow, or has ended because another node is settling them all, or has settled a large transaction among them.
+    /// slow, or has ended because another transaction is settling them all, or has settled a large transaction among them.
     pub(super) fn choose_keys_to_settle(&mut self, context: &mut StepContext<'_>) -> bool {
         let Purpose::Settle(settlement) = &mut self.purpose else { return true };
-        settlement.keys = context.host.next_to_settle(std::mem::take(&mut settlement.keys.requested));
+        let Some(keys) = context.host.next_to_settle(&settlement.keys.requested) else {
+            self.stop_settling(context);
+            return false;
+        };
+        settlement.keys = keys;
         if !self.pace.allows_keys(settlement.keys.large_key_count) {
             self.become_slow(context.now.instant);
             return false;
@@ -153,14 +157,18 @@ impl Proposal {
         let gives_way = context.host.is_settled_elsewhere(requested);
         let names = if gives_way { None } else { context.host.expand_large_records(requested) };
         let Some(names) = names else {
-            context.effects.extend(settlement.pending_end.take());
-            self.updates.clear();
+            self.stop_settling(context);
             return false;
         };
         self.add_keys(names);
         self.keys.retain(|key| self.purpose.left_out().binary_search(&key.name).is_err());
         self.updates[0].command.keys = self.keys.iter().map(|key| key.name.clone()).collect();
         true
+    }
+
+    fn stop_settling(&mut self, context: &mut StepContext<'_>) {
+        context.effects.extend(self.purpose.take_pending_end());
+        self.updates.clear();
     }
 
     fn add_keys(&mut self, mut names: Vec<Bytes>) {
