@@ -98,6 +98,16 @@ pub(crate) struct TestCluster {
     saved_states: Mutex<BTreeMap<usize, Arc<ClusterState>>>,
 }
 
+/// Otherwise the nodes would run on beside the further clusters of the same test, and make these slow.
+impl Drop for TestCluster {
+    fn drop(&mut self) {
+        for node in self.nodes.get_mut().into_iter().flatten().flatten() {
+            node.instance.abort();
+            node.died.cancel();
+        }
+    }
+}
+
 impl TestCluster {
     pub(crate) fn indices(&self) -> std::ops::Range<usize> {
         0..self.state().next_number.into()
