@@ -111,7 +111,7 @@ fn a_panic_while_starting_writes_for_several_replicas_releases_the_stamp_lock() 
     assert_eq!(is_broadcast_after_a_panic(3), Some(false));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_ok_in_reply_to_a_read_counts_for_nothing() {
     let (coordinator, operations) = coordinator(Arc::default());
     let reads = || operations[..3].iter().map(|write| Operation { kind: OperationKind::Read, ..write.clone() });
