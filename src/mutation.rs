@@ -319,6 +319,10 @@ pub enum Mutation {
     SyncingHoldNothing,
     /// With `appendfsync always`, replies do not wait for the disk.
     ReplyBeforeSync,
+    /// The session of a peer sends its replies at once, where it should hold them for a sync.
+    HeldReplyIsSent,
+    /// The session of a peer serves nothing while its replies wait for a sync.
+    LinkWaitsForEachSync,
     /// A revert is confirmed before it is on disk.
     RevertNotSynced,
     /// FLUSHALL is answered before its marker is on disk.
@@ -548,6 +552,8 @@ impl Mutation {
         Self::DiskCountsAtOnce,
         Self::SyncingHoldNothing,
         Self::ReplyBeforeSync,
+        Self::HeldReplyIsSent,
+        Self::LinkWaitsForEachSync,
         Self::RevertNotSynced,
         Self::FlushMarkerNotSynced,
         Self::IncarnationNotSynced,

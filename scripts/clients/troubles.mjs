@@ -111,8 +111,6 @@ const TROUBLES = {
   slow_disk: {
     flags: ["--dir", "data", "--appendfsync", "always"],
     preload: slowSync,
-    // At full load the links to that node would time out as well, which is a second trouble (docs/persistence.md).
-    pauseMs: 100,
     text: /The disk of node-2 is slow/,
     // The slowest requests may all be those of other nodes, from before these have begun to avoid node-2.
     shows: ({ slowest_requests }, sums) =>
@@ -162,7 +160,7 @@ async function inCluster(browser, name, options, check) {
     await cluster.start(options);
     const [, address] = await cluster.client(0).config("GET", "http");
     page.on("pageerror", (error) => cluster.failures.push(error));
-    cluster.repeat("shop", 12, (redis) => Promise.all([visit(redis), options.pauseMs && sleep(options.pauseMs)]));
+    cluster.repeat("shop", 12, visit);
     let opened;
     await check(cluster, async (selector, hasText) => {
       await (opened ??= page.goto(`http://${address}/`));

@@ -292,6 +292,11 @@ impl Disk {
         Some(Box::pin(async move { disk.until(|shared| disk.may_reply(shared, needed, began)).await }))
     }
 
+    /// Whether all replies wait for a sync, and the backlog has room for further changes, which would share the next one.
+    pub(crate) fn has_room_in_next_sync(&self) -> bool {
+        self.is_always.load(Ordering::SeqCst) && self.is_backlog_short()
+    }
+
     /// The sequence number up to which changes have to be durable before a reply.
     fn needed(&self) -> u64 {
         match self.is_always.load(Ordering::SeqCst) && !is_on(Mutation::ReplyBeforeSync) {

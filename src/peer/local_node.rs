@@ -82,4 +82,4 @@ pub trait UserDirectory: std::fmt::Debug + Send + Sync + 'static {
 }
 
 /// Waits until replies may be sent, because what they rest on is on disk. If it returns false, they never may.
-pub type ReplyHold = Pin<Box<dyn Future<Output = bool> + Send>>;
+pub type ReplyHold = Pin<Box<dyn Future<Output = bool> + Send + Sync>>;

@@ -48,7 +48,7 @@ use crate::util::phases::{Phase, PhaseTimer};
 use admission::{decode_limits, is_unauthenticated};
 use buffers::READ_BYTES_MAX;
 use connection::{Connection, LINGER, Received};
-use durability::await_disk;
+use durability::{HeldReplies, await_disk};
 use lookahead::Lookahead;
 use read_ahead::InputLimits;
 use transport::Transport;
@@ -88,6 +88,7 @@ struct Session {
     /// Set if the next command has begun, or has to wait: the argument at which it continues.
     resume_at: Option<usize>,
     batch: RequestBatch,
+    held: HeldReplies,
     speculative_retry: SpeculativeRetry,
     /// When a killed session ends even in the middle of a command or a pipeline. Set once the session finds that it was killed.
     kill_deadline: Option<Instant>,
@@ -151,6 +152,7 @@ impl Session {
             requests,
             resume_at: None,
             batch,
+            held: HeldReplies::default(),
             speculative_retry: SpeculativeRetry::default(),
             kill_deadline: None,
             current_worker: CurrentWorker::on_this_thread(),
@@ -179,6 +181,12 @@ impl Session {
                 Admission::Open | Admission::PeersOnly(_) => None,
             };
             let received = match (self.gets_pushes(), refusal) {
+                _ if !self.held.is_empty() => {
+                    match Box::pin(self.receive_while_held(kill_signal.as_mut(), killed)).await? {
+                        Some(received) => received,
+                        None => continue,
+                    }
+                }
                 (true, _) => self.receive_with_pushes(kill_signal.as_mut(), killed).await?,
                 (false, None) => self.connection.receive(kill_signal.as_mut(), killed).await?,
                 (false, Some(refusal)) => {
@@ -197,6 +205,7 @@ impl Session {
             };
             Statistics::add(&self.server.statistics.input_bytes, count);
             if self.serve_batches(killed).await? == BatchEnd::Close {
+                Box::pin(self.send_held(0, killed)).await?;
                 return self.close().await.map(|()| None);
             }
             self.connection.check_input(InputLimits {
@@ -344,10 +353,14 @@ impl Session {
         }
         let is_complete = matches!(end, BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close);
         if is_complete && let Some(hold) = self.server.node.persistence.hold_replies(began) {
-            if !has_pending {
-                self.client.progress.begin_request(began, self.batch.awaited());
+            if self.serves_while_held() {
+                self.held.add_hold(hold);
+            } else {
+                if !has_pending {
+                    self.client.progress.begin_request(began, self.batch.awaited());
+                }
+                await_disk(hold, phases.get_or_insert_with(|| PhaseTimer::new(began, None))).await?;
             }
-            await_disk(hold, phases.get_or_insert_with(|| PhaseTimer::new(began, None))).await?;
         }
         let is_activity = self.record_metrics(began, has_pending, phases.as_mut());
         if !is_complete {
@@ -366,7 +379,10 @@ impl Session {
         }
         let (out, large) = (std::mem::take(&mut self.batch.out), self.batch.take_large());
         let mut sent = Ok(());
-        if self.advance_reply_mode() {
+        let wants_replies = self.advance_reply_mode();
+        if wants_replies && !self.held.is_empty() {
+            sent = Box::pin(self.hold(&out, large, killed)).await;
+        } else if wants_replies {
             let taken = if large.is_empty() { self.connection.try_send(&out) } else { 0 };
             Statistics::add(&self.server.statistics.output_bytes, taken);
             if taken < out.len() {

@@ -144,6 +144,7 @@ impl Session {
         (began, queued): (Instant, Duration),
         killed: &KillToken,
     ) -> io::Result<BatchEnd> {
+        self.send_held(0, killed).await?;
         let end = match end {
             BatchEnd::Deferred(command) => return self.run_deferred(*command, began, queued).await,
             BatchEnd::Blocked(command) => Box::pin(self.block(*command, killed)).await,

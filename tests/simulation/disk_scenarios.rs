@@ -1,11 +1,13 @@
 //! Clusters with simulated disks. Each test is a scenario that shows what a rule is there for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringkv::config::AppendFsync;
 use ringkv::disk::SimulatedDirectory;
 use ringkv::mutation::Mutation;
 use ringkv::record::Record;
+use tokio::time::timeout;
 
 use crate::support::cluster::{ClientReply, Setup, TestCluster, index, slot, write};
 use crate::support::rng::SeededRng;
@@ -14,6 +16,8 @@ use crate::support::rng::SeededRng;
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::FlushMarkerNotSynced => Some(a_flush_is_on_disk_before_its_reply),
+        Mutation::HeldReplyIsSent => Some(a_replica_acknowledges_only_what_it_has_synced),
+        Mutation::LinkWaitsForEachSync => Some(the_writes_on_a_link_share_their_syncs),
         Mutation::IncarnationNotSynced => Some(no_incarnation_is_used_twice_although_the_clock_is_set_back),
         Mutation::RefusedWritesAreLogged => Some(a_refused_write_does_not_return_from_the_log),
         Mutation::ProofIgnoresDisk => Some(a_tombstone_stays_while_a_disk_has_the_value),
@@ -350,4 +354,68 @@ async fn with_always_a_write_that_the_disk_does_not_get_has_no_reply() {
         cluster.repair_disks().await;
     }
     assert_eq!(cluster.call(0, "INCR n").await, ClientReply::value(":3"));
+}
+
+/// Two nodes, both of which have to sync each write. A sync takes 25 ms.
+async fn syncing_pair() -> Arc<TestCluster> {
+    let setup = Setup::new(2, (2, 2, 2)).with(|config| config.request_timeout_ms = 1_000);
+    Setup { disks: Some(AppendFsync::Always), ..setup }.start().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_acknowledges_only_what_it_has_synced() {
+    let cluster = syncing_pair().await;
+    cluster.set_disk_hangs(1, true);
+    let mut clients = Vec::new();
+    for key in ["a", "b", "c"] {
+        let mut client = cluster.connect(0);
+        client.send(&[format!("SET {key} v")]);
+        assert!(timeout(Duration::from_millis(50), client.reply()).await.is_err());
+        assert_eq!(cluster.value_at(1, key).as_deref(), Some("v"));
+        clients.push(client);
+    }
+    cluster.set_disk_hangs(1, false);
+    for mut client in clients {
+        assert_eq!(client.reply().await.as_deref(), Some("+OK"));
+    }
+    cluster.replace_directory(0, Some(SimulatedDirectory::default()));
+    cluster.cut_power(1, 0);
+    start_all(&cluster).await;
+    for key in ["a", "b", "c"] {
+        assert_eq!(cluster.get(0, key).await, ClientReply::value("v"));
+    }
+}
+
+/// A session reads 32 KiB at a time, so with a sync for each read these writes would take eight times as long.
+#[tokio::test(start_paused = true)]
+async fn the_writes_on_a_link_share_their_syncs() {
+    let cluster = syncing_pair().await;
+    let (value, began) = ("v".repeat(2_000), cluster.elapsed_ms());
+    let writes = (0..400).map(|number| write(&format!("key {number}"), Some(&value))).collect();
+    assert!(cluster.concurrent(0, writes).await.iter().all(ClientReply::is_done));
+    let took_ms = cluster.elapsed_ms() - began;
+    assert!(took_ms <= 75, "{took_ms} ms");
+}
+
+/// The long values are sent from the store, between the bytes of the other replies. Together they are more than a session holds.
+#[tokio::test(start_paused = true)]
+async fn held_replies_keep_their_order_and_their_long_values() {
+    let setup = Setup::new(2, (1, 1, 1)).with(|config| config.request_timeout_ms = 1_000);
+    let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+    let (tag, value_of) = (cluster.key_on(&[1]), |number: usize| number.to_string().repeat(number % 2 * 200_000 + 1));
+    for number in 0..60 {
+        set(&cluster, &format!("{{{tag}}}{number}"), &value_of(number)).await;
+    }
+    cluster.set_disk_hangs(1, true);
+    cluster.connect(0).send(&[format!("SET \"{tag}\" v")]);
+    let mut clients = Vec::new();
+    for number in 0..60 {
+        cluster.sleep_ms(1).await;
+        clients.push(cluster.connect(0));
+        clients[number].send(&[format!("GET \"{{{tag}}}{number}\"")]);
+    }
+    cluster.set_disk_hangs(1, false);
+    for (number, mut client) in clients.into_iter().enumerate() {
+        assert!(ClientReply::of(client.reply().await).of_read() == ClientReply::value(&value_of(number)), "{number}");
+    }
 }

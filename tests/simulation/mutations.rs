@@ -29,9 +29,11 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::NoUndoRecord
         | Mutation::RevertedTooEarly
         | Mutation::AbortMarkerIsIgnored => &["writes taken back, and late messages"],
-        Mutation::DiskCountsAtOnce | Mutation::SyncingHoldNothing | Mutation::FlushMarkerNotSynced => {
-            &["disks that lose their last second"]
-        }
+        Mutation::DiskCountsAtOnce
+        | Mutation::SyncingHoldNothing
+        | Mutation::FlushMarkerNotSynced
+        | Mutation::HeldReplyIsSent
+        | Mutation::LinkWaitsForEachSync => &["disks that lose their last second"],
         Mutation::ReplyBeforeSync
         | Mutation::LogRemovedTooEarly
         | Mutation::IncarnationNotSynced
