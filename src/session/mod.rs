@@ -18,6 +18,7 @@ mod pushes;
 mod read_ahead;
 mod sampling;
 mod slow_reader;
+mod timing;
 mod tls;
 mod transport;
 mod turns;
@@ -37,13 +38,13 @@ use crate::codec::{ProtocolError, Request, reply};
 use crate::command::Purpose;
 use crate::command::{
     self, BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
-    RequestBatch, RuntimeConfig, Served, Server, SessionState, Statistics, WaitRequest,
+    RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
 };
 use crate::config::QuorumErrors;
 use crate::coordinator::SpeculativeRetry;
 use crate::peer::HELLO_COMMAND;
 use crate::time::UnixMs;
-use crate::util::phases::{Phase, PhaseTimer};
+use crate::util::phases::PhaseTimer;
 
 use admission::{decode_limits, is_unauthenticated};
 use buffers::READ_BYTES_MAX;
@@ -446,57 +447,6 @@ impl Session {
         Statistics::add(&self.server.statistics.output_bytes, unsent);
         let _charge = self.client.account.charge(Purpose::Output, out.len(), taken + unsent - out.len());
         self.send_within_limits(&pieces, killed).await
-    }
-
-    /// Adds the batch to the node's statistics, and to the slow log if it was slow. A command that was alone in its
-    /// batch took all the time; the commands of a pipeline share the time that none of them took alone.
-    /// Returns whether it counts toward the node's activity.
-    #[inline(never)]
-    fn record_metrics(&mut self, began: Instant, has_pending: bool, phases: Option<&mut PhaseTimer>) -> bool {
-        let (server, timer) = (&*self.server, &mut self.batch.timer);
-        let commands = timer.command_count();
-        let is_activity = self.state.peer.is_none() && (timer.current().is_of_applications() || commands != 1);
-        self.client.progress.end_request();
-        if commands > 0 {
-            let elapsed = began.elapsed();
-            let phases = phases.map(|phases| {
-                phases.end_group_wait(elapsed);
-                timer.note_waits(&phases.times);
-                &*phases
-            });
-            let shared = timer.finish(elapsed, &server.metrics);
-            let mut took = if commands == 1 { elapsed } else { shared };
-            let (mut latency, mut busy) = (elapsed, elapsed);
-            if let Some(phases) = phases.filter(|phases| !has_pending || phases.began != began) {
-                let queued = began - phases.began;
-                (took, latency) = (took + queued, elapsed + queued);
-                busy = elapsed.saturating_sub(Duration::from_micros(phases.times.micros(Phase::Disk)));
-            }
-            if !has_pending && self.state.peer.is_none() {
-                turns::count_batch(busy);
-            }
-            if is_activity {
-                server.replica.activity.latencies.add(commands, latency, phases.map(|phases| &phases.times));
-            }
-            if server.metrics.slow_log.is_slow(took)
-                && let Some((position, spec)) = timer.longest_request()
-                && let Some(request) = &self.requests.at(position)
-            {
-                let (database, others) = (Some(self.state.database), commands - 1);
-                let served = Served { spec, request, database, others, took, phases };
-                command::log_slow(server, &self.client, &self.state, served);
-            }
-        }
-        timer.reset_longest();
-        is_activity
-    }
-
-    /// The timer of a batch that has had to wait for its turn.
-    #[cold]
-    fn phases_after_turn(&self, queued_at: Instant, began: Instant) -> PhaseTimer {
-        let mut phases = PhaseTimer::new(queued_at, Some(self.client.id));
-        phases.spent_until(Phase::Throttle, began);
-        phases
     }
 
     /// Whether the client wants the replies of the batch that has ended (CLIENT REPLY).
