@@ -42,7 +42,9 @@ impl WrittenSlots {
 
     /// All slots in the set, in order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
-        Slot::all().filter(|&slot| self.contains(slot))
+        let firsts = (0..SLOT_COUNT).step_by(WORD_BITS).zip(self.0.as_deref().into_iter().flatten());
+        let candidates = firsts.filter(|(_, word)| **word != 0).flat_map(|(first, _)| (first..).take(WORD_BITS));
+        candidates.filter_map(Slot::new).filter(|&slot| self.contains(slot))
     }
 }
 
