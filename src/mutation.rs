@@ -145,6 +145,8 @@ pub enum Mutation {
     JoinedKeysAreForgotten,
     /// Two settling transactions of one node both go on after they have come to share a key.
     OverlappingSettlingGoesOn,
+    /// A node whose attempts to settle are interrupted begins the next one at once.
+    SettlingHasNoBackoff,
     /// A node agrees to settle a transaction for one that it cannot tell of the end.
     SettlesForUnlinkedNode,
     /// A node that is asked to settle a transaction asks another one in its turn.
@@ -465,6 +467,7 @@ impl Mutation {
         Self::LearnedKeysAreForgotten,
         Self::JoinedKeysAreForgotten,
         Self::OverlappingSettlingGoesOn,
+        Self::SettlingHasNoBackoff,
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,

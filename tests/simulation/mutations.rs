@@ -79,6 +79,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::LearnedKeysAreForgotten
         | Mutation::JoinedKeysAreForgotten
         | Mutation::OverlappingSettlingGoesOn
+        | Mutation::SettlingHasNoBackoff
         | Mutation::SettlesForUnlinkedNode
         | Mutation::SettlingIsPassedOn
         | Mutation::LateRequestIsSettled

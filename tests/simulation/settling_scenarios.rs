@@ -29,6 +29,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::OverlappingSettlingGoesOn => {
             Some(crate::overlapping_intents::two_settling_transactions_of_one_node_do_not_interrupt_each_other)
         }
+        Mutation::SettlingHasNoBackoff => Some(two_nodes_without_a_link_do_not_interrupt_each_other_for_ever),
         Mutation::SettlesForUnlinkedNode | Mutation::SettlingIsPassedOn => {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
         }
@@ -377,4 +378,28 @@ async fn a_restart_keeps_an_intent_that_the_others_may_have_lost() {
     cluster.sleep_ms(900).await;
     assert_eq!(ballots(&cluster), [ballot].into());
     until_settled(&cluster).await;
+}
+
+/// Each needs the promises of node 2. Reads ask for the next attempt as soon as one has failed.
+#[tokio::test(start_paused = true)]
+async fn two_nodes_without_a_link_do_not_interrupt_each_other_for_ever() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 30));
+    unlink(&cluster, 0, 1).await;
+    for offset_ms in (0..240).step_by(20) {
+        let (abandoned, record) = (cluster.next_version(2), Database::INTERNAL.qualify(&[offset_ms]));
+        for waited_ms in (0..).step_by(5) {
+            for (node, begins_at_ms) in [(0, 0), (1, u64::from(offset_ms))] {
+                if waited_ms == begins_at_ms {
+                    cluster.deliver(2, node, begin(abandoned, &[b"a", b"b", &record]));
+                }
+                cluster.deliver(2, node, PeerRequest::Read { key: b"a" });
+            }
+            if ballots(&cluster).is_empty() {
+                break;
+            }
+            assert!(waited_ms < 5_000, "the second node has begun {offset_ms} ms later");
+            cluster.sleep_ms(5).await;
+        }
+    }
 }

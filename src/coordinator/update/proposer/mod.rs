@@ -284,6 +284,9 @@ impl UpdateEngine {
                 None => return,
             }
         }
+        if let Some(backoff) = self.settling_backoff(&keys) {
+            tokio::time::sleep(backoff).await;
+        }
         let _turn = self.settled_keys.wait_for_turn(None).await;
         let is_needless = abandoned.is_some_and(|keys| !self.is_still_abandoned(&keys));
         // An attempt that cannot succeed would only interrupt a node that reaches more replicas.

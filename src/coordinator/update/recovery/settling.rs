@@ -7,6 +7,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
+use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
@@ -22,6 +23,9 @@ use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::replica::SettleCause;
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
+use crate::time::UnixMs;
+use crate::timeouts::COMMIT_TIMEOUTS;
+use crate::version::Version;
 
 impl UpdateEngine {
     /// Asks the replicas of these keys to settle them, in the order of their numbers and up to this node. Returns whether
@@ -41,6 +45,16 @@ impl UpdateEngine {
             }
         }
         false
+    }
+
+    /// How long this node waits before it settles these keys, since a node to which it has no link may be settling them, too.
+    pub(in crate::coordinator::update) fn settling_backoff(&self, keys: &[Bytes]) -> Option<Duration> {
+        let replica = &*self.replica;
+        if replica.topology.numbers().all(|node| self.is_linked(node)) || is_on(Mutation::SettlingHasNoBackoff) {
+            return None;
+        }
+        let interrupted = replica.store.attempts_to_settle(keys.first()?, replica.number);
+        backoff(&interrupted, replica.wall.now(), replica.config.request_timeout_ms)
     }
 
     /// The keys that this node has to leave out when it settles these, as they have no quorum. `None` if it can settle none.
@@ -72,6 +86,16 @@ impl UpdateEngine {
         left_out.sort_unstable();
         (may_leave_out && left_out.len() < others.len()).then_some(left_out)
     }
+}
+
+/// The wait after these interrupted attempts, each given by its beginning and its ballot. The time from one attempt to the next grows
+/// by a random factor of up to three, so two nodes soon leave each other the time for a whole attempt, however far apart they are.
+fn backoff(interrupted: &[(UnixMs, Version)], now: UnixMs, request_timeout_ms: u64) -> Option<Duration> {
+    let last @ (last_at, ballot) = interrupted.iter().max()?;
+    let (previous_at, _) = interrupted.iter().filter(|&attempt| attempt != last).max()?;
+    let interval_ms = (last_at.0 - previous_at.0).min(request_timeout_ms * u64::from(COMMIT_TIMEOUTS));
+    let next_interval_ms = fastrand::Rng::with_seed(ballot.hash64()).u64(interval_ms..=3 * interval_ms);
+    next_interval_ms.checked_sub(now.0.abs_diff(last_at.0)).map(Duration::from_millis)
 }
 
 /// How many transactions of a node may settle others at a time. More would make each other late.
@@ -213,9 +237,9 @@ impl Settling {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+    use crate::ring::NodeNumber;
+    use crate::version::{Hlc, Incarnation};
 
     fn keys(names: &'static str) -> Vec<Bytes> {
         names.split(' ').map(Bytes::from).collect()
@@ -237,6 +261,18 @@ mod tests {
             [("a b", 199), ("a b", 200), ("a b c", 100), ("x y", 100)].map(is_late),
             [true, false, false, false]
         );
+    }
+
+    #[test]
+    fn the_backoff_begins_after_two_interrupted_attempts_and_is_bounded() {
+        let attempt =
+            |&ms: &u64| (UnixMs(ms), Version::new(Hlc::first_of(UnixMs(ms)), NodeNumber(0), Incarnation::FIRST));
+        let wait_ms = |times: &[u64], now| {
+            backoff(&times.iter().map(attempt).collect::<Vec<_>>(), UnixMs(now), 1_000).map(|wait| wait.as_millis())
+        };
+        assert_eq!([wait_ms(&[], 0), wait_ms(&[100], 100), wait_ms(&[100, 200], 501)], [None; 3]);
+        assert!(matches!(wait_ms(&[1_100, 0, 1_000], 1_150), Some(50..=250)));
+        assert!(matches!(wait_ms(&[0, 60_000], 60_000), Some(2_000..=6_000)));
     }
 
     #[test]
