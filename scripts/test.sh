@@ -10,7 +10,8 @@
 #
 # Usage: scripts/test.sh [STAGE...] [--from STAGE] [--quick] [--list] [--help]
 #
-#   STAGE         run only these stages, in their usual order. Each builds what it needs. Naming tests runs node-tests, too.
+#   STAGE         run only these stages, in their usual order. Each builds what it needs.
+#                 Naming tests runs node-tests and simulated-tests, too.
 #   --from STAGE  run this stage and all that follow it
 #   --quick       only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one. The
 #                 random tests run a tenth of their seeds, and the tests of faults a quarter of their time.
@@ -35,16 +36,20 @@ share_test_build
 # The unit tests compile the whole library a second time. Optimising that takes much longer than it saves.
 UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-level=0)
 
-# The tests that run the seeds of the simulation. They read no real clock, so they may get their processor time whenever there is some.
+# The tests of whole clusters in paused time. They read no real clock, so they may get their processor time whenever there is some.
+SIMULATED_TESTS=(--test quorum --test simulation)
+# Those of them that run the seeds of the simulation.
 SEEDS_TESTS=_hold_under_random_
 
 ALL_STAGES=(
     format lints script-lints docs unit-tests rdb-samples test-build tests node-tests doc-tests earlier-releases release-build
-    image smoke upgrade clients job-queue workers growth trouble dashboard seeds budget
+    image smoke upgrade clients job-queue workers growth trouble dashboard simulated-tests seeds budget
 )
 QUICK_STAGES=(format lints script-lints unit-tests rdb-samples test-build tests load-tests doc-tests simulated-tests)
 
-QUICK='' FROM='' LIST='' STAGE='' BACKGROUND_PID=''
+QUICK='' FROM='' LIST='' STAGE=''
+# The process of each stage that runs in the background.
+declare -A BACKGROUND_PIDS
 # The stages on the command line, and those that have still to pass.
 NAMED=() PENDING=()
 TIMES=()
@@ -79,7 +84,7 @@ choose_stages() {
     for name in "${NAMED[@]}" ${FROM:+"$FROM"}; do
         is_among "$name" "${known[@]}" || usage_error "there is no stage '$name'; the stages are: ${known[*]}"
     done
-    if is_among tests "${NAMED[@]}"; then NAMED+=(node-tests); fi
+    if [[ -z $QUICK ]] && is_among tests "${NAMED[@]}"; then NAMED+=(node-tests simulated-tests); fi
     for name in "${known[@]}"; do
         [[ $name != "$first" ]] || first=''
         if [[ -z $first ]] && is_among "$name" "${NAMED[@]:-$name}"; then PENDING+=("$name"); fi
@@ -153,8 +158,8 @@ test_units_and_build() {
 # start_background_tests NAME ARGUMENTS...: runs `cargo test` in idle time for the stage NAME. These tests must not read a real clock.
 start_background_tests() {
     is_pending "$1" || return 0
-    in_idle_time "$TEMP/background.log" cargo test --locked "${@:2}"
-    BACKGROUND_PID=$!
+    in_idle_time "$TEMP/$1.log" cargo test --locked "${@:2}"
+    BACKGROUND_PIDS[$1]=$!
 }
 
 # await_background_tests NAME: the stage that waits for them and shows their result.
@@ -163,42 +168,37 @@ await_background_tests() {
     is_pending "$1" || return 0
     STAGE=$1
     printf '\n==== %s: they have been running in the background\n' "$STAGE"
-    wait "$BACKGROUND_PID" || status=$?
-    cat "$TEMP/background.log"
+    wait "${BACKGROUND_PIDS[$1]}" || status=$?
+    cat "$TEMP/$1.log"
     end_stage "$status" $((SECONDS - begin))
 }
 
-# Prints the names of the test binaries.
-test_binaries() {
-    sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml
+# test_binaries_except WORD...: prints the options that choose all test binaries but the named ones, one on each line.
+test_binaries_except() {
+    local name
+    while read -r name; do
+        is_among "$name" "$@" || printf -- '--test=%s\n' "$name"
+    done < <(sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml)
 }
 
 run_quick_stages() {
-    local name simulated=() under_load=() others=()
-    while read -r name; do
-        case $name in
-            quorum | simulation) simulated+=(--test "$name") ;;
-            under_load) under_load+=(--test "$name") ;;
-            *) others+=(--test "$name") ;;
-        esac
-    done < <(test_binaries)
+    local others
+    mapfile -t others < <(test_binaries_except "${SIMULATED_TESTS[@]}" under_load)
     export RINGKV_SIM_SEEDS=${RINGKV_SIM_SEEDS:-40} RINGKV_CONFORMANCE_SEEDS=${RINGKV_CONFORMANCE_SEEDS:-30}
     export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15} RINGKV_SCHEDULE_SEEDS=${RINGKV_SCHEDULE_SEEDS:-6}
     check_style
     test_units_and_build
-    start_background_tests simulated-tests "${simulated[@]}"
+    start_background_tests simulated-tests "${SIMULATED_TESTS[@]}"
     # Most tests of real nodes spend much of their time waiting, so three of them can share a core.
     stage tests cargo test --locked "${others[@]}" -- --test-threads $((3 * $(nproc)))
-    stage load-tests cargo test --locked "${under_load[@]}"
+    stage load-tests cargo test --locked --test under_load
     stage doc-tests cargo test --locked --doc
     await_background_tests simulated-tests
 }
 
 run_all_stages() {
-    local name others=()
-    while read -r name; do
-        [[ $name == nodes ]] || others+=(--test "$name")
-    done < <(test_binaries)
+    local others
+    mapfile -t others < <(test_binaries_except "${SIMULATED_TESTS[@]}" nodes)
     if is_pending budget; then require_valgrind; fi
     if is_pending clients; then
         require_redis_py
@@ -210,7 +210,7 @@ run_all_stages() {
     check_style
     stage docs env RUSTDOCFLAGS='-D warnings --cfg internal_docs' cargo doc --no-deps --locked
     test_units_and_build
-    stage tests cargo test --locked "${others[@]}" -- --skip "$SEEDS_TESTS"
+    stage tests cargo test --locked "${others[@]}"
     # These tests spend much of their time waiting.
     stage node-tests cargo test --locked --test nodes -- --test-threads $((2 * $(nproc)))
     stage doc-tests cargo test --locked --doc
@@ -222,6 +222,7 @@ run_all_stages() {
         RINGKV_BIN=$(release_binary)
         export RINGKV_BIN
     fi
+    start_background_tests simulated-tests "${SIMULATED_TESTS[@]}" -- --skip "$SEEDS_TESTS"
     start_background_tests seeds --test simulation "$SEEDS_TESTS"
     stage image "$ROOT/scripts/image.sh"
     stage smoke "$ROOT/scripts/smoke.sh"
@@ -232,6 +233,7 @@ run_all_stages() {
     stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage trouble "$ROOT/scripts/trouble_bench.sh" --size short
     stage dashboard "$ROOT/scripts/dashboard.sh"
+    await_background_tests simulated-tests
     await_background_tests seeds
     stage budget "$ROOT/scripts/budget.sh"
 }
