@@ -147,6 +147,8 @@ pub enum Mutation {
     OverlappingSettlingGoesOn,
     /// A node whose attempts to settle are interrupted begins the next one at once.
     SettlingHasNoBackoff,
+    /// A request gives up on each suspect proposer, however long it has been failing.
+    DistantProposerIsGivenUp,
     /// A node agrees to settle a transaction for one that it cannot tell of the end.
     SettlesForUnlinkedNode,
     /// A node that is asked to settle a transaction asks another one in its turn.
@@ -468,6 +470,7 @@ impl Mutation {
         Self::JoinedKeysAreForgotten,
         Self::OverlappingSettlingGoesOn,
         Self::SettlingHasNoBackoff,
+        Self::DistantProposerIsGivenUp,
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,

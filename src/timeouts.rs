@@ -16,6 +16,8 @@ pub(crate) const PAUSED_REREAD_TIMEOUTS: u32 = PAUSE_WAIT_TIMEOUTS - 1;
 pub(crate) const REPLY_TIMEOUTS: u32 = 4;
 /// A request begins further attempts for so long after its first one, or after the last sign of progress.
 pub(crate) const DEADLINE_TIMEOUTS: u32 = 10;
+/// A request that has been failing for so long no longer gives up on a proposer that is merely suspect.
+pub(crate) const LONG_RUNNING_TIMEOUTS: u32 = 2;
 /// Signs of progress extend the deadline to so many timeouts at most.
 pub(crate) const EXTENDED_TIMEOUTS_MAX: u32 = 120;
 
@@ -31,6 +33,7 @@ const _: () = {
     assert!(SETTLING_TIMEOUTS.is_multiple_of(COMMIT_TIMEOUTS), "the store derives one promise's time from the other's");
     assert!(PAUSE_WAIT_TIMEOUTS < REPLY_TIMEOUTS, "a paused proposer refuses an update before that is overdue");
     assert!(SETTLING_TIMEOUTS < DEADLINE_TIMEOUTS, "a request outlasts the promises of any proposer that has died");
+    assert!(LONG_RUNNING_TIMEOUTS + REPLY_TIMEOUTS < DEADLINE_TIMEOUTS, "it has time left for a whole attempt");
     assert!(DEADLINE_TIMEOUTS < EXTENDED_TIMEOUTS_MAX, "progress gives more time");
     // One attempt precedes the deadline. After it, a plain write may still be decided, be repeated as an update, be decided
     // again, and wait for the reads that have found it.

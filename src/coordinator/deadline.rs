@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::mutation::{Mutation, is_on};
 use crate::replica::Replica;
-use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX};
+use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX, LONG_RUNNING_TIMEOUTS};
 
 /// The moment after which a request begins no further attempt.
 #[derive(Clone, Copy, Default)]
@@ -21,6 +21,12 @@ impl Deadline {
     /// Sets it, unless it is set. Returns when that was.
     pub(super) fn set(&mut self) -> Instant {
         *self.set_at.get_or_insert_with(Instant::now)
+    }
+
+    /// Whether the request has been failing for so long that no single failure of a node explains it.
+    pub(super) fn is_long_running(self, replica: &Replica) -> bool {
+        self.set_at.is_some_and(|at| at.elapsed() >= replica.config.request_timeout() * LONG_RUNNING_TIMEOUTS)
+            && !is_on(Mutation::DistantProposerIsGivenUp)
     }
 
     /// Whether the request has to give up. Sets the deadline, unless it is set.

@@ -170,3 +170,9 @@ async fn clients_get_no_error_although_each_round_trip_takes_three_tenths_of_the
 pub(crate) async fn two_settling_transactions_of_one_node_do_not_interrupt_each_other() {
     settle_random_sets(39..40, 1, |_, _| (Delays::All(30), true)).await;
 }
+
+/// A round trip takes more than half the timeout, so each node is suspect again and again.
+#[tokio::test(start_paused = true)]
+pub(crate) async fn clients_of_distant_nodes_get_no_error() {
+    settle_random_sets(5..6, 2, |_, _| (Delays::All(55), true)).await;
+}

@@ -37,6 +37,7 @@ enum WaitUntil {
     /// The proposer is silent.
     Silent,
     /// It says that the result may be lost. The parts of a large transaction can keep it too busy for anything else.
+    /// A distant one seems silent again and again, so a request that has failed for long waits in this way, too.
     Lost,
     /// No result can come any more. That is for an update that cannot be decided.
     Overdue,
@@ -99,7 +100,9 @@ pub(in crate::coordinator::update) async fn run(
             Some((proposer, _, pending)) => {
                 let until = if sent.id.is_none() && update.has_effect() {
                     WaitUntil::Overdue
-                } else if ClusterView::of(&engine.replica).is_large(update.keys.len()) {
+                } else if ClusterView::of(&engine.replica).is_large(update.keys.len())
+                    || deadline.is_long_running(&engine.replica)
+                {
                     WaitUntil::Lost
                 } else {
                     WaitUntil::Silent
