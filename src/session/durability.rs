@@ -4,22 +4,18 @@
 //! the replies and serves the next requests. Otherwise a link would carry only one batch for each sync.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::time::Instant;
 
-use super::Session;
-use super::connection::Received;
-use crate::command::{KillToken, LargeValue};
+use crate::command::LargeValue;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReplyHold;
 use crate::util::phases::{Phase, PhaseTimer};
 
 /// A session serves nothing more while it holds so many bytes. The disk's backlog does not bound them, since reads add nothing to it.
-const HELD_BYTES_MAX: usize = 8 << 20;
+pub(super) const HELD_BYTES_MAX: usize = 8 << 20;
 /// About the memory that a hold takes beside its replies.
 const HOLD_BYTES: usize = 256;
 
@@ -38,9 +34,9 @@ fn disk_failure() -> io::Error {
 
 /// Encoded replies, and the large values that belong between their bytes.
 #[derive(Default)]
-struct Replies {
-    out: Vec<u8>,
-    large: Vec<LargeValue>,
+pub(super) struct Replies {
+    pub(super) out: Vec<u8>,
+    pub(super) large: Vec<LargeValue>,
     bytes: usize,
 }
 
@@ -76,13 +72,18 @@ impl HeldReplies {
         }
     }
 
-    fn append(&mut self, out: &[u8], large: Vec<LargeValue>) {
+    /// The memory that they take, which is zero only if none is held.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn append(&mut self, out: &[u8], large: Vec<LargeValue>) {
         let (_, last) = self.queue.back_mut().expect("replies are held only behind a hold");
         self.bytes += last.append(out, large);
     }
 
     /// Takes all replies before the first that still has to wait.
-    fn poll_release(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Replies>> {
+    pub(super) fn poll_release(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Replies>> {
         let mut released = None::<Replies>;
         while let Some((hold, _)) = self.queue.front_mut()
             && let Poll::Ready(is_logged) = hold.as_mut().poll(context)
@@ -99,53 +100,6 @@ impl HeldReplies {
             }
         }
         released.map_or(Poll::Pending, |replies| Poll::Ready(Ok(replies)))
-    }
-}
-
-impl Session {
-    /// Whether the session goes on while the replies of its batch wait for the disk.
-    pub(super) fn serves_while_held(&self) -> bool {
-        self.state.peer.is_some()
-            && self.server.node.persistence.disk().is_some_and(|disk| disk.has_room_in_next_sync())
-            && !is_on(Mutation::LinkWaitsForEachSync)
-    }
-
-    /// Puts the replies of a batch behind those that are held.
-    pub(super) async fn hold(&mut self, out: &[u8], large: Vec<LargeValue>, killed: &KillToken) -> io::Result<()> {
-        self.held.append(out, large);
-        self.send_held(HELD_BYTES_MAX, killed).await
-    }
-
-    /// Waits for the disk and sends held replies, until at most `bytes_left` are held.
-    pub(super) async fn send_held(&mut self, bytes_left: usize, killed: &KillToken) -> io::Result<()> {
-        while self.held.bytes > bytes_left {
-            let replies = poll_fn(|context| self.held.poll_release(context)).await?;
-            self.send(&replies.out, 0, &replies.large, killed).await?;
-        }
-        Ok(())
-    }
-
-    /// Waits for input. Returns `None` if it has sent held replies instead. Before the session ends, it sends them all.
-    pub(super) async fn receive_while_held(
-        &mut self,
-        kill_signal: Pin<&mut impl Future<Output = ()>>,
-        killed: &KillToken,
-    ) -> io::Result<Option<Received>> {
-        tokio::select! {
-            biased;
-            replies = poll_fn(|context| self.held.poll_release(context)) => {
-                let replies = replies?;
-                self.send(&replies.out, 0, &replies.large, killed).await.map(|()| None)
-            }
-            received = self.connection.receive(kill_signal, killed) => {
-                if let Ok(Received::End | Received::Killed) = received {
-                    self.send_held(0, killed).await?;
-                    self.close().await?;
-                    return Ok(Some(Received::End));
-                }
-                received.map(Some)
-            }
-        }
     }
 }
 

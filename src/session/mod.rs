@@ -330,7 +330,7 @@ impl Session {
         let mut end = self.dispatch_batch(now);
         let has_pending = self.batch.has_pending();
         // Most batches wait for nothing, and need no timer.
-        let mut phases = queued_at.map(|queued_at| self.phases_after_turn(queued_at, began));
+        let mut phases = queued_at.map(|queued_at| timing::phases_after_turn(&self.client, queued_at, began));
         if has_pending {
             let phases = phases.get_or_insert_with(|| PhaseTimer::new(began, Some(self.client.id)));
             let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
@@ -363,7 +363,9 @@ impl Session {
                 await_disk(hold, phases.get_or_insert_with(|| PhaseTimer::new(began, None))).await?;
             }
         }
-        let is_activity = self.record_metrics(began, has_pending, phases.as_mut());
+        let Self { server, client, state, requests, batch, .. } = self;
+        let is_activity =
+            timing::record_batch(server, client, state, requests, batch, (began, has_pending), phases.as_mut());
         if !is_complete {
             let queued = phases.map_or(Duration::ZERO, |phases| began - phases.began);
             end = Box::pin(self.serve_last_command(end, (began, queued), killed)).await?;

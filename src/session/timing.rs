@@ -4,64 +4,66 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Session, turns};
-use crate::command::{self, Served};
+use super::lookahead::Lookahead;
+use super::turns;
+use crate::command::{self, Client, RequestBatch, Served, Server, SessionState};
 use crate::util::phases::{Phase, PhaseTimer};
 
-impl Session {
-    /// Adds the batch to the node's statistics, and to the slow log if it was slow. A command that was alone in its
-    /// batch took all the time; the commands of a pipeline share the time that none of them took alone.
-    /// Returns whether it counts toward the node's activity.
-    #[inline(never)]
-    pub(super) fn record_metrics(
-        &mut self,
-        began: Instant,
-        has_pending: bool,
-        phases: Option<&mut PhaseTimer>,
-    ) -> bool {
-        let (server, timer) = (&*self.server, &mut self.batch.timer);
-        let commands = timer.command_count();
-        let is_activity = self.state.peer.is_none() && (timer.current().is_of_applications() || commands != 1);
-        self.client.progress.end_request();
-        if commands > 0 {
-            let elapsed = began.elapsed();
-            let phases = phases.map(|phases| {
-                phases.end_group_wait(elapsed);
-                timer.note_waits(&phases.times);
-                &*phases
-            });
-            let shared = timer.finish(elapsed, &server.metrics);
-            let mut took = if commands == 1 { elapsed } else { shared };
-            let (mut latency, mut busy) = (elapsed, elapsed);
-            if let Some(phases) = phases.filter(|phases| !has_pending || phases.began != began) {
-                let queued = began - phases.began;
-                (took, latency) = (took + queued, elapsed + queued);
-                busy = elapsed.saturating_sub(Duration::from_micros(phases.times.micros(Phase::Disk)));
-            }
-            if !has_pending && self.state.peer.is_none() {
-                turns::count_batch(busy);
-            }
-            if is_activity {
-                server.replica.activity.latencies.add(commands, latency, phases.map(|phases| &phases.times));
-            }
-            if server.metrics.slow_log.is_slow(took)
-                && let Some((position, spec)) = timer.longest_request()
-                && let Some(request) = &self.requests.at(position)
-            {
-                let (database, others) = (Some(self.state.database), commands - 1);
-                let served = Served { spec, request, database, others, took, phases };
-                command::log_slow(server, &self.client, &self.state, served);
-            }
+/// Adds the batch to the node's statistics, and to the slow log if it was slow. A command that was alone in its
+/// batch took all the time; the commands of a pipeline share the time that none of them took alone.
+/// Returns whether it counts toward the node's activity.
+#[inline(never)]
+pub(super) fn record_batch(
+    server: &Server,
+    client: &Client,
+    state: &SessionState,
+    requests: &Lookahead,
+    batch: &mut RequestBatch,
+    (began, has_pending): (Instant, bool),
+    phases: Option<&mut PhaseTimer>,
+) -> bool {
+    let timer = &mut batch.timer;
+    let commands = timer.command_count();
+    let is_activity = state.peer.is_none() && (timer.current().is_of_applications() || commands != 1);
+    client.progress.end_request();
+    if commands > 0 {
+        let elapsed = began.elapsed();
+        let phases = phases.map(|phases| {
+            phases.end_group_wait(elapsed);
+            timer.note_waits(&phases.times);
+            &*phases
+        });
+        let shared = timer.finish(elapsed, &server.metrics);
+        let mut took = if commands == 1 { elapsed } else { shared };
+        let (mut latency, mut busy) = (elapsed, elapsed);
+        if let Some(phases) = phases.filter(|phases| !has_pending || phases.began != began) {
+            let queued = began - phases.began;
+            (took, latency) = (took + queued, elapsed + queued);
+            busy = elapsed.saturating_sub(Duration::from_micros(phases.times.micros(Phase::Disk)));
         }
-        timer.reset_longest();
-        is_activity
+        if !has_pending && state.peer.is_none() {
+            turns::count_batch(busy);
+        }
+        if is_activity {
+            server.replica.activity.latencies.add(commands, latency, phases.map(|phases| &phases.times));
+        }
+        if server.metrics.slow_log.is_slow(took)
+            && let Some((position, spec)) = timer.longest_request()
+            && let Some(request) = &requests.at(position)
+        {
+            let (database, others) = (Some(state.database), commands - 1);
+            let served = Served { spec, request, database, others, took, phases };
+            command::log_slow(server, client, state, served);
+        }
     }
+    timer.reset_longest();
+    is_activity
+}
 
-    /// The timer of a batch that has had to wait for its turn.
-    #[cold]
-    pub(super) fn phases_after_turn(&self, queued_at: Instant, began: Instant) -> PhaseTimer {
-        let mut phases = PhaseTimer::new(queued_at, Some(self.client.id));
-        phases.spent_until(Phase::Throttle, began);
-        phases
-    }
+/// The timer of a batch that has had to wait for its turn.
+#[cold]
+pub(super) fn phases_after_turn(client: &Client, queued_at: Instant, began: Instant) -> PhaseTimer {
+    let mut phases = PhaseTimer::new(queued_at, Some(client.id));
+    phases.spent_until(Phase::Throttle, began);
+    phases
 }

@@ -1,24 +1,26 @@
-//! What a batch waits for: other replicas, and the whole cluster.
+//! What a batch waits for: other replicas, the whole cluster, and the disk.
 
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::connection::Connection;
-use super::durability::await_disk;
+use super::connection::{Connection, Received};
+use super::durability::{HELD_BYTES_MAX, await_disk};
 use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss};
 use crate::codec::reply;
 use crate::command::Purpose;
 use crate::command::{
-    self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, Served, Statistics, WaitRequest,
+    self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, Statistics,
+    WaitRequest,
 };
 use crate::coordinator::{Cost, Outcomes, pass_throttle};
+use crate::mutation::{Mutation, is_on};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::util::phases::{self, Phase, PhaseTimer};
@@ -134,6 +136,51 @@ impl Session {
         match self.batch.recent_updates.is_recent(coordinator.replica.wall.now()) {
             true => self.state.quorum.after_updates(coordinator.quorum()),
             false => self.state.quorum,
+        }
+    }
+
+    /// Whether the session goes on while the replies of its batch wait for the disk.
+    pub(super) fn serves_while_held(&self) -> bool {
+        self.state.peer.is_some()
+            && self.server.node.persistence.disk().is_some_and(|disk| disk.has_room_in_next_sync())
+            && !is_on(Mutation::LinkWaitsForEachSync)
+    }
+
+    /// Puts the replies of a batch behind those that are held.
+    pub(super) async fn hold(&mut self, out: &[u8], large: Vec<LargeValue>, killed: &KillToken) -> io::Result<()> {
+        self.held.append(out, large);
+        self.send_held(HELD_BYTES_MAX, killed).await
+    }
+
+    /// Waits for the disk and sends held replies, until at most `bytes_left` are held.
+    pub(super) async fn send_held(&mut self, bytes_left: usize, killed: &KillToken) -> io::Result<()> {
+        while self.held.bytes() > bytes_left {
+            let replies = poll_fn(|context| self.held.poll_release(context)).await?;
+            self.send(&replies.out, 0, &replies.large, killed).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for input. Returns `None` if it has sent held replies instead. Before the session ends, it sends them all.
+    pub(super) async fn receive_while_held(
+        &mut self,
+        kill_signal: Pin<&mut impl Future<Output = ()>>,
+        killed: &KillToken,
+    ) -> io::Result<Option<Received>> {
+        tokio::select! {
+            biased;
+            replies = poll_fn(|context| self.held.poll_release(context)) => {
+                let replies = replies?;
+                self.send(&replies.out, 0, &replies.large, killed).await.map(|()| None)
+            }
+            received = self.connection.receive(kill_signal, killed) => {
+                if let Ok(Received::End | Received::Killed) = received {
+                    self.send_held(0, killed).await?;
+                    self.close().await?;
+                    return Ok(Some(Received::End));
+                }
+                received.map(Some)
+            }
         }
     }
 
