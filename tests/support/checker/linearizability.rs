@@ -193,6 +193,28 @@ impl Search<'_> {
         candidates
     }
 
+    /// Whether the last step has changed the value `before` for good, although a step that is left has seen it. Without this,
+    /// the search would notice that only after it has tried all orders of the steps in between.
+    fn has_lost(&self, before: &str, position: &SearchState) -> bool {
+        let left =
+            || self.steps.0.iter().zip(&position.applied).filter(|(_, applied)| !**applied).map(|(step, _)| &step.kind);
+        let leads_to = |held: &str, seen: &str| {
+            seen.strip_prefix(held).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        let misses_it = |step: &StepKind| {
+            matches!(step, StepKind::Read(Some(seen)) | StepKind::Swap { seen: Some(seen), .. }
+                if leads_to(before, seen) && !position.value.as_ref().is_some_and(|held| leads_to(held, seen)))
+        };
+        let may_restore_it = |step: &StepKind| match step {
+            StepKind::Write(value) | StepKind::Swap { value, .. } => {
+                value.as_ref().is_some_and(|value| leads_to(before, value))
+            }
+            StepKind::Append { value, .. } => before.ends_with(value),
+            StepKind::Read(_) => false,
+        };
+        position.value.as_deref() != Some(before) && left().any(misses_it) && !left().any(may_restore_it)
+    }
+
     fn try_step(&mut self, position: &mut SearchState, at: usize) -> bool {
         let before = position.value.clone();
         match &self.steps.0[at].kind {
@@ -206,7 +228,8 @@ impl Search<'_> {
         }
         let was_unseen = std::mem::replace(&mut position.is_unseen, self.steps.0[at].is_hidden());
         position.applied[at] = true;
-        let goes_on = self.can_finish(position);
+        let goes_on =
+            !before.as_ref().is_some_and(|before| self.has_lost(before, position)) && self.can_finish(position);
         position.applied[at] = false;
         position.is_unseen = was_unseen;
         position.value = before;
