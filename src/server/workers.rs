@@ -216,6 +216,15 @@ mod tests {
         assert_eq!(String::from_utf8(received).unwrap(), reply, "{request}");
     }
 
+    /// Begins the next round, and returns how many sessions were active on each thread. A session looks for a migration after
+    /// its reply, so each thread first has to finish what it is doing.
+    async fn next_round(workers: &Workers) -> Vec<usize> {
+        for thread in &workers.threads {
+            thread.runtime.spawn(async {}).await.unwrap();
+        }
+        workers.threads.iter().map(|thread| thread.worker.next_round()).collect()
+    }
+
     #[tokio::test]
     async fn sessions_move_to_another_thread_and_back_with_all_their_state() {
         let node = start().await;
@@ -229,9 +238,7 @@ mod tests {
             clients.push(client);
         }
         for (from, to) in [(0, 1), (1, 0), (0, 1)] {
-            for thread in &workers.threads {
-                thread.worker.next_round();
-            }
+            next_round(&workers).await;
             workers.migrate(Migration { from, to, sessions: CLIENTS - 1 });
             for client in &mut clients {
                 // The sessions move in the middle of the second command.
@@ -243,7 +250,7 @@ mod tests {
             for (number, client) in clients.iter_mut().enumerate() {
                 check_reply(client, "CLIENT GETNAME\r\n", &format!("$6\r\nname-{number}\r\n")).await;
             }
-            let active: Vec<usize> = workers.threads.iter().map(|thread| thread.worker.next_round()).collect();
+            let active = next_round(&workers).await;
             assert_eq!((active[from], active[to]), (CLIENTS, CLIENTS - 1), "from {from} to {to}");
             // The session that has stayed follows.
             workers.migrate(Migration { from, to, sessions: 1 });
