@@ -71,29 +71,37 @@ impl Searches {
 
     /// Checks all trials, and drops the index.
     pub(super) async fn check(&self, cluster: &TestCluster) -> Result<(), Violation> {
-        let scanned = self.scan(cluster).await;
+        let trials = std::mem::take(&mut *self.trials.lock().unwrap());
+        // The scan repairs the replicas, so each node first searches while they may still differ.
         for node in cluster.running() {
-            let found = cluster.call(node, SEARCH_OF_ALL).await;
-            if !matches!(&found, ClientReply::Value(Some(text)) if documents_in(text).as_ref() == Ok(&scanned)) {
+            let found = search_all(cluster, node).await?;
+            for trial in &trials {
+                trial.record_final_reads(node, &found).await;
+            }
+        }
+        let scanned = self.scan(cluster, &trials).await;
+        for node in cluster.running() {
+            let found = search_all(cluster, node).await?;
+            if found != scanned {
                 return Err(format!("a search differs from a plain scan:\nnode {node}: {found:?}\n{scanned:?}"));
             }
         }
-        let trials = std::mem::take(&mut *self.trials.lock().unwrap());
         for trial in trials {
-            trial.check(&scanned).await?;
+            trial.record_final_reads(0, &scanned).await;
+            trial.check()?;
         }
         assert_eq!(cluster.call(cluster.running()[0], "FT.DROPINDEX all").await, ClientReply::value("+OK"));
         Ok(())
     }
 
-    /// Reads each key of each trial strictly.
-    async fn scan(&self, cluster: &TestCluster) -> Documents {
-        let keys: Vec<String> = self.trials.lock().unwrap().iter().flat_map(|trial| trial.keys.clone()).collect();
+    /// Reads each key of each trial at all its replicas.
+    /// A read at fewer could miss a write whose outcome is unknown, which may then take effect before the next search.
+    async fn scan(&self, cluster: &TestCluster, trials: &[Arc<SearchTrial>]) -> Documents {
         let mut client = cluster.connect(cluster.running()[0]);
-        let quorum = cluster.config.replication_factor.min(2);
+        let quorum = cluster.config.replication_factor;
         assert_eq!(client.call(&format!("QUORUM READ {quorum}")).await, ClientReply::value("+OK"));
         let mut documents = Documents::new();
-        for key in keys {
+        for key in trials.iter().flat_map(|trial| trial.keys.clone()) {
             let read = if self.has_json { format!("JSON.GET {key} [1]") } else { format!("HGET {key} v") };
             match client.call(&read).await {
                 ClientReply::Value(value) => documents.extend(value.map(|value| (key, value))),
@@ -159,11 +167,14 @@ impl SearchTrial {
         ClientReply::of(reply)
     }
 
-    async fn check(&self, scanned: &Documents) -> Result<(), Violation> {
+    async fn record_final_reads(&self, node: usize, found: &Documents) {
         for key in &self.keys {
-            let value = ClientReply::Value(scanned.get(key).cloned());
-            self.history.record((FINAL_READER, 0), key, Action::Read, async { value }).await;
+            let value = ClientReply::Value(found.get(key).cloned());
+            self.history.record((FINAL_READER, node), key, Action::Read, async { value }).await;
         }
+    }
+
+    fn check(&self) -> Result<(), Violation> {
         let mut requests = self.history.requests();
         let with_context = |violation: Violation| self.trial.with_context(&violation);
         checker::no_reverted_reads(&requests).map_err(with_context)?;
@@ -174,6 +185,15 @@ impl SearchTrial {
             .iter()
             .try_for_each(|requests| checker::is_linearizable(requests))
             .map_err(with_context)
+    }
+}
+
+async fn search_all(cluster: &TestCluster, node: usize) -> Result<Documents, Violation> {
+    match cluster.call(node, SEARCH_OF_ALL).await {
+        ClientReply::Value(Some(text)) => {
+            documents_in(&text).map_err(|reply| format!("a search has a wrong count, or a key twice:\n{reply}"))
+        }
+        failed => Err(format!("a search fails although all is well:\nnode {node}: {failed:?}")),
     }
 }
 
