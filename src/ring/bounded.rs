@@ -11,7 +11,7 @@
 //! to 1.2 times the least possible for 200 nodes. With N = 1 there is no list to stay in: up to 1.25 times for 50 nodes,
 //! 1.45 times for 100 (`ringkv ring --simulate`). A running cluster puts such moves off (`transition.rs`).
 
-use super::hash_ring::{VirtualNode, successor};
+use super::hash_ring::VirtualNode;
 use super::layout::Layout;
 use super::zones::Zones;
 use super::{NodeNumber, SLOT_COUNT, Slot, Token};
@@ -47,7 +47,7 @@ fn lists_across_zones(positions: &[VirtualNode], layout: &Layout, zones: &Zones)
     for primary in &primaries {
         kept[primary.as_usize()] += 1;
     }
-    for (slot, primary) in Slot::all().zip(primaries) {
+    for ((slot, clockwise), primary) in walks(positions).zip(primaries) {
         let start = lists.len();
         lists.push(primary);
         let due = slot.as_usize().saturating_sub(ZONE_LAG_SLOTS);
@@ -61,7 +61,7 @@ fn lists_across_zones(positions: &[VirtualNode], layout: &Layout, zones: &Zones)
             let excess = |node: NodeNumber| (kept[node.as_usize()] + 1_usize).saturating_sub(capacity(node));
             let excesses = || layout.numbers().filter(is_admitted).map(excess);
             let least = excesses().find(|&excess| excess == 0).or_else(|| excesses().min());
-            let next = clockwise(positions, slot).filter(is_admitted).find(|&node| Some(excess(node)) == least);
+            let next = clockwise.clone().filter(is_admitted).find(|&node| Some(excess(node)) == least);
             let next = next.expect("there are at least as many nodes as replicas");
             kept[next.as_usize()] += 1;
             lists.push(next);
@@ -80,12 +80,12 @@ fn lists_in_one_zone(positions: &[VirtualNode], node_count: usize, replicas: usi
     let mut lists = Vec::with_capacity(primaries.len() * replicas);
     // For each node, the last slot that it was chosen for. Saves a search through the list at every step.
     let mut taken_for = vec![None; number_limit(positions)];
-    for (slot, primary) in Slot::all().zip(primaries) {
+    for ((slot, clockwise), primary) in walks(positions).zip(primaries) {
         lists.push(primary);
         taken_for[primary.as_usize()] = Some(slot);
         // Towards the end too few nodes may have room for any bound to hold (where N is near the number of nodes).
         let bounded = room.free_nodes >= replicas;
-        let others = clockwise(positions, slot)
+        let others = clockwise
             .filter(|&node| !bounded || room.of(node) > 0)
             .filter(|node| taken_for[node.as_usize()].replace(slot) != Some(slot))
             .take(replicas - 1);
@@ -102,17 +102,24 @@ fn lists_in_one_zone(positions: &[VirtualNode], node_count: usize, replicas: usi
 /// The primary of each slot. There always is one, because together the nodes have room for more than all slots.
 fn primaries(positions: &[VirtualNode], node_count: usize) -> impl Iterator<Item = NodeNumber> {
     let mut room = FreeCapacity::new(positions, 1, node_count);
-    Slot::all().filter_map(move |slot| {
-        let primary = clockwise(positions, slot).find(|&node| room.of(node) > 0)?;
+    walks(positions).filter_map(move |(_, mut clockwise)| {
+        let primary = clockwise.find(|&node| room.of(node) > 0)?;
         room.assign(primary);
         Some(primary)
     })
 }
 
-/// The nodes of all positions, from the slot once around the ring.
-fn clockwise(positions: &[VirtualNode], slot: Slot) -> impl Iterator<Item = NodeNumber> {
-    let (before, after) = positions.split_at(successor(positions, Token::of_slot(slot)));
-    after.iter().chain(before).map(|position| position.node)
+/// Each slot, with the nodes of all positions from there once around the ring. The tokens of the slots ascend, so none is searched for.
+fn walks(positions: &[VirtualNode]) -> impl Iterator<Item = (Slot, impl Iterator<Item = NodeNumber> + Clone)> {
+    let mut passed = 0;
+    Slot::all().map(move |slot| {
+        let token = Token::of_slot(slot);
+        while passed < positions.len() && positions[passed].token < token {
+            passed += 1;
+        }
+        let (before, after) = positions.split_at(passed);
+        (slot, after.iter().chain(before).map(|position| position.node))
+    })
 }
 
 /// One more than the largest number of a node.

@@ -105,7 +105,8 @@ impl HashRing {
     /// The first position at `token` or clockwise from it, past the end of the ring if need be.
     #[must_use]
     pub fn successor(&self, token: Token) -> VirtualNode {
-        self.positions[successor(&self.positions, token)]
+        let after = self.positions.partition_point(|position| position.token < token);
+        self.positions[after % self.positions.len()]
     }
 
     /// All slots, as the longest ranges of neighbours with the same preference list: the first slot, the last slot, the
@@ -158,12 +159,6 @@ fn positions(layout: &Layout) -> Box<[VirtualNode]> {
     let mut positions: Box<[VirtualNode]> = positions.collect();
     positions.sort_unstable();
     positions
-}
-
-/// The index in `positions` of the first one at `token` or clockwise from it.
-pub(super) fn successor(positions: &[VirtualNode], token: Token) -> usize {
-    let after = positions.partition_point(|position| position.token < token);
-    if after == positions.len() { 0 } else { after }
 }
 
 #[cfg(test)]

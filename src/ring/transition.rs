@@ -54,6 +54,8 @@ struct Plan<'a> {
     zones: Zones,
     /// By slot, its replicas in any order.
     lists: Vec<Vec<NodeNumber>>,
+    /// The slots whose replicas were not those of the target at first. No other slot changes.
+    differing: Vec<Slot>,
     /// By node, how many slots it keeps.
     loads: Vec<usize>,
     /// By node, whether it kept none before.
@@ -76,10 +78,15 @@ impl<'a> Plan<'a> {
         let list = |slot| ring.preference_list(slot).iter().filter_map(|node| heirs[node.as_usize()]).collect();
         let lists: Vec<Vec<_>> = Slot::all().map(list).collect();
         let (mut loads, mut limits, mut misplaced) = (vec![0; layout.number_limit()], vec![0; zones.count()], 0);
+        let mut differing = Vec::new();
         for (slot, list) in Slot::all().zip(&lists) {
+            let misplaced_before = misplaced;
             for &node in list {
                 loads[node.as_usize()] += 1;
                 misplaced += usize::from(!target.preference_list(slot).contains(node));
+            }
+            if misplaced > misplaced_before || list.len() < target.replicas() {
+                differing.push(slot);
             }
         }
         for node in layout.numbers() {
@@ -88,7 +95,7 @@ impl<'a> Plan<'a> {
         }
         let mut is_new = vec![true; loads.len()];
         heirs.iter().flatten().for_each(|node| is_new[node.as_usize()] = false);
-        Self { layout, target, zones, lists, loads, is_new, limits, moves: 0, misplaced }
+        Self { layout, target, zones, lists, differing, loads, is_new, limits, moves: 0, misplaced }
     }
 
     fn holes(&self) -> usize {
@@ -132,7 +139,7 @@ impl<'a> Plan<'a> {
 
     /// Gives each slot all its replicas, and spreads them over the zones.
     fn fill_holes(&mut self) {
-        for slot in Slot::all() {
+        for slot in self.differing.clone() {
             let wanted = self.wanted(slot);
             while self.list(slot).len() < wanted.len() {
                 let admitted = self.layout.numbers().filter(|&node| self.zones.admits(self.list(slot), node));
@@ -151,7 +158,7 @@ impl<'a> Plan<'a> {
     /// Makes the moves toward the target that are wanted, given the nodes from and to which. Returns whether there were any.
     fn approach(&mut self, is_wanted: impl Fn(&Self, NodeNumber, NodeNumber) -> bool) -> bool {
         let before = self.moves;
-        for slot in Slot::all() {
+        for slot in self.differing.clone() {
             loop {
                 let (list, wanted) = (self.list(slot), self.wanted(slot));
                 let next = (missing(list, wanted).flat_map(|from| missing(wanted, list).map(move |to| (from, to))))
@@ -167,7 +174,7 @@ impl<'a> Plan<'a> {
     /// Moves what overfull nodes have too much to the emptiest ones. They have more than in the target, so some of it is
     /// misplaced anyway.
     fn relieve(&mut self) {
-        for slot in Slot::all() {
+        for slot in self.differing.clone() {
             let Some(from) = missing(self.list(slot), self.wanted(slot)).find(|&node| self.is_overfull(node)) else {
                 continue;
             };
@@ -181,7 +188,7 @@ impl<'a> Plan<'a> {
 
     fn overrides(&self) -> Overrides {
         let (mut overrides, mut last) = (Vec::new(), 0);
-        for slot in Slot::all() {
+        for &slot in &self.differing {
             let (list, wanted) = (self.list(slot), self.wanted(slot));
             let places = (0..wanted.len()).filter(|&place| !list.contains(&wanted[place]));
             for (place, node) in places.zip(missing(list, wanted)) {
