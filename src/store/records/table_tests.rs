@@ -46,8 +46,11 @@ fn operations_on_all_items_prefetch_each_of_them() {
     assert_eq!(table.iter().filter(|item| item.look() > 0).count(), 49);
 }
 
-fn position_count(table: &HashTable<u32>, item: u32) -> usize {
-    table.iter().filter(|&&found| found == item).count()
+/// How often each item is among these.
+fn counts<'a>(items: impl Iterator<Item = &'a u32>) -> [usize; ITEMS as usize] {
+    let mut counts = [0; ITEMS as usize];
+    items.for_each(|&item| counts[item as usize] += 1);
+    counts
 }
 
 #[test]
@@ -131,10 +134,10 @@ proptest! {
                 _ => table.shrink(hash),
             }
             prop_assert_eq!(table.len(), model.len());
-            for item in 0..ITEMS {
-                let expected = usize::from(model.contains(&item));
+            let expected = counts(model.iter());
+            prop_assert_eq!(counts(table.iter()), expected);
+            for (item, expected) in (0..ITEMS).zip(expected) {
                 prop_assert_eq!(table.find(hash(&item), |&found| found == item).is_some(), expected == 1);
-                prop_assert_eq!(position_count(&table, item), expected);
             }
         }
         for (from, end) in [(0, 1 << 32), (0, 1 << 30), (1 << 30, 3 << 30), (3 << 30, 1 << 32), (5, 6)] {
