@@ -69,9 +69,8 @@ SLOTS = 16384
 FILL_BATCH = 1000
 # How far a measure may differ from its budget: memcpy depends on the processor, and the generated code on the compiler.
 TOLERANCE = 0.05
-# Timeout of every wait. A node under valgrind is some 50 times slower than without it, and its periodic work comes only about
-# once a minute with the request timeout below.
-SECONDS_MAX = 180
+# Timeout of every wait. A node under valgrind is some 50 times slower than without it.
+SECONDS_MAX = 60
 # The longest that a node accepts. It trims its ledger ten times in this time, which costs the updates after it up to a tenth more
 # in the allocator. With a shorter one, the speed of the machine would decide how many of the counted windows that strikes.
 REQUEST_TIMEOUT_MS = 600_000
