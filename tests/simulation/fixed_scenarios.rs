@@ -47,6 +47,11 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
     if let Some(scenario) = finders.iter().find_map(|scenario_of| scenario_of(rule)) {
         return Some(std::panic::catch_unwind(scenario).map_err(|_| "an assertion of its scenario".to_owned()));
     }
+    run_own(rule)
+}
+
+/// The same for the scenarios of this file. Those of the other files are tests by themselves.
+fn run_own(rule: Mutation) -> Option<Result<(), String>> {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     match rule {
         Mutation::EarlierIncarnationIsHeard => Some(runtime().block_on(update_outlives_its_proposer())),
@@ -317,6 +322,6 @@ async fn replica_that_is_behind_evicts() -> Result<(), String> {
 #[test]
 fn all_pass() {
     for &rule in Mutation::ALL {
-        assert_eq!(run(rule).and_then(Result::err), None, "{rule:?}");
+        assert_eq!(run_own(rule).and_then(Result::err), None, "{rule:?}");
     }
 }
