@@ -214,6 +214,18 @@ fn a_request_needs_the_permission_of_each_command_whose_effect_it_has() {
 }
 
 #[test]
+fn a_script_does_not_show_the_settings_to_a_user_who_may_not_read_them() {
+    let cluster = Cluster::start(&layout(1));
+    let mut admin = connect(&cluster, 0);
+    ok(&mut admin, "ACL SETUSER app reset on >sesame ~* +@all -config|get");
+    assert!(ask(&mut admin, "INFO settings").text().contains("maxmemory"));
+    for request in ["INFO settings", "EVAL return(redis.call(ARGV[1],ARGV[2])) 0 INFO settings"] {
+        let reply = ask(&mut log_in(&cluster, 0, "app"), request);
+        assert!(reply.text().contains("cluster_settings:") && !reply.text().contains("maxmemory"), "{reply:?}");
+    }
+}
+
+#[test]
 fn only_a_user_who_may_stop_a_node_can_say_that_it_stops() {
     const CHANNEL: &str = "__ringkv__:stopping:node-2";
     let cluster = Cluster::start(&layout(2));
