@@ -149,6 +149,8 @@ pub enum Mutation {
     SettlingHasNoBackoff,
     /// A request gives up on each suspect proposer, however long it has been failing.
     DistantProposerIsGivenUp,
+    /// Each replica proposes the refreshes that it needs.
+    ReplicaProposesItsRefresh,
     /// A node agrees to settle a transaction for one that it cannot tell of the end.
     SettlesForUnlinkedNode,
     /// A node that is asked to settle a transaction asks another one in its turn.
@@ -471,6 +473,7 @@ impl Mutation {
         Self::OverlappingSettlingGoesOn,
         Self::SettlingHasNoBackoff,
         Self::DistantProposerIsGivenUp,
+        Self::ReplicaProposesItsRefresh,
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,

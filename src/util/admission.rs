@@ -186,11 +186,6 @@ impl Admission<Limit> {
         limit.in_flight += u64::from(size);
         self.ticket(Share::Known(size))
     }
-
-    /// How much more fits in.
-    pub(crate) fn free(&self) -> usize {
-        self.inspect(Limit::free).try_into().unwrap_or(usize::MAX)
-    }
 }
 
 impl Ticket<Limit> {
@@ -220,7 +215,7 @@ mod tests {
             waited
         };
         assert_eq!(tokio::join!(biased; work(4), work(5), work(2), work(1), work(1000), work(1)), (0, 0, 1, 1, 2, 3));
-        assert_eq!(admission.free(), 10);
+        assert_eq!(admission.inspect(Limit::free), 10);
     }
 
     #[tokio::test(start_paused = true)]
@@ -263,7 +258,7 @@ mod tests {
         assert!(admission.try_enter(Share::Known(1)).is_none());
         drop(left_early);
         drop(ticket);
-        assert_eq!(admission.free(), 0);
+        assert_eq!(admission.inspect(Limit::free), 0);
         drop(left_late);
         assert!(admission.try_enter(Share::Known(10)).is_some());
     }

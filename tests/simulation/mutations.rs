@@ -80,6 +80,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::JoinedKeysAreForgotten
         | Mutation::OverlappingSettlingGoesOn
         | Mutation::SettlingHasNoBackoff
+        | Mutation::ReplicaProposesItsRefresh
         | Mutation::DistantProposerIsGivenUp
         | Mutation::SettlesForUnlinkedNode
         | Mutation::SettlingIsPassedOn

@@ -41,7 +41,7 @@ impl Executor for Commands {
             Action::Query(query) => &query.words,
             Action::Script(call) => return Ok((call.keys().into(), Traits::empty())),
             Action::Transaction(transaction) => return Ok(transaction::describe(transaction)),
-            Action::Series(_) | Action::Repair | Action::Refresh | Action::Decide(_) => {
+            Action::Series(_) | Action::Repair | Action::Settle | Action::Decide(_) => {
                 return Err(CommandError::Syntax.to_string());
             }
         };

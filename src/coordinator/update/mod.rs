@@ -23,7 +23,7 @@
 //! may take effect late. Therefore replicas never forget a promise, so that nothing older that the update has not seen
 //! can have been acknowledged in the meantime (`store/updates/promise.rs`).
 //!
-//! A replica that must refuse a copy because of that has the key *refreshed*: the coordinator of the same node runs an
+//! A replica that must refuse a copy because of that has the key *refreshed*: it sends the key's proposer an
 //! update that changes nothing, under a ballot above all that was promised.
 
 mod cluster_view;

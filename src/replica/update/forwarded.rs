@@ -205,10 +205,9 @@ impl ForwardedUpdates {
         }
     }
 
-    /// Takes the next so many single keys at most.
-    pub(crate) fn drain_refreshes(&self, count: usize) -> Vec<Bytes> {
-        let mut waiting = self.needs_refresh.lock();
-        std::iter::from_fn(|| waiting.pop_first()).take(count).collect()
+    /// Takes the next so many single keys at most. One whose refresh `is_running` waits, since that may have too low a ballot.
+    pub(crate) fn drain_refreshes(&self, count: usize, is_running: impl Fn(&Bytes) -> bool) -> Vec<Bytes> {
+        self.needs_refresh.lock().extract_if(.., |key| !is_running(key)).take(count).collect()
     }
 
     /// Takes the keys of one transaction after the other. Those that the caller does not ask for go on waiting.

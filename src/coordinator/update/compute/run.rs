@@ -113,7 +113,7 @@ impl UpdateEngine {
             Some(Action::Repair) => reply::ok(context.out),
             // Its proposal replaces this reply by what it finds in the ledgers.
             Some(Action::Decide(_)) => context.out.extend_from_slice(Decision::Unknown.into_result().bytes()),
-            Some(Action::Refresh) => refresh(&mut context),
+            Some(Action::Settle) => settle(&mut context),
             _ => self.executor.run(action, &mut context, Some(scope)),
         }
         context.into()
@@ -136,8 +136,8 @@ impl UpdateEngine {
 }
 
 /// Writes each key again as it is.
-fn refresh(context: &mut UpdateContext<'_>) {
-    if context.keys.len() > 1 && is_on(Mutation::SettlingOnlyReads) {
+fn settle(context: &mut UpdateContext<'_>) {
+    if is_on(Mutation::SettlingOnlyReads) {
         return;
     }
     for (key, current) in context.current.iter().enumerate() {

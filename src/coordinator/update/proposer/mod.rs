@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep_until};
 use super::cluster_view::ClusterView;
 use super::compute::slow;
 use super::forwarding::assigner::allows_one_round;
+use super::recovery::refresh::Refreshes;
 use super::recovery::repair;
 use super::request::RequestId;
 use super::request::result::{INTERRUPTED, failed, refused, refused_with, too_much_at_once};
@@ -38,7 +39,6 @@ use crate::peer::{Place, Reason, ReplyHold, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
-use crate::util::admission::Admission;
 use crate::util::phases::{Phase, PhaseTimer, PhaseTimes};
 use crate::util::task;
 use crate::version::Version;
@@ -49,25 +49,20 @@ use replies::{PeerReplies, UpdateReply};
 /// The most keys that the updates of a group name.
 const GROUP_KEYS_MAX: usize = 1024;
 
-/// How many single keys are refreshed at a time. A replica that is behind may refuse thousands of copies in a second.
-const REFRESHES_MAX: u32 = 64;
-
 /// The pops of a wave wait for a missing one for so long at most, or for `request_timeout` if that is less.
 const WAVE_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
-    let refreshes = Admission::with_limit(REFRESHES_MAX);
+    let mut refreshes = Refreshes::default();
     let threads = &engine.coordinator.node.threads;
     loop {
         let forwarded = engine.replica.forwarded.drain();
-        let single = engine.replica.forwarded.drain_refreshes(refreshes.free());
         let unsettled = engine.settling.admit(engine.replica.forwarded.drain_unsettled(), Instant::now);
         engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
         let wave_due_at = engine.queue_overdue_waves();
-        let counted = |key| QueuedUpdate { refresh: Some(Box::new(refreshes.charge(1))), ..refresh(vec![key]) };
-        engine.queues.submit(single.into_iter().map(counted).collect());
+        refreshes.begin_waiting(&engine, &mut tasks);
         let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
         if allows_one_round(&engine.replica) {
             threads.on_any(|| one_round::schedule(&engine));
@@ -154,9 +149,9 @@ async fn send_held(engine: Arc<UpdateEngine>, (hold, to, mut replies): (ReplyHol
     replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies);
 }
 
-/// The update that refreshes these keys. Nobody gets its reply.
-fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
-    QueuedUpdate::new(Update::new(Action::Refresh, keys.into(), Traits::empty(), Protocol::Resp2), ReplyTo::Discard)
+/// The update that settles the transactions of these keys. Nobody gets its reply.
+fn settling_update(keys: Vec<Bytes>) -> QueuedUpdate {
+    QueuedUpdate::new(Update::new(Action::Settle, keys.into(), Traits::empty(), Protocol::Resp2), ReplyTo::Discard)
 }
 
 impl UpdateEngine {
@@ -294,7 +289,8 @@ impl UpdateEngine {
             return self.settling.end(&keys);
         }
         let charge = Some(self.settled_keys.charge(keys.len()));
-        let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)], charge };
+        let group =
+            UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![settling_update(keys)], charge };
         retries.push(self, Proposal::new(group, self.replica.config.request_timeout(), Instant::now()));
     }
 

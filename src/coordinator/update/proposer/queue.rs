@@ -148,7 +148,7 @@ impl Load {
             keys: 0,
             bytes: update.command.argument_bytes(),
             has_loner: matches!(update.company, Company::Alone | Company::Slow),
-            has_upkeep: matches!(update.command.action, Action::Repair | Action::Refresh),
+            has_upkeep: update.command.action == Action::Repair,
             decisions: matches!(update.command.action, Action::Decide(_)).into(),
         }
     }

@@ -11,7 +11,6 @@ use crate::coordinator::update::request::RequestId;
 use crate::coordinator::update::{KeyListings, Update};
 use crate::replica::TimedResult;
 use crate::ring::NodeNumber;
-use crate::util::admission::Ticket;
 use crate::util::phases::Phase;
 
 /// An update at its proposer.
@@ -28,9 +27,6 @@ pub(in crate::coordinator::update) struct QueuedUpdate {
     pub(in crate::coordinator::update) listings: KeyListings,
     /// Orders the updates that have a key in common.
     pub(in crate::coordinator::update) ticket: i64,
-    /// Counts it among the refreshes that are under way, if it is one.
-    #[expect(dead_code, reason = "it counts until it is dropped")]
-    pub(in crate::coordinator::update) refresh: Option<Box<Ticket>>,
 }
 
 /// Whether an update may be in a group with others.
@@ -62,7 +58,6 @@ impl QueuedUpdate {
             company: Company::Any,
             listings: KeyListings::default(),
             ticket: 0,
-            refresh: None,
         }
     }
 

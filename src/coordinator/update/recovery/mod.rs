@@ -4,6 +4,7 @@
 //! A request that has had no effect is sent again under a new id. Both go on for as long as a quorum can be reached, until the deadline.
 
 pub(super) mod decision;
+pub(super) mod refresh;
 pub(super) mod repair;
 pub(super) mod settling;
 

@@ -53,10 +53,10 @@ pub enum Action {
     Series(Arc<Vec<Update>>),
     /// Decides a request in doubt that has this key as its first, and writes the key again unchanged.
     Decide(Doubt),
-    /// Brings the whole value of its key to a replica that lacks it.
+    /// Brings the whole value of its key to a replica that lacks it. With [`Traits::REWRITE`], it is a refresh.
     Repair,
-    /// Writes its keys again unchanged: under the new version, all replicas can accept them. It is never forwarded.
-    Refresh,
+    /// Writes the keys of abandoned transactions again unchanged. It is never forwarded.
+    Settle,
 }
 
 bitflags! {
@@ -236,7 +236,7 @@ impl Action {
 
     /// Whether it is work on which earlier requests may depend.
     pub(super) fn finishes_others(&self) -> bool {
-        matches!(self, Self::Decide(_) | Self::Refresh | Self::Repair)
+        matches!(self, Self::Decide(_) | Self::Settle | Self::Repair)
     }
 }
 
@@ -301,6 +301,11 @@ impl Update {
         Self::new(Action::Repair, smallvec![key], Traits::empty(), Protocol::Resp2)
     }
 
+    /// The update that writes a key again as it is, whether or not a replica lacks it.
+    pub(super) fn refresh(key: Bytes) -> Self {
+        Self { traits: Traits::REWRITE, ..Self::repair(key) }
+    }
+
     /// The update that decides a request whose first key is `key`.
     pub(super) fn decision(key: Bytes, doubt: Doubt) -> Self {
         Self::new(Action::Decide(doubt), smallvec![key], Traits::REWRITE, Protocol::Resp2)
@@ -308,7 +313,7 @@ impl Update {
 
     /// Whether a client could notice if it were carried out twice.
     pub(super) fn has_effect(&self) -> bool {
-        !matches!(self.action, Action::Query(_) | Action::Repair | Action::Refresh | Action::Decide(_))
+        !matches!(self.action, Action::Query(_) | Action::Repair | Action::Settle | Action::Decide(_))
     }
 
     /// The members of a series, or else the update itself.

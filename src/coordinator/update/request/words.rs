@@ -121,7 +121,7 @@ impl Update {
                 let kind = if *is_plain_write { OF_WRITE } else { OF_UPDATE };
                 words.extend([DECIDE.into(), self.keys[0].clone(), Bytes::copy_from_slice(&id.to_text()), kind.into()]);
             }
-            Action::Repair | Action::Refresh => words.extend([REPAIR.into(), self.keys[0].clone()]),
+            Action::Repair | Action::Settle => words.extend([REPAIR.into(), self.keys[0].clone()]),
         }
     }
 

@@ -135,7 +135,7 @@ impl Proposal {
         let UpdateGroup { keys, updates, charge } = group;
         let mut members = updates.iter().flat_map(|update| update.command.members());
         let needs_value = !members.all(|member| member.traits.contains(Traits::IGNORES_VALUES));
-        let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
+        let settles = updates[0].command.action == Action::Settle;
         // Others wait for a transaction to be settled, so that does not give way to them.
         let flags = PrepareFlags { force: settles, needs_value, ..PrepareFlags::TENTATIVE };
         let is_repaired = updates.iter().any(|update| update.command.action == Action::Repair);

@@ -113,7 +113,7 @@ impl TestNode {
         for command in commands.split(", ") {
             let (name, keys) = command.split_once(' ').unwrap();
             let keys: Keys = keys.split(' ').map(parse_key).collect();
-            let action = if name == "settle" { Action::Refresh } else { Action::Command(vec![name.to_owned().into()]) };
+            let action = if name == "settle" { Action::Settle } else { Action::Command(vec![name.to_owned().into()]) };
             group.keys.extend(keys.clone());
             let update = Update::new(action, keys, self.traits, Protocol::Resp2);
             let id = update.has_effect().then(|| RequestId::new(parse_version(&(group.updates.len() + 1).to_string())));
