@@ -151,6 +151,8 @@ pub enum Mutation {
     DistantProposerIsGivenUp,
     /// Each replica proposes the refreshes that it needs.
     ReplicaProposesItsRefresh,
+    /// A read does not renew its claim during an attempt.
+    ClaimOfReadExpires,
     /// A node agrees to settle a transaction for one that it cannot tell of the end.
     SettlesForUnlinkedNode,
     /// A node that is asked to settle a transaction asks another one in its turn.
@@ -474,6 +476,7 @@ impl Mutation {
         Self::SettlingHasNoBackoff,
         Self::DistantProposerIsGivenUp,
         Self::ReplicaProposesItsRefresh,
+        Self::ClaimOfReadExpires,
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,

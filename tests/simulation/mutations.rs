@@ -81,6 +81,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::OverlappingSettlingGoesOn
         | Mutation::SettlingHasNoBackoff
         | Mutation::ReplicaProposesItsRefresh
+        | Mutation::ClaimOfReadExpires
         | Mutation::DistantProposerIsGivenUp
         | Mutation::SettlesForUnlinkedNode
         | Mutation::SettlingIsPassedOn

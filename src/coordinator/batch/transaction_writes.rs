@@ -204,7 +204,12 @@ impl Batch<'_> {
             let mut batch = Batch::start(coordinator, self.quorum, OperationState::of_client(coordinator, reads), now);
             attempts += 1;
             batch.earlier_attempts = attempts;
-            let again = Box::pin(batch.wait(&mut SpeculativeRetry::default(), &mut Waiters::none())).await;
+            let (mut timer, mut waiters) = (SpeculativeRetry::default(), Waiters::none());
+            let attempt = Box::pin(batch.wait(&mut timer, &mut waiters));
+            let again = match &claim {
+                Some(claim) if !is_on(Mutation::ClaimOfReadExpires) => claim.renew_during(attempt).await,
+                _ => attempt.await,
+            };
             for (at, outcome) in undecided.into_iter().zip(again) {
                 self.operations[at].progress = Progress::Done(outcome.into());
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::filter::KeyFilter;
@@ -83,6 +83,16 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Claim<C> {
             }
             if !(has_writes && awaits_writes) {
                 return;
+            }
+        }
+    }
+
+    /// Renews it until `work` has ended.
+    pub(in crate::coordinator) async fn renew_during<T>(&self, mut work: impl Future<Output = T> + Unpin) -> T {
+        loop {
+            match timeout(renewal_interval(&self.coordinator), &mut work).await {
+                Ok(result) => return result,
+                Err(_) => drop(self.announce()),
             }
         }
     }
