@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::filter::KeyFilter;
+use super::table::ClaimId;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ClaimRequest, Health, PeerMessage, PeerReply, Release, ServerRequest};
@@ -25,7 +26,7 @@ const UNDER_WAY_ROUND_TRIPS: usize = 4;
 /// Makes later requests for some keys wait at all nodes, until it is dropped. It expires unless it is announced again and again.
 pub(in crate::coordinator) struct Claim<C: Deref<Target = ConsistentHashingKvStore>> {
     coordinator: C,
-    id: Version,
+    id: ClaimId,
     keys: Mutex<KeyFilter>,
 }
 
@@ -54,7 +55,8 @@ impl RenewedClaim {
 impl<C: Deref<Target = ConsistentHashingKvStore>> Claim<C> {
     /// A claim without keys, for a request of this `age`.
     pub(in crate::coordinator) fn new(coordinator: C, age: Version) -> Self {
-        Self { coordinator, id: age, keys: Mutex::default() }
+        let id = ClaimId { age, serial: coordinator.replica.next_id().hlc().0 };
+        Self { coordinator, id, keys: Mutex::default() }
     }
 
     /// Gives it these keys. [`Self::announce`] or [`Self::confirm`] has to follow.
@@ -110,12 +112,12 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Drop for Claim<C> {
 }
 
 /// Tells all nodes of the present keys of a claim. Returns the messages whose responses are worth waiting for.
-fn announce(coordinator: &ConsistentHashingKvStore, id: Version, keys: &KeyFilter) -> FanOut {
+fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: &KeyFilter) -> FanOut {
     let ConsistentHashingKvStore { replica, peers, .. } = coordinator;
     note(coordinator, id, keys.clone(), false);
     let is_unreached = |&node: &NodeNumber| node != replica.number && peers.health(node) != Health::Alive;
     let unreached = replica.topology.numbers().filter(is_unreached).collect();
-    let message = message_of(ClaimRequest { id, filter: &keys.0, unreached });
+    let message = message_of(ClaimRequest { age: id.age, serial: id.serial, filter: &keys.0, unreached });
     let is_awaited = |node: &NodeNumber| !is_unreached(node) && !replica.slow_nodes.contains(*node);
     let (awaited, others): (Vec<_>, Vec<_>) = receivers(coordinator).partition(is_awaited);
     drop(FanOut::to_all(&**peers, others, &message));
@@ -128,9 +130,9 @@ fn renewal_interval(coordinator: &ConsistentHashingKvStore) -> Duration {
 
 /// Serves `RCLAIM` of the peer `from`.
 pub(crate) fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, request: &ClaimRequest<'_>) -> PeerReply {
-    let (replica, &ClaimRequest { id, filter, ref unreached }) = (&coordinator.replica, request);
+    let (replica, &ClaimRequest { age, serial, filter, ref unreached }) = (&coordinator.replica, request);
     if !unreached.is_empty() && !is_on(Mutation::ClaimIsNotPassedOn) {
-        let message = message_of(ClaimRequest { id, filter, unreached: Vec::new() });
+        let message = message_of(ClaimRequest { age, serial, filter, unreached: Vec::new() });
         // If it is lost, the next renewal brings it, or the claim expires.
         drop(FanOut::to_all(
             &*coordinator.peers,
@@ -138,16 +140,17 @@ pub(crate) fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, re
             &message,
         ));
     }
-    // If its id is too far ahead, the requests of this node count as older.
-    let _ = replica.clock.observe(id.hlc(), replica.wall.now());
-    let noted = note(coordinator, id, KeyFilter(Bytes::copy_from_slice(filter)), from != id.node());
+    // If its age is too far ahead, the requests of this node count as older.
+    let _ = replica.clock.observe(age.hlc(), replica.wall.now());
+    let noted =
+        note(coordinator, ClaimId { age, serial }, KeyFilter(Bytes::copy_from_slice(filter)), from != age.node());
     let has_earlier_writes = coordinator.stamp_lock.lock().oldest().is_some_and(|oldest| oldest <= noted);
     let clock = replica.next_id();
     if has_earlier_writes { PeerReply::Unstable(clock) } else { PeerReply::Integer(clock.hlc().0) }
 }
 
 /// Notes a claim here, or its end if it has no keys. Returns this node's clock at the time when it first arrived.
-fn note(coordinator: &ConsistentHashingKvStore, id: Version, keys: KeyFilter, is_passed_on: bool) -> Hlc {
+fn note(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: KeyFilter, is_passed_on: bool) -> Hlc {
     let ConsistentHashingKvStore { replica, claims, .. } = coordinator;
     let expires_at = Instant::now() + renewal_interval(coordinator) * CLAIM_RENEWALS;
     if keys.is_empty() {

@@ -10,9 +10,16 @@ use crate::version::{Hlc, Version};
 /// Each write looks at all claims, so further ones are ignored. They count from the first renewal that finds room.
 const CLAIMS_MAX: usize = 1024;
 
+/// A request that is repeated claims again with the same age, while other nodes may still remember the end of its last claim.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ClaimId {
+    pub(super) age: Version,
+    pub(super) serial: u64,
+}
+
 /// The claims by their ids.
 #[derive(Default)]
-pub(super) struct ClaimTable(VecMap<Version, Entry>);
+pub(super) struct ClaimTable(VecMap<ClaimId, Entry>);
 
 struct Entry {
     /// Empty if the claim has ended.
@@ -28,7 +35,7 @@ impl ClaimTable {
     }
 
     /// Notes a claim or its renewal, unless it has ended. Returns what `clock` was when it first arrived.
-    pub(super) fn note(&mut self, id: Version, keys: KeyFilter, expires_at: Instant, clock: Hlc) -> Hlc {
+    pub(super) fn note(&mut self, id: ClaimId, keys: KeyFilter, expires_at: Instant, clock: Hlc) -> Hlc {
         if let Some(known) = self.0.get_mut(&id) {
             if !known.keys.is_empty() {
                 (known.keys, known.expires_at) = (keys, expires_at);
@@ -42,7 +49,7 @@ impl ClaimTable {
     }
 
     /// Ends a claim. If copies of it may still arrive on other links, they are ignored until `remembered_until`.
-    pub(super) fn end(&mut self, id: Version, remembered_until: Option<Instant>) {
+    pub(super) fn end(&mut self, id: ClaimId, remembered_until: Option<Instant>) {
         self.0.remove(&id);
         if let Some(expires_at) = remembered_until {
             self.note(id, KeyFilter::default(), expires_at, Hlc::default());
@@ -51,7 +58,7 @@ impl ClaimTable {
 
     /// Ends all claims of a node. If it is alive, its renewals bring them back.
     pub(super) fn end_all_of(&mut self, node: NodeNumber) {
-        self.0.retain(|id, _| id.node() != node);
+        self.0.retain(|id, _| id.age.node() != node);
     }
 
     pub(super) fn expire(&mut self, now: Instant) {
@@ -60,7 +67,7 @@ impl ClaimTable {
 
     /// The claims that are older than a request of this `age`, or all for a new one, each with its expiry.
     pub(super) fn older_than(&self, age: Option<Version>) -> OlderClaims {
-        let older = self.0.iter().filter(|(id, entry)| age.is_none_or(|age| **id < age) && !entry.keys.is_empty());
+        let older = self.0.iter().filter(|(id, entry)| age.is_none_or(|age| id.age < age) && !entry.keys.is_empty());
         OlderClaims(older.map(|(_, entry)| (entry.keys.clone(), entry.expires_at)).collect())
     }
 }
@@ -86,8 +93,8 @@ mod tests {
     use super::*;
     use crate::version::Incarnation;
 
-    fn id(time: u64, node: u16) -> Version {
-        Version::new(Hlc(time), NodeNumber(node), Incarnation::FIRST)
+    fn id(time: u64, node: u16) -> ClaimId {
+        ClaimId { age: Version::new(Hlc(time), NodeNumber(node), Incarnation::FIRST), serial: 0 }
     }
 
     fn filter(key: &str) -> KeyFilter {
@@ -102,8 +109,8 @@ mod tests {
     fn a_request_waits_only_for_older_claims_of_its_keys() {
         let mut table = ClaimTable::default();
         table.note(id(5, 1), filter("a"), Instant::now(), Hlc(9));
-        assert!(waits(&table, "a", None) && waits(&table, "a", Some(id(6, 0))));
-        assert!(!waits(&table, "a", Some(id(5, 1))) && !waits(&table, "a", Some(id(4, 2))));
+        assert!(waits(&table, "a", None) && waits(&table, "a", Some(id(6, 0).age)));
+        assert!(!waits(&table, "a", Some(id(5, 1).age)) && !waits(&table, "a", Some(id(4, 2).age)));
         assert!(!waits(&table, "b", None));
     }
 
@@ -129,6 +136,14 @@ mod tests {
         assert!(!waits(&table, "a", None));
         table.expire(later);
         assert!(table.is_empty());
+    }
+
+    #[test]
+    fn the_next_claim_of_a_request_is_not_taken_for_a_late_copy() {
+        let (mut table, later) = (ClaimTable::default(), Instant::now() + Duration::from_secs(1));
+        table.end(id(5, 1), Some(later));
+        table.note(ClaimId { serial: 1, ..id(5, 1) }, filter("a"), later, Hlc(9));
+        assert!(waits(&table, "a", None));
     }
 
     #[test]

@@ -55,7 +55,7 @@ fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
 #[test]
 fn claims_keep_their_golden_bytes() {
     let claim = |filter, unreached| {
-        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { id: version(9), filter, unreached }))
+        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { age: version(9), serial: 7, filter, unreached }))
     };
     let requests =
         vec![("make", claim(b"\x00\xff", vec![NodeNumber(0), NodeNumber(3)])), ("end", claim(b"", Vec::new()))];
