@@ -153,6 +153,8 @@ pub enum Mutation {
     ReplicaProposesItsRefresh,
     /// A read does not renew its claim during an attempt.
     ClaimOfReadExpires,
+    /// An update that its node has long been repeating counts as new at each proposer.
+    StarvedUpdateDoesNotClaim,
     /// A node agrees to settle a transaction for one that it cannot tell of the end.
     SettlesForUnlinkedNode,
     /// A node that is asked to settle a transaction asks another one in its turn.
@@ -477,6 +479,7 @@ impl Mutation {
         Self::DistantProposerIsGivenUp,
         Self::ReplicaProposesItsRefresh,
         Self::ClaimOfReadExpires,
+        Self::StarvedUpdateDoesNotClaim,
         Self::SettlesForUnlinkedNode,
         Self::SettlingIsPassedOn,
         Self::LateRequestIsSettled,

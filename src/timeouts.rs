@@ -6,6 +6,8 @@
 pub(crate) const COMMIT_TIMEOUTS: u32 = 2;
 /// An attempt to settle has so many. Its writes come four round trips after its prepares, so its promises last as long.
 pub(crate) const SETTLING_TIMEOUTS: u32 = 3 * COMMIT_TIMEOUTS;
+/// The longest time from an interrupted attempt to settle to the next one.
+pub(crate) const SETTLING_BACKOFF_TIMEOUTS: u32 = 6;
 
 /// How long a request waits while its node is paused: enough for another node to end a pause whose driver has vanished.
 pub(crate) const PAUSE_WAIT_TIMEOUTS: u32 = 3;
@@ -16,8 +18,10 @@ pub(crate) const PAUSED_REREAD_TIMEOUTS: u32 = PAUSE_WAIT_TIMEOUTS - 1;
 pub(crate) const REPLY_TIMEOUTS: u32 = 4;
 /// A request begins further attempts for so long after its first one, or after the last sign of progress.
 pub(crate) const DEADLINE_TIMEOUTS: u32 = 10;
-/// A request that has been failing for so long no longer gives up on a proposer that is merely suspect.
-pub(crate) const LONG_RUNNING_TIMEOUTS: u32 = 2;
+/// A request that has been failing for so long is starved. It claims its keys, and waits for a proposer that is merely suspect.
+pub(crate) const STARVED_TIMEOUTS: u32 = 2;
+/// A starved update waits so long for older claims even if these may depend on it.
+pub(crate) const CLAIM_PATIENCE_TIMEOUTS: u32 = 2;
 /// Signs of progress extend the deadline to so many timeouts at most.
 pub(crate) const EXTENDED_TIMEOUTS_MAX: u32 = 120;
 
@@ -33,7 +37,11 @@ const _: () = {
     assert!(SETTLING_TIMEOUTS.is_multiple_of(COMMIT_TIMEOUTS), "the store derives one promise's time from the other's");
     assert!(PAUSE_WAIT_TIMEOUTS < REPLY_TIMEOUTS, "a paused proposer refuses an update before that is overdue");
     assert!(SETTLING_TIMEOUTS < DEADLINE_TIMEOUTS, "a request outlasts the promises of any proposer that has died");
-    assert!(LONG_RUNNING_TIMEOUTS + REPLY_TIMEOUTS < DEADLINE_TIMEOUTS, "it has time left for a whole attempt");
+    assert!(
+        STARVED_TIMEOUTS + CLAIM_PATIENCE_TIMEOUTS + REPLY_TIMEOUTS < DEADLINE_TIMEOUTS,
+        "a starved request has time left for a whole attempt"
+    );
+    assert!(SETTLING_BACKOFF_TIMEOUTS < DEADLINE_TIMEOUTS, "the next attempt to settle extends a deadline in time");
     assert!(DEADLINE_TIMEOUTS < EXTENDED_TIMEOUTS_MAX, "progress gives more time");
     // One attempt precedes the deadline. After it, a plain write may still be decided, be repeated as an update, be decided
     // again, and wait for the reads that have found it.

@@ -9,7 +9,9 @@ use tokio::time::Instant;
 
 use crate::mutation::{Mutation, is_on};
 use crate::replica::Replica;
-use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX, LONG_RUNNING_TIMEOUTS};
+use crate::time::UnixMs;
+use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX, STARVED_TIMEOUTS};
+use crate::version::Hlc;
 
 /// The moment after which a request begins no further attempt.
 #[derive(Clone, Copy, Default)]
@@ -23,10 +25,12 @@ impl Deadline {
         *self.set_at.get_or_insert_with(Instant::now)
     }
 
-    /// Whether the request has been failing for so long that no single failure of a node explains it.
-    pub(super) fn is_long_running(self, replica: &Replica) -> bool {
-        self.set_at.is_some_and(|at| at.elapsed() >= replica.config.request_timeout() * LONG_RUNNING_TIMEOUTS)
-            && !is_on(Mutation::DistantProposerIsGivenUp)
+    /// Since when the request has been failing, if it is *starved*: no single failure of a node explains so long a time.
+    pub(super) fn starved_since(self, replica: &Replica) -> Option<Hlc> {
+        let limit = replica.config.request_timeout() * STARVED_TIMEOUTS;
+        let failing_for = Some(self.set_at?.elapsed()).filter(|&time| time >= limit)?;
+        let failing_ms = failing_for.as_millis().try_into().unwrap_or(u64::MAX);
+        Some(Hlc::first_of(UnixMs(replica.next_id().hlc().wall().0.saturating_sub(failing_ms))))
     }
 
     /// Whether the request has to give up. Sets the deadline, unless it is set.

@@ -82,6 +82,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::SettlingHasNoBackoff
         | Mutation::ReplicaProposesItsRefresh
         | Mutation::ClaimOfReadExpires
+        | Mutation::StarvedUpdateDoesNotClaim
         | Mutation::DistantProposerIsGivenUp
         | Mutation::SettlesForUnlinkedNode
         | Mutation::SettlingIsPassedOn

@@ -18,6 +18,7 @@ use crate::coordinator::update::request::result::{KILLED, fenced, refused_with};
 use crate::coordinator::update::request::words::{self, ScriptForm};
 use crate::coordinator::update::request::{RequestId, Traits, Update};
 use crate::coordinator::update::{UpdateEngine, recovery};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{
     Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason, Release,
     UpdateRequest, UpdateResult,
@@ -26,7 +27,7 @@ use crate::replica::{PendingForward, TimedResult};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
 use crate::util::phases;
-use crate::version::Incarnation;
+use crate::version::{Hlc, Incarnation};
 
 /// How long an update waits for an unreachable proposer at most, as a fraction of `request_timeout`: its result may still come on the other link.
 const UNREACHABLE_DIVISOR: u32 = 2;
@@ -37,7 +38,7 @@ enum WaitUntil {
     /// The proposer is silent.
     Silent,
     /// It says that the result may be lost. The parts of a large transaction can keep it too busy for anything else.
-    /// A distant one seems silent again and again, so a request that has failed for long waits in this way, too.
+    /// A distant one seems silent again and again, so a starved request waits in this way, too.
     Lost,
     /// No result can come any more. That is for an update that cannot be decided.
     Overdue,
@@ -80,7 +81,10 @@ pub(in crate::coordinator::update) async fn run(
     deadline: &mut Deadline,
 ) {
     let kills = engine.replica.limits.kills();
-    let (sent, mut proposers) = send(engine, updates, targets).await;
+    // No claim helps against a transaction that lacks its quorum, and the waits for such claims would extend each other's deadlines.
+    let starved_since =
+        deadline.starved_since(&engine.replica).filter(|_| engine.coordinator.blocked_by_dead_nodes().is_none());
+    let (sent, mut proposers) = send(engine, updates, targets, starved_since).await;
     let mut in_doubt = Vec::new();
     let node_of = |sent: &Sent<'_>, proposers: &[Proposer<'_>]| {
         sent.peer.as_ref().map_or(engine.replica.number, |(proposer, ..)| proposers[*proposer].node)
@@ -101,7 +105,7 @@ pub(in crate::coordinator::update) async fn run(
                 let until = if sent.id.is_none() && update.has_effect() {
                     WaitUntil::Overdue
                 } else if ClusterView::of(&engine.replica).is_large(update.keys.len())
-                    || deadline.is_long_running(&engine.replica)
+                    || waits_for_suspects(starved_since)
                 {
                     WaitUntil::Lost
                 } else {
@@ -138,6 +142,10 @@ pub(in crate::coordinator::update) async fn run(
     }
 }
 
+fn waits_for_suspects(starved_since: Option<Hlc>) -> bool {
+    starved_since.is_some() && !is_on(Mutation::DistantProposerIsGivenUp)
+}
+
 /// Counts the wait for an update by the phases that it has had here, or at a `peer`.
 fn take_times(update: &Update, (result, times): TimedResult, peer: Option<NodeNumber>) -> UpdateResult {
     phases::waited_for_update(&times, update.keys.first(), peer.map(|node| node.0));
@@ -149,6 +157,7 @@ async fn send<'a>(
     engine: &'a UpdateEngine,
     updates: &[Update],
     targets: Vec<(usize, Target)>,
+    starved_since: Option<Hlc>,
 ) -> (Vec<Sent<'a>>, Vec<Proposer<'a>>) {
     let mut own = Vec::new();
     let mut proposers = Vec::<Proposer<'_>>::new();
@@ -165,12 +174,13 @@ async fn send<'a>(
                     proposers.len() - 1
                 });
                 let (pending, result) = engine.replica.forwarded.begin(node);
-                let place = proposers[proposer].add(update, id, place_in_wave, pending.id);
+                let place = proposers[proposer].add(update, id, starved_since, place_in_wave, pending.id);
                 sent.push(Sent { position, id, peer: Some((proposer, place, pending)), result });
             }
             _ => {
                 let (sender, result) = oneshot::channel();
                 let mut update = QueuedUpdate::new(update.clone(), ReplyTo::Session(sender)).with_id(id);
+                update.starved_since = starved_since;
                 update.may_forward = target == Target::StandIn { may_forward: true };
                 match place_in_wave {
                     Some(place) => engine.fill_place(place, Some(update)),
@@ -185,7 +195,11 @@ async fn send<'a>(
         |proposer: &mut Proposer<'_>| engine.send_to_proposer(proposer.node, std::mem::take(&mut proposer.message));
     let exchanges: Vec<Exchange> = proposers.iter_mut().map(send).collect();
     for (proposer, exchange) in proposers.iter_mut().zip(exchanges) {
-        proposer.response = engine.coordinator.silence().wait_for(proposer.node, exchange).await;
+        proposer.response = match waits_for_suspects(starved_since) {
+            // Otherwise it could miss a refusal, and then wait for a result that never comes.
+            true => Some(exchange.await),
+            false => engine.coordinator.silence().wait_for(proposer.node, exchange).await,
+        };
         proposer.active_at = Instant::now();
     }
     (sent, proposers)
@@ -236,7 +250,14 @@ impl<'a> Proposer<'a> {
     }
 
     /// Adds an update with this number to the message, and returns its place there.
-    fn add(&mut self, update: &Update, id: Option<RequestId>, place_in_wave: Option<Place>, number: u64) -> usize {
+    fn add(
+        &mut self,
+        update: &Update,
+        id: Option<RequestId>,
+        starved_since: Option<Hlc>,
+        place_in_wave: Option<Place>,
+        number: u64,
+    ) -> usize {
         let replica = &self.engine.replica;
         self.engine.coordinator.count_forwarded(update.slot);
         let mut words = update.to_words_with(&mut |digest, text| match replica.peer_has(self.node, Release::Fifth) {
@@ -248,6 +269,11 @@ impl<'a> Proposer<'a> {
         }
         if update.traits.contains(Traits::REWRITE) {
             words::mark_rewrite(words.to_mut(), replica.clock.last());
+        }
+        if let Some(since) = starved_since
+            && replica.peer_has(self.node, Release::Fifth)
+        {
+            words::mark_starved(words.to_mut(), since);
         }
         if let Some(place) = place_in_wave {
             words::mark_place(words.to_mut(), place);

@@ -133,6 +133,7 @@ impl<'a> Computation<'a> {
     fn is_eligible(&self, group: &UpdateGroup) -> bool {
         let is_ordinary = |update: &QueuedUpdate| {
             !update.command.traits.contains(Traits::REWRITE)
+                && update.starved_since.is_none()
                 && !matches!(update.command.action, Action::Repair)
                 && update.company != Company::Slow
                 && Some(update.arrived_at) > self.overdue_before

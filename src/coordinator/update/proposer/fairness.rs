@@ -7,6 +7,7 @@ use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::update::UpdateEngine;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::mutation::{Mutation, is_on};
+use crate::timeouts::CLAIM_PATIENCE_TIMEOUTS;
 use crate::util::phases::Phase;
 use crate::version::Version;
 
@@ -18,9 +19,11 @@ pub(super) fn must_await_turn(engine: &UpdateEngine, proposal: &Proposal) -> boo
 }
 
 /// The request of a claim may depend on work that finishes earlier ones. So neither that waits, nor what it is queued behind.
+/// Starved ones do for a while, or two decisions at different proposers could interrupt each other without an end.
 fn heeds_claims(engine: &UpdateEngine, proposal: &Proposal) -> bool {
     !proposal.finishes_others()
         && (!engine.queues.hold_up_finishing(proposal.key_names()) || is_on(Mutation::DecisionWaitsBehindClaim))
+        || proposal.priority.patient_until.is_some_and(|until| Instant::now() < until)
 }
 
 /// A decision does not wait for the claims of its key. It makes an older one, since its request has lost already.
@@ -34,8 +37,9 @@ fn needs_claim(engine: &UpdateEngine, proposal: &Proposal) -> bool {
 /// Claims its keys if it has lost, and waits until no older claim has one of them. That time does not count toward its time limit.
 pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
     let (UpdateEngine { coordinator, replica, .. }, began) = (engine, Instant::now());
-    let of_doubt = proposal.oldest_doubt().map(|id| Version::new(id.hlc(), replica.number, replica.incarnation()));
-    let age = *proposal.priority.age.get_or_insert_with(|| of_doubt.unwrap_or_else(|| replica.next_id()));
+    let lost_at = proposal.oldest_doubt().map(Version::hlc).into_iter().chain(proposal.starved_since()).min();
+    let earlier_age = lost_at.map(|time| Version::new(time, replica.number, replica.incarnation()));
+    let age = *proposal.priority.age.get_or_insert_with(|| earlier_age.unwrap_or_else(|| replica.next_id()));
     proposal.begin_wait(Phase::Conflicts);
     proposal.leave_open_keys();
     if needs_claim(engine, proposal) {
@@ -45,6 +49,10 @@ pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
         // A write that arrives late would cost a slow update a whole run.
         renewed.claim.confirm(proposal.is_slow()).await;
         proposal.note_claim(renewed);
+    }
+    if proposal.starved_since().is_some() {
+        let patience = replica.config.request_timeout() * CLAIM_PATIENCE_TIMEOUTS;
+        proposal.priority.patient_until.get_or_insert_with(|| Instant::now() + patience);
     }
     loop {
         let finishing_is_queued = engine.queues.finishing_is_queued();

@@ -27,7 +27,7 @@ use super::recovery::refresh::Refreshes;
 use super::recovery::repair;
 use super::request::RequestId;
 use super::request::result::{INTERRUPTED, failed, refused, refused_with, too_much_at_once};
-use super::request::words::{take_id, take_place, take_rewrite_mark};
+use super::request::words::{take_id, take_place, take_rewrite_mark, take_starved_mark};
 use super::two_rounds::driver;
 use super::two_rounds::proposal::{Host, Proposal};
 use super::two_rounds::round::Retries;
@@ -159,6 +159,7 @@ impl UpdateEngine {
     fn parse_forwarded(&self, forwarded: ForwardedUpdate) -> Option<QueuedUpdate> {
         let ForwardedUpdate { from, id, protocol, command: mut words } = forwarded;
         let place = take_place(&mut words);
+        let starved_since = take_starved_mark(&mut words);
         let mut traits = Traits::empty();
         if let Some(clock) = take_rewrite_mark(&mut words) {
             // If that clock is too far ahead, replicas refuse its writes anyway.
@@ -175,7 +176,8 @@ impl UpdateEngine {
                 Some(reply) => UpdateResult::unchanged(reply),
                 None => {
                     let update = Update { traits: update.traits | traits, ..update };
-                    let update = QueuedUpdate::new(update, ReplyTo::Peer(from, id)).with_id(request);
+                    let mut update = QueuedUpdate::new(update, ReplyTo::Peer(from, id)).with_id(request);
+                    update.starved_since = starved_since;
                     let Some(place) = place else { return Some(update) };
                     self.fill_place(place, Some(update));
                     return None;

@@ -12,6 +12,7 @@ use crate::coordinator::update::{KeyListings, Update};
 use crate::replica::TimedResult;
 use crate::ring::NodeNumber;
 use crate::util::phases::Phase;
+use crate::version::Hlc;
 
 /// An update at its proposer.
 pub(in crate::coordinator::update) struct QueuedUpdate {
@@ -23,6 +24,8 @@ pub(in crate::coordinator::update) struct QueuedUpdate {
     pub(in crate::coordinator::update) may_forward: bool,
     /// Set if its client's node has it decided when in doubt.
     pub(in crate::coordinator::update) id: Option<RequestId>,
+    /// If its request is starved: since when that has been failing.
+    pub(in crate::coordinator::update) starved_since: Option<Hlc>,
     pub(in crate::coordinator::update) company: Company,
     pub(in crate::coordinator::update) listings: KeyListings,
     /// Orders the updates that have a key in common.
@@ -55,6 +58,7 @@ impl QueuedUpdate {
             timing: Timing::default(),
             may_forward: false,
             id: None,
+            starved_since: None,
             company: Company::Any,
             listings: KeyListings::default(),
             ticket: 0,

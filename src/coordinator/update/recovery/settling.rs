@@ -24,7 +24,7 @@ use crate::replica::SettleCause;
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
 use crate::time::UnixMs;
-use crate::timeouts::COMMIT_TIMEOUTS;
+use crate::timeouts::SETTLING_BACKOFF_TIMEOUTS;
 use crate::version::Version;
 
 impl UpdateEngine {
@@ -93,7 +93,7 @@ impl UpdateEngine {
 fn backoff(interrupted: &[(UnixMs, Version)], now: UnixMs, request_timeout_ms: u64) -> Option<Duration> {
     let last @ (last_at, ballot) = interrupted.iter().max()?;
     let (previous_at, _) = interrupted.iter().filter(|&attempt| attempt != last).max()?;
-    let interval_ms = (last_at.0 - previous_at.0).min(request_timeout_ms * u64::from(COMMIT_TIMEOUTS));
+    let interval_ms = (last_at.0 - previous_at.0).min(request_timeout_ms * u64::from(SETTLING_BACKOFF_TIMEOUTS) / 3);
     let next_interval_ms = fastrand::Rng::with_seed(ballot.hash64()).u64(interval_ms..=3 * interval_ms);
     next_interval_ms.checked_sub(now.0.abs_diff(last_at.0)).map(Duration::from_millis)
 }

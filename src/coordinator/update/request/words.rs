@@ -15,6 +15,7 @@
 //! | decision | `RDECIDE key id kind`, where the kind is `UPDATE` or `WRITE` |
 //! | an update with an id | `RID id key update`, with the key by which the ledgers find it |
 //! | an update that writes its keys even if they do not change | `RREWRITE clock update`, with the hybrid clock of its sender |
+//! | an update that claims its keys at once | `RSTARVED time update`, with the time since which its request has been failing; only for nodes of 0.4.0 |
 //! | a pop of a wave | `RPLACE wave "rank size" update`; only for nodes of 0.4.0 |
 //!
 //! A length is a number of words. The client's words stay as they are, without a copy.
@@ -46,6 +47,7 @@ const TRANSACTION: &[u8] = b"REXEC";
 const OPEN: &[u8] = b"ROPEN";
 const SERIES: &[u8] = b"RMANY";
 const REPAIR: &[u8] = b"RSYNC";
+const STARVED: &[u8] = b"RSTARVED";
 const REWRITE: &[u8] = b"RREWRITE";
 const ID: &[u8] = b"RID";
 const PLACE: &[u8] = b"RPLACE";
@@ -170,12 +172,26 @@ pub(in crate::coordinator::update) fn mark_rewrite(words: &mut Vec<Bytes>, clock
 
 /// Removes that mark, if the words have it, and returns its clock.
 pub(in crate::coordinator::update) fn take_rewrite_mark(words: &mut Vec<Bytes>) -> Option<Hlc> {
-    let clock = match &words[..] {
-        [name, clock, ..] if name == REWRITE => Hlc(parse_number(clock)?),
+    take_mark(words, REWRITE)
+}
+
+/// Marks the words of an update whose request is starved, and has been failing `since` then.
+pub(in crate::coordinator::update) fn mark_starved(words: &mut Vec<Bytes>, since: Hlc) {
+    words.splice(..0, [STARVED.into(), numbers([since.0])]);
+}
+
+/// Removes that mark, if the words have it, and returns its time.
+pub(in crate::coordinator::update) fn take_starved_mark(words: &mut Vec<Bytes>) -> Option<Hlc> {
+    take_mark(words, STARVED)
+}
+
+fn take_mark(words: &mut Vec<Bytes>, mark: &[u8]) -> Option<Hlc> {
+    let time = match &words[..] {
+        [name, time, ..] if name == mark => Hlc(parse_number(time)?),
         _ => return None,
     };
     words.drain(..2);
-    Some(clock)
+    Some(time)
 }
 
 /// Puts the place of a pop in its wave before its words.
@@ -411,6 +427,14 @@ mod tests {
             let update = Update::parse(words(line), Protocol::Resp3, &OneKey).unwrap();
             assert_eq!(update.to_words(), words(line));
         }
+    }
+
+    #[test]
+    fn the_mark_of_a_starved_update_is_taken_off_once() {
+        let mut sent = words("INCR|k");
+        mark_starved(&mut sent, Hlc(7));
+        assert_eq!([take_starved_mark(&mut sent), take_starved_mark(&mut sent)], [Some(Hlc(7)), None]);
+        assert_eq!(sent, words("INCR|k"));
     }
 
     /// Nodes of 0.3.0 send and expect the words of this test and the next. Exactly once rests on them during an upgrade.

@@ -26,6 +26,8 @@ pub(in crate::coordinator::update) struct Priority {
     /// When it first waited for a claim, or made one.
     pub age: Option<Version>,
     pub claim: Option<RenewedClaim>,
+    /// If it is starved: until when it waits for older claims in any case.
+    pub patient_until: Option<Instant>,
     /// How often keys had been added when it last claimed them.
     pub(super) claimed_extensions: Option<usize>,
 }

@@ -18,7 +18,7 @@ use crate::coordinator::update::request::result::{CONTENDED, failed, fenced};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::pubsub::OwnedMessage;
-use crate::version::Version;
+use crate::version::{Hlc, Version};
 
 /// A large transaction gets so many attempts, however long they take.
 const LARGE_ATTEMPTS_MIN: usize = 8;
@@ -87,10 +87,16 @@ impl Proposal {
         };
         // Updates wait for settling in any case.
         let has_lost_to_updates = self.attempts.losses > losses_max && !self.settles();
-        (self.attempts.overtaken > 0 || has_lost_to_updates)
+        (self.attempts.overtaken > 0 || has_lost_to_updates || self.starved_since().is_some())
             && self.priority.claimed_extensions != Some(self.computation.extensions)
             && !self.updates.is_empty()
             && !is_on(Mutation::KeysAreNotClaimed)
+    }
+
+    /// Since when the oldest of its starved requests has been failing.
+    pub(in crate::coordinator::update) fn starved_since(&self) -> Option<Hlc> {
+        let oldest = self.updates.iter().filter_map(|update| update.starved_since).min();
+        oldest.filter(|_| !is_on(Mutation::StarvedUpdateDoesNotClaim))
     }
 
     /// Notes that it has claimed its present keys. From now on its prepares give way to nobody, and a pause would only hold
