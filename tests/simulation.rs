@@ -21,6 +21,8 @@ mod clients;
 mod collections;
 #[path = "simulation/disk_scenarios.rs"]
 mod disk_scenarios;
+#[path = "simulation/distant_nodes.rs"]
+mod distant_nodes;
 #[path = "simulation/exclusion_scenarios.rs"]
 mod exclusion_scenarios;
 #[path = "simulation/fault_injector.rs"]
@@ -35,6 +37,8 @@ mod jobs;
 mod large_transaction_scenarios;
 #[path = "simulation/ledger_scenarios/mod.rs"]
 mod ledger_scenarios;
+#[path = "simulation/logs.rs"]
+mod logs;
 #[path = "simulation/member_scenarios.rs"]
 mod member_scenarios;
 #[path = "simulation/model/mod.rs"]
@@ -87,9 +91,6 @@ mod waits;
 
 use std::sync::LazyLock;
 
-use tracing_subscriber::filter::Targets;
-use tracing_subscriber::prelude::*;
-
 use runner::{Search, SeedResult};
 
 /// The allocator of the product, with which seeds take less time.
@@ -106,6 +107,8 @@ const SEEDS_PER_SESSIONS_SEED: u64 = 4;
 const SEEDS_PER_MODEL_SEED: u64 = 4;
 /// The same for the contests, in which waits are judged.
 const SEEDS_PER_WAITS_SEED: u64 = 4;
+/// The same for the clients of distant nodes.
+const SEEDS_PER_DISTANT_NODES_SEED: u64 = 10;
 /// The seeds of the search of schedules, unless `RINGKV_SCHEDULE_SEEDS` gives their number.
 const SCHEDULE_SEEDS: u64 = 60;
 /// The seeds of each family of themes that run twice, unless `RINGKV_SIM_REPEATS` asks for more.
@@ -167,38 +170,40 @@ fn promises_hold_under_random_faults() {
 
 #[test]
 fn small_histories_hold_under_random_schedules() {
-    if let Some(seed) = env_number("RINGKV_SIM_SEED") {
-        return replay(Search::Schedules, seed);
-    }
-    let (first, count) = schedule_seeds();
-    let progress = runner::print_progress(count);
-    let failure = runner::first_failure(Search::Schedules, first, count, mutations::set_from_environment, progress);
-    if let Some(SeedResult { seed, history, verdict }) = failure {
-        let replay = format!("RINGKV_SIM_SEED={seed} cargo test --test simulation small_histories");
-        panic!("seed {seed}: {}\nits cluster:\n{history}\nreplay it: {replay}", verdict.unwrap_err());
-    }
+    search_or_replay(Search::Schedules, schedule_seeds(), "small_histories");
 }
 
 #[test]
 fn waits_hold_under_random_rivals() {
+    search_or_replay(Search::Waits, share_of_seeds(SEEDS_PER_WAITS_SEED), "waits_hold");
+}
+
+#[test]
+fn busy_keys_hold_under_random_distances() {
+    search_or_replay(Search::DistantNodes, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "busy_keys");
+}
+
+/// The first seed, and one seed for so many of those of the random faults.
+fn share_of_seeds(divisor: u64) -> (u64, u64) {
+    (env_number("RINGKV_SIM_FIRST").unwrap_or(0), env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS) / divisor)
+}
+
+/// Runs these seeds, or the one of `RINGKV_SIM_SEED`. The `filter` selects the calling test.
+fn search_or_replay(search: Search, (first, count): (u64, u64), filter: &str) {
     if let Some(seed) = env_number("RINGKV_SIM_SEED") {
-        return replay(Search::Waits, seed);
+        return replay(search, seed);
     }
-    let first = env_number("RINGKV_SIM_FIRST").unwrap_or(0);
-    let count = env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS) / SEEDS_PER_WAITS_SEED;
     let progress = runner::print_progress(count);
-    let failure = runner::first_failure(Search::Waits, first, count, mutations::set_from_environment, progress);
+    let failure = runner::first_failure(search, first, count, mutations::set_from_environment, progress);
     if let Some(SeedResult { seed, history, verdict }) = failure {
-        let replay = format!("RINGKV_SIM_SEED={seed} cargo test --test simulation waits_hold");
-        panic!("seed {seed}: {}\nits contest:\n{history}\nreplay it: {replay}", verdict.unwrap_err());
+        let replay = format!("RINGKV_SIM_SEED={seed} cargo test --test simulation {filter}");
+        panic!("seed {seed}: {}\nits history:\n{history}\nreplay it: {replay}", verdict.unwrap_err());
     }
 }
 
 /// Prints the whole history of one seed, whether or not it fails, and what `RUST_LOG` asks for of the nodes' logs.
 fn replay(search: Search, seed: u64) {
-    let filter: Targets =
-        std::env::var("RUST_LOG").as_deref().unwrap_or("error").parse().expect("a filter in RUST_LOG");
-    tracing_subscriber::registry().with(tracing_subscriber::fmt::layer().without_time()).with(filter).init();
+    logs::show();
     prepare(requested_themes());
     let result = runner::run(search, seed);
     runner::print(&result.history);

@@ -45,18 +45,18 @@ fn leave_intent(cluster: &TestCluster, random: &mut fastrand::Rng) {
     }
 }
 
-/// A few clients, each of which sends one command for these keys again and again.
+/// A few clients, each of which sends one command for the keys from `a` on, again and again.
 #[derive(Default)]
-struct Clients {
+pub(crate) struct Clients {
     tasks: JoinSet<()>,
     must_stop: Arc<AtomicBool>,
 }
 
 impl Clients {
-    fn start(cluster: &Arc<TestCluster>, random: &mut fastrand::Rng) -> Self {
+    pub(crate) fn start(cluster: &Arc<TestCluster>, last_key: char, random: &mut fastrand::Rng) -> Self {
         let mut clients = Self::default();
         for _ in 0..random.usize(2..9) {
-            let (key, other) = (random.char('a'..='e'), random.char('a'..='e'));
+            let (key, other) = (random.char('a'..=last_key), random.char('a'..=last_key));
             let commands = [
                 format!("INCR {key}"),
                 format!("GET {key}"),
@@ -68,7 +68,9 @@ impl Clients {
             let (cluster, must_stop) = (Arc::clone(cluster), Arc::clone(&clients.must_stop));
             clients.tasks.spawn(async move {
                 while !must_stop.load(Ordering::Relaxed) {
-                    cluster.call(node, &command).await;
+                    tracing::debug!(node, command, "a client sends");
+                    let reply = cluster.call(node, &command).await;
+                    tracing::debug!(node, command, ?reply, "a client gets");
                     cluster.sleep_ms(10).await;
                 }
             });
@@ -77,7 +79,7 @@ impl Clients {
     }
 
     /// Lets them go on for some timeouts, waits for their last replies, and returns the errors that they have got.
-    async fn stop(self, cluster: &TestCluster) -> Vec<String> {
+    pub(crate) async fn stop(self, cluster: &TestCluster) -> Vec<String> {
         if !self.tasks.is_empty() {
             cluster.sleep_ms(5 * cluster.config.request_timeout_ms).await;
         }
@@ -94,7 +96,7 @@ fn are_settled(cluster: &TestCluster, abandoned: &BTreeSet<Version>) -> bool {
 }
 
 /// Breaks one link, in one direction or in both. Each of its two nodes still reaches a quorum of every key.
-fn break_link(cluster: &TestCluster, random: &mut fastrand::Rng) {
+pub(crate) fn break_link(cluster: &TestCluster, random: &mut fastrand::Rng) {
     let pair = random.choose_multiple(cluster.indices().map(index), 2);
     match random.usize(..3) {
         0 => cluster.network.block_link(pair[0], pair[1]),
@@ -139,7 +141,7 @@ async fn settle_random_sets(
                 leave_intent(&cluster, &mut random);
             }
             let abandoned = ballots(&cluster);
-            let clients = if has_clients { Clients::start(&cluster, &mut random) } else { Clients::default() };
+            let clients = if has_clients { Clients::start(&cluster, 'e', &mut random) } else { Clients::default() };
             let case = format!("{nodes} nodes, one dead: {is_one_dead}, R = {read_quorum}, {delays:?}, seed {seed}");
             cluster.wait_until(&format!("no intent is left: {case}"), |cluster| are_settled(cluster, &abandoned)).await;
             let errors = clients.stop(&cluster).await;
@@ -173,6 +175,6 @@ pub(crate) async fn two_settling_transactions_of_one_node_do_not_interrupt_each_
 
 /// A round trip takes more than half the timeout, so each node is suspect again and again.
 #[tokio::test(start_paused = true)]
-pub(crate) async fn clients_of_distant_nodes_get_no_error() {
+async fn clients_of_distant_nodes_get_no_error() {
     settle_random_sets(5..6, 2, |_, _| (Delays::All(55), true)).await;
 }

@@ -36,6 +36,8 @@ pub(crate) enum Search {
     Schedules,
     /// Clients that never stop, and how long they wait.
     Waits,
+    /// Clients of the same keys at distant nodes.
+    DistantNodes,
 }
 
 /// The result of one seed.
@@ -64,6 +66,7 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
         match search {
             Search::Faults => runtime.block_on(Simulation::run(seed, Arc::clone(history))),
             Search::Waits => runtime.block_on(waits::run(seed, Arc::clone(history))),
+            Search::DistantNodes => runtime.block_on(crate::distant_nodes::run(seed, history)),
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }
     }));

@@ -30,7 +30,6 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
             Some(crate::overlapping_intents::two_settling_transactions_of_one_node_do_not_interrupt_each_other)
         }
         Mutation::SettlingHasNoBackoff => Some(two_nodes_without_a_link_do_not_interrupt_each_other_for_ever),
-        Mutation::DistantProposerIsGivenUp => Some(crate::overlapping_intents::clients_of_distant_nodes_get_no_error),
         Mutation::SettlesForUnlinkedNode | Mutation::SettlingIsPassedOn => {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
         }
