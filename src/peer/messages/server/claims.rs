@@ -5,13 +5,15 @@ use crate::peer::messages::wire::{ParseError, begin_request, bulk_number, bulk_v
 use crate::ring::NodeNumber;
 use crate::version::Version;
 
-/// Makes, renews or ends a claim: `RCLAIM age serial filter [node ..]`. The reply is the receiver's clock: a number, or the version in
+const SERIAL: &[u8] = b"SERIAL";
+
+/// Makes, renews or ends a claim: `RCLAIM age filter [SERIAL serial] [node ..]`. The reply is the receiver's clock: a number, or the version in
 /// `WITHHELD` while writes are under way that the receiver began before the claim.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClaimRequest<'a> {
     /// The age of its request, which names the node of the claim. Of two claims, the one with the smaller age is the older.
     pub age: Version,
-    /// Tells apart the claims that one request makes in turn.
+    /// Tells apart the claims that one request makes in turn. It is 0 if the message has none.
     pub serial: u64,
     /// The Bloom filter of its keys. It is empty when the claim ends.
     pub filter: &'a [u8],
@@ -21,17 +23,25 @@ pub struct ClaimRequest<'a> {
 
 impl<'a> ClaimRequest<'a> {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        begin_request(&[b"RCLAIM"], 3 + self.unreached.len(), out);
+        let has_serial = self.serial != 0;
+        begin_request(&[b"RCLAIM"], 2 + 2 * usize::from(has_serial) + self.unreached.len(), out);
         bulk_version(self.age, out);
-        bulk_number(self.serial, out);
         reply::bulk(out, self.filter);
+        if has_serial {
+            reply::bulk(out, SERIAL);
+            bulk_number(self.serial, out);
+        }
         for node in &self.unreached {
             bulk_number(node.0.into(), out);
         }
     }
 
-    pub(super) fn parse(age: &[u8], serial: &[u8], filter: &'a [u8], nodes: &[&[u8]]) -> Result<Self, ParseError> {
+    pub(super) fn parse(age: &[u8], filter: &'a [u8], rest: &[&[u8]]) -> Result<Self, ParseError> {
+        let (serial, nodes) = match rest {
+            [SERIAL, serial, nodes @ ..] => (number_of("serial", serial)?, nodes),
+            nodes => (0, nodes),
+        };
         let unreached = nodes.iter().map(|node| number_of("node", node).map(NodeNumber)).collect::<Result<_, _>>()?;
-        Ok(Self { age: parse_version(age)?, serial: number_of("serial", serial)?, filter, unreached })
+        Ok(Self { age: parse_version(age)?, serial, filter, unreached })
     }
 }

@@ -107,9 +107,7 @@ impl<'a> ServerRequest<'a> {
             ("RFREQ", [key]) => Ok(Self::Frequency(key)),
             ("RSCRIPT", _) => ScriptRequest::parse(args).map(Self::Script),
             ("RBARRIER", _) => BarrierRequest::parse(args).map(Self::Barrier),
-            ("RCLAIM", [age, serial, filter, nodes @ ..]) => {
-                ClaimRequest::parse(age, serial, filter, nodes).map(Self::Claim)
-            }
+            ("RCLAIM", [age, filter, rest @ ..]) => ClaimRequest::parse(age, filter, rest).map(Self::Claim),
             ("RFOLLOW", _) => FollowRequest::parse(args).map(Self::Follow),
             ("RUSERS", [lines]) => Ok(Self::Users(lines)),
             ("RFUNCTIONS", [offer]) => Ok(Self::Functions(offer)),

@@ -54,11 +54,14 @@ fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
 
 #[test]
 fn claims_keep_their_golden_bytes() {
-    let claim = |filter, unreached| {
-        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { age: version(9), serial: 7, filter, unreached }))
+    let claim = |serial, filter, unreached| {
+        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { age: version(9), serial, filter, unreached }))
     };
-    let requests =
-        vec![("make", claim(b"\x00\xff", vec![NodeNumber(0), NodeNumber(3)])), ("end", claim(b"", Vec::new()))];
+    let requests = vec![
+        ("make", claim(0, b"\x00\xff", vec![NodeNumber(0), NodeNumber(3)])),
+        ("end", claim(0, b"", Vec::new())),
+        ("with-serial", claim(7, b"\x00\xff", vec![NodeNumber(3)])),
+    ];
     assert_golden_requests(CLAIMS, "claim:", requests);
 }
 
