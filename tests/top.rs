@@ -46,10 +46,13 @@ fn names_need_the_permission_for_the_slow_log_also_in_a_script() {
         assert_eq!(client.ask(&["ACL", "SETUSER", "viewer", "on", ">sesame", rule]), Reply::ok());
         let (code, text) = top(port, &["--user", "viewer", "--password", "sesame", "--rows", "10"]);
         assert!(code < 2 && text.contains("secret") == is_shown, "{text}");
+        assert_eq!(client.ask(&["ACL", "SETUSER", "scripter", "on", ">sesame", "+eval", rule]), Reply::ok());
+        let mut scripter = cluster.node(0).client();
+        assert_eq!(scripter.ask(&["AUTH", "scripter", "sesame"]), Reply::ok());
+        let info = scripter.ask(&["EVAL", "return redis.call('INFO', 'activity')", "0"]).text();
+        let report = BASE64_STANDARD_NO_PAD.decode(info.split_once(':').unwrap().1.trim()).unwrap();
+        assert_eq!(String::from_utf8(report).unwrap().contains("secret"), is_shown);
     }
-    let info = client.ask(&["EVAL", "return redis.call('INFO', 'activity')", "0"]).text();
-    let report = BASE64_STANDARD_NO_PAD.decode(info.split_once(':').unwrap().1.trim()).unwrap();
-    assert!(!String::from_utf8(report).unwrap().contains("secret"));
 }
 
 #[test]

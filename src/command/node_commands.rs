@@ -6,12 +6,12 @@
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
-use crate::codec::{Protocol, Requests, reply};
+use crate::codec::{Requests, reply};
 use crate::coordinator::Outcomes;
-use crate::database::Database;
 use crate::pubsub::Message;
 use crate::ring::Slot;
 
+use super::acl::Login;
 use super::batch::RequestBatch;
 use super::catalog::table;
 use super::client::registry::Client;
@@ -24,7 +24,7 @@ use super::key::wait;
 use super::scripting::functions::{Libraries, replication};
 use super::scripting::subscribers::{self, RemoteReceivers};
 use super::server::Server;
-use super::transaction::context::{NodeCommands, Serving};
+use super::transaction::context::{Caller, NodeCommands, Serving};
 use super::updates::Commands;
 
 impl Commands {
@@ -36,10 +36,11 @@ impl Commands {
 }
 
 impl NodeCommands for Server {
-    fn serve<'a>(&'a self, words: &'a [&'a [u8]], database: Database, protocol: Protocol) -> Serving<'a> {
+    fn serve<'a>(&'a self, words: &'a [&'a [u8]], caller: Caller<'a>) -> Serving<'a> {
         Box::pin(async move {
             let (mut state, mut batch) = (SessionState::new(self), RequestBatch::default());
-            (state.database, state.protocol) = (database, protocol);
+            (state.database, state.protocol) = (caller.database, caller.protocol);
+            state.login = Login::of_script(self.users(), caller.limits);
             if let Err(error) = serve(self, &mut state, words, &mut batch).await {
                 reply::error(&mut batch.out, &error.to_string());
             }

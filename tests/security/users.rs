@@ -214,14 +214,19 @@ fn a_request_needs_the_permission_of_each_command_whose_effect_it_has() {
 }
 
 #[test]
-fn a_script_does_not_show_the_settings_to_a_user_who_may_not_read_them() {
-    let cluster = Cluster::start(&layout(1));
+fn a_script_shows_the_settings_only_if_its_user_may_read_them() {
+    let cluster = Cluster::start(&layout(3));
     let mut admin = connect(&cluster, 0);
-    ok(&mut admin, "ACL SETUSER app reset on >sesame ~* +@all -config|get");
-    assert!(ask(&mut admin, "INFO settings").text().contains("maxmemory"));
-    for request in ["INFO settings", "EVAL return(redis.call(ARGV[1],ARGV[2])) 0 INFO settings"] {
-        let reply = ask(&mut log_in(&cluster, 0, "app"), request);
-        assert!(reply.text().contains("cluster_settings:") && !reply.text().contains("maxmemory"), "{reply:?}");
+    for (rules, is_shown) in [("", true), (" -flushall", true), (" -config|get", false)] {
+        ok(&mut admin, &format!("ACL SETUSER app reset on >sesame ~* &* +@all{rules}"));
+        // The scripts of some keys run at other nodes.
+        let scripts = ["0", "1 a", "1 b", "1 c", "1 d"]
+            .map(|keys| format!("EVAL return(redis.call(ARGV[1],ARGV[2])) {keys} INFO settings"));
+        for request in scripts.iter().map(String::as_str).chain(["INFO settings"]) {
+            let reply = ask(&mut log_in(&cluster, 0, "app"), request).text();
+            assert!(reply.contains("cluster_settings:"), "{reply}");
+            assert_eq!(reply.contains("maxmemory"), is_shown, "{rules}: {request}");
+        }
     }
 }
 

@@ -1,12 +1,13 @@
 //! The user that a connection acts for.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::codec::Request;
 use crate::command::catalog::spec::CommandId;
 
 use super::permissions::Permissions;
 use super::shortcuts::Shortcuts;
+use super::user::User;
 use super::users::{Account, Users};
 
 /// The generation of a connection that began before the node had asked its peers for their users.
@@ -43,6 +44,17 @@ impl Login {
         let account = users.default_account();
         let authentication = if account.user.is_open() { Authentication::Implicit } else { Authentication::Missing };
         Self::new(account, authentication, generation)
+    }
+
+    /// The login of a script, which brings the [limits](Self::limits) of its user from the client's node.
+    pub(in crate::command) fn of_script(users: &Users, limits: Option<&Permissions>) -> Self {
+        let mut user = User::unlimited();
+        if let Some(limits) = limits {
+            user.permissions.clone_from(limits);
+        }
+        let account = Arc::new(Account { name: Vec::new(), user, created: 0, shortcuts: OnceLock::new() });
+        let (authentication, generation) = (Authentication::Explicit, users.generation());
+        Self { account, authentication, generation, needs_check: limits.is_some(), shortcuts: None }
     }
 
     pub(super) fn new(account: Arc<Account>, authentication: Authentication, generation: u64) -> Self {

@@ -55,10 +55,8 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 /// INFO: all sections, or those named.
 pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let sections = Section::select(context.request.args().skip(1));
-    // A script does not know its user here.
-    let may_run = |command| !context.client.is_unlisted() && acl::allows(context, command);
-    let mut report = Report::new(context.server, context.now, may_run(CommandId::ConfigGet));
-    report.shows_names = may_run(CommandId::SlowLogGet);
+    let mut report = Report::new(context.server, context.now, acl::allows(context, CommandId::ConfigGet));
+    report.shows_names = acl::allows(context, CommandId::SlowLogGet);
     for section in sections {
         report.add(section);
     }

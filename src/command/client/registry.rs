@@ -154,11 +154,6 @@ impl Client {
         }
     }
 
-    /// Whether it stands for a script, whose user it does not know.
-    pub(crate) fn is_unlisted(&self) -> bool {
-        self.id == 0
-    }
-
     /// Whether this is the link from another node.
     pub(crate) fn is_peer(&self) -> bool {
         self.info.lock().peer.is_some()

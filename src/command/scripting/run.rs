@@ -15,7 +15,7 @@ use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::key::qualify;
 use crate::command::metrics::ScriptTrace;
-use crate::command::transaction::context::{MissingKeys, TransactionContext, is_about_node};
+use crate::command::transaction::context::{Caller, MissingKeys, TransactionContext, is_about_node};
 use crate::command::transaction::is_message;
 use crate::coordinator::{ScriptCall, ScriptCode, ScriptMode};
 use crate::database::{Database, name_of};
@@ -142,7 +142,7 @@ impl ScriptHost<'_, '_> {
             Id::FlushAll => context.flush(Database::all().take(context.databases().into()), out)?,
             Id::FlushDb => context.flush(std::iter::once(database), out)?,
             _ if spec.keys.is_none() && is_about_node(spec) => {
-                context.ask_node((spec, args), (database, protocol), out)?;
+                context.ask_node((spec, args), Caller { database, protocol, limits: self.limits.as_deref() }, out)?;
             }
             id => {
                 if is_message(id) {

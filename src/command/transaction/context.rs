@@ -48,7 +48,7 @@ use super::queue::{is_executable, is_message};
 use growth::Growth;
 use working_copies::{Source, WorkingCopies, WorkingCopy, names_of};
 
-pub(in crate::command) use node::{NodeCommands, Serving, is_about_node};
+pub(in crate::command) use node::{Caller, NodeCommands, Serving, is_about_node};
 
 /// The memory of all that the scripts of an update publish.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;

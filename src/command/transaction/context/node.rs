@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use crate::activity::ScriptRun;
 use crate::codec::Protocol;
+use crate::command::acl::Permissions;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
 use crate::command::scripting::functions::{FUNCTION_NOT_FOUND, FoundFunction, Libraries, RunningCall};
@@ -28,10 +29,19 @@ use super::TransactionContext;
 /// An argument may ask for the description of a command, which takes as long as so many elements of a collection.
 const ELEMENTS_PER_ARGUMENT: usize = 20;
 
+/// What a command about the node needs to know of the script that calls it.
+#[derive(Clone, Copy)]
+pub(in crate::command) struct Caller<'a> {
+    pub(in crate::command) database: Database,
+    pub(in crate::command) protocol: Protocol,
+    /// What its user may do; `None` if that is everything.
+    pub(in crate::command) limits: Option<&'a Permissions>,
+}
+
 /// Serves a script's commands about the node itself, such as INFO.
 pub(in crate::command) trait NodeCommands: Send + Sync {
     /// The reply to the command with these words.
-    fn serve<'a>(&'a self, words: &'a [&'a [u8]], database: Database, protocol: Protocol) -> Serving<'a>;
+    fn serve<'a>(&'a self, words: &'a [&'a [u8]], caller: Caller<'a>) -> Serving<'a>;
 
     /// The node's libraries of functions.
     fn libraries(&self) -> &Libraries;
@@ -84,7 +94,7 @@ impl<'a> TransactionContext<'a> {
     pub(in crate::command) fn ask_node(
         &mut self,
         (spec, args): (&CommandSpec, &[&[u8]]),
-        (database, protocol): (Database, Protocol),
+        caller: Caller<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         let node = self.node.and_then(Weak::upgrade);
@@ -93,7 +103,7 @@ impl<'a> TransactionContext<'a> {
         if !self.may_do(Work::Elements(args.len() * ELEMENTS_PER_ARGUMENT)) {
             return Ok(());
         }
-        let serve = || node.serve(args, database, protocol);
+        let serve = || node.serve(args, caller);
         let asks_others = spec.flags.contains(Flags::PUBSUB) && !scope.replica.topology.is_single_node();
         let at_once = (!asks_others).then(|| serve().as_mut().poll(&mut Context::from_waker(Waker::noop())));
         let reply = match at_once {
