@@ -283,6 +283,40 @@ fn commands_of_scripts_are_shown_and_counted_once_at_the_node_of_their_client() 
 }
 
 #[test]
+fn errors_within_exec_are_counted_once_at_the_node_of_their_client() {
+    const PUSH: &[&str] = &["LPUSH", "k", "x"];
+    const SCRIPT: &[&str] = &["EVAL", "return redis.error_reply('MINE text')", "1", "k"];
+    // The second one has no key, and the third one is more than one update.
+    const TRANSACTIONS: [&[&[&str]]; 3] =
+        [&[PUSH, PUSH, SCRIPT], &[&["PING", "a", "b"], &["PING", "a", "b"]], &[PUSH, PUSH, &["SELECT", "x"]]];
+    for nodes in [1, 5] {
+        let cluster = Cluster::start(&Layout::of(nodes));
+        for node in (0..nodes).map(|node| cluster.node(node)) {
+            let mut client = node.client();
+            for tracking in [&["CLIENT", "TRACKING", "OFF"][..], &["CLIENT", "TRACKING", "ON", "NOLOOP"]] {
+                for request in [tracking, &["SET", "k", "v"], &["CONFIG", "RESETSTAT"]] {
+                    assert_eq!(client.ask(request), Reply::ok());
+                }
+                assert!(client.ask(PUSH).is_error("WRONGTYPE") && client.ask(SCRIPT).is_error("MINE"));
+                for commands in TRANSACTIONS {
+                    client.ask(&["MULTI"]);
+                    for words in commands {
+                        client.ask(words);
+                    }
+                    let reply = client.ask(&["EXEC"]);
+                    assert!(matches!(&reply, Reply::Array(errors) if errors.len() == commands.len()), "{reply:?}");
+                }
+                let errors = |code| field(node, "errorstats", &format!("errorstat_{code}"), "count");
+                assert_eq!(["WRONGTYPE", "MINE", "ERR"].map(errors), [5.0, 2.0, 3.0].map(Some), "{tracking:?}");
+                for counter in ["calls", "failed_calls"] {
+                    assert_eq!(field(node, "commandstats", "cmdstat_lpush", counter), Some(5.0), "{counter}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn every_node_finds_a_key_that_is_hot_at_another_one() {
     let settings = "maxmemory_policy = \"allkeys-lfu\"".to_owned();
     let cluster = Cluster::start(&Layout { settings, read_quorum: 1, write_quorum: 3, ..Layout::of(4) });

@@ -18,11 +18,16 @@ pub(crate) struct ErrorCounts(Mutex<BTreeMap<String, u64>>);
 impl ErrorCounts {
     /// Counts one error reply.
     pub(crate) fn add(&self, code: &str) {
+        self.add_several(code, 1);
+    }
+
+    /// Counts so many error replies.
+    pub(super) fn add_several(&self, code: &str, replies: u64) {
         let mut counts = self.0.lock();
         if let Some(count) = counts.get_mut(code) {
-            *count += 1;
+            *count += replies;
         } else if counts.len() < CODES_MAX {
-            counts.insert(code.to_owned(), 1);
+            counts.insert(code.to_owned(), replies);
         }
     }
 

@@ -1,12 +1,15 @@
 //! The commands that the scripts of an update have called, for `commandstats` and MONITOR, and how many keys it has read.
+//! It also has the errors among the replies of a transaction.
 //!
 //! A script may run several times, and at another node than that of its client. So its trace travels with its reply, and
 //! the client's node records it: once, for the run that has taken effect. The two form a RESP push, with which no reply begins.
 //!
 //! A trace is one string. For each command it has the length of the name in one byte, the name, and the four numbers of
 //! [`Calls`] in 64 bits each, little-endian. The misses and the hits are the first two numbers of the name `+reads`,
-//! which is no command for any release. A zero byte follows, and then the lines for monitors, without their times.
+//! which is no command for any release. The number of errors is the first one of a name such as `-WRONGTYPE`.
+//! A zero byte follows, and then the lines for monitors, without their times.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Buf;
@@ -20,12 +23,14 @@ use crate::database::Database;
 use crate::time::WallClock;
 
 use super::statistics::Calls;
-use super::{Metrics, monitor_line, nanos};
+use super::{Metrics, error_code, monitor_line, nanos};
 
 /// What stands before a trace and its reply.
 const HEADER: &[u8] = b">2\r\n";
 /// The name under which the keys that were read are counted.
 const LOOKUPS: &str = "+reads";
+/// What stands before the code of an error, in place of a name.
+const ERROR_MARK: &str = "-";
 /// After so many bytes of lines, further commands are only counted.
 const LINES_BYTES_MAX: usize = 4 << 20;
 /// Room for a command with a name of the usual length, and also for the header.
@@ -35,6 +40,8 @@ const ENTRY_BYTES: usize = 48;
 #[derive(Default)]
 pub(crate) struct ScriptTrace {
     calls: SmallVec<[(&'static CommandSpec, Calls); 4]>,
+    /// How many replies of a transaction are errors with each code.
+    errors: BTreeMap<String, u64>,
     lines: Vec<u8>,
     omitted_lines: u64,
     /// How many keys were read that had no value, and how many that had one.
@@ -53,6 +60,15 @@ impl ScriptTrace {
     /// Counts a command that the script may not use.
     pub(crate) fn add_rejection(&mut self, spec: &'static CommandSpec) {
         self.calls_of(spec).rejected += 1;
+    }
+
+    /// Counts an error among the replies of a transaction. The client's node has counted the call itself.
+    #[cold]
+    pub(crate) fn add_error(&mut self, spec: Option<&'static CommandSpec>, reply: &[u8]) {
+        *self.errors.entry(error_code(reply).to_owned()).or_default() += 1;
+        if let Some(spec) = spec {
+            self.calls_of(spec).failed += 1;
+        }
     }
 
     /// Adds the line of a command for monitors, unless it is an administrative one.
@@ -79,7 +95,7 @@ impl ScriptTrace {
     /// Puts the trace before the reply that begins at `reply_at`, unless it is empty.
     #[inline]
     pub(crate) fn attach(&self, out: &mut Vec<u8>, reply_at: usize) {
-        if !self.calls.is_empty() || self.lookups != [0; 2] {
+        if !self.calls.is_empty() || self.lookups != [0; 2] || !self.errors.is_empty() {
             let (trace, reply_end) = (self.encode(), out.len());
             out.reserve(ENTRY_BYTES + trace.len());
             out.extend_from_slice(HEADER);
@@ -100,6 +116,9 @@ impl ScriptTrace {
         }
         if self.lookups != [0; 2] {
             push(LOOKUPS, [self.lookups[0], self.lookups[1], 0, 0]);
+        }
+        for (code, &count) in &self.errors {
+            push(&[ERROR_MARK, code].concat(), [count, 0, 0, 0]);
         }
         trace.push(0);
         trace.extend_from_slice(&self.lines);
@@ -140,6 +159,8 @@ fn record_calls<'a>(mut trace: &'a [u8], metrics: &Metrics, on_flush: &dyn Fn(&C
         let calls = Calls { served: number()?, nanos: number()?, failed: number()?, rejected: number()? };
         if name == LOOKUPS.as_bytes() {
             metrics.lookups.add([calls.served, calls.nanos]);
+        } else if let Some(code) = name.strip_prefix(ERROR_MARK.as_bytes()) {
+            metrics.errors.add_several(str::from_utf8(code).ok()?, calls.served);
         } else if let Some(spec) = table::find_visible(name) {
             metrics.commands.counters(spec.id).add_calls(calls);
             if matches!(spec.id, CommandId::FlushAll | CommandId::FlushDb) && calls.served > calls.failed {

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use crate::codec::reply;
+use crate::codec::{is_error, reply};
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
@@ -92,6 +92,7 @@ pub(in crate::command) fn apply(
         if done > 0 && done.is_multiple_of(COMMANDS_PER_TIME_CHECK) {
             context.check_time();
         }
+        let (step_at, mut args) = (update.out.len(), SmallVec::<[&[u8]; 8]>::new());
         let is_stopped = match step {
             _ if context.is_stopped() => true,
             StepRef::Script(call) => {
@@ -99,34 +100,37 @@ pub(in crate::command) fn apply(
                 context.is_stopped()
             }
             StepRef::Command(words) => {
-                let args: SmallVec<[&[u8]; 8]> = words.slices().collect();
+                args.extend(words.slices());
                 context.execute(&args, update.protocol, update.out).is_err()
             }
         };
         if is_stopped {
             break;
         }
+        if is_error(&update.out[step_at..]) && reported_step(transaction).is_none() {
+            let spec = (!args.is_empty()).then(|| table::resolve(args.iter().copied()).ok()).flatten();
+            trace.add_error(spec, &update.out[step_at..]);
+        }
         if update.out.len() - reply_at > REPLY_BYTES_MAX {
             update.out.truncate(reply_at);
             return Err(CommandError::RepliesTooLarge);
         }
     }
-    if context.lookups != [0; 2] && !is_reported_command(transaction) {
+    if context.lookups != [0; 2] && !matches!(reported_step(transaction), Some(StepRef::Command(_))) {
         trace.lookups = context.lookups;
     }
     trace.attach(update.out, reply_at);
     context.finish(update)
 }
 
-/// Whether it is one command with a report of its keys (`client/own_writes.rs`). Its client's node counts what that has read.
-fn is_reported_command(transaction: &Transaction) -> bool {
+/// Its first step, if the only other one is the report of its keys (`client/own_writes.rs`). The client's node counts such a
+/// command as if it had come alone.
+fn reported_step(transaction: &Transaction) -> Option<StepRef<'_>> {
     let mut steps = transaction.steps();
-    let (Some(StepRef::Command(_)), Some(StepRef::Command(mut last)), None) =
-        (steps.next(), steps.next(), steps.next())
-    else {
-        return false;
+    let (Some(first), Some(StepRef::Command(mut last)), None) = (steps.next(), steps.next(), steps.next()) else {
+        return None;
     };
-    last.next().and_then(|name| table::lookup(name.bytes)).is_some_and(|spec| spec.id == CommandId::RTrack)
+    (table::lookup(last.next()?.bytes)?.id == CommandId::RTrack).then_some(first)
 }
 
 #[cfg(test)]

@@ -29,10 +29,10 @@ pub(super) fn run_now(
     out: &mut Vec<u8>,
 ) -> LocalResult {
     let (engine, reply_at) = (&server.updates, out.len());
-    if update.keys.is_empty() && !update.is_open() {
-        return engine.update_without_keys_now(update, out);
-    }
-    let result = update.with_ref(|update| engine.update_local(update, now, out));
+    let result = match update.keys.is_empty() && !update.is_open() {
+        true => engine.update_without_keys_now(update, out),
+        false => update.with_ref(|update| engine.update_local(update, now, out)),
+    };
     out.drain(reply_at..reply_at + record_trace(server, client, &out[reply_at..]));
     result
 }
