@@ -2,13 +2,73 @@
 
 use serde_json::Value;
 
-use crate::harness::{Cluster, Layout, Reply, ringkv_command, wait_until};
+use crate::harness::{Cluster, Layout, Reply, command, ringkv_command, wait_until};
 
 /// The exit code and the output of `ringkv top` at this port.
 fn top(port: u16, arguments: &[&str]) -> (i32, String) {
     let address = format!("127.0.0.1:{port}");
     let output = ringkv_command(None).args(["top", "--addr", &address]).args(arguments).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+}
+
+/// What `ringkv top --json` prints at this port.
+fn view(port: u16) -> Value {
+    serde_json::from_str(&top(port, &["--json"]).1).unwrap()
+}
+
+fn names(view: &Value, cause: &str) -> bool {
+    view["findings"].as_array().unwrap().iter().any(|finding| finding["cause"] == cause)
+}
+
+#[test]
+fn a_pause_is_named_and_its_wait_is_measured() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let (port, mut admin, mut client) = (cluster.node(0).port, cluster.node(0).client(), cluster.node(0).client());
+    assert!(!names(&view(port), "paused"));
+    assert_eq!(admin.ask(&["CLIENT", "PAUSE", "600000", "WRITE"]), Reply::ok());
+    client.send(command(&["SET", "stock", "1"]));
+    wait_until("the request is shown", || view(port)["tables"]["running_requests"][0]["key"] == "stock");
+    assert!(names(&view(port), "paused"));
+    assert_eq!([admin.ask(&["CLIENT", "UNPAUSE"]), client.reply()], [Reply::ok(), Reply::ok()]);
+    let view = view(port);
+    assert!(view["tables"]["running_requests"][0].is_null() && !names(&view, "overload"), "{view}");
+    assert!(view["tables"]["slowest_requests"][0]["phases_usec"]["throttle"].as_u64() >= Some(100_000), "{view}");
+}
+
+#[test]
+fn refused_connections_are_named() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let (port, mut admin) = (cluster.node(0).port, cluster.node(0).client());
+    assert!(!names(&view(port), "refused_connections"));
+    assert_eq!(admin.ask(&["CONFIG", "SET", "maxclients", "1"]), Reply::ok());
+    assert_eq!(top(port, &[]).0, 2);
+    assert_eq!(admin.ask(&["CONFIG", "SET", "maxclients", "100"]), Reply::ok());
+    assert!(names(&view(port), "refused_connections"));
+}
+
+#[test]
+fn long_keys_with_the_same_beginning_are_not_one_busy_key() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let (port, mut client) = (cluster.node(0).port, cluster.node(0).client());
+    client.ask(&["SELECT", "15"]);
+    for number in 0..200 {
+        client.ask(&["MGET", &format!("{number:c>300}"), &"h".repeat(300)]);
+    }
+    let rows = &view(port)["tables"]["busiest_keys"];
+    assert!(rows[0]["name"] == "h".repeat(96) + "... (db 15)" && rows[1].is_null(), "{rows}");
+}
+
+#[test]
+fn pipelines_of_any_length_share_a_row() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let (port, mut client) = (cluster.node(0).port, cluster.node(0).client());
+    client.ask(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+    for length in 1..4 {
+        client.send(command(&["INCR", "stock"]).repeat(length));
+        (0..length).for_each(|_| drop(client.reply()));
+    }
+    let rows = &view(port)["tables"]["slowest_requests"];
+    assert_eq!(rows.as_array().unwrap().iter().filter(|row| row["key"] == "stock").count(), 1, "{rows}");
 }
 
 #[test]
@@ -63,7 +123,8 @@ fn flushes_ended_scripts_and_settings_are_logged_with_their_user() {
         client.ask(&["CONFIG", "SET", "loglevel", "notice"]);
         client.ask(&["ACL", "SETUSER", "deployer", "on", ">sesame", "~*", "+@all"]);
         client.ask(&["AUTH", "deployer", "sesame"]);
-        let cases: [(&[&str], _); 6] = [
+        let cases: [(&[&str], _); 7] = [
+            (&["CLIENT", "PAUSE", "1"], "CLIENT PAUSE 1"),
             (&["FLUSHALL"], "FLUSHALL"),
             (&["EVAL", "redis.call('FLUSHDB')", "0"], "a script has called FLUSHDB"),
             (&["CONFIG", "SET", "script-time-limit-ms", "100"], "CONFIG SET script-time-limit-ms 100"),

@@ -41,6 +41,8 @@ const FINDINGS_MAX: usize = 3;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Cause {
     FailingRequests,
+    RefusedConnections,
+    Paused,
     SlowDisk,
     SlowProcessor,
     SlowLink,
@@ -73,6 +75,8 @@ pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
     };
     let mut texts: Vec<(Cause, Vec<String>)> = vec![
         (Cause::FailingRequests, failing_requests(reports).into_iter().collect()),
+        (Cause::RefusedConnections, of_nodes(refused_connections)),
+        (Cause::Paused, of_nodes(paused)),
         (Cause::SlowDisk, of_nodes(slow_disk)),
         (Cause::SlowProcessor, of_nodes(slow_processor)),
         (Cause::SlowLink, slow_links(reports)),
@@ -81,7 +85,9 @@ pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
         (Cause::SlowReader, slow_readers(tables)),
         (Cause::Overload, of_nodes(overload)),
     ];
-    let may_explain = |cause| !matches!(cause, Cause::FailingRequests | Cause::SlowLink | Cause::SlowReader);
+    let may_explain = |cause| {
+        !matches!(cause, Cause::FailingRequests | Cause::RefusedConnections | Cause::SlowLink | Cause::SlowReader)
+    };
     if !texts.iter().any(|(cause, texts)| may_explain(*cause) && !texts.is_empty()) {
         texts.push((Cause::SlowRequest, of_nodes(|_, report| slow_request(report))));
     }
@@ -110,6 +116,23 @@ fn failing_requests(reports: &Reports<'_>) -> Option<String> {
     let counts: Vec<String> = counts.iter().map(|(code, count)| format!("{count} with {code}")).collect();
     is_trouble.then(|| {
         format!("Requests fail at {}: {} in the last {}.", nodes.join(", "), counts.join(", "), duration(window))
+    })
+}
+
+fn refused_connections(node: &str, &Report { refused_connections, window_usec, .. }: &Report) -> Option<String> {
+    (refused_connections > 0).then(|| {
+        format!(
+            "{node} refuses connections: {refused_connections} in the last {}. Check maxclients, TLS and the protected mode.",
+            duration(window_usec)
+        )
+    })
+}
+
+/// The waits of a pause count when it has ended, so it explains the figures of one more window.
+fn paused(node: &str, report: &Report) -> Option<String> {
+    Some(match report.since_pause_usec.filter(|&since| since <= report.window_usec)? {
+        0 => format!("The clients of {node} are paused. CLIENT UNPAUSE ends that."),
+        since => format!("The clients of {node} were paused until {} ago.", duration(since)),
     })
 }
 
@@ -192,10 +215,12 @@ fn slow_readers(tables: &Tables) -> Vec<String> {
     texts
 }
 
-fn overload(node: &str, Report { figures, phases, .. }: &Report) -> Option<String> {
+fn overload(node: &str, report @ Report { figures, phases, .. }: &Report) -> Option<String> {
     let (rate, mean) = (number(figures.commands_per_second), duration(figures.mean_usec));
-    (figures.mean_usec >= THROTTLED_MEAN_MIN && phases.get(Phase::Throttle) >= phases.total() / 2)
-        .then(|| format!("{node} is overloaded: it serves {rate} commands a second, which wait {mean} on average."))
+    (figures.mean_usec >= THROTTLED_MEAN_MIN
+        && phases.get(Phase::Throttle) >= phases.total() / 2
+        && paused(node, report).is_none())
+    .then(|| format!("{node} is overloaded: it serves {rate} commands a second, which wait {mean} on average."))
 }
 
 fn slow_request(Report { tables, slowest_in_window, .. }: &Report) -> Option<String> {
@@ -203,6 +228,6 @@ fn slow_request(Report { tables, slowest_in_window, .. }: &Report) -> Option<Str
     if let Some(Request { command, usec, node, .. }) = tables.running_requests.iter().find(is_trouble) {
         return Some(format!("{command} has been running for {} at {node}.", duration(*usec)));
     }
-    let request @ Request { command, usec, node, .. } = slowest_in_window.as_ref().filter(is_trouble)?;
-    Some(format!("{command} took {} at {node}: {}.", duration(*usec), request.phases_text()))
+    let request @ Request { usec, node, .. } = slowest_in_window.as_ref().filter(is_trouble)?;
+    Some(format!("{} took {} at {node}: {}.", request.title(), duration(*usec), request.phases_text()))
 }

@@ -109,7 +109,7 @@ impl Samples<'_> {
 
     pub(crate) fn add_keys(&mut self, keys: &[impl AsRef<[u8]>]) {
         for key in keys {
-            self.tallies.keys.add(key.as_ref(), self.weight);
+            self.tallies.keys.add(&text::shortened(key.as_ref()), self.weight);
         }
     }
 }
@@ -161,7 +161,7 @@ impl Recorder {
 
     fn add_keys(&self, tally: fn(&mut Tallies) -> &mut Tally, keys: &mut dyn Iterator<Item = &[u8]>, amount: u64) {
         let tallies = &mut self.state.lock().periods[0].tallies;
-        of_clients(keys).for_each(|key| tally(tallies).add(key, amount));
+        of_clients(keys).for_each(|key| tally(tallies).add(&text::shortened(key), amount));
     }
 
     /// Notes that so many updates are written by a distributed transaction with these keys.
@@ -232,6 +232,7 @@ impl Recorder {
             figures: reading.figures_since(at_start, window, levels),
             phases: reading.phases_since(at_start),
             errors: reading.errors_since(at_start),
+            refused_connections: reading.refusals_since(at_start),
             points: state.history.iter().rev().take(WINDOW_PERIODS).copied().collect(),
             slowest_in_window: slowest.map(|(_, request)| Request { key: None, client: None, ..request.clone() }),
             tables: state.tables(node, window),

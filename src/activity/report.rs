@@ -29,6 +29,9 @@ pub(crate) struct Report {
     pub(crate) phases: Phases,
     /// How many error replies began with each word.
     pub(crate) errors: BTreeMap<String, u64>,
+    pub(crate) refused_connections: u64,
+    /// How long ago CLIENT PAUSE has ended; 0 while it lasts.
+    pub(crate) since_pause_usec: Option<u64>,
     /// The end of its history.
     pub(crate) points: Vec<Point>,
     pub(crate) delays: Delays,
@@ -100,6 +103,8 @@ pub(crate) struct Tables {
 pub(crate) struct Request {
     pub(crate) node: String,
     pub(crate) command: String,
+    /// The number of other commands in its pipeline, once it has ended.
+    pub(crate) others: u64,
     pub(crate) key: Name,
     pub(crate) client: Name,
     pub(crate) usec: u64,
@@ -175,6 +180,12 @@ impl Request {
     /// Whether both have the same command and key.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         self.key == other.key && self.command == other.command
+    }
+
+    /// Its command with the number of the others, such as `INCR (+3)`.
+    pub(crate) fn title(&self) -> String {
+        let Self { command, others, .. } = self;
+        if *others == 0 { command.clone() } else { format!("{command} (+{others})") }
     }
 
     /// Where its time went, such as `queue 1.2 s, peer node-2 30 ms`.

@@ -1,6 +1,10 @@
 //! Names and amounts as text that is safe in a terminal and in a log.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::hash::BuildHasher as _;
+
+use foldhash::fast::FixedState;
 
 use super::ratio;
 use crate::database::{Database, name_of};
@@ -14,6 +18,15 @@ pub(crate) const KEPT_BYTES_MAX: usize = NAME_BYTES_MAX + 16;
 #[inline]
 pub(crate) fn kept(name: &[u8]) -> &[u8] {
     &name[..name.len().min(KEPT_BYTES_MAX)]
+}
+
+/// No longer than [`kept`], and shown alike. It ends with a hash if it is cut, so that keys with the same beginning still differ.
+pub(crate) fn shortened(key: &[u8]) -> Cow<'_, [u8]> {
+    if key.len() <= KEPT_BYTES_MAX {
+        return key.into();
+    }
+    let hash = FixedState::default().hash_one(key).to_le_bytes();
+    [&key[..KEPT_BYTES_MAX - hash.len()], &hash].concat().into()
 }
 
 /// A name from a client. Characters that are not printable, and bytes that are no UTF-8, are escaped.

@@ -69,6 +69,7 @@ pub(super) struct LatencyTotals {
 pub(crate) struct Totals {
     /// Error replies, by their first word.
     pub(crate) errors: BTreeMap<String, u64>,
+    pub(crate) refused_connections: u64,
     pub(crate) hits: u64,
     pub(crate) misses: u64,
     pub(crate) evictions: u64,
@@ -133,6 +134,10 @@ impl Reading {
 
     pub(super) fn phases_since(&self, before: &Self) -> Phases {
         Phases::of(|phase| growth(self.latencies.micros[phase as usize], before.latencies.micros[phase as usize]))
+    }
+
+    pub(super) fn refusals_since(&self, before: &Self) -> u64 {
+        growth(self.totals.refused_connections, before.totals.refused_connections)
     }
 
     pub(super) fn errors_since(&self, before: &Self) -> BTreeMap<String, u64> {

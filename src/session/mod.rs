@@ -258,8 +258,9 @@ impl Session {
 
     /// Serves what has arrived, until it is used up or the connection is to be closed.
     async fn serve_batches(&mut self, killed: &KillToken) -> std::io::Result<BatchEnd> {
+        let mut paused_at = None;
         loop {
-            let end = self.serve_batch(killed).await?;
+            let end = self.serve_batch(paused_at.take(), killed).await?;
             // Without this, a client that never stops sending would not notice the kill, and its unread bytes would
             // cost it replies.
             if killed.is_killed() && !self.may_go_on() {
@@ -276,11 +277,14 @@ impl Session {
                     prefetch::disable_briefly();
                     self.turn.give_way(self.state.peer.is_some()).await;
                 }
-                BatchEnd::Paused => tokio::select! {
-                    biased;
-                    () = self.server.pause.wait_until_over() => {}
-                    () = killed.killed() => return Ok(BatchEnd::Close),
-                },
+                BatchEnd::Paused => {
+                    paused_at = Some(timing::begin_pause(&self.client, &self.state, &self.requests));
+                    tokio::select! {
+                        biased;
+                        () = self.server.pause.wait_until_over() => {}
+                        () = killed.killed() => return Ok(BatchEnd::Close),
+                    }
+                }
             }
         }
     }
@@ -297,11 +301,11 @@ impl Session {
     }
 
     /// Dispatches what has arrived, waits for the operations that this starts, and sends the replies.
-    async fn serve_batch(&mut self, killed: &KillToken) -> std::io::Result<BatchEnd> {
+    async fn serve_batch(&mut self, paused_at: Option<Instant>, killed: &KillToken) -> std::io::Result<BatchEnd> {
         let is_alone = self.requests.refill(self.connection.input(), &self.server.replica.store) == 1;
-        let mut queued_at = None;
+        let mut queued_at = paused_at;
         if turns::must_queue() && !self.is_urgent(is_alone) {
-            queued_at = Some(Instant::now());
+            queued_at.get_or_insert_with(Instant::now);
             Box::pin(turns::wait()).await;
             if killed.is_killed() && !self.may_go_on() {
                 return Ok(BatchEnd::Close);
@@ -587,7 +591,7 @@ fn log_loss(server: &Server, client @ Client { id, address, .. }: &Client, error
     match error.kind() {
         ErrorKind::QuotaExceeded => {
             server.replica.activity.note_closed(&client.application());
-            tracing::warn!(client = id, %address, %error, "closed a client");
+            tracing::warn!(client = id, %address, name = client.application(), %error, "closed a client");
         }
         _ => tracing::debug!(client = id, %address, %error, "connection lost"),
     }

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::lookahead::Lookahead;
 use super::turns;
+use crate::command::catalog::table;
 use crate::command::{self, Client, RequestBatch, Served, Server, SessionState};
 use crate::util::phases::{Phase, PhaseTimer};
 
@@ -60,7 +61,20 @@ pub(super) fn record_batch(
     is_activity
 }
 
-/// The timer of a batch that has had to wait for its turn.
+/// Shows the request that waits for the end of CLIENT PAUSE. Returns when that wait has begun.
+#[cold]
+pub(super) fn begin_pause(client: &Client, state: &SessionState, requests: &Lookahead) -> Instant {
+    let now = Instant::now();
+    if let Some((request, _)) = requests.current()
+        && let Ok(spec) = table::resolve(request.args())
+    {
+        let key = spec.shown_keys(&request, Some(state.database), 1).pop();
+        client.progress.begin_request(now, (spec.id, key.as_deref()));
+    }
+    now
+}
+
+/// The timer of a batch that has had to wait for its turn, or for the end of a pause.
 #[cold]
 pub(super) fn phases_after_turn(client: &Client, queued_at: Instant, began: Instant) -> PhaseTimer {
     let mut phases = PhaseTimer::new(queued_at, Some(client.id));

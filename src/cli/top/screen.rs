@@ -52,7 +52,7 @@ fn tables(all: &Tables, rows_max: usize) -> Vec<String> {
     let name = |name: &Name| name.as_deref().unwrap_or(UNKNOWN).to_owned();
     let rates = |all| rows(all, |row: &Rate| vec![name(&row.name), number(row.per_second)]);
     let request = |row: &Request, rest: &[String]| {
-        [&[row.command.clone(), name(&row.key), name(&row.client), row.node.clone()], rest].concat()
+        [&[row.title(), name(&row.key), name(&row.client), row.node.clone()], rest].concat()
     };
     let running = rows(&all.running_requests, |row| request(row, &[duration(row.usec)]));
     let slowest = rows(&all.slowest_requests, |row| {

@@ -25,6 +25,7 @@ pub(super) fn report(server: &Server) -> Report {
     let (replica, pace) = (&server.replica, &server.node.pace);
     let node = replica.topology.name(replica.number);
     let mut report = replica.activity.report(node, measure(server));
+    report.since_pause_usec = server.pause.ended_ago().map(micros);
     let cause = replica.slow_nodes.cause(replica.number);
     report.delays = Delays {
         limit_usec: micros(pace.delay_limit_min()),
@@ -51,8 +52,9 @@ pub(super) fn slots_owned(replica: &Replica) -> u16 {
     share.primary_slots + share.replica_slots
 }
 
-fn measure(Server { metrics, node, replica, clients, .. }: &Server) -> (Totals, Levels) {
+fn measure(Server { metrics, node, replica, clients, statistics, .. }: &Server) -> (Totals, Levels) {
     let mut totals = Totals {
+        refused_connections: statistics.rejected_connections.load(Ordering::Relaxed),
         hits: metrics.lookups.hits(),
         misses: metrics.lookups.misses(),
         evictions: node.memory.evicted_keys.load(Ordering::Relaxed),

@@ -20,7 +20,7 @@ pub(in crate::command) fn is_logged(id: CommandId) -> bool {
     let deletes = matches!(id, Id::FlushAll | Id::FlushDb | Id::FunctionFlush | Id::FtDropIndex);
     let ends_scripts = matches!(id, Id::ScriptKill | Id::FunctionKill);
     let changes_settings = matches!(id, Id::ConfigSet | Id::ClusterSet | Id::AclSetUser | Id::AclDelUser);
-    deletes || ends_scripts || changes_settings
+    deletes || ends_scripts || changes_settings || matches!(id, Id::ClientPause | Id::ClientUnpause)
 }
 
 /// Logs such a command once its arguments are accepted. It may still fail at other nodes.
@@ -43,7 +43,7 @@ pub(in crate::command) fn log_if_ended(server: &Server, error: &[u8]) {
     if error.starts_with(SCRIPT_ENDED.as_bytes()) {
         log_script(server, None, "a script was ended at its time limit");
     } else if error.starts_with(KILLED.as_bytes()) {
-        log_script(server, None, "a script was ended by SCRIPT KILL");
+        log_script(server, None, "a script was ended by SCRIPT KILL or FUNCTION KILL");
     }
 }
 

@@ -57,7 +57,8 @@ pub(crate) fn log_slow(server: &Server, client: &Client, state: &SessionState, s
     let awaited_key = phases.and_then(|timer| Some(timer.slowest_update.as_ref()?.1.clone()));
     let slow = report::Request {
         node: replica.topology.name(replica.number).to_owned(),
-        command: if others == 0 { spec.title() } else { format!("{} (+{others})", spec.title()) },
+        command: spec.title(),
+        others,
         key: awaited_key.or_else(|| first_key(state, (spec, request), database)).as_deref().map(text::key),
         client: Some(client.label()),
         usec: micros(took),

@@ -160,8 +160,8 @@ impl CommandSpec {
     /// As much of each key of a request as is shown to operators. Without a `database`, its names are keys already.
     pub(crate) fn shown_keys(&self, request: &Request<'_>, database: Option<Database>, count_max: usize) -> Vec<Bytes> {
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-        let names = self.keys_with_access(&args).take(count_max).map(|(position, _)| text::kept(args[position]));
-        names.map(|name| database.map_or_else(|| Bytes::copy_from_slice(name), |it| it.qualify(name))).collect()
+        let names = self.keys_with_access(&args).take(count_max).map(|(position, _)| text::shortened(args[position]));
+        names.map(|name| database.map_or_else(|| Bytes::copy_from_slice(&name), |it| it.qualify(&name))).collect()
     }
 
     /// The keys in a request of a command with [`Flags::COUNTED_KEYS`]: its third argument, counted from the name, says

@@ -30,21 +30,21 @@ pub enum PauseScope {
 /// The pause of this node's clients, if there is one.
 #[derive(Debug, Default)]
 pub struct Pause {
-    /// 0: nothing waits; 1: writes wait; 2: all commands wait. Mirrors `current`, without its lock.
+    /// 0: nothing waits; 1: writes wait; 2: all commands wait. Mirrors `latest`, without its lock.
     level: AtomicU8,
-    current: Mutex<Option<CurrentPause>>,
+    latest: Mutex<Option<PauseSpan>>,
     ended: Notify,
 }
 
-/// A pause in progress.
+/// A pause, which may be over.
 #[derive(Clone, Copy, Debug)]
-struct CurrentPause {
+struct PauseSpan {
     scope: PauseScope,
     began: Instant,
     duration: Duration,
 }
 
-impl CurrentPause {
+impl PauseSpan {
     fn remaining(&self) -> Duration {
         self.duration.saturating_sub(self.began.elapsed())
     }
@@ -64,18 +64,26 @@ impl Pause {
 
     /// Begins a pause, or extends the current one in time and scope. It never becomes shorter or narrower.
     pub(crate) fn begin(&self, scope: PauseScope, duration: Duration) {
-        let mut current = self.current.lock();
+        let mut latest = self.latest.lock();
+        let current = latest.filter(|latest| !latest.remaining().is_zero());
         let (scope, duration) =
             current.map_or((scope, duration), |current| (current.scope.max(scope), current.remaining().max(duration)));
-        *current = Some(CurrentPause { scope, began: Instant::now(), duration });
+        *latest = Some(PauseSpan { scope, began: Instant::now(), duration });
         self.level.store(scope as u8 + 1, Ordering::Relaxed);
     }
 
     /// Ends the pause.
     pub(crate) fn end(&self) {
-        *self.current.lock() = None;
+        if let Some(latest) = &mut *self.latest.lock() {
+            latest.duration = latest.duration.min(latest.began.elapsed());
+        }
         self.level.store(0, Ordering::Relaxed);
         self.ended.notify_waiters();
+    }
+
+    /// How long ago the latest pause has ended; zero while it lasts.
+    pub(crate) fn ended_ago(&self) -> Option<Duration> {
+        self.latest.lock().map(|latest| latest.began.elapsed().saturating_sub(latest.duration))
     }
 
     /// Waits until there is no pause.
@@ -90,7 +98,7 @@ impl Pause {
 
     /// The remaining time of the pause; `None` if there is none. A pause that is over is ended.
     fn remaining(&self) -> Option<Duration> {
-        let remaining = (*self.current.lock())?.remaining();
+        let remaining = (*self.latest.lock())?.remaining();
         if remaining.is_zero() {
             self.end();
             return None;

@@ -20,11 +20,11 @@ function drawPhases(usec) {
   show("phases", html("div", { class: "bar" }, ...parts), legend(PHASES, (phase) => `${phase} ${percent(shareOf(phase))}`));
 }
 
-function describeRequest({ command, key, client, node, usec, age_usec, phases_usec: times, peer }, isRunning) {
+function describeRequest({ command, others, key, client, node, usec, age_usec, phases_usec: times, peer }, isRunning) {
   const main = PHASES.filter((phase) => times[phase] > totalOf(times) / 100).sort((a, b) => times[b] - times[a]);
   const phases = legend(main, (phase) => `${phase} ${phase === "peer" && peer ? `${peer} ` : ""}${duration(times[phase])}`);
   const ended = isRunning ? "–" : `${Math.round(age_usec / 1e6)} s ago`;
-  return [`${command} ${key ?? ""}`, `${client} at ${node}`, isRunning ? "still running" : phases, duration(usec), ended];
+  return [`${command}${others ? ` (+${others})` : ""} ${key ?? ""}`, `${client} at ${node}`, isRunning ? "still running" : phases, duration(usec), ended];
 }
 
 export function drawActivity({ findings, phases_usec, tables }) {
