@@ -22,7 +22,7 @@ use crate::version::Version;
 /// Updates go to the proposer that is in their way once their pause has grown to this fraction of `request_timeout`.
 const GIVE_WAY_DIVISOR: u32 = 200;
 /// To one with a higher number they go only after this fraction of it, or two proposers would keep swapping updates.
-const STARVED_DIVISOR: u32 = 4;
+const GIVE_WAY_TO_ANY_DIVISOR: u32 = 4;
 /// For this fraction of `request_timeout`, a transaction waits until the same replicas have promised all its writes.
 const COMMON_PROMISES_DIVISOR: u32 = 4;
 
@@ -215,14 +215,15 @@ impl Proposal {
     /// proposers than their own, and a former proposer may have updates left. A busy one would never leave a gap; its queue is fair.
     pub(super) fn gives_way_to(&self, other: NodeNumber, is_assigned: bool, context: &StepContext<'_>) -> bool {
         let cluster = &context.cluster;
-        let is_starved = self.attempts.time_used(context.now.instant) >= cluster.request_timeout() / STARVED_DIVISOR;
+        let has_tried_long =
+            self.attempts.time_used(context.now.instant) >= cluster.request_timeout() / GIVE_WAY_TO_ANY_DIVISOR;
         let has_several_proposers = !cluster.topology.is_fully_replicated()
             && self.keys.iter().any(|key| context.host.was_in_transaction(key.slot, context.now.wall));
         let rank = |node| (context.host.is_slow(node), node);
         let is_time = match has_several_proposers {
-            true => !is_assigned && rank(other) < rank(cluster.own) || is_starved,
+            true => !is_assigned && rank(other) < rank(cluster.own) || has_tried_long,
             // Plain writes would be in the way at any proposer.
-            false => is_starved && self.attempts.overtaken == 0,
+            false => has_tried_long && self.attempts.overtaken == 0,
         };
         is_time
             && other != cluster.own
