@@ -430,9 +430,10 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_a_starved_update_is_taken_off_once() {
+    fn the_mark_of_a_starved_update_keeps_its_bytes_and_is_taken_off_once() {
         let mut sent = words("INCR|k");
         mark_starved(&mut sent, Hlc(7));
+        assert_eq!(sent, words("RSTARVED|7|INCR|k"));
         assert_eq!([take_starved_mark(&mut sent), take_starved_mark(&mut sent)], [Some(Hlc(7)), None]);
         assert_eq!(sent, words("INCR|k"));
     }
