@@ -151,6 +151,8 @@ pub enum Mutation {
     DistantProposerIsGivenUp,
     /// Each replica proposes the refreshes that it needs.
     ReplicaProposesItsRefresh,
+    /// Refreshes and decisions do not wait for the claim of a starved request.
+    StarvedClaimIsPassed,
     /// A read does not renew its claim during an attempt.
     ClaimOfReadExpires,
     /// An update that its node has long been repeating counts as new at each proposer.
@@ -478,6 +480,7 @@ impl Mutation {
         Self::SettlingHasNoBackoff,
         Self::DistantProposerIsGivenUp,
         Self::ReplicaProposesItsRefresh,
+        Self::StarvedClaimIsPassed,
         Self::ClaimOfReadExpires,
         Self::StarvedUpdateDoesNotClaim,
         Self::SettlesForUnlinkedNode,

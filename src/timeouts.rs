@@ -20,7 +20,7 @@ pub(crate) const REPLY_TIMEOUTS: u32 = 4;
 pub(crate) const DEADLINE_TIMEOUTS: u32 = 10;
 /// A request that has been failing for so long is starved. It claims its keys, and waits for a proposer that is merely suspect.
 pub(crate) const STARVED_TIMEOUTS: u32 = 2;
-/// A starved update waits so long for older claims even if these may depend on it.
+/// Where a request is starved, an update waits so long for older claims even if these may depend on it.
 pub(crate) const CLAIM_PATIENCE_TIMEOUTS: u32 = 2;
 /// Signs of progress extend the deadline to so many timeouts at most.
 pub(crate) const EXTENDED_TIMEOUTS_MAX: u32 = 120;

@@ -32,7 +32,7 @@ pub(crate) async fn run(seed: u64, history: &History) -> Result<(), Violation> {
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     Some(match mutation {
-        Mutation::ReplicaProposesItsRefresh => refreshes_do_not_interrupt_each_other,
+        Mutation::StarvedClaimIsPassed => an_update_is_not_interrupted_by_the_refreshes_that_its_promises_cause,
         Mutation::ClaimOfReadExpires => the_claim_of_a_read_lasts_as_long_as_its_attempt,
         Mutation::StarvedUpdateDoesNotClaim => an_update_that_loses_at_each_proposer_gets_its_turn,
         Mutation::DistantProposerIsGivenUp => a_starved_update_waits_for_a_suspect_proposer,
@@ -49,7 +49,12 @@ fn assert_pass(seeds: &[u64]) {
 
 #[test]
 fn refreshes_do_not_interrupt_each_other() {
-    assert_pass(&[10, 36, 53, 157, 360]);
+    assert_pass(&[10, 36, 53, 157, 360, 953]);
+}
+
+#[test]
+fn an_update_is_not_interrupted_by_the_refreshes_that_its_promises_cause() {
+    assert_pass(&[363, 1203, 1457]);
 }
 
 #[test]

@@ -81,6 +81,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::OverlappingSettlingGoesOn
         | Mutation::SettlingHasNoBackoff
         | Mutation::ReplicaProposesItsRefresh
+        | Mutation::StarvedClaimIsPassed
         | Mutation::ClaimOfReadExpires
         | Mutation::StarvedUpdateDoesNotClaim
         | Mutation::DistantProposerIsGivenUp

@@ -29,6 +29,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::OverlappingSettlingGoesOn => {
             Some(crate::overlapping_intents::two_settling_transactions_of_one_node_do_not_interrupt_each_other)
         }
+        Mutation::ReplicaProposesItsRefresh => Some(the_refreshes_of_all_replicas_have_one_proposer),
         Mutation::SettlingHasNoBackoff => Some(two_nodes_without_a_link_do_not_interrupt_each_other_for_ever),
         Mutation::SettlesForUnlinkedNode | Mutation::SettlingIsPassedOn => {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
@@ -264,6 +265,24 @@ async fn a_replica_that_has_missed_the_deletion_of_a_commit_record_gets_it() {
     let has_record = || cluster.node(2).replica().store.live_keys(Slot::of_key(key)) > 0;
     assert!(has_record());
     cluster.wait_until("it is deleted", |_| !has_record()).await;
+}
+
+/// Each node in turn misses a write, and refuses its copy for a later promise.
+#[tokio::test(start_paused = true)]
+async fn the_refreshes_of_all_replicas_have_one_proposer() {
+    let cluster = Setup::new(3, (3, 2, 2)).with_two_rounds().start().await;
+    let mut proposers = BTreeSet::new();
+    for lacking in cluster.indices() {
+        let writer = (lacking + 1) % 3;
+        let [version, ballot] = [writer; 2].map(|node| cluster.next_version(node));
+        for node in cluster.indices().filter(|&node| node != lacking) {
+            cluster.deliver(writer, node, PeerRequest::Write { record: Record::new(b"k", Some(b"v"), None), version });
+        }
+        cluster.deliver(writer, lacking, prepare(ballot, b"k"));
+        cluster.wait_until("it is refreshed", |cluster| cluster.version_at(lacking, "k") > Some(ballot)).await;
+        proposers.extend(cluster.version_at(lacking, "k").map(Version::node));
+    }
+    assert_eq!(proposers.len(), 1, "{proposers:?}");
 }
 
 #[tokio::test(start_paused = true)]

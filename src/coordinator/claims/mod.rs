@@ -3,7 +3,7 @@
 //! Without it, whoever is quicker would win each time: a SET against an MSET of thousands of keys, any write against a slow
 //! script, the near node against the far one. A claim is known to all nodes. While it stands, they begin no plain write and no
 //! attempt of an update of its keys, unless that request is older. The *age* of a request is the time at which it first waited or
-//! claimed, so it waits only for the claims that were there by then.
+//! claimed, or began to fail if it is starved. So no later request holds it up.
 //!
 //! A claim is no lock, and no rule of consistency depends on it. A write that it misses only costs another attempt.
 //! `docs/internals/claims.md` has the reasons.

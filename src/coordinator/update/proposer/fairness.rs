@@ -4,10 +4,11 @@ use tokio::time::Instant;
 
 use super::renewals::report_progress;
 use crate::coordinator::claims::RenewedClaim;
+use crate::coordinator::deadline::clock_before;
 use crate::coordinator::update::UpdateEngine;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::mutation::{Mutation, is_on};
-use crate::timeouts::CLAIM_PATIENCE_TIMEOUTS;
+use crate::timeouts::{CLAIM_PATIENCE_TIMEOUTS, STARVED_TIMEOUTS};
 use crate::util::phases::Phase;
 use crate::version::Version;
 
@@ -15,18 +16,32 @@ use crate::version::Version;
 pub(super) fn must_await_turn(engine: &UpdateEngine, proposal: &Proposal) -> bool {
     needs_claim(engine, proposal)
         || engine.coordinator.claims.hold_up(proposal.key_names(), proposal.priority.age)
-            && heeds_claims(engine, proposal)
+            && (heeds_claims(engine, proposal) || becomes_patient(engine, proposal))
 }
 
 /// The request of a claim may depend on work that finishes earlier ones. So neither that waits, nor what it is queued behind.
-/// Starved ones do for a while, or two decisions at different proposers could interrupt each other without an end.
+/// The exception is a [patient](becomes_patient) proposal.
 fn heeds_claims(engine: &UpdateEngine, proposal: &Proposal) -> bool {
     !proposal.finishes_others()
         && (!engine.queues.hold_up_finishing(proposal.key_names()) || is_on(Mutation::DecisionWaitsBehindClaim))
         || proposal.priority.patient_until.is_some_and(|until| Instant::now() < until)
 }
 
-/// A decision does not wait for the claims of its key. It makes an older one, since its request has lost already.
+/// Whether it begins to wait, for a limited time, even for claims that may depend on it. It does if it is starved, or else
+/// if it would pass the claim of a starved request. Decisions and refreshes could interrupt that without an end.
+fn becomes_patient(engine: &UpdateEngine, proposal: &Proposal) -> bool {
+    let UpdateEngine { coordinator, replica, .. } = engine;
+    let passes_starved_claim = || {
+        let time = clock_before(replica, replica.config.request_timeout() * STARVED_TIMEOUTS);
+        let starved_age = Version::new(time, replica.number, replica.incarnation());
+        coordinator.claims.hold_up(proposal.key_names(), Some(starved_age)) && !is_on(Mutation::StarvedClaimIsPassed)
+    };
+    proposal.priority.patient_until.is_none()
+        && (proposal.starved_since().is_some()
+            || proposal.finishes_others() && !proposal.settles() && passes_starved_claim())
+}
+
+/// A decision that meets a claim makes one of its own, since its request has lost already.
 fn needs_claim(engine: &UpdateEngine, proposal: &Proposal) -> bool {
     proposal.needs_claim()
         || proposal.priority.claim.is_none()
@@ -50,9 +65,9 @@ pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
         renewed.claim.confirm(proposal.is_slow()).await;
         proposal.note_claim(renewed);
     }
-    if proposal.starved_since().is_some() {
+    if becomes_patient(engine, proposal) {
         let patience = replica.config.request_timeout() * CLAIM_PATIENCE_TIMEOUTS;
-        proposal.priority.patient_until.get_or_insert_with(|| Instant::now() + patience);
+        proposal.priority.patient_until = Some(Instant::now() + patience);
     }
     loop {
         let finishing_is_queued = engine.queues.finishing_is_queued();
