@@ -13,6 +13,8 @@
 
 #[path = "simulation/blocking_scenarios.rs"]
 mod blocking_scenarios;
+#[path = "simulation/busy_counters.rs"]
+mod busy_counters;
 #[path = "support/checker/mod.rs"]
 mod checker;
 #[path = "simulation/clients.rs"]
@@ -181,6 +183,11 @@ fn waits_hold_under_random_rivals() {
 #[test]
 fn busy_keys_hold_under_random_distances() {
     search_or_replay(Search::DistantNodes, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "busy_keys");
+}
+
+#[test]
+fn busy_counters_hold_under_random_distances() {
+    search_or_replay(Search::BusyCounters, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "busy_counters_hold");
 }
 
 /// The first seed, and one seed for so many of those of the random faults.

@@ -38,6 +38,8 @@ pub(crate) enum Search {
     Waits,
     /// Clients of the same keys at distant nodes.
     DistantNodes,
+    /// Many clients of two counters at distant nodes, one of which may fail.
+    BusyCounters,
 }
 
 /// The result of one seed.
@@ -67,6 +69,7 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
             Search::Faults => runtime.block_on(Simulation::run(seed, Arc::clone(history))),
             Search::Waits => runtime.block_on(waits::run(seed, Arc::clone(history))),
             Search::DistantNodes => runtime.block_on(crate::distant_nodes::run(seed, history)),
+            Search::BusyCounters => runtime.block_on(crate::busy_counters::run(seed, history)),
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }
     }));
