@@ -139,6 +139,11 @@ def served_by(clients: list[Client]) -> int:
     return sum(client.served for client in clients)
 
 
+def short_names(binaries: list[str]) -> str:
+    """The names of binaries, with only the beginning of their commits."""
+    return ", ".join(Path(binary).name[: len("ringkv-2d01f1a5")] for binary in binaries)
+
+
 def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], steps: list[tuple[str, str]]) -> None:
     """Replaces each node by the release of the first step, given as its name and binary, then by that of the next, and so on."""
     count = len(status.ports)
@@ -148,10 +153,10 @@ def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], 
         status.allowed = cluster.allowed_errors([*running, binary])
         begin, served = time.monotonic(), served_by(clients)
         status.begin_restart(node)
-        status.step = f"node-{node + 1} is replaced by the {release} release"
+        status.step = f"node-{node + 1} is replaced by the {release} release ({short_names([binary])}) among {short_names(running)}"
         cluster.replace(node, binary)
         running[node] = binary
-        status.step = "all nodes serve"
+        status.step = f"all nodes serve with {short_names(running)}"
         status.restarting[node] = False
         status.allowed = cluster.allowed_errors(running)
         took = time.monotonic() - begin

@@ -161,7 +161,7 @@ class Client(ABC):
 
     def record_error(self, text: str) -> None:
         """Records an error, with the node and the current step of the upgrade."""
-        self.errors.append(f"{text} (node-{self.node + 1}, while {self.status.step})")
+        self.errors.append(f"at node-{self.node + 1}, while {self.status.step}: {text}")
 
     def choose_node(self) -> int:
         """Chooses the preferred node or, while that restarts, the next one that does not. Keeps it as long as it is connected, but
