@@ -287,8 +287,8 @@ fn errors_within_exec_are_counted_once_at_the_node_of_their_client() {
     const PUSH: &[&str] = &["LPUSH", "k", "x"];
     const SCRIPT: &[&str] = &["EVAL", "return redis.error_reply('MINE text')", "1", "k"];
     // The second one has no key, and the third one is more than one update.
-    const TRANSACTIONS: [&[&[&str]]; 3] =
-        [&[PUSH, PUSH, SCRIPT], &[&["PING", "a", "b"], &["PING", "a", "b"]], &[PUSH, PUSH, &["SELECT", "x"]]];
+    const TRANSACTIONS: [&[&[&str]]; 4] =
+        [&[PUSH, PUSH, SCRIPT], &[&["PING", "a", "b"], &["PING", "a", "b"]], &[PUSH, &["SELECT", "x"]], &[PUSH]];
     for nodes in [1, 5] {
         let cluster = Cluster::start(&Layout::of(nodes));
         for node in (0..nodes).map(|node| cluster.node(node)) {

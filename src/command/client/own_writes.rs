@@ -16,7 +16,9 @@ use crate::value::ValueRef;
 use crate::value::fingerprint::fingerprint;
 use crate::version::Version;
 
-const REPORT: [&[u8]; 2] = [b"RTRACK", b"USES"];
+const REPORT: &[&[u8]] = &[b"RTRACK", b"USES"];
+/// The same if the client has sent a transaction. Nodes of 0.3.0 ignore the third word.
+const REPORT_OF_TRANSACTION: &[&[u8]] = &[b"RTRACK", b"USES", b"EXEC"];
 
 /// The writes and scripts of one batch.
 #[derive(Debug, Default)]
@@ -119,7 +121,8 @@ impl OwnWrites {
                 return None;
             }
         }
-        transaction.push_command(REPORT.into_iter().map(Bytes::from_static));
+        let report = if is_array { REPORT_OF_TRANSACTION } else { REPORT };
+        transaction.push_command(report.iter().copied().map(Bytes::from_static));
         update.action = Action::Transaction(Arc::new(transaction));
         update.traits -= Traits::IN_PLACE | Traits::IGNORES_VALUES;
         Some(Report { wanted, is_array, keys })

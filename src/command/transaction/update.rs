@@ -123,14 +123,14 @@ pub(in crate::command) fn apply(
     context.finish(update)
 }
 
-/// Its first step, if the only other one is the report of its keys (`client/own_writes.rs`). The client's node counts such a
-/// command as if it had come alone.
+/// The command that a client has sent alone, if the transaction only adds a report of its keys (`client/own_writes.rs`).
+/// The client's node counts that command. The report of a client's transaction has a third word.
 fn reported_step(transaction: &Transaction) -> Option<StepRef<'_>> {
     let mut steps = transaction.steps();
     let (Some(first), Some(StepRef::Command(mut last)), None) = (steps.next(), steps.next(), steps.next()) else {
         return None;
     };
-    (table::lookup(last.next()?.bytes)?.id == CommandId::RTrack).then_some(first)
+    (table::lookup(last.next()?.bytes)?.id == CommandId::RTrack && last.count() == 1).then_some(first)
 }
 
 #[cfg(test)]
