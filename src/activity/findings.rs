@@ -86,10 +86,16 @@ pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
         (Cause::Overload, of_nodes(overload)),
     ];
     let may_explain = |cause| {
-        !matches!(cause, Cause::FailingRequests | Cause::RefusedConnections | Cause::SlowLink | Cause::SlowReader)
+        !matches!(
+            cause,
+            Cause::FailingRequests | Cause::RefusedConnections | Cause::Paused | Cause::SlowLink | Cause::SlowReader
+        )
     };
     if !texts.iter().any(|(cause, texts)| may_explain(*cause) && !texts.is_empty()) {
-        texts.push((Cause::SlowRequest, of_nodes(|_, report| slow_request(report))));
+        texts.push((
+            Cause::SlowRequest,
+            of_nodes(|node, report| slow_request(report).filter(|_| paused(node, report).is_none())),
+        ));
     }
     let findings = |(cause, texts): (Cause, Vec<String>)| texts.into_iter().map(move |text| Finding { cause, text });
     texts.into_iter().flat_map(|texts| findings(texts).take(FINDINGS_MAX)).collect()
@@ -128,12 +134,18 @@ fn refused_connections(node: &str, &Report { refused_connections, window_usec, .
     })
 }
 
-/// The waits of a pause count when it has ended, so it explains the figures of one more window.
 fn paused(node: &str, report: &Report) -> Option<String> {
-    Some(match report.since_pause_usec.filter(|&since| since <= report.window_usec)? {
-        0 => format!("The clients of {node} are paused. CLIENT UNPAUSE ends that."),
-        since => format!("The clients of {node} were paused until {} ago.", duration(since)),
-    })
+    match report.since_pause_usec? {
+        0 => Some(format!("The clients of {node} are paused. CLIENT UNPAUSE ends that.")),
+        since => has_waits_of_pause(report)
+            .then(|| format!("The clients of {node} were paused until {} ago.", duration(since))),
+    }
+}
+
+/// The waits for a pause count when it has ended, so it explains the figures of one more window.
+fn has_waits_of_pause(Report { since_pause_usec, window_usec, phases, .. }: &Report) -> bool {
+    since_pause_usec.is_some_and(|since| (1..=*window_usec).contains(&since))
+        && phases.get(Phase::Throttle) >= THROTTLED_MEAN_MIN
 }
 
 fn slow_disk(node: &str, Report { figures, delays, .. }: &Report) -> Option<String> {
@@ -219,7 +231,7 @@ fn overload(node: &str, report @ Report { figures, phases, .. }: &Report) -> Opt
     let (rate, mean) = (number(figures.commands_per_second), duration(figures.mean_usec));
     (figures.mean_usec >= THROTTLED_MEAN_MIN
         && phases.get(Phase::Throttle) >= phases.total() / 2
-        && paused(node, report).is_none())
+        && !has_waits_of_pause(report))
     .then(|| format!("{node} is overloaded: it serves {rate} commands a second, which wait {mean} on average."))
 }
 

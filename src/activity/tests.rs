@@ -159,6 +159,24 @@ fn a_cluster_that_is_only_busy_has_no_trouble() {
 }
 
 #[test]
+fn a_pause_is_named_while_it_lasts_and_while_its_waits_are_in_the_figures() {
+    let cases: [(u64, u64, &[Cause]); 5] = [
+        (0, 0, &[Cause::Paused]),
+        (0, 500_000, &[Cause::Paused, Cause::Overload]),
+        (1000, 0, &[]),
+        (1000, 500_000, &[Cause::Paused]),
+        (60_000_000, 500_000, &[Cause::Overload]),
+    ];
+    for (since_usec, throttled_usec, expected) in cases {
+        let found = causes(|report| {
+            (report.since_pause_usec, report.figures.mean_usec) = (Some(since_usec), throttled_usec);
+            report.phases = Phases::of(|phase| if phase == Phase::Throttle { throttled_usec } else { 0 });
+        });
+        assert_eq!(found, expected, "{since_usec} {throttled_usec}");
+    }
+}
+
+#[test]
 fn a_node_without_a_report_is_named_with_the_reason() {
     let infos = [format!("activity:{}\r\n", encode(&Report::default())), String::new(), "activity:e30".to_owned()];
     let reports = infos.map(|info| decode::<Report>(&info, ACTIVITY));
