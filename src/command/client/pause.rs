@@ -75,8 +75,13 @@ impl Pause {
     /// Ends the pause.
     pub(crate) fn end(&self) {
         if let Some(latest) = &mut *self.latest.lock() {
-            latest.duration = latest.duration.min(latest.began.elapsed());
+            self.end_locked(latest);
         }
+    }
+
+    /// The caller holds the lock, so that no other pause begins meanwhile.
+    fn end_locked(&self, latest: &mut PauseSpan) {
+        latest.duration = latest.duration.min(latest.began.elapsed());
         self.level.store(0, Ordering::Relaxed);
         self.ended.notify_waiters();
     }
@@ -98,9 +103,11 @@ impl Pause {
 
     /// The remaining time of the pause; `None` if there is none. A pause that is over is ended.
     fn remaining(&self) -> Option<Duration> {
-        let remaining = (*self.latest.lock())?.remaining();
+        let mut guard = self.latest.lock();
+        let latest = guard.as_mut()?;
+        let remaining = latest.remaining();
         if remaining.is_zero() {
-            self.end();
+            self.end_locked(latest);
             return None;
         }
         Some(remaining)
@@ -141,5 +148,22 @@ mod tests {
         pause.begin(PauseScope::Write, Duration::from_secs(1));
         tokio::time::timeout(Duration::from_secs(2), pause.wait_until_over()).await.expect("it ends");
         assert_eq!(pause.scope(), None);
+    }
+
+    #[test]
+    fn a_session_that_finds_one_pause_over_does_not_end_the_next() {
+        let pause = Pause::default();
+        std::thread::scope(|threads| {
+            let operator = threads.spawn(|| {
+                for _ in 0..100_000 {
+                    pause.begin(PauseScope::Write, Duration::from_hours(1));
+                    assert!(pause.remaining().is_some() && pause.scope().is_some());
+                    pause.end();
+                }
+            });
+            while !operator.is_finished() {
+                pause.remaining();
+            }
+        });
     }
 }
