@@ -1,6 +1,6 @@
 //! What one node reports of its recent activity. Most of these types are also in the output of `ringkv top --json`.
 //!
-//! A report travels as one field of INFO, so a client and a peer get it in the same way, and a node of 0.3.0 simply has none.
+//! A report travels as one field of INFO, so a client and a peer get it in the same way.
 
 use std::collections::BTreeMap;
 

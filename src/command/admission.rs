@@ -1,11 +1,9 @@
 //! Decides whether a command is served, queued for EXEC or refused. Only restricted connections pass all of it.
 
 use crate::codec::reply;
-use crate::peer::Release;
-use crate::rdb::Payload;
 
 use super::admin::persistence::check_write;
-use super::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::client::connection::requires_auth_for;
 use super::client::monitor;
 use super::context::Context;
@@ -25,22 +23,6 @@ pub(super) enum Disposition {
 }
 
 impl Context<'_> {
-    /// Refuses a command that a node of the cluster does not know. Any node may have to carry it out, even if it only reads.
-    #[inline]
-    pub(super) fn check_release(&self, spec: &CommandSpec) -> Result<(), CommandError> {
-        let replica = &self.server.replica;
-        let checked = match spec.group {
-            Group::Json if spec.flags.contains(Flags::WRITE) => replica.use_documents(),
-            Group::Json => replica.require_documents(),
-            Group::Search => replica.require(Release::Fifth, "Search"),
-            _ if spec.id == CommandId::Restore && Payload::is_of_document(self.request.arg(3)) => {
-                replica.use_documents()
-            }
-            _ => Ok(()),
-        };
-        checked.map_err(CommandError::text)
-    }
-
     /// Queues the command if the connection has sent MULTI.
     ///
     /// # Errors
@@ -59,7 +41,6 @@ impl Context<'_> {
         if self.batch.checks_writes {
             check_write(self, spec)?;
         }
-        self.check_release(spec)?;
         let Some(transaction) = &mut self.state.transaction else { return Ok(Disposition::Serve) };
         if matches!(spec.id, Id::Multi | Id::Exec | Id::Discard | Id::Watch | Id::Quit | Id::Reset) {
             return Ok(Disposition::Serve);

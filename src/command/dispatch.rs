@@ -171,9 +171,6 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
     if spec.is_slow() && !may_be_long && request.frame_len() > SLOW_REQUEST_BYTES_MAX {
         return reject(&CommandError::TooLong(spec.name), Some(spec), server, context.state, request, context.batch);
     }
-    if let Err(error) = context.check_release(spec) {
-        return reject(&error, Some(spec), server, context.state, request, context.batch);
-    }
     let is_watched = server.metrics.monitors.any();
     if is_watched && let Err(error) = monitor::check_allowed(context.state, spec) {
         return reject(&error, Some(spec), server, context.state, request, context.batch);

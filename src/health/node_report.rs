@@ -267,7 +267,7 @@ impl PeerView {
     }
 }
 
-/// The address of a peer. Nodes of the first release report it in a single field.
+/// The address of a peer. Nodes of 0.1.0 report it in a single field.
 fn address(about: &BTreeMap<&str, &str>) -> String {
     match (about.get("host").map(|host| sanitize(host)), about.get("port")) {
         (Some(host), Some(port)) if host.contains(':') => format!("[{host}]:{}", sanitize(port)),

@@ -7,20 +7,9 @@
 //! what a node supports: `speaks`, the newest protocol that it knows, and `features`, a list of names. The names tell
 //! the [`Release`] of a node, and all other code asks for that. Commits between two releases are not supported.
 //!
-//! # What the fourth release lacks
+//! # What 0.4.0 lacks
 //!
-//! Each use of [`Release::Fifth`] is a place where a node of 0.3.0 is treated differently.
-//!
-//! It knows no claims. The lead of a ballot (`proposal/attempts.rs`) and the order of contended keys (`proposal/large.rs`) are
-//! left only for its writes.
-//!
-//! It takes each step of a round as a request of its own (`coordinator/batch/mod.rs`).
-//!
-//! It takes no times with the result of a forwarded update (`proposer/replies.rs`).
-//!
-//! It knows no JSON documents (`replica/peers/releases.rs`), and no search indexes (`command/search`).
-//!
-//! It does not note whether it has an incarnation from a `Hello` or from a reply (`replica/peers/contact.rs`).
+//! Each use of [`Release::V0_5`] is a place where a node of 0.4.0 is treated differently.
 //!
 //! # How a release extends the protocol between nodes
 //!
@@ -42,57 +31,36 @@ pub const BASE_PROTOCOL: u32 = 5;
 /// The newest protocol that this release knows.
 pub const NEWEST_PROTOCOL: u32 = 6;
 
-/// The names in the field `features`, each with the first supported release that has it. A node of 0.3.0 takes a peer
-/// that leaves out one of its names for an earlier release.
-const FEATURES: &[(&str, Release)] = &[
-    ("values-in-parts", Release::Fourth),
-    ("any-stamp", Release::Fourth),
-    ("known-record", Release::Fourth),
-    ("transactions", Release::Fourth),
-    ("publish", Release::Fourth),
-    ("collections", Release::Fourth),
-    ("databases", Release::Fourth),
-    ("distributed-transactions", Release::Fourth),
-    ("disk", Release::Fourth),
-    ("eviction", Release::Fourth),
-    ("users", Release::Fourth),
-    ("secret-proof", Release::Fourth),
-    ("membership", Release::Fourth),
-    ("member-settings", Release::Fourth),
-    ("version-reads", Release::Fourth),
-    ("write-questions", Release::Fourth),
-    ("update-results", Release::Fourth),
-    ("partial-settling", Release::Fourth),
-    ("one-round-updates", Release::Fourth),
-    ("settling", Release::Fourth),
-    ("database-flushes", Release::Fourth),
-    ("series", Release::Fourth),
-    ("keyed-digests", Release::Fourth),
-    ("removals", Release::Fourth),
-    ("cluster-id", Release::Fourth),
-    ("transaction-messages", Release::Fourth),
-    ("field-expiry", Release::Fourth),
-    ("release-0.3", Release::Fourth),
-    ("release-0.4", Release::Fifth),
+/// The names in the field `features`, by the first supported release that has them. A node of 0.4.0 takes a peer that leaves
+/// out one of its names for an earlier release.
+const FEATURES: &[(Release, &str)] = &[
+    (
+        Release::V0_4,
+        "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,distributed-transactions,\
+         disk,eviction,users,secret-proof,membership,member-settings,version-reads,write-questions,update-results,\
+         partial-settling,one-round-updates,settling,database-flushes,series,keyed-digests,removals,cluster-id,\
+         transaction-messages,field-expiry,release-0.3,release-0.4",
+    ),
+    (Release::V0_5, "release-0.5"),
 ];
 
 /// A release of ringkv. Each one can do all that the earlier ones can.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Release {
-    /// Any release before 0.3.0. Its nodes are refused.
+    /// Any release before 0.4.0. Its nodes are refused.
     Unsupported = 1,
-    /// 0.3.0, commit 2d01f1a5: the ledger, captures, settings of the cluster.
-    Fourth,
-    /// This one, 0.4.0.
-    Fifth,
+    /// 0.4.0, commit 437431cc.
+    V0_4,
+    /// This one, 0.5.0.
+    V0_5,
 }
 
 impl Release {
     /// The release of this program.
-    pub const CURRENT: Self = Self::Fifth;
+    pub const CURRENT: Self = Self::V0_5;
 
     /// The only earlier release that this one talks to.
-    pub const PREVIOUS: Self = Self::Fourth;
+    pub const PREVIOUS: Self = Self::V0_4;
 
     /// The value of the field `features` that a node of this release sends.
     pub(super) fn features(self) -> String {
@@ -103,11 +71,11 @@ impl Release {
     pub(super) fn from_features(text: &[u8]) -> Self {
         let is_listed = |name: &str| text.split(|&byte| byte == b',').any(|listed| listed == name.as_bytes());
         let is_complete = |release: &Self| release.feature_names().all(is_listed);
-        [Self::Fifth, Self::Fourth].into_iter().find(is_complete).unwrap_or(Self::Unsupported)
+        [Self::V0_5, Self::V0_4].into_iter().find(is_complete).unwrap_or(Self::Unsupported)
     }
 
     fn feature_names(self) -> impl Iterator<Item = &'static str> {
-        FEATURES.iter().filter(move |(_, since)| *since <= self).map(|(name, _)| *name)
+        FEATURES.iter().filter(move |(since, _)| *since <= self).flat_map(|(_, names)| names.split(','))
     }
 }
 
@@ -135,17 +103,17 @@ impl Capabilities {
 mod tests {
     use super::*;
 
-    /// What a node of 0.2.0 sends.
-    const OF_THIRD: &str = "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,\
+    /// What a node of 0.3.0 sends.
+    const OF_0_3: &str = "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,\
         distributed-transactions,disk,eviction,users,secret-proof,membership,member-settings,version-reads,\
         write-questions,update-results,partial-settling,one-round-updates,settling,database-flushes,series,\
-        keyed-digests,removals,cluster-id,transaction-messages,field-expiry";
+        keyed-digests,removals,cluster-id,transaction-messages,field-expiry,release-0.3";
 
     #[test]
     fn each_release_is_known_by_its_features() {
-        assert_eq!(Release::Fourth.features(), format!("{OF_THIRD},release-0.3"));
-        assert_eq!(Release::from_features(OF_THIRD.as_bytes()), Release::Unsupported);
-        for release in [Release::Fourth, Release::Fifth] {
+        assert_eq!(Release::V0_4.features(), format!("{OF_0_3},release-0.4"));
+        assert_eq!(Release::from_features(OF_0_3.as_bytes()), Release::Unsupported);
+        for release in [Release::V0_4, Release::V0_5] {
             assert_eq!(Release::from_features(release.features().as_bytes()), release);
         }
     }
@@ -158,6 +126,6 @@ mod tests {
 
     #[test]
     fn a_release_needs_the_features_of_the_earlier_ones_too() {
-        assert_eq!(Release::from_features(format!("{OF_THIRD},release-0.4").as_bytes()), Release::Unsupported);
+        assert_eq!(Release::from_features(format!("{OF_0_3},release-0.5").as_bytes()), Release::Unsupported);
     }
 }

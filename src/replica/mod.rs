@@ -136,8 +136,6 @@ pub struct Replica {
     shared: Versioned<SharedSlots>,
     /// Whether a client of this node has ever named another database than 0.
     has_selected_database: AtomicBool,
-    /// Whether a document may have been written through this node.
-    has_written_documents: AtomicBool,
 }
 
 impl Replica {
@@ -193,7 +191,6 @@ impl Replica {
             fast_paths: FastPaths::ALL,
             shared: Versioned::new(SharedSlots::new(&topology.ring, index)),
             has_selected_database: AtomicBool::new(false),
-            has_written_documents: AtomicBool::new(false),
             topology,
             wall,
             clocks,

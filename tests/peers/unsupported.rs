@@ -1,4 +1,4 @@
-//! Members of a release before 0.3.0: a node that starts beside them says which step is missing, and a cluster that serves goes on.
+//! Members of a release before 0.4.0: a node that starts beside them says which step is missing, and a cluster that serves goes on.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::*;
 use crate::harness::ringkv_command;
 
-const MISSING_STEP: &str = "runs a release before 0.3.0 (upgrade all nodes to 0.3.0 first";
+const MISSING_STEP: &str = "runs a release before 0.4.0 (upgrade all nodes to 0.4.0 first";
 
 /// What the replies of 58a3128 and 6f0afff to a `Hello` say of their capabilities, the latter in part.
 const FIRST: &[&str] = &[];

@@ -193,13 +193,3 @@ async fn large_documents_and_results_cross_the_links() {
     let reply = ask(&cluster, 1, "FT.SEARCH items * LIMIT 0 20").await;
     assert_eq!(reply.lines().filter(|line| *line == blob).count(), 20);
 }
-
-#[tokio::test(start_paused = true)]
-async fn search_is_refused_while_a_node_runs_the_release_before() {
-    let cluster = three().old_release(&[2]).start().await;
-    assert_eq!(
-        ask(&cluster, 0, CREATE).await,
-        "-ERR Search can be used when all nodes run this release; upgrade node-3"
-    );
-    assert_eq!(ask(&cluster, 0, "FLUSHALL").await, "+OK");
-}

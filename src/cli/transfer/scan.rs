@@ -250,7 +250,7 @@ fn next_page(server: &mut Client, database: u64, cursor: &mut Vec<u8>) -> Result
 }
 
 /// The expiry is read before and after the value, so that a value is not paired with the expiry of another write. A
-/// transaction would contend with the cluster's writers, and the first release has none.
+/// transaction would contend with the cluster's writers, and 0.1.0 has none.
 fn dump_keys(
     server: &mut Client,
     database: u64,

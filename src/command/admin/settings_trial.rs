@@ -1,7 +1,7 @@
 //! Asks the linked nodes what a CLUSTER SET would cost them, before any of them changes.
 //!
 //! Each node judges for itself: only it knows its keys, its clients, and the values that a reset brings back. A node that does
-//! not answer has no say, since settings change without a quorum. Nor has one of 0.3.0, which refuses the question.
+//! not answer has no say, since settings change without a quorum.
 
 use std::sync::Arc;
 

@@ -41,11 +41,12 @@ pub(super) fn remove(server: &Server, wait: &Wait, is_woken: bool) {
     // They are not renewed while the client acts.
     let is_idle = std::mem::take(&mut entries.are_renewed) && !is_woken;
     let have_ended = is_idle && wait.ends_at.is_some_and(|ends_at| ends_at <= Instant::now());
+    if have_ended {
+        return;
+    }
     let mut outbox = Outbox::new(server);
     for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
-        if !have_ended || node.is_some_and(|node| !outbox.knows_all_requests(node)) {
-            place(&mut outbox, wait, position, node, None);
-        }
+        place(&mut outbox, wait, position, node, None);
     }
 }
 
@@ -118,7 +119,7 @@ fn place(outbox: &mut Outbox<'_>, wait: &Wait, position: usize, node: &mut Optio
     if let Some(to) = to {
         let command = wait.command.for_key(position);
         let (entry, command) = (entry(wait.id, key), command.iter().map(AsRef::as_ref).collect());
-        let request = match wait.ends_at.filter(|_| outbox.knows_all_requests(to)) {
+        let request = match wait.ends_at {
             Some(ends_at) => WaitQueueRequest::WaitFor(entry, ends_at - Instant::now(), command),
             None => WaitQueueRequest::Wait(entry, command),
         };

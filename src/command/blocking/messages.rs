@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
-use crate::peer::{PeerMessage, PeerRequest, QueueEntry, Release, ServerRequest, WaitQueueRequest};
+use crate::peer::{PeerMessage, PeerRequest, QueueEntry, ServerRequest, WaitQueueRequest};
 use crate::ring::NodeNumber;
 use crate::util::vec_map::VecMap;
 
@@ -45,16 +45,10 @@ impl<'a> Outbox<'a> {
         }
     }
 
-    /// Whether a node knows more requests than those of 0.3.0.
-    pub(super) fn knows_all_requests(&self, node: NodeNumber) -> bool {
-        node == self.server.replica.number || self.server.replica.peer_has(node, Release::Fifth)
-    }
-
-    /// Adds a request for all nodes that know it.
+    /// Adds a request for all nodes.
     pub(super) fn add_for_all(&mut self, request: &WaitQueueRequest<'_>) {
         let Server { replica, coordinator, .. } = self.server;
-        let peers = coordinator.linked_nodes().filter(|&node| replica.peer_has(node, Release::Fifth));
-        peers.chain([replica.number]).for_each(|node| self.add(node, request.clone()));
+        coordinator.linked_nodes().chain([replica.number]).for_each(|node| self.add(node, request.clone()));
     }
 }
 

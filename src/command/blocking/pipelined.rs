@@ -15,7 +15,6 @@ use crate::command::context::{Context, Flow};
 use crate::command::transaction::is_in_update;
 use crate::command::updates::Route;
 use crate::coordinator::Traits;
-use crate::peer::Release;
 use crate::store::ascending_slots;
 
 use super::command::BlockingCommand;
@@ -32,8 +31,7 @@ pub(in crate::command) fn try_in_batch(context: &mut Context<'_>, command: &Bloc
     }
     let (positions, slots) = (command.spec.key_positions(&command.words), command.slots());
     // A monitor would be shown twice what is taken back.
-    let may_join = server.replica.all_have(Release::Fifth)
-        && !server.metrics.monitors.any()
+    let may_join = !server.metrics.monitors.any()
         && (!command.waits() || command.blocked_keys(&server.clients.blocked.keys).is_empty())
         && context.may_join_chain(&positions, &ascending_slots(slots.iter().copied()));
     if !may_join {

@@ -175,7 +175,7 @@ async fn ask_queues(server: &Server, keys: &[Bytes], deadline: Instant) -> Vec<O
     let blocked = &server.clients.blocked;
     let (silent, mut outbox) = (silent_nodes(server), Outbox::new(server));
     let ask = |key: &Bytes| {
-        let node = queue_node(server, &silent, key).filter(|&node| outbox.knows_all_requests(node))?;
+        let node = queue_node(server, &silent, key)?;
         let (number, (sender, answer)) = (blocked.last_began.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         blocked.followers.lock().insert(number, sender);
         outbox.add(node, WaitQueueRequest::Await(number, key));

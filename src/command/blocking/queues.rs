@@ -19,6 +19,8 @@ use crate::version::Version;
 
 use super::blocked_keys::blocked_name;
 
+/// The most clients that are woken together. Their pops fit into one group.
+const WAVE_MAX: usize = 1024;
 /// How long the clients behind a wave wait for one of its clients to act. After that, those who have not are passed over.
 pub(super) const WAKE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -104,8 +106,6 @@ pub(super) struct Circumstances<'a> {
     pub(super) at: Instant,
     /// The clients of these nodes are passed over, and keep their places.
     pub(super) silent_nodes: &'a [NodeNumber],
-    /// The most clients of a wave.
-    pub(super) wave_max: usize,
 }
 
 /// What follows from a look at a key.
@@ -286,7 +286,7 @@ impl Line {
         let (mut wave, mut expired) = (Vec::new(), Vec::new());
         let mut waiting = self.waiting.iter().copied().filter(|id| !now.silent_nodes.contains(&id.node));
         while elements > 0
-            && (wave.len() < now.wave_max || !awaited.is_taken())
+            && (wave.len() < WAVE_MAX || !awaited.is_taken())
             && let Some(id) = if is_on(Mutation::LastWaiterIsWoken) { waiting.next_back() } else { waiting.next() }
         {
             let entry = entries.get_mut(&id).expect("a client in a line has an entry");
@@ -340,7 +340,7 @@ mod tests {
 
         fn look(&mut self, after: Duration) -> Wakeup {
             let record = self.node.server.replica.store.peek(Slot::of_key(&KEY), &KEY, NOW);
-            let now = Circumstances { at: self.start + after, silent_nodes: &self.silent_nodes, wave_max: 1000 };
+            let now = Circumstances { at: self.start + after, silent_nodes: &self.silent_nodes };
             self.queues.wake(&KEY, record.as_ref().and_then(CurrentValue::of), &now)
         }
 

@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::command::server::Server;
 use crate::handler::CurrentValue;
-use crate::peer::{Place, Release, WaitQueueRequest};
+use crate::peer::{Place, WaitQueueRequest};
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 
@@ -19,8 +19,6 @@ use super::queues::{Circumstances, Wakeup};
 
 /// The queues of so many keys are swept before other tasks run.
 const KEYS_AT_ONCE: usize = 512;
-/// The most clients that are woken together. Their pops fit into one group.
-const WAVE_MAX: usize = 1024;
 /// How often a queue looks whether it still has to wait for the clients that it has woken.
 const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -71,9 +69,7 @@ async fn sweep(server: &Server) {
 
 /// Wakes the clients for which these keys have something now.
 fn wake_all<'k>(server: &Server, keys: impl IntoIterator<Item = &'k Bytes>) {
-    // A node of 0.3.0 cannot keep the pops of a wave in order.
-    let wave_max = if server.replica.all_have(Release::Fifth) { WAVE_MAX } else { 1 };
-    let circumstances = Circumstances { at: Instant::now(), silent_nodes: &entries::silent_nodes(server), wave_max };
+    let circumstances = Circumstances { at: Instant::now(), silent_nodes: &entries::silent_nodes(server) };
     let mut outbox = Outbox::new(server);
     for key in keys {
         wake(server, key, &circumstances, &mut outbox);

@@ -17,7 +17,7 @@ use crate::value::fingerprint::fingerprint;
 use crate::version::Version;
 
 const REPORT: &[&[u8]] = &[b"RTRACK", b"USES"];
-/// The same if the client has sent a transaction. Nodes of 0.3.0 ignore the third word.
+/// The same if the client has sent a transaction.
 const REPORT_OF_TRANSACTION: &[&[u8]] = &[b"RTRACK", b"USES", b"EXEC"];
 
 /// The writes and scripts of one batch.

@@ -6,7 +6,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use crate::peer::{Release, ServerRequest};
+use crate::peer::ServerRequest;
 use crate::value::wire::{Reader, put_bytes, put_number};
 use crate::version::Version;
 
@@ -18,8 +18,6 @@ const WHOLE: usize = 2;
 pub(crate) trait Named: Debug + Send + Sync + Sized + 'static {
     /// What logs and errors call the entries. It is also the name of their file.
     const PLURAL: &'static str;
-    /// The first release that has the table.
-    const RELEASE: Release;
 
     /// What is derived from all entries after each change.
     type Lookup: Debug + Default + Send + Sync;

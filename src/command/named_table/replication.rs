@@ -17,16 +17,12 @@ use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::errors::CommandError;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::node::shared_table::{Published, SharedTable, Sharing, Unconfirmed};
-use crate::peer::{PeerMessage, PeerReply, Release};
+use crate::peer::{PeerMessage, PeerReply};
 use crate::util::task::{self, BoxedFuture};
 
 impl<T: Named> SharedTable for Arc<NamedTable<T>> {
     fn name(&self) -> &'static str {
         T::PLURAL
-    }
-
-    fn release(&self) -> Release {
-        T::RELEASE
     }
 
     fn generations(&self) -> watch::Receiver<u64> {

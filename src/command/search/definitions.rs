@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::command::errors::CommandError;
 use crate::command::named_table::{Edit, Entries, Named};
-use crate::peer::{Release, ServerRequest};
+use crate::peer::ServerRequest;
 use crate::search::Definition;
 use crate::value::wire::{Reader, put_bytes, put_number};
 use crate::version::Version;
@@ -37,7 +37,6 @@ pub(super) struct Defined {
 
 impl Named for Entry {
     const PLURAL: &'static str = "indexes";
-    const RELEASE: Release = Release::Fifth;
 
     /// A digest, by which two nodes notice that their tables differ.
     type Lookup = u64;

@@ -18,7 +18,7 @@ use super::sources::{Progress, Sources};
 use super::wire::Wire;
 use crate::coordinator::QuorumError;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{PeerReply, PeerResponse, Release};
+use crate::peer::{PeerReply, PeerResponse};
 use crate::replica::{Charge, FanOut, Patience, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::search::Index;
@@ -212,10 +212,7 @@ impl Follower {
         let peers: Vec<NodeNumber> = self.sources.to_ask().filter(|&node| node != self.replica.number).collect();
         for &node in &peers {
             let message = Request::Changes(self.question(node)).to_message();
-            match self.replica.peer_has(node, Release::Fifth) {
-                true => self.asked.send(&*self.indexes.coordinator.peers, node, message),
-                false => self.sources.take_failure(node, "is not known to run this release".to_owned()),
-            }
+            self.asked.send(&*self.indexes.coordinator.peers, node, message);
         }
     }
 

@@ -12,7 +12,6 @@ use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::errors::CommandError;
 use crate::coordinator::{Deadline, QuorumError};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::Release;
 use crate::ring::NodeNumber;
 use crate::search::{Plan, SearchError, Shard};
 use crate::topology::{Shards, Topology};
@@ -120,7 +119,6 @@ impl<'a> Gathering<'a> {
             return Err(if self.deadline.has_passed(replica) { self.no_quorum(reason) } else { Unserved::Outdated });
         }
         let mut nodes = coordinator.in_sync_nodes(&[]);
-        nodes.retain(|&node| node == replica.number || replica.peer_has(node, Release::Fifth));
         require_quorum(self.topology, &nodes)?;
         // Each node prefers those behind it, so that all get a share of the searches.
         let is_late = |node| coordinator.silence().may_give_up(node) || replica.slow_nodes.contains(node);

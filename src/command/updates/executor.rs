@@ -144,9 +144,6 @@ fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Re
             let key =
                 scope.given_key(*position).map_or_else(|| update.key(position - scope.given.len()), |key| key.name());
             scope.replica.use_database(Database::of(key));
-            if matches!(change, Change::Put { value, .. } if value.as_ref().is_document()) {
-                scope.replica.use_documents().map_err(CommandError::text)?;
-            }
         }
     }
     Ok(())

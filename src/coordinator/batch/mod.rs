@@ -46,7 +46,7 @@ use super::writes::in_flight_writes::InFlightWrites;
 use super::writes::watermark_guard::WatermarkGuard;
 use super::writes::write_group::Waiters;
 use super::{ConsistentHashingKvStore, Outcome, Outcomes, QuorumError};
-use crate::peer::{LinkFault, PeerReply, PeerResponse, Release};
+use crate::peer::{LinkFault, PeerReply, PeerResponse};
 use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -194,7 +194,7 @@ impl<'a> Batch<'a> {
     /// Stamps the writes and prepares and adds them to the messages. Returns the first and the last stamp.
     fn start_writes(&mut self, builder: &mut MessageBuilder, now: UnixMs) -> Option<(Hlc, Hlc)> {
         let (mut plan, mut stamps) = (ReplicaPlan::new(self.coordinator), None);
-        if !self.is_counted && self.operations.len() > 1 && self.coordinator.replica.all_have(Release::Fifth) {
+        if !self.is_counted && self.operations.len() > 1 {
             builder.share_steps();
         }
         for operation in 0..self.operations.len() {

@@ -13,7 +13,7 @@ use super::filter::KeyFilter;
 use super::table::ClaimId;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ClaimRequest, Health, PeerMessage, PeerReply, Release, ServerRequest};
+use crate::peer::{ClaimRequest, Health, PeerMessage, PeerReply, ServerRequest};
 use crate::replica::FanOut;
 use crate::ring::NodeNumber;
 use crate::timeouts::{CLAIM_RENEWALS, RENEWALS_PER_TIMEOUT};
@@ -119,7 +119,7 @@ fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: &KeyFilte
     let unreached = replica.topology.numbers().filter(is_unreached).collect();
     let message = message_of(ClaimRequest { age: id.age, serial: id.serial, filter: &keys.0, unreached });
     let is_awaited = |node: &NodeNumber| !is_unreached(node) && !replica.slow_nodes.contains(*node);
-    let (awaited, others): (Vec<_>, Vec<_>) = receivers(coordinator).partition(is_awaited);
+    let (awaited, others): (Vec<_>, Vec<_>) = coordinator.linked_nodes().partition(is_awaited);
     drop(FanOut::to_all(&**peers, others, &message));
     FanOut::to_all(&**peers, awaited, &message)
 }
@@ -136,7 +136,7 @@ pub(crate) fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, re
         // If it is lost, the next renewal brings it, or the claim expires.
         drop(FanOut::to_all(
             &*coordinator.peers,
-            receivers(coordinator).filter(|node| unreached.contains(node)),
+            coordinator.linked_nodes().filter(|node| unreached.contains(node)),
             &message,
         ));
     }
@@ -158,11 +158,6 @@ fn note(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: KeyFilter, is
         return Hlc::default();
     }
     claims.change(|table| table.note(id, keys, expires_at, replica.clock.last()))
-}
-
-/// The other nodes that can be reached and know of claims.
-fn receivers(coordinator: &ConsistentHashingKvStore) -> impl Iterator<Item = NodeNumber> {
-    coordinator.linked_nodes().filter(|&node| coordinator.replica.peer_has(node, Release::Fifth))
 }
 
 fn message_of(request: ClaimRequest<'_>) -> PeerMessage {

@@ -10,8 +10,7 @@ use super::scan_pages::{
     ScanPart, ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered,
 };
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
-use crate::database::Database;
-use crate::peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, Release};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest};
 use crate::replica::{FanOut, Patience};
 use crate::ring::{NodeNumber, ScanPosition, Slot};
 
@@ -124,10 +123,7 @@ impl ConsistentHashingKvStore {
             true => None,
             false => uncovered(slots, |slot| ring.preference_list(slot).as_slice(), nodes, self.quorum()),
         };
-        let mut merged = merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)));
-        // A node of 0.3.0 returns the keys of all databases.
-        merged.keys.retain(|(key, _)| range.database.is_none_or(|database| Database::of(key) == database));
-        merged
+        merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)))
     }
 
     /// Requests a whole page from each node. If one fails, returns it and the reason.
@@ -140,9 +136,8 @@ impl ConsistentHashingKvStore {
         let own = self.replica.number;
         let mut asked = FanOut::default();
         for &node in nodes.iter().filter(|&&node| node != own) {
-            let database = request.database.filter(|_| self.replica.peer_has(node, Release::Fifth));
             let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Scan(PeerScanRequest { database, ..request.clone() }));
+            message.push(&PeerRequest::Scan(request.clone()));
             asked.send(&*self.peers, node, message);
         }
         let own_reply = nodes.contains(&own).then(|| (own, Some(self.replica.scan(request, self.replica.wall.now()))));

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply, Release};
+use crate::peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::util::task::{self, BoxedFuture};
@@ -31,11 +31,6 @@ const SAVE_RETRY: Duration = Duration::from_secs(10);
 pub(crate) trait SharedTable: Sync {
     /// What the log calls it.
     fn name(&self) -> &'static str;
-
-    /// The first release that has it. Nodes of an earlier one are offered nothing.
-    fn release(&self) -> Release {
-        Release::PREVIOUS
-    }
 
     /// Its *generation*: a number that grows with each change that this process makes or learns, and is 0 before the first.
     fn generations(&self) -> watch::Receiver<u64>;
@@ -87,9 +82,7 @@ pub(crate) struct Sharing<'a> {
 impl Sharing<'_> {
     /// The peers that can be sent changes now.
     pub(crate) fn linked(&self) -> impl Iterator<Item = NodeNumber> {
-        let (replica, release) = (self.replica, self.table.release());
-        let has_table = move |&node: &NodeNumber| release <= Release::PREVIOUS || replica.peer_has(node, release);
-        self.peers.linked(replica.topology.numbers(), replica.number).filter(has_table)
+        self.peers.linked(self.replica.topology.numbers(), self.replica.number)
     }
 
     /// Saves the table, and waits for the linked peers to store its changes after the generation `since`.

@@ -69,14 +69,6 @@ pub enum HandshakeError {
     /// The other node runs a release that this one does not talk to.
     #[error("node '{0}' {UNSUPPORTED_RELEASE}")]
     UnsupportedRelease(NodeId),
-    /// The other node runs a release that cannot store some of the cluster's data.
-    #[error("node '{node}' runs a release without {data}, which this cluster uses; upgrade it")]
-    UnknownData {
-        /// The other node.
-        node: NodeId,
-        /// What it cannot store.
-        data: &'static str,
-    },
     /// The secrets differ, or one side has none.
     #[error("the cluster secret differs")]
     Secret,

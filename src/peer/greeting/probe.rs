@@ -4,7 +4,7 @@
 //! directory should stay as it is. So the members are sent an empty announcement first: later releases refuse it
 //! for its content, and the others do not know the request. It needs no secret, and changes nothing at the member.
 //!
-//! A member of 0.2.0 is left to the handshake. That release can still use a directory with which this one has started.
+//! A member of 0.2.0 or 0.3.0 is left to the handshake. These releases can still use a directory with which this one has started.
 
 use std::path::Path;
 use std::sync::Arc;

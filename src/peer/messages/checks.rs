@@ -18,7 +18,7 @@ use crate::version::Base;
 pub(crate) struct CheckedKey<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) state: Base,
-    /// Whether eviction counts the read. Only nodes from 0.4.0 on are sent any other.
+    /// Whether eviction counts the read.
     pub(crate) is_use: bool,
 }
 

@@ -464,7 +464,7 @@ fn replies_keep_their_bytes() {
 }
 
 #[test]
-fn the_greetings_of_the_first_release_are_recognised() {
+fn the_greetings_of_release_0_1_are_recognised() {
     let golden = lines(PROTOCOL_5);
     for name in ["hello:plain", "hello:secret"] {
         assert_eq!(hello_in(&bytes_of(golden[name])).capabilities.release, Release::Unsupported);

@@ -32,7 +32,7 @@ pub struct PeerScanRequest {
     /// The nodes that the sender can reach and that count, itself included. The receiver returns the keys of those
     /// slots for which it is among the first N-W+1 replicas in this list.
     pub nodes: Vec<NodeNumber>,
-    /// The database whose keys are wanted, if not those of all. A node of 0.3.0 refuses it.
+    /// The database whose keys are wanted, if not those of all.
     pub database: Option<Database>,
 }
 

@@ -103,7 +103,7 @@ pub enum UpdateRequest<'a> {
         result: UpdateResult<&'a [u8]>,
         /// The versions with which it has left those of its keys that the receiver keeps.
         versions: Vec<(&'a [u8], Version)>,
-        /// Where its time has gone at the sender. A node of 0.3.0 is not told.
+        /// Where its time has gone at the sender.
         times: Option<Box<PhaseTimes>>,
     },
     /// This incarnation of the sender stops, so no further updates are to be forwarded to it: `RSTOP incarnation`. The reply

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::peer_capabilities::{HandshakeMessage, PeerCapabilities};
 use crate::clock::latest_possible;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{HandshakeError, Hello, HelloReply, Horizons, Release, SyncState, Watermark};
+use crate::peer::{HandshakeError, Hello, HelloReply, Horizons, SyncState, Watermark};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -72,8 +72,7 @@ impl Replica {
         horizons: Horizons,
     ) -> HelloReply {
         let incarnation = self.incarnation();
-        // A node of 0.3.0 reports the incarnation in this reply as one that it has seen, like that of an earlier process.
-        if !self.peer_has(peer, Release::Fifth) || is_on(Mutation::DialledProcessKeepsIncarnation) {
+        if is_on(Mutation::DialledProcessKeepsIncarnation) {
             self.peers[peer.as_usize()].our_incarnation.store(incarnation.get(), Ordering::Release);
         }
         HelloReply {

@@ -18,9 +18,6 @@ use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
-/// What errors call them. A node of 0.3.0 can neither store one nor carry out its commands.
-const DOCUMENTS: &str = "JSON documents";
-
 /// For how long a member is known to run an unsupported release. While it runs, it is dialled about once a second.
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
@@ -108,32 +105,6 @@ impl Replica {
         Err(format!("ERR {what} can be used when all nodes run this release; upgrade {}", names.join(", ")))
     }
 
-    /// Checks that all nodes know documents.
-    ///
-    /// # Errors
-    /// The error for a client, which names the nodes to upgrade.
-    pub(crate) fn require_documents(&self) -> Result<(), String> {
-        self.require(Release::Fifth, DOCUMENTS)
-    }
-
-    /// The same, before a document is written through this node. From then on it refuses the nodes that know none.
-    ///
-    /// # Errors
-    /// As [`Self::require_documents`].
-    pub(crate) fn use_documents(&self) -> Result<(), String> {
-        if !self.has_written_documents.load(Ordering::SeqCst) {
-            self.require_documents()?;
-            self.has_written_documents.store(true, Ordering::SeqCst);
-        }
-        Ok(())
-    }
-
-    /// What a node of this release could not store of all that this one holds or may be writing.
-    pub(in crate::replica) fn data_unknown_to(&self, release: Release) -> Option<&'static str> {
-        let are_used = || self.has_written_documents.load(Ordering::SeqCst) || self.store.has_documents();
-        (release < Release::Fifth && are_used()).then_some(DOCUMENTS)
-    }
-
     /// Whether requests in doubt are decided by the ledgers.
     pub(crate) fn decides_doubts(&self) -> bool {
         self.topology.quorum.keeps_ledgers() && self.fast_paths.ledger_decisions
@@ -177,15 +148,13 @@ impl Replica {
         if has_caught_up || self.topology.numbers().any(serves) { None } else { Some(member) }
     }
 
-    /// Refuses a node of an unsupported release, and one that could not store what this one holds: it would serve its
-    /// slots without those keys.
+    /// Refuses a node of an unsupported release.
     pub(crate) fn check_release(&self, peer: NodeNumber, theirs: Release) -> Result<(), HandshakeError> {
         if theirs < Release::PREVIOUS {
             self.note_unsupported(peer);
             return Err(HandshakeError::UnsupportedRelease(self.topology.name(peer).into()));
         }
-        let unknown = if theirs < self.capabilities.release { self.data_unknown_to(theirs) } else { None };
-        unknown.map_or(Ok(()), |data| Err(HandshakeError::UnknownData { node: self.topology.name(peer).into(), data }))
+        Ok(())
     }
 
     /// Records what `peer` has just reported. Logs when it changes between this release and the one before.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group, KeySearch};
 use crate::command::catalog::table;
 
-/// The reply of 0.3.0 to COMMAND LIST.
+/// The reply of 0.4.0 to COMMAND LIST.
 const PREVIOUS_RELEASE: &str = include_str!("previous_release.txt");
 
 /// The files and folders of `src/command` that hold handlers and what they share.
@@ -54,13 +54,13 @@ fn every_write_names_its_events() {
 
 #[test]
 fn the_previous_release_can_carry_out_every_update() {
-    assert_none("a node of 0.3.0 cannot carry it out; refuse it with `Replica::require`, and exempt it here", |spec| {
+    assert_none("a node of 0.4.0 cannot carry it out; refuse it with `Replica::require`, and exempt it here", |spec| {
         let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
-        has_function(spec) && !spec.is_internal() && !is_known && spec.group != Group::Json
+        has_function(spec) && !spec.is_internal() && !is_known
     });
 }
 
-/// Only such a command passes the check of releases on every connection.
+/// A path can make any of them slow.
 #[test]
 fn every_command_on_documents_is_timed_by_itself() {
     assert_none("it must not be flagged as fast", |spec| spec.group == Group::Json && spec.batch_timed);

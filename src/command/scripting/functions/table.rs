@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use crate::command::errors::CommandError;
 use crate::command::named_table::{self, Entries, Named};
-use crate::peer::{Release, ServerRequest};
+use crate::peer::ServerRequest;
 use crate::script::{Library, LibraryFunction, ScriptFlags};
 use crate::util::sort;
 use crate::value::wire::{Reader, put_bytes, put_number};
@@ -65,7 +65,6 @@ pub(super) enum Policy {
 
 impl Named for Library {
     const PLURAL: &'static str = "functions";
-    const RELEASE: Release = Release::PREVIOUS;
 
     /// The functions of all libraries, by their names in lower case.
     type Lookup = HashMap<Box<[u8]>, FoundFunction, RandomState>;

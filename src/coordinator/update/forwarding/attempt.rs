@@ -15,12 +15,12 @@ use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::recovery::decision::Decision;
 use crate::coordinator::update::request::result::{KILLED, fenced, refused_with};
-use crate::coordinator::update::request::words::{self, ScriptForm};
+use crate::coordinator::update::request::words;
 use crate::coordinator::update::request::{RequestId, Traits, Update};
 use crate::coordinator::update::{UpdateEngine, recovery};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
-    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason, Release,
+    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason,
     UpdateRequest, UpdateResult,
 };
 use crate::replica::{PendingForward, TimedResult};
@@ -260,19 +260,14 @@ impl<'a> Proposer<'a> {
     ) -> usize {
         let replica = &self.engine.replica;
         self.engine.coordinator.count_forwarded(update.slot);
-        let mut words = update.to_words_with(&mut |digest, text| match replica.peer_has(self.node, Release::Fifth) {
-            true => self.engine.scripts.form_for(self.node, digest, text),
-            false => ScriptForm::Text,
-        });
+        let mut words = update.to_words_with(&mut |digest, text| self.engine.scripts.form_for(self.node, digest, text));
         if let Some(id) = id {
             words::mark_id(words.to_mut(), id.version, &update.keys[id.key]);
         }
         if update.traits.contains(Traits::REWRITE) {
             words::mark_rewrite(words.to_mut(), replica.clock.last());
         }
-        if let Some(since) = starved_since
-            && replica.peer_has(self.node, Release::Fifth)
-        {
+        if let Some(since) = starved_since {
             words::mark_starved(words.to_mut(), since);
         }
         if let Some(place) = place_in_wave {

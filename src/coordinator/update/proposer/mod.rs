@@ -145,7 +145,9 @@ async fn send_held(engine: Arc<UpdateEngine>, (hold, to, mut replies): (ReplyHol
         return replies.iter().for_each(|reply| engine.replica.sent_results.note_lost(to, reply.id));
     }
     let waited = began.elapsed();
-    replies.iter_mut().filter_map(|reply| reply.times.as_mut()).for_each(|times| times.add(Phase::Disk, waited));
+    for reply in &mut replies {
+        reply.times.add(Phase::Disk, waited);
+    }
     replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies);
 }
 

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::update::forwarding::batch_results::Resolution;
-use crate::peer::{NodeCommunicator, PeerMessage, PeerRequest, Reason, Release, UpdateRequest, UpdateResult};
+use crate::peer::{NodeCommunicator, PeerMessage, PeerRequest, Reason, UpdateRequest, UpdateResult};
 use crate::replica::{Replica, TimedResult};
 use crate::ring::{NodeNumber, Slot};
 use crate::util::phases::{Phase, PhaseTimes};
@@ -22,7 +22,7 @@ pub(in crate::coordinator::update) struct UpdateReply {
     pub(in crate::coordinator::update) id: u64,
     result: UpdateResult,
     versions: KeyVersions,
-    pub(super) times: Option<PhaseTimes>,
+    pub(super) times: PhaseTimes,
 }
 
 /// Keys, and the versions with which an update has left them.
@@ -36,7 +36,7 @@ impl UpdateReply {
             id: self.id,
             result: self.result.with_bytes(reply),
             versions,
-            times: self.times.map(Box::new),
+            times: Some(Box::new(self.times)),
         })
     }
 }
@@ -90,7 +90,6 @@ impl PeerReplies {
     ) {
         let kept = versions.iter().filter(|&&(slot, ..)| replica.topology.replicas(slot).contains(node));
         let versions = kept.map(|(_, key, version)| (key.clone(), *version)).collect();
-        let times = replica.peer_has(node, Release::Fifth).then_some(times);
         let reply = UpdateReply { id, result, versions, times };
         match self.0.iter_mut().find(|(to, _)| *to == node) {
             Some((_, replies)) => replies.push(reply),

@@ -136,7 +136,7 @@ pub struct ScriptCall {
     pub key_count: usize,
     /// Its keys, then its arguments.
     pub words: Vec<Bytes>,
-    /// Where it comes from; a node of 0.3.0 leaves that out while it takes some member for older.
+    /// Where it comes from, if it is the call of a client.
     pub origin: Option<ScriptOrigin>,
 }
 

@@ -5,18 +5,18 @@
 //! | command | as the client has sent them |
 //! | query | `RREAD version command` |
 //! | script | `REVAL mode[<tab>permissions] seed source "keys database[ origin monitored]" key... argument...` |
-//! | script by its digest | as a script, with `REVALSHA` and the 20 bytes of its digest, which its source may follow in the same word; only for nodes of 0.4.0 |
+//! | script by its digest | as a script, with `REVALSHA` and the 20 bytes of its digest, which its source may follow in the same word |
 //! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
 //! | series | `RMANY "length..." update...` |
-//! | a member that may block, or is divided | `RBLOCKS update`, `RDIVIDED update`, or both in this order; only for nodes of 0.4.0 |
+//! | a member that may block, or is divided | `RBLOCKS update`, `RDIVIDED update`, or both in this order |
 //! | repair | `RSYNC key` |
 //! | decision | `RDECIDE key id kind`, where the kind is `UPDATE` or `WRITE` |
 //! | an update with an id | `RID id key update`, with the key by which the ledgers find it |
 //! | an update that writes its keys even if they do not change | `RREWRITE clock update`, with the hybrid clock of its sender |
-//! | an update that claims its keys at once | `RSTARVED time update`, with the time since which its request has been failing; only for nodes of 0.4.0 |
-//! | a pop of a wave | `RPLACE wave "rank size" update`; only for nodes of 0.4.0 |
+//! | an update that claims its keys at once | `RSTARVED time update`, with the time since which its request has been failing |
+//! | a pop of a wave | `RPLACE wave "rank size" update` |
 //!
 //! A length is a number of words. The client's words stay as they are, without a copy.
 
@@ -438,7 +438,7 @@ mod tests {
         assert_eq!(sent, words("INCR|k"));
     }
 
-    /// Nodes of 0.3.0 send and expect the words of this test and the next. Exactly once rests on them during an upgrade.
+    /// Nodes of 0.4.0 send and expect the words of this test and the next. Exactly once rests on them during an upgrade.
     #[test]
     fn a_decision_keeps_its_bytes() {
         for (line, is_plain_write) in [

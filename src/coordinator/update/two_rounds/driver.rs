@@ -13,7 +13,7 @@ use crate::coordinator::update::compute::workspace::{Stop, Workspace};
 use crate::coordinator::update::forwarding::assigner::Assigner;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ReadValue, Release};
+use crate::peer::ReadValue;
 use crate::record::Record;
 use crate::replica::{Repair, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -170,10 +170,6 @@ impl Host for UpdateEngine {
 
     fn is_slow(&self, node: NodeNumber) -> bool {
         self.replica.slow_nodes.contains(node)
-    }
-
-    fn has_node_without_claims(&self) -> bool {
-        !self.replica.all_have(Release::Fifth)
     }
 
     fn is_open_write(&self, key: &[u8], version: Version) -> bool {

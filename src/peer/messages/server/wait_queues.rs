@@ -36,8 +36,7 @@ pub struct Place {
     pub size: u32,
 }
 
-/// A request about entries of wait queues. Any of them may be lost, since entries are renewed and expire. A node of 0.3.0 knows
-/// the first five.
+/// A request about entries of wait queues. Any of them may be lost, since entries are renewed and expire.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WaitQueueRequest<'a> {
     /// Adds or renews an entry, with the client's command for this key: `RBLOCK WAIT entry word [word ..]`.

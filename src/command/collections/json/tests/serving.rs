@@ -1,9 +1,7 @@
-//! Documents as a node serves them: beside other keys, in transactions, on which thread, and beside the release before.
+//! Documents as a node serves them: beside other keys, in transactions, and on which thread.
 
 use crate::command::batch::RequestBatch;
 use crate::command::testing::TestBench;
-use crate::peer::{Capabilities, Hello, LocalNode, Release};
-use crate::ring::NodeNumber;
 
 #[test]
 fn mset_writes_all_triples_in_their_order_or_none() {
@@ -71,20 +69,4 @@ fn long_work_leaves_the_thread_and_changes_nothing_in_place_before() {
         assert!(is_quick(request), "{request}");
     }
     assert_eq!(bench.ask("JSON.GET k $[0][0]"), "$5\r\n[[1]]\r\n");
-}
-
-#[test]
-fn documents_are_refused_beside_the_release_before() {
-    let mut bench = TestBench::three_nodes();
-    let hello = Hello { capabilities: Capabilities::of(Release::PREVIOUS), ..bench.server.node.hello() };
-    bench.server.replica.note_hello(NodeNumber(2), &hello);
-    let refusal = "-ERR JSON documents can be used when all nodes run this release; upgrade node-3\r\n";
-    let restore = r#"RESTORE k 0 "\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x00""#;
-    for request in ["JSON.SET k $ 1", "JSON.GET k", restore] {
-        assert_eq!(bench.ask(request), refusal);
-    }
-    bench.ask("MULTI");
-    assert_eq!(bench.ask("JSON.SET k $ 1"), refusal);
-    assert!(bench.ask("EXEC").starts_with("-EXECABORT"));
-    assert!(bench.server.replica.check_release(NodeNumber(2), Release::PREVIOUS).is_ok());
 }

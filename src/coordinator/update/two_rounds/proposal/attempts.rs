@@ -7,18 +7,12 @@ use tokio::time::Instant;
 use super::context::StepContext;
 use crate::coordinator::claims::RenewedClaim;
 use crate::ring::NodeNumber;
-use crate::time::UnixMs;
-use crate::version::{Hlc, Version};
+use crate::version::Version;
 
 /// How long updates wait before they start again after a conflict, at first and at most, as fractions of
 /// `request_timeout`. The pause grows each time and is random, so that two proposers do not keep meeting.
 const PAUSE_DIVISOR_FIRST: u32 = 1000;
 const PAUSE_DIVISOR_MIN: u32 = 20;
-
-/// By how many readings of the clock a ballot is ahead after plain writes have overtaken one.
-const LEAD_READINGS: u64 = 1024;
-/// How far it is ahead at most after they have overtaken several, as a fraction of `request_timeout`.
-const LEAD_DIVISOR: u32 = 10;
 
 /// The place of a proposal among the requests that compete for its keys.
 #[derive(Default)]
@@ -47,11 +41,8 @@ pub(super) struct Attempts {
     pub(super) losses: u32,
     /// Whether the last of these was out of reach: see `conclusion.rs`.
     pub(super) is_rival_out_of_reach: bool,
-    /// How many attempts have found a plain write above their ballot.
-    pub(super) overtaken: u32,
-    is_last_overtaken: bool,
-    /// When the clock was last set ahead, or else when the proposal was made.
-    last_lead_at: Instant,
+    /// Whether an attempt has found a plain write above its ballot.
+    pub(super) was_overtaken: bool,
 }
 
 impl Attempts {
@@ -64,29 +55,13 @@ impl Attempts {
             next_pause: request_timeout / PAUSE_DIVISOR_FIRST,
             losses: 0,
             is_rival_out_of_reach: false,
-            overtaken: 0,
-            is_last_overtaken: false,
-            last_lead_at: now,
+            was_overtaken: false,
         }
     }
 
     /// The time that counts toward the time limit.
     pub(super) fn time_used(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.began)
-    }
-
-    /// Counts an attempt whose ballot is about to be drawn.
-    pub(super) fn begin(&mut self, context: &StepContext<'_>) {
-        self.count += 1;
-        if std::mem::take(&mut self.is_last_overtaken) && context.host.has_node_without_claims() {
-            self.get_ahead_of_writes(context);
-        }
-    }
-
-    /// Notes that the current attempt has found a plain write above its ballot.
-    pub(super) fn note_overtaken(&mut self) {
-        self.overtaken += 1;
-        self.is_last_overtaken = true;
     }
 
     /// Plans the next attempt: at once, or after a pause and above the version that was in the way.
@@ -101,22 +76,6 @@ impl Attempts {
             self.next_pause = (self.next_pause * 2).min(context.cluster.request_timeout() / PAUSE_DIVISOR_MIN);
         }
     }
-
-    /// Sets the clock ahead, since a node of 0.3.0 goes on writing claimed keys. A key that it writes more often than a prepare
-    /// travels would always be above the ballot.
-    fn get_ahead_of_writes(&mut self, context: &StepContext<'_>) {
-        let now = context.now;
-        let took = now.instant.saturating_duration_since(self.last_lead_at);
-        self.last_lead_at = now.instant;
-        let lead_ms = took.min(context.cluster.request_timeout() / LEAD_DIVISOR).as_millis().try_into().unwrap_or(0);
-        let last = context.clock.last();
-        let ahead = match self.overtaken {
-            1 => Hlc(last.0.saturating_add(LEAD_READINGS)),
-            _ => Hlc::first_of(UnixMs(last.wall().max(now.wall).0.saturating_add(1).saturating_add(lead_ms))),
-        };
-        // If that is too far ahead, the ballot is drawn as usual.
-        let _ = context.clock.observe(ahead, now.wall);
-    }
 }
 
 /// Between a half and the whole of `pause`, chosen by a hash. It differs between nodes that have met the same version.
@@ -128,7 +87,8 @@ fn jittered(pause: Duration, version: Version, node: NodeNumber) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::version::Incarnation;
+    use crate::time::UnixMs;
+    use crate::version::{Hlc, Incarnation};
 
     #[test]
     fn proposers_that_meet_in_one_millisecond_mostly_go_on_in_different_ones() {

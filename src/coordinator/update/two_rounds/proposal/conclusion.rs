@@ -69,7 +69,7 @@ impl Proposal {
         {
             return self.fail(context, &error, reason);
         }
-        if self.conflicting_ballot().is_some() && self.may_move() && !self.stays(context) {
+        if self.conflicting_ballot().is_some() && self.may_move() && !self.stays() {
             context.effects.push(Effect::Assign(self.keys_to_assign()));
         }
         // Without its keys, the next attempt could not confirm it.
@@ -87,7 +87,7 @@ impl Proposal {
         };
         // Updates wait for settling in any case.
         let has_lost_to_updates = self.attempts.losses > losses_max && !self.settles();
-        (self.attempts.overtaken > 0 || has_lost_to_updates || self.starved_since().is_some())
+        (self.attempts.was_overtaken || has_lost_to_updates || self.starved_since().is_some())
             && self.priority.claimed_extensions != Some(self.computation.extensions)
             && !self.updates.is_empty()
             && !is_on(Mutation::KeysAreNotClaimed)
@@ -248,7 +248,7 @@ impl Proposal {
             let reason = above.filter(is_intent).and_then(|_| context.host.blocked_by_dead_nodes());
             return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended));
         }
-        let other = above.filter(|_| !self.stays(context))?.node();
+        let other = above.filter(|_| !self.stays())?.node();
         if self.updates.iter().all(|update| update.may_forward) {
             return Some((reverted(NOT_PROPOSER), Reason::Unavailable));
         }
@@ -265,15 +265,14 @@ impl Proposal {
     }
 
     /// Whether it stays at this proposer, and relies on a claim. At another one it would be a new request.
-    fn stays(&self, context: &StepContext<'_>) -> bool {
-        (self.attempts.is_rival_out_of_reach || self.priority.claim.is_some() && self.is_slow())
-            && !context.host.has_node_without_claims()
+    fn stays(&self) -> bool {
+        self.attempts.is_rival_out_of_reach || self.priority.claim.is_some() && self.is_slow()
     }
 
     /// Whether its updates could go to another proposer, and might fare better there. Plain writes would be in the way at any,
     /// and a slow update would run once more.
     fn may_move(&self) -> bool {
-        self.attempts.overtaken == 0
+        !self.attempts.was_overtaken
             && !self.is_slow()
             && !self.is_large()
             && self.updates.iter().all(|update| !matches!(update.reply_to, ReplyTo::Discard))

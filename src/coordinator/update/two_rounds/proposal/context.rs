@@ -86,9 +86,6 @@ pub(in crate::coordinator::update) trait Host {
     /// Whether a node, which may be this one, is often late.
     fn is_slow(&self, node: NodeNumber) -> bool;
 
-    /// Whether some node has a release that knows no claims.
-    fn has_node_without_claims(&self) -> bool;
-
     /// Whether a reply may rely on this version of a key only after W replicas have marked it.
     fn is_open_write(&self, key: &[u8], version: Version) -> bool;
 

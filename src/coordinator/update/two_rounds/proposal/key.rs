@@ -29,8 +29,7 @@ pub(super) struct ProposalKey {
     /// Whether the updates have changed the key, so that it has to be written.
     pub(super) is_changed: bool,
     pub(super) rewrite: Rewrite,
-    /// In a large transaction: whether other writes were in its way in an earlier attempt, and whether it is settled by itself.
-    pub(super) is_contended: bool,
+    /// In a large transaction: whether it is settled by itself.
     pub(super) is_settled_alone: bool,
     /// The newest version that the replicas have shown; the smallest of all if they have none.
     pub(super) shown: Version,
@@ -113,7 +112,6 @@ impl ProposalKey {
             flags,
             is_changed: false,
             rewrite: Rewrite::Never,
-            is_contended: false,
             is_settled_alone: false,
             shown: Version::default(),
             is_compact: false,

@@ -66,11 +66,9 @@ impl Parts {
     pub(in crate::coordinator::update) fn new(proposal: &Proposal, ballot: Version, cluster: &ClusterView<'_>) -> Self {
         let settles = proposal.settles();
         let total = proposal.keys.len();
-        // A node of 0.3.0 goes on writing claimed keys. So these are prepared first, before the ballot has grown old.
-        let is_urgent = |key: &ProposalKey| key.is_commit_record() || key.is_contended && !settles;
         Self {
             stage: if settles { Stage::Note } else { Stage::NoteAndPrepare },
-            unsent: divide(&proposal.keys, 0..total, is_urgent, proposal.computation.bytes / total, cluster),
+            unsent: divide(&proposal.keys, 0..total, proposal.computation.bytes / total, cluster),
             intent: IntentPart { ballot, settles, before: 0, total },
             together: Vec::new(),
             shared: Vec::new(),
@@ -113,7 +111,6 @@ impl Parts {
         for (&position, completion) in part.positions.iter().zip(completions) {
             proposal.complete(Some(position), completion);
             let key = &mut proposal.keys[position];
-            key.is_contended |= !matches!(key.state, KeyState::Seen { .. } if key.shown < self.intent.ballot);
             if let Some(prepared) =
                 key.compact(context.host.likely_record(key.slot, &key.name, context.now.wall), needed)
             {
@@ -124,10 +121,10 @@ impl Parts {
                 KeyState::Failed(_) | KeyState::Fenced(_) => {}
                 _ if self.intent.settles => continue,
                 KeyState::Conflict(_) => {}
-                KeyState::Unstable | KeyState::Contested(_) => proposal.attempts.note_overtaken(),
+                KeyState::Unstable | KeyState::Contested(_) => proposal.attempts.was_overtaken = true,
                 _ if is_overtaken => {
                     key.state = KeyState::Conflict(key.shown);
-                    proposal.attempts.note_overtaken();
+                    proposal.attempts.was_overtaken = true;
                 }
                 KeyState::Unknown | KeyState::Seen { .. } | KeyState::Done => continue,
             }
@@ -158,11 +155,6 @@ impl Parts {
                 self.intent.before += part.positions.len();
             }
             Err(in_the_way) => {
-                if part.is_prepared {
-                    for &position in &part.positions {
-                        proposal.keys[position].is_contended = true;
-                    }
-                }
                 proposal.keys[0].state = KeyState::Conflict(in_the_way);
                 self.stage = Stage::Failed;
             }
@@ -176,24 +168,23 @@ impl Parts {
             key.is_settled_alone = !is_together && !key.is_commit_record();
         }
         let (alone, at_once): (Vec<_>, Vec<_>) = (0..keys.len()).partition(|&position| keys[position].is_settled_alone);
-        self.unsent = divide(keys, alone.into_iter(), |key| key.is_contended, 0, cluster);
+        self.unsent = divide(keys, alone.into_iter(), 0, cluster);
         // What is written together needs the promises of the same replicas, so it is prepared in one message.
         self.unsent.push_front(at_once);
         self.stage = Stage::Prepare;
     }
 }
 
-/// Divides positions of keys into parts, with the urgent keys first. The reply for each is expected to have `value_bytes`.
+/// Divides positions of keys into parts, with the commit records first. The reply for each is expected to have `value_bytes`.
 fn divide(
     keys: &[ProposalKey],
     positions: impl Iterator<Item = usize>,
-    is_urgent: impl Fn(&ProposalKey) -> bool,
     value_bytes: usize,
     cluster: &ClusterView<'_>,
 ) -> VecDeque<Vec<usize>> {
     let mut left: Vec<_> = positions.collect();
-    let urgent: Vec<_> = left.extract_if(.., |position| is_urgent(&keys[*position])).collect();
-    left.splice(..0, urgent);
+    let records: Vec<_> = left.extract_if(.., |position| keys[*position].is_commit_record()).collect();
+    left.splice(..0, records);
     let mut left = left.into_iter();
     let mut parts = VecDeque::new();
     while left.len() > 0 {

@@ -38,7 +38,7 @@ impl Proposal {
         self.phase = Phase::Preparing;
         self.plan_rewrites();
         self.kind = self.choose_kind(context);
-        self.attempts.begin(context);
+        self.attempts.count += 1;
         self.awaited = self.keys.len();
         self.next_written = 0;
         self.proof = Proof::default();
@@ -162,7 +162,7 @@ impl Proposal {
         // A transaction takes its place in the order of versions, so it must not read what comes after it either.
         let is_transaction = self.transaction().is_some() && !is_on(Mutation::ReadKeyMayBeNewer);
         if let Some(key) = self.keys.iter_mut().find(|key| key.is_above_ballot(needed, is_transaction)) {
-            self.attempts.note_overtaken();
+            self.attempts.was_overtaken = true;
             key.state = KeyState::Conflict(key.shown);
             return false;
         }

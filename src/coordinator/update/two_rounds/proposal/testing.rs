@@ -320,10 +320,6 @@ impl Host for TestNode {
         false
     }
 
-    fn has_node_without_claims(&self) -> bool {
-        true
-    }
-
     fn is_open_write(&self, _: &[u8], version: Version) -> bool {
         self.open_write == Some(version.hlc().0)
     }

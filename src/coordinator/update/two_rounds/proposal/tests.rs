@@ -81,7 +81,7 @@ fn after_a_conflict_the_update_is_computed_again_under_a_larger_ballot() {
 }
 
 #[test]
-fn a_ballot_that_a_plain_write_has_overtaken_is_followed_by_one_with_a_lead() {
+fn a_ballot_that_a_plain_write_has_overtaken_is_followed_by_one_above_that_write() {
     TestNode::one_of(3).play(
         "
         > incr k
@@ -89,7 +89,7 @@ fn a_ballot_that_a_plain_write_has_overtaken_is_followed_by_one_with_a_lead() {
           prepare k
         > k is 5@20
           retry after a pause
-          ballot 1045: no transaction
+          ballot 21: no transaction
           prepare k
         ",
     );

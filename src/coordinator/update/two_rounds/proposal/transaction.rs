@@ -223,7 +223,7 @@ impl Proposal {
         let is_time = match has_several_proposers {
             true => !is_assigned && rank(other) < rank(cluster.own) || has_tried_long,
             // Plain writes would be in the way at any proposer.
-            false => has_tried_long && self.attempts.overtaken == 0,
+            false => has_tried_long && !self.attempts.was_overtaken,
         };
         is_time
             && other != cluster.own
