@@ -71,6 +71,12 @@ fn removal(key: &Bytes) -> Update {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer::messages::golden::forwarded_words;
+
+    #[test]
+    fn a_removal_keeps_its_golden_bytes() {
+        assert_eq!(removal(&"k".into()).words(), forwarded_words("fields:expire"));
+    }
 
     #[test]
     fn a_batch_is_bounded_by_keys_and_by_fields() {

@@ -227,7 +227,7 @@ impl Evictor {
             let key = Bytes::copy_from_slice(record.key());
             let words = match is_on(Mutation::EvictionAsTombstone) && action == "DELETE" {
                 true => vec!["PEXPIREAT".into(), key.clone(), "0".into()],
-                false => vec!["REVICT".into(), key.clone(), Bytes::copy_from_slice(&version.to_text()), action.into()],
+                false => words_of_change(&key, version, action),
             };
             Update::new(Action::Command(words), [key].into(), Traits::empty(), Protocol::Resp2)
         };
@@ -308,5 +308,23 @@ impl Evictor {
         }
         drop(replica.flush_committed(horizon.into(), replica.wall.now()));
         self.has_kept = false;
+    }
+}
+
+fn words_of_change(key: &Bytes, version: Version, action: &'static str) -> Vec<Bytes> {
+    vec!["REVICT".into(), key.clone(), Bytes::copy_from_slice(&version.to_text()), action.into()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::messages::golden::forwarded_words;
+
+    #[test]
+    fn changes_keep_their_golden_bytes() {
+        let version = Version::parse(b"0000000000000009-0002-000000000007").unwrap();
+        for action in ["DELETE", "KEEP"] {
+            assert_eq!(words_of_change(&"k".into(), version, action), forwarded_words(&format!("eviction:{action}")));
+        }
     }
 }

@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use bytes::{Bytes, BytesMut};
+use tokio_util::codec::Decoder;
+
+use crate::codec::{DecodeLimits, Protocol, RequestDecoder};
+use crate::peer::{PeerRequest, UpdateRequest};
+
 pub(crate) const PROTOCOL_5: &str = include_str!("../../../tests/golden/protocol-5.txt");
 pub(crate) const PROTOCOL_6: &str = include_str!("../../../tests/golden/protocol-6.txt");
 pub(crate) const COLLECTIONS: &str = include_str!("../../../tests/golden/collections.txt");
@@ -22,6 +28,7 @@ pub(crate) const KEYED_DIGESTS: &str = include_str!("../../../tests/golden/keyed
 pub(crate) const CLUSTER_ID: &str = include_str!("../../../tests/golden/cluster-id.txt");
 pub(crate) const HORIZONS: &str = include_str!("../../../tests/golden/horizons.txt");
 pub(crate) const PUBSUB: &str = include_str!("../../../tests/golden/pubsub.txt");
+pub(crate) const FORWARDED: &str = include_str!("../../../tests/golden/forwarded.txt");
 pub(crate) const DISK: &str = include_str!("../../../tests/golden/disk.txt");
 pub(crate) const SERVER: &str = include_str!("../../../tests/golden/server.txt");
 
@@ -65,4 +72,23 @@ pub(crate) fn bytes_of(escaped: &str) -> Vec<u8> {
         });
     }
     bytes
+}
+
+/// The words of the forwarded update with this name.
+pub(crate) fn forwarded_words(name: &str) -> Vec<Bytes> {
+    let mut bytes = BytesMut::from(&bytes_of(lines(FORWARDED)[name])[..]);
+    let requests = RequestDecoder::new(DecodeLimits::between_nodes()).decode(&mut bytes).unwrap().unwrap();
+    match PeerRequest::parse(&requests.first()) {
+        Ok(PeerRequest::Update(UpdateRequest::Forward { id: 3, protocol: Protocol::Resp2, command })) => {
+            command.into_iter().map(Bytes::copy_from_slice).collect()
+        }
+        other => panic!("{name} is no forwarded update: {other:?}"),
+    }
+}
+
+/// Those of these words that are in no message of any golden file.
+pub(crate) fn missing(words: impl Iterator<Item = String>) -> Vec<String> {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden")).unwrap();
+    let all: String = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect();
+    words.filter(|word| !all.contains(&format!(r"\n{word}\r"))).collect()
 }

@@ -644,3 +644,12 @@ fn the_scan_of_one_database_keeps_its_bytes() {
     let decoded = decode_requests(&bytes);
     assert_eq!(PeerRequest::parse(&decoded.first()), Ok(PeerRequest::Scan(scan)));
 }
+
+#[test]
+fn a_result_with_times_keeps_its_bytes() {
+    let micros = [1, 2, 3, 4, 5, 6, 5].map(u32::to_be_bytes);
+    let times = crate::util::phases::PhaseTimes::decode(&[micros.as_flattened(), &[0, 2]].concat()).map(Box::new);
+    let result = UpdateResult::NotDone { reason: Reason::UnknownScript, message: &b"ERR"[..] };
+    let request = PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions: Vec::new(), times });
+    assert_golden_requests(super::golden::FORWARDED, "result:", vec![("unknown-script-with-times", request)]);
+}

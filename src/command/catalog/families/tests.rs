@@ -60,6 +60,12 @@ fn the_previous_release_can_carry_out_every_update() {
     });
 }
 
+#[test]
+fn every_command_between_nodes_has_golden_bytes() {
+    let names = table::everything().filter(|spec| spec.is_internal()).map(|spec| spec.name.to_uppercase());
+    assert_eq!(crate::peer::messages::golden::missing(names), [""; 0]);
+}
+
 /// A path can make any of them slow.
 #[test]
 fn every_command_on_documents_is_timed_by_itself() {

@@ -134,3 +134,23 @@ pub(in crate::command) fn parse_delete_result(reply: Bytes) -> Result<DeleteResu
         _ => Err(reply),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::messages::golden::forwarded_words;
+
+    #[test]
+    fn the_steps_keep_their_golden_bytes() {
+        let content = || MovedValue { value: "v".into(), is_collection: true, expires_at: Some(UnixMs(17)) };
+        for (name, step) in [
+            ("rename:read", read_source("k".into())),
+            ("rename:write", write_destination("k".into(), content(), None, Overwrite::Never)),
+            ("rename:delete", delete_source("k".into(), content())),
+            ("rename:keep", finish_destination("k".into(), UnixMs(17), Resolution::Keep(None))),
+            ("rename:undo", finish_destination("k".into(), UnixMs(17), Resolution::Delete)),
+        ] {
+            assert_eq!(step.words(), forwarded_words(name), "{name}");
+        }
+    }
+}

@@ -387,6 +387,7 @@ mod tests {
     use crate::coordinator::update::compute::executor::RunScope;
     use crate::coordinator::update::request::Keys;
     use crate::handler::UpdateContext;
+    use crate::peer::messages::golden::{self, FORWARDED, forwarded_words};
     use crate::version::Incarnation;
 
     /// Says that every update has the key `k`.
@@ -430,38 +431,56 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_a_starved_update_keeps_its_bytes_and_is_taken_off_once() {
-        let mut sent = words("INCR|k");
-        mark_starved(&mut sent, Hlc(7));
-        assert_eq!(sent, words("RSTARVED|7|INCR|k"));
-        assert_eq!([take_starved_mark(&mut sent), take_starved_mark(&mut sent)], [Some(Hlc(7)), None]);
-        assert_eq!(sent, words("INCR|k"));
+    fn every_name_in_this_file_has_golden_bytes() {
+        let constants = include_str!("words.rs").split("b\"R").skip(1);
+        let names: Vec<_> = constants.filter_map(|rest| Some(format!("R{}", rest.split_once('"')?.0))).collect();
+        assert!(names.iter().any(|name| name.as_bytes() == STARVED));
+        assert_eq!(golden::missing(names.into_iter()), [""; 0]);
     }
 
-    /// Nodes of 0.4.0 send and expect the words of this test and the next. Exactly once rests on them during an upgrade.
     #[test]
-    fn a_decision_keeps_its_bytes() {
-        for (line, is_plain_write) in [
-            ("RDECIDE|k|0000000000000009-0002-000000000007|UPDATE", false),
-            ("RDECIDE|k|0000000000000009-0002-000000000007|WRITE", true),
-        ] {
-            let decision = Update::decision("k".into(), Doubt { id: id(), is_plain_write });
-            assert_eq!(decision.to_words(), words(line));
-            assert_eq!(Update::parse(words(line), Protocol::Resp2, &OneKey), Ok(decision));
+    fn every_kind_keeps_its_golden_bytes() {
+        let updates = golden::lines(FORWARDED).into_keys().filter(|name| name.starts_with("update:"));
+        let scripts = [("script:digest", ScriptForm::Digest), ("script:both", ScriptForm::Both)];
+        for (name, form) in updates.map(|name| (name, ScriptForm::Text)).chain(scripts) {
+            let update = Update::parse(forwarded_words(name), Protocol::Resp2, &OneKey).unwrap();
+            assert_eq!(matches!(update.action, Action::Command(_)), name == "update:command", "{name}");
+            assert_eq!(update.to_words_with(&mut |_, _| form), forwarded_words(name), "{name}");
         }
     }
 
     #[test]
-    fn the_id_and_the_mark_of_a_rewrite_keep_their_bytes() {
-        let mut sent = words("RENAME|a|b");
-        mark_id(&mut sent, id(), &"b".into());
-        assert_eq!(sent, words("RID|0000000000000009-0002-000000000007|b|RENAME|a|b"));
-        mark_rewrite(&mut sent, Hlc(4660));
-        assert_eq!(sent, words("RREWRITE|4660|RID|0000000000000009-0002-000000000007|b|RENAME|a|b"));
+    fn a_decision_keeps_its_golden_bytes() {
+        for (name, is_plain_write) in [("update:decision", false), ("update:decision-of-write", true)] {
+            let decision = Update::decision("k".into(), Doubt { id: id(), is_plain_write });
+            assert_eq!(Update::parse(forwarded_words(name), Protocol::Resp2, &OneKey), Ok(decision));
+        }
+    }
 
+    #[test]
+    fn the_mark_of_a_starved_update_keeps_its_golden_bytes_and_is_taken_off_once() {
+        let mut sent = words("INCR|k");
+        mark_starved(&mut sent, Hlc(7));
+        assert_eq!(sent, forwarded_words("mark:starved"));
+        assert_eq!([take_starved_mark(&mut sent), take_starved_mark(&mut sent)], [Some(Hlc(7)), None]);
+        assert_eq!(sent, words("INCR|k"));
+    }
+
+    #[test]
+    fn all_marks_together_keep_their_golden_bytes() {
+        let mut sent = words("INCR|k");
+        let place = Place { wave: id(), rank: 1, size: 3 };
+        mark_id(&mut sent, id(), &"k".into());
+        mark_rewrite(&mut sent, Hlc(4660));
+        mark_starved(&mut sent, Hlc(7));
+        mark_place(&mut sent, place);
+        assert_eq!(sent, forwarded_words("mark:all"));
+
+        assert_eq!(take_place(&mut sent), Some(place));
+        assert_eq!(take_starved_mark(&mut sent), Some(Hlc(7)));
         assert_eq!(take_rewrite_mark(&mut sent), Some(Hlc(4660)));
-        assert_eq!(take_id(&mut sent), Some((id(), "b".into())));
-        assert_eq!(sent, words("RENAME|a|b"));
+        assert_eq!(take_id(&mut sent), Some((id(), "k".into())));
+        assert_eq!(sent, words("INCR|k"));
     }
 
     #[test]
