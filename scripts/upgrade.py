@@ -1,9 +1,10 @@
 """Upgrades the nodes of a running cluster one by one to another release, and downgrades them again, under load.
 
     upgrade.py --dir DIR --earlier BINARY [--through BINARY]... --later BINARY --restart SCRIPT [--read-quorum R]
-               [--without-ledger BINARY]... [--strings-only | --without-functions]
+               [--without-ledger BINARY]... [--strings-only | --without-functions | --without-documents]
 
-Meanwhile clients of every node use strings, collections, transactions, scripts, queues, functions and hash fields that expire.
+Meanwhile clients of every node use strings, collections, transactions, scripts, queues, functions, hash fields that expire,
+documents and an index.
 Their replies are checked at once, and their keys at every node in the end. Then all nodes are stopped and started with the later release,
 which must show the same data, and once more with the earlier one.
 --through names a release between the two, which all nodes run on the way up and on the way back. Name the oldest first.
@@ -11,6 +12,7 @@ which must show the same data, and once more with the earlier one.
 --without-ledger names a release beside which an update may end INDETERMINATE if the node that carries it out restarts.
 --strings-only is for an earlier release that has neither other types nor directories.
 --without-functions is for one that has neither functions nor hash fields that expire.
+--without-documents is for one that has neither JSON nor Search. The two options before it imply it.
 scripts/upgrade.sh calls this script, and starts and stops the cluster.
 """
 
@@ -28,6 +30,7 @@ from pathlib import Path
 
 from upgrading.applications import Applications
 from upgrading.client import AllowedErrors, Client, Connection, Reply, UpgradeStatus
+from upgrading.documents import DocumentClient
 from upgrading.leases import SHORT_LEASE_MS, LeaseClient
 from upgrading.strings import StringClient, miscounted, wrong_values
 
@@ -36,9 +39,9 @@ READY_SECONDS_MAX = 60
 CLIENTS_PER_NODE = 2
 # Pause between two restarts, in which all nodes serve requests.
 CALM_SECONDS = 1.0
-# Errors with which the first release may reply to an update instead of waiting for a node that restarts. The first: the outcome is
+# Errors with which 0.1.0 (58a3128) may reply to an update instead of waiting for a node that restarts. The first: the outcome is
 # unknown. The second: another proposer was updating the same key, and this update was not done.
-FIRST_RELEASE_REFUSALS = ("INDETERMINATE", "an update of the same key was in the way")
+STRINGS_ONLY_REFUSALS = ("INDETERMINATE", "an update of the same key was in the way")
 # How many errors are printed.
 SHOWN_MAX = 10
 # How many characters of each error are printed.
@@ -54,7 +57,7 @@ class Cluster:
         self.earlier: str = arguments.earlier
         self.later: str = arguments.later
         self.without_ledger: set[str] = set(arguments.without_ledger)
-        self.earlier_refusals = FIRST_RELEASE_REFUSALS if arguments.strings_only else ()
+        self.earlier_refusals = STRINGS_ONLY_REFUSALS if arguments.strings_only else ()
 
     def allowed_errors(self, binaries: list[str]) -> AllowedErrors:
         """The errors that nodes may return while they run these binaries."""
@@ -218,6 +221,7 @@ def main() -> int:
     parser.add_argument("--read-quorum", type=int, default=2)
     parser.add_argument("--strings-only", action="store_true")
     parser.add_argument("--without-functions", action="store_true")
+    parser.add_argument("--without-documents", action="store_true")
     arguments = parser.parse_args()
     cluster = Cluster(arguments)
     status = UpgradeStatus([port for _, _, port in cluster.nodes()], arguments.read_quorum, cluster.allowed_errors([cluster.earlier]))
@@ -227,10 +231,14 @@ def main() -> int:
     leases = [LeaseClient(node, status) for node in range(len(status.ports)) if has_functions]
     for lease_client in leases:
         lease_client.load_library()
-    clients = [*strings, *leases, *(applications.clients() if applications else [])]
+    documents = [DocumentClient(node, status) for node in range(len(status.ports)) if has_functions and not arguments.without_documents]
+    for document_client in documents:
+        document_client.prepare()
+    clients = [*strings, *leases, *documents, *(applications.clients() if applications else [])]
 
     def check(port: int) -> list[str]:
         found = [*wrong_values(port, strings), *miscounted(port, strings), *(applications.check(port) if applications else [])]
+        found += [text for client in documents for text in client.check(port)]
         return found + [text for client in leases for text in client.check(port)]
 
     through = [("intermediate", binary) for binary in arguments.through]
@@ -249,6 +257,8 @@ def main() -> int:
         print(f"  {interrupted} updates ended INDETERMINATE because the node that carried them out stopped")
     if leases:
         print(f"  {sum(len(client.leases.certain) for client in leases)} fields with an expiry were written by a function")
+    if documents:
+        print(f"  {sum(client.steps for client in documents)} documents were written and searched for")
     if applications:
         print(f"  {applications.summary()}")
         errors += [*reopen(cluster, "later", arguments.later, check), *reopen(cluster, "earlier", arguments.earlier, check)]

@@ -3,20 +3,21 @@
 # is lost, a deleted value comes back, a counter is wrong, or a request fails at a node that does not restart.
 # That is done with R = 1 and with R = 2.
 #
-# A cluster of a release before 0.3.0 goes through each release in between, in both directions, and only with R = 2:
-# scripts/upgrade.sh 58a3128 6f0afff 45f40c1e
-# While such a node is left, an update that the restarting node carries out may end INDETERMINATE at the other nodes.
+# A cluster of a release before 0.4.0 goes through each release in between, in both directions, and before 0.3.0 only with R = 2:
+# scripts/upgrade.sh 58a3128 6f0afff 45f40c1e 2d01f1a5
+# While a node before 0.3.0 is left, an update that the restarting node carries out may end INDETERMINATE at the other nodes.
 #
-# From the second release on, the nodes have directories, and the clients also use collections, transactions, scripts and blocking
+# From 6f0afff on, the nodes have directories, and the clients also use collections, transactions, scripts and blocking
 # commands. In the end all nodes are stopped, and each of the two releases must open the directories that the other has left.
-# From the third release on, the clients also load and call functions, and write hash fields that expire.
+# From 0.2.0 on, the clients also load and call functions, and write hash fields that expire.
+# From 0.4.0 on, they also write documents, and search for them in an index.
 #
-# While a node of the first release is left, updates may fail in two ways: with INDETERMINATE, or reverted because another proposer
+# While a node of 58a3128 is left, updates may fail in two ways: with INDETERMINATE, or reverted because another proposer
 # updated the same key. The script prints how often that happened.
 #
 # Usage: scripts/upgrade.sh [COMMIT...] [--build-only] [--help]
 #
-#   COMMIT        the earlier release, as a git revision (default: 2d01f1a5, and the newest tag before this commit)
+#   COMMIT        the earlier release, as a git revision (default: 437431cc, and the newest tag before this commit)
 #   --build-only  only build the earlier releases
 #   --help        this text
 #
@@ -28,13 +29,15 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 # The first release with directories, collections, transactions and scripts.
-SECOND_RELEASE=6f0afff
+RELEASE_0_1_WITH_DISK=6f0afff
 # 0.2.0, the first release with functions and hash fields that expire.
-THIRD_RELEASE=45f40c1e
+RELEASE_0_2=45f40c1e
 # 0.3.0, the first release with a ledger, by which a restart causes no error at other nodes.
-FOURTH_RELEASE=2d01f1a5
+RELEASE_0_3=2d01f1a5
+# 0.4.0, the first release with documents and indexes.
+RELEASE_0_4=437431cc
 # The releases that a running cluster cannot skip, oldest first. This release talks only to the last one.
-REQUIRED_RELEASES=("$THIRD_RELEASE" "$FOURTH_RELEASE")
+REQUIRED_RELEASES=("$RELEASE_0_2" "$RELEASE_0_3" "$RELEASE_0_4")
 PREVIOUS_RELEASE=${REQUIRED_RELEASES[-1]}
 NODES=3
 REQUEST_TIMEOUT_MS=3000
@@ -110,16 +113,17 @@ build_chain() {
     local commit release
     commit=$(full_name "$1")
     CHAIN=()
-    has_release "$commit" "$THIRD_RELEASE" || CHAIN=(--without-functions)
-    has_release "$commit" "$SECOND_RELEASE" || CHAIN=(--strings-only)
+    has_release "$commit" "$RELEASE_0_4" || CHAIN=(--without-documents)
+    has_release "$commit" "$RELEASE_0_2" || CHAIN=(--without-functions)
+    has_release "$commit" "$RELEASE_0_1_WITH_DISK" || CHAIN=(--strings-only)
     for release in "${REQUIRED_RELEASES[@]}"; do
         has_release "$commit" "$release" && continue
         build_earlier "$release"
         CHAIN+=(--through "$EARLIER")
-        has_release "$release" "$FOURTH_RELEASE" || CHAIN+=(--without-ledger "$EARLIER")
+        has_release "$release" "$RELEASE_0_3" || CHAIN+=(--without-ledger "$EARLIER")
     done
     build_earlier "$1"
-    has_release "$commit" "$FOURTH_RELEASE" || CHAIN+=(--without-ledger "$EARLIER")
+    has_release "$commit" "$RELEASE_0_3" || CHAIN+=(--without-ledger "$EARLIER")
 }
 
 # start_earlier DIR READ_QUORUM BASE_PORT: starts a cluster of the earlier release. The long request timeout keeps nodes from being
@@ -163,7 +167,7 @@ main() {
     for commit in "${COMMITS[@]}"; do
         build_chain "$commit"
         # Only since 0.3.0 does a node with R = 1 promise to show what it has acknowledged.
-        if has_release "$commit" "$FOURTH_RELEASE"; then upgrade "$commit" 1; fi
+        if has_release "$commit" "$RELEASE_0_3"; then upgrade "$commit" 1; fi
         upgrade "$commit" 2
     done
 }
