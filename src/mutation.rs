@@ -18,6 +18,10 @@ pub enum Mutation {
     StaleIsAck,
     /// A syncing node answers reads from the little that it holds.
     SyncingServesReads,
+    /// A link is down as soon as its connection is reset.
+    ResetLinkIsDown,
+    /// No message that a reset has left without its replies is sent again.
+    ResetRepeatsNothing,
     /// A syncing node counts toward W.
     SyncingAcks,
     /// A node that restarted empty confirms reverts for its earlier incarnation. The rule that only the incarnation
@@ -414,6 +418,8 @@ impl Mutation {
         Self::RetryAtFirstStale,
         Self::StaleIsAck,
         Self::SyncingServesReads,
+        Self::ResetLinkIsDown,
+        Self::ResetRepeatsNothing,
         Self::SyncingAcks,
         Self::SyncingConfirmsRevert,
         Self::SyncingCountsForFlush,

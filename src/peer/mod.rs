@@ -7,7 +7,7 @@
 //!
 //! So there is one pipelined link per peer. [`NodeCommunicator::exchange`] takes a whole message, appends its bytes to
 //! those that wait for the next write, and queues one entry for all its replies. Replies are matched to requests by
-//! their order. Every connection begins with a [`Hello`] and has queues of its own, so a late reply is never taken for
+//! their order. Every connection begins with a [`Hello`] and with nothing sent, so a late reply is never taken for
 //! the reply to a newer request. Two communicators implement this contract, and one test suite runs on both:
 //!
 //! * [`RespCommunicator`]: RESP over TCP, the clients' protocol and port;
@@ -21,6 +21,10 @@
 //! link is dead: all pending exchanges end at once, and new ones fail at once until the next handshake succeeds. An
 //! idle link sends a watermark every four ticks as a heartbeat. [`Health`] decides for both communicators what a peer's
 //! silence means. Once a second the link also measures the peer's clock.
+//!
+//! # Resets
+//!
+//! If the other end closes the connection, the link stays up for one new dial: see `transport/redial.rs`.
 //!
 //! # Large values
 //!

@@ -55,7 +55,7 @@ impl<'a> Outbox<'a> {
 impl Drop for Outbox<'_> {
     fn drop(&mut self) {
         for (node, message) in std::mem::take(&mut self.messages) {
-            drop(self.server.coordinator.peers.exchange(node, message));
+            drop(self.server.coordinator.peers.exchange(node, message.repeatable()));
         }
     }
 }

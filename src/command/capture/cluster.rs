@@ -70,7 +70,7 @@ impl<'a> Cluster<'a> {
                 answers.push((node, captures.serve(replica, pause, &request)));
             } else {
                 let message = PeerMessage::from(ServerRequest::Capture(&request.encode()));
-                asked.send(&*coordinator.peers, node, message);
+                asked.send(&*coordinator.peers, node, message.repeatable());
             }
         }
         async move {

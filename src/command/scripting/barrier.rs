@@ -134,5 +134,5 @@ async fn wait_for_own_writes(coordinator: &ConsistentHashingKvStore) {
 
 /// Sends a request whose loss only costs its time limit.
 fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, request: BarrierRequest) {
-    drop(coordinator.peers.exchange(to, ServerRequest::Barrier(request).into()));
+    drop(coordinator.peers.exchange(to, PeerMessage::from(ServerRequest::Barrier(request)).repeatable()));
 }

@@ -302,7 +302,7 @@ pub(super) async fn fetch(server: &Server, digests: BTreeSet<ScriptDigest>) {
             message
                 .push(&PeerRequest::Server(ServerRequest::Script(ScriptRequest::Get(digest.to_string().as_bytes()))));
         }
-        let mut asked = FanOut::to_all(&*coordinator.peers, peers::alive(coordinator), &message);
+        let mut asked = FanOut::to_all(&*coordinator.peers, peers::alive(coordinator), &message.repeatable());
         while !digests.iter().all(|&digest| server.scripts.contains(digest))
             && let Some((_, response)) = asked.next(coordinator.until_suspect()).await
         {
@@ -332,7 +332,11 @@ fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
 /// Sends a request to all other nodes that can be reached.
 fn send_to_all(server: &Server, request: ScriptRequest<'_>) -> FanOut {
     let coordinator = &server.coordinator;
-    FanOut::to_all(&*coordinator.peers, coordinator.linked_nodes(), &ServerRequest::Script(request).into())
+    FanOut::to_all(
+        &*coordinator.peers,
+        coordinator.linked_nodes(),
+        &PeerMessage::from(ServerRequest::Script(request)).repeatable(),
+    )
 }
 
 /// The description of a function that this node is running, or else one that another node is.

@@ -1,14 +1,11 @@
 //! The nodes that are asked on behalf of scripts.
 
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::Health;
 use crate::ring::NodeNumber;
 
-/// The other nodes that answer in time.
+/// The other nodes that answer in time. If so many are suspect that a quorum needs them, as after a reset, they count too.
 pub(super) fn alive(coordinator: &ConsistentHashingKvStore) -> impl Iterator<Item = NodeNumber> {
-    let ConsistentHashingKvStore { replica, peers, .. } = coordinator;
-    replica
-        .topology
-        .numbers()
-        .filter(move |&node| node != replica.number && peers.health(node) == Health::Alive && replica.has_met(node))
+    coordinator
+        .linked_nodes()
+        .filter(|&node| !coordinator.silence().may_give_up(node) && coordinator.replica.has_met(node))
 }

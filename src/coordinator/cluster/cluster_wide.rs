@@ -182,7 +182,11 @@ impl ConsistentHashingKvStore {
     pub(super) fn ask_others(&self, request: &PeerRequest<'_>, nodes: &[NodeNumber]) -> FanOut {
         let mut message = PeerMessage::new();
         message.push(request);
-        FanOut::to_all(&*self.peers, nodes.iter().copied().filter(|&node| node != self.replica.number), &message)
+        FanOut::to_all(
+            &*self.peers,
+            nodes.iter().copied().filter(|&node| node != self.replica.number),
+            &message.repeatable(),
+        )
     }
 
     /// The nodes that are reachable and in sync on all their slots, as far as known here, less those in `failed`.

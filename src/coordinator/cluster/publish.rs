@@ -179,7 +179,7 @@ impl ConsistentHashingKvStore {
         for node in self.linked_nodes().filter(|&node| !self.idle_nodes.contains(node, Instant::now())) {
             match self.reported_by_slow_node(node, |counts| counts.find(&query)) {
                 Some(names) => add(names),
-                None => exchanges.push((node, self.peers.exchange(node, message.clone()))),
+                None => exchanges.push((node, self.peers.exchange(node, message.clone().repeatable()))),
             }
         }
         add(self.node.subscriptions.find(&query).ok_or_else(|| self.name(self.replica.number).to_owned())?);

@@ -138,7 +138,7 @@ impl ConsistentHashingKvStore {
         for &node in nodes.iter().filter(|&&node| node != own) {
             let mut message = PeerMessage::new();
             message.push(&PeerRequest::Scan(request.clone()));
-            asked.send(&*self.peers, node, message);
+            asked.send(&*self.peers, node, message.repeatable());
         }
         let own_reply = nodes.contains(&own).then(|| (own, Some(self.replica.scan(request, self.replica.wall.now()))));
         let mut replies = asked.replies(patience).await;

@@ -38,7 +38,7 @@ impl<'a> Questions<'a> {
                     message.keep_publish_order();
                 }
                 message.push(&PeerRequest::Ledger(request));
-                questions.others.send(&*coordinator.peers, node, message);
+                questions.others.send(&*coordinator.peers, node, message.repeatable());
             }
         }
         questions

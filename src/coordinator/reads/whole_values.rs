@@ -71,7 +71,7 @@ impl ConsistentHashingKvStore {
             message.push(&PeerRequest::ReadWhole { key });
             // A node that catches up is also sent what depends on an undecided transaction.
             let may_be_newer = self.replica.syncing.count() == 0;
-            if let Some(PeerReply::Record(record)) = self.peers.exchange(node, message).await.replies.pop()
+            if let Some(PeerReply::Record(record)) = self.peers.exchange(node, message.repeatable()).await.replies.pop()
                 && (record.version == version || record.version > version && may_be_newer)
                 && !matches!(record.value, Some(ReadValue::Summary(_)))
             {

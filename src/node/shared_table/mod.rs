@@ -158,13 +158,13 @@ impl Sharing<'_> {
     /// Offers each of these peers the changes after a generation. That takes two round trips at most: if the second reply
     /// shows that the peer lacks more, these are changes from after the first request.
     async fn offer(&self, offers: Vec<(NodeNumber, u64)>) -> Vec<Outcome> {
-        let send = |(node, since)| (node, self.peers.exchange(node, self.table.request(since)));
+        let send = |(node, since)| (node, self.peers.exchange(node, self.table.request(since).repeatable()));
         let first: Vec<_> = offers.into_iter().map(send).collect();
         let mut second = Vec::new();
         let mut outcomes = Vec::new();
         for (node, exchange) in first {
             match self.receive(exchange).await {
-                Ok(Some(request)) => second.push((node, self.peers.exchange(node, request))),
+                Ok(Some(request)) => second.push((node, self.peers.exchange(node, request.repeatable()))),
                 result => outcomes.push((node, result.map(drop))),
             }
         }

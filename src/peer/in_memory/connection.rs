@@ -27,7 +27,8 @@ pub(super) struct SimConnection {
     incarnation: Incarnation,
     /// The peer's process; a connection does not outlive it.
     pub(super) process_id: ProcessId,
-    pub(super) remote_end: RemoteEnd,
+    /// During a redial, the fault of the reset is in its place.
+    pub(super) remote_end: Result<RemoteEnd, LinkFault>,
     /// Exchanges that wait for their replies, in the order of queueing.
     pending: BTreeMap<ExchangeId, PendingExchange>,
     /// Messages that are not sent yet.
@@ -50,6 +51,8 @@ struct PendingExchange {
     bytes: usize,
     /// The message, if its sender wants it back in case of a fault.
     unacked: Option<Vec<u8>>,
+    /// The message, if it is sent again after a reset.
+    repeatable: Option<Vec<u8>>,
     queued_at: u64,
 }
 
@@ -58,7 +61,7 @@ impl SimConnection {
         Self {
             incarnation,
             process_id,
-            remote_end,
+            remote_end: Ok(remote_end),
             pending: BTreeMap::new(),
             outbound: VecDeque::new(),
             bytes: 0,
@@ -92,11 +95,14 @@ impl SimConnection {
     /// Queues a message as exchange `id`, which is larger than every earlier one.
     pub(super) fn push(&mut self, id: ExchangeId, message: PeerMessage, sender: Option<oneshot::Sender<PeerResponse>>) {
         let (expected_replies, returns_unacked) = (message.len(), message.returns_unacked());
+        let repeatable = message.is_repeatable().then(|| message.bytes().to_vec());
         let bytes = message.into_bytes();
         let unacked = returns_unacked.then(|| bytes.clone());
         self.bytes += bytes.len();
-        self.pending
-            .insert(id, PendingExchange { sender, expected_replies, bytes: bytes.len(), unacked, queued_at: self.now });
+        self.pending.insert(
+            id,
+            PendingExchange { sender, expected_replies, bytes: bytes.len(), unacked, repeatable, queued_at: self.now },
+        );
         self.outbound.push_back(OutboundMessage { id, bytes, count: expected_replies });
     }
 
@@ -154,6 +160,20 @@ impl SimConnection {
     /// Whether nothing was sent for so long that a heartbeat is due.
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.now - self.sent_at >= HEARTBEAT_TICKS
+    }
+
+    /// Goes on after a redial, as the TCP link's pipeline does.
+    pub(super) fn resume(&mut self, remote_end: RemoteEnd, fault: &LinkFault, status_cell: &LinkStatusCell) {
+        self.remote_end = Ok(remote_end);
+        let sent = ..self.outbound.front().map_or(ExchangeId::MAX, |first| first.id);
+        for (_, lost) in self.pending.extract_if(sent, |_, pending| pending.repeatable.is_none()) {
+            self.bytes -= lost.bytes;
+            lost.finish(PeerResponse::new(self.incarnation, Vec::new(), Some(fault.clone())), status_cell);
+        }
+        for (&id, pending) in self.pending.range(sent).rev() {
+            let bytes = pending.repeatable.clone().expect("the others have ended");
+            self.outbound.push_front(OutboundMessage { id, bytes, count: pending.expected_replies });
+        }
     }
 
     /// Closes the connection. Exchanges that were sent end with `fault`, the others as not sent.

@@ -21,12 +21,15 @@ use super::network::{Delivery, InMemoryNetwork, ProcessId};
 use super::remote_end::{ExchangeId, RemoteEnd, Replies};
 use super::scheduler::{Arrival, Channel};
 use crate::peer::transport::backoff::Backoff;
-use crate::peer::transport::clock_probe::{self, ClockRequest};
+use crate::peer::transport::clock_probe::{self, ClockRequest, ClockSample};
 use crate::peer::transport::dial::{ConnectError, Connection, accept_welcome, greet};
 use crate::peer::transport::link_status::LinkStatusCell;
 use crate::peer::transport::links::PeerLink;
+use crate::peer::transport::redial::{ConnectionEnd, redial};
 use crate::peer::transport::ticker::Ticker;
-use crate::peer::{Exchange, Health, LinkFault, LinkOptions, LinkStatus, PeerMessage, PeerRequest, PeerResponse};
+use crate::peer::{
+    Exchange, Health, HelloReply, LinkFault, LinkOptions, LinkStatus, PeerMessage, PeerRequest, PeerResponse,
+};
 use crate::ring::NodeNumber;
 
 /// The link from one node to one peer.
@@ -39,7 +42,7 @@ pub struct MemoryLink {
     options: LinkOptions,
     queue: Mutex<Queue>,
     unsent: Arc<Unsent>,
-    /// Tells the connecting loop that the connection is gone.
+    /// Tells the connecting loop that the connection is gone, or was reset.
     closed: Notify,
 }
 
@@ -102,7 +105,10 @@ impl MemoryLink {
             match tokio::time::timeout(timeout, self.dial()).await {
                 Err(_) => self.status_cell.connect_failed(&format_args!("no welcome within {timeout:?}")),
                 Ok(Err(error)) => self.status_cell.connect_failed(&error),
-                Ok(Ok(())) => {
+                Ok(Ok(((process_id, remote_end), hello_reply, clock))) => {
+                    self.queue.lock().connection =
+                        Some(SimConnection::new(hello_reply.incarnation, process_id, remote_end));
+                    self.status_cell.connected(&hello_reply, clock);
                     let opened = Instant::now();
                     self.run_connection().await;
                     backoff.link_closed(opened.elapsed());
@@ -112,17 +118,38 @@ impl MemoryLink {
         }
     }
 
-    /// Measures the peer's clock until the connection is gone.
+    /// Measures the peer's clock and redials after resets, until the link is down.
     async fn run_connection(&self) {
-        tokio::select! {
-            biased;
-            () = self.closed.notified() => {}
-            never = clock_probe::run(&self.status_cell, &self.options.clock, |message| self.exchange(message)) => match never {},
+        loop {
+            let reset = self.queue.lock().connection.as_ref().map(|connection| connection.remote_end.clone().err());
+            match reset {
+                None => return,
+                Some(Some(fault)) => self.redial(&fault).await,
+                Some(None) => tokio::select! {
+                    biased;
+                    () = self.closed.notified() => {}
+                    never = clock_probe::run(&self.status_cell, &self.options.clock, |message| self.exchange(message)) => match never {},
+                },
+            }
         }
     }
 
-    /// Does the handshake with the peer, and opens the connection. All its steps together take one round trip, which may be lost.
-    async fn dial(&self) -> Result<(), ConnectError> {
+    async fn redial(&self, fault: &LinkFault) {
+        let redialled = tokio::select! {
+            biased;
+            () = self.closed.notified() => return,
+            redialled = redial(&self.status_cell, fault, self.options.timeout(&self.status_cell), self.dial()) => redialled,
+        };
+        let Some((process_id, remote_end)) = redialled else { return self.close(fault) };
+        if let Some(connection) = &mut self.queue.lock().connection {
+            connection.process_id = process_id;
+            connection.resume(remote_end, fault, &self.status_cell);
+        }
+        self.unsent.wakeup.notify_one();
+    }
+
+    /// Does the handshake with the peer. All its steps together take one round trip, which may be lost.
+    async fn dial(&self) -> Result<((ProcessId, RemoteEnd), HelloReply, ClockSample), ConnectError> {
         let peer = self.status_cell.peer();
         let request = ClockRequest::start();
         let process_id = self.wait_for_delivery(self.local, peer).await?;
@@ -140,9 +167,7 @@ impl MemoryLink {
             unsent.replies.lock().push((id, process_id, replies));
             unsent.wakeup.notify_one();
         });
-        self.queue.lock().connection = Some(SimConnection::new(hello_reply.incarnation, process_id, remote_end));
-        self.status_cell.connected(&hello_reply, clock);
-        Ok(())
+        Ok(((process_id, remote_end), hello_reply, clock))
     }
 
     /// Waits until a message has arrived; for ever if it is lost.
@@ -168,6 +193,21 @@ impl MemoryLink {
         }
     }
 
+    /// Ends the connection, if there is one. The link is down then, or redials.
+    fn end_connection(&self, end: &ConnectionEnd) {
+        let mut queue = self.queue.lock();
+        let Some(connection) = queue.connection.as_mut().filter(|connection| connection.remote_end.is_ok()) else {
+            return;
+        };
+        if self.status_cell.begin_redial(end) {
+            connection.remote_end = Err(end.fault());
+            self.closed.notify_one();
+        } else {
+            drop(queue);
+            self.close(&end.fault());
+        }
+    }
+
     fn close(&self, fault: &LinkFault) {
         let Some(connection) = self.queue.lock().connection.take() else { return };
         let last_reply_ticks = u32::try_from(connection.liveness().last_reply_ticks).unwrap_or(u32::MAX);
@@ -185,7 +225,7 @@ impl MemoryLink {
             let changed = self.network.changed();
             if self.network.take_reset(self.local, self.status_cell.peer()) {
                 transit = MessagesInTransit::default();
-                self.close(&LinkFault::Lost("reset by the network".to_owned()));
+                self.end_connection(&ConnectionEnd::Reset("reset by the network".to_owned()));
             }
             transit.release();
             self.notice_dead_peer();
@@ -208,7 +248,7 @@ impl MemoryLink {
         let is_gone = |connection: &SimConnection| Some(connection.process_id) != process_id;
         let gone = self.queue.lock().connection.as_ref().is_some_and(is_gone);
         if gone {
-            self.close(&LinkFault::Lost("closed by the peer".to_owned()));
+            self.end_connection(&ConnectionEnd::Reset("closed by the peer".to_owned()));
         }
     }
 
@@ -247,7 +287,8 @@ impl MemoryLink {
     fn pop_outbound(&self) -> Option<(OutboundMessage, ProcessId, RemoteEnd)> {
         let queue = &mut *self.queue.lock();
         let connection = queue.connection.as_mut()?;
-        Some((connection.pop_outbound()?, connection.process_id, connection.remote_end.clone()))
+        let remote_end = connection.remote_end.clone().ok()?;
+        Some((connection.pop_outbound()?, connection.process_id, remote_end))
     }
 
     /// Sends the replies of the peer, unless their process has ended.
@@ -314,14 +355,15 @@ impl MemoryLink {
 
     /// Ends the exchange that the replies belong to, if it still waits. If the replies are invalid, closes the
     /// connection.
-    fn handle_replies(&self, id: ExchangeId, Replies { replies, fault }: Replies) {
+    fn handle_replies(&self, id: ExchangeId, Replies { replies, end }: Replies) {
         trace!(from = self.status_cell.peer().0, to = self.local.0, ?replies);
         let mut queue = self.queue.lock();
-        let Some(connection) = queue.connection.as_mut().filter(|connection| connection.is_pending(id)) else { return };
-        connection.finish(id, replies, fault.clone(), &self.status_cell);
+        let awaits = |connection: &&mut SimConnection| connection.remote_end.is_ok() && connection.is_pending(id);
+        let Some(connection) = queue.connection.as_mut().filter(awaits) else { return };
+        connection.finish(id, replies, end.as_ref().map(ConnectionEnd::fault), &self.status_cell);
         drop(queue);
-        if let Some(fault) = fault {
-            self.close(&fault);
+        if let Some(end) = end {
+            self.end_connection(&end);
         }
     }
 }

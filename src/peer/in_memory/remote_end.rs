@@ -5,8 +5,9 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 
 use super::socket::{MemorySocket, WRITES_MAX};
+use crate::peer::PeerReply;
 use crate::peer::transport::dial::Connection;
-use crate::peer::{LinkFault, PeerReply};
+use crate::peer::transport::redial::ConnectionEnd;
 use crate::util::task;
 
 /// Identifies an exchange of one link, across all its connections.
@@ -18,7 +19,7 @@ pub(super) struct Replies {
     /// Without the reply to the watermark.
     pub(super) replies: Vec<PeerReply>,
     /// Why some are missing, if they are.
-    pub(super) fault: Option<LinkFault>,
+    pub(super) end: Option<ConnectionEnd>,
 }
 
 /// The way to the session of one connection. That ends when the connection and all its requests in transit have dropped this.
@@ -40,8 +41,8 @@ impl RemoteEnd {
         tokio::spawn(task::boxed(async move {
             while let Some((id, count)) = messages.recv().await {
                 let mut replies = Vec::with_capacity(count);
-                let fault = read_replies(&mut connection, count, &mut replies).await.err().map(LinkFault::Lost);
-                answered(id, Replies { replies, fault });
+                let end = read_replies(&mut connection, count, &mut replies).await.err();
+                answered(id, Replies { replies, end });
             }
         }));
         Self { requests, unanswered }
@@ -61,7 +62,7 @@ async fn read_replies(
     connection: &mut Connection<MemorySocket>,
     count: usize,
     replies: &mut Vec<PeerReply>,
-) -> Result<(), String> {
+) -> Result<(), ConnectionEnd> {
     read_reply(connection).await?;
     for _ in 0..count {
         replies.push(read_reply(connection).await?);
@@ -69,14 +70,18 @@ async fn read_replies(
     Ok(())
 }
 
-async fn read_reply(Connection { stream, reader, .. }: &mut Connection<MemorySocket>) -> Result<PeerReply, String> {
+async fn read_reply(
+    Connection { stream, reader, .. }: &mut Connection<MemorySocket>,
+) -> Result<PeerReply, ConnectionEnd> {
     loop {
-        if let Some(reply) = reader.next().map_err(|error| error.to_string())? {
+        if let Some(reply) = reader.next().map_err(|error| ConnectionEnd::invalid(error.to_string()))? {
             return Ok(reply);
         }
-        match stream.read_buf(reader.buffer()).await.map_err(|error| error.to_string())? {
-            0 if reader.has_partial_reply() => return Err("closed by the peer within a reply".to_owned()),
-            0 => return Err("closed by the peer".to_owned()),
+        match stream.read_buf(reader.buffer()).await.map_err(|error| ConnectionEnd::Reset(error.to_string()))? {
+            0 if reader.has_partial_reply() => {
+                return Err(ConnectionEnd::Reset("closed by the peer within a reply".to_owned()));
+            }
+            0 => return Err(ConnectionEnd::Reset("closed by the peer".to_owned())),
             _ => {}
         }
     }

@@ -12,12 +12,14 @@ use smallvec::SmallVec;
 use super::request;
 use super::value_request::{ValueRequest, encode_use};
 use crate::codec::{LARGE_BULK_BYTES, reply};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{BatchedWrite, ConditionalWrite, PeerRequest, ReadResults, ServerRequest, StepWriter};
 use crate::record::Record;
 use crate::version::Version;
 
 /// Encoded requests to one peer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a choice of its own")]
 pub struct PeerMessage {
     bytes: Vec<u8>,
     /// Values that belong between these bytes, in order. Boxed, because hardly any message has one.
@@ -30,6 +32,8 @@ pub struct PeerMessage {
     allows_reordering: bool,
     /// Whether it keeps its place among the messages for subscribers (`values/publish_queue.rs`).
     keeps_publish_order: bool,
+    /// Whether it is sent again if a reset leaves it without all its replies.
+    is_repeatable: bool,
 }
 
 /// Values that are sent without being copied.
@@ -97,6 +101,18 @@ impl PeerMessage {
             self.large.get_or_insert_default().push(LargeValue { value, at, request_start: begin, argument });
             reply::line_end(&mut self.bytes);
         }
+    }
+
+    /// The complete message, which the link sends again if a reset leaves it without all its replies. So it must do no harm if it
+    /// is served twice. One with large values is not sent again, since these belong to the connection.
+    #[must_use]
+    pub(crate) fn repeatable(self) -> Self {
+        debug_assert!(!self.returns_unacked, "the link keeps its bytes for one purpose");
+        Self { is_repeatable: !self.has_large() && !is_on(Mutation::ResetRepeatsNothing), ..self }
+    }
+
+    pub(in crate::peer) fn is_repeatable(&self) -> bool {
+        self.is_repeatable
     }
 
     /// Lets later messages overtake this one, which then may leave once its large values have arrived.

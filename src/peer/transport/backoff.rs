@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// The first wait.
-const WAIT_MIN: Duration = Duration::from_millis(50);
+pub(super) const WAIT_MIN: Duration = Duration::from_millis(50);
 /// The longest wait.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const _: () = assert!(WAIT_MIN.as_nanos() < WAIT_MAX.as_nanos());

@@ -1,7 +1,7 @@
 //! The TCP link to one peer: connect, do the handshake, transport messages, start over.
 //!
 //! One task per link does everything that waits: it reads, writes, ticks and reconnects. So whatever ends one of these
-//! ends them all, and nothing of an old connection is left when the next one is made. Sessions only touch the queues,
+//! ends them all, and only the queues outlast a connection (`redial.rs`). Sessions only touch the queues,
 //! under a lock that is held for a few assignments and the copy of their message.
 
 use std::hash::{BuildHasher, RandomState};
@@ -24,6 +24,7 @@ use super::link_status::LinkStatusCell;
 use super::links::PeerLink;
 use super::moving_stream::MovingStream;
 use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply};
+use super::redial::{ConnectionEnd, redial};
 use super::ticker::Ticker;
 use super::write_buffer::WriteBuffer;
 use crate::codec::DecodeLimits;
@@ -125,7 +126,7 @@ impl TcpLink {
             Ok((connection, hello_reply, clock)) => {
                 self.open(&hello_reply, clock);
                 let opened = Instant::now();
-                let fault = self.serve(connection).await;
+                let fault = self.serve_across_resets(connection).await;
                 self.close(&fault).await;
                 backoff.link_closed(opened.elapsed());
             }
@@ -145,39 +146,70 @@ impl TcpLink {
         let last_reply_ticks = u32::try_from(pipeline.liveness().last_reply_ticks).unwrap_or(u32::MAX);
         self.status_cell.disconnected(fault, self.options.tick(&self.status_cell) * last_reply_ticks);
         self.transfers.close();
-        let mut finished = pipeline.close(fault).into_iter();
+        self.finish_in_turns(pipeline.close(fault)).await;
+    }
+
+    async fn finish_in_turns(&self, finished: Vec<FinishedExchange>) {
+        let mut finished = finished.into_iter();
         while finished.len() > 0 {
             self.finish_exchanges(finished.by_ref().take(FINISHED_AT_ONCE));
             tokio::task::yield_now().await;
         }
     }
 
+    /// Serves this connection and those of its redials. Returns the fault with which the link goes down.
+    async fn serve_across_resets(&self, mut connection: Connection) -> LinkFault {
+        let Self { status_cell, options, .. } = self;
+        let mut ticker = Ticker::new(options.tick(status_cell));
+        loop {
+            let end = self.serve(connection, &mut ticker).await;
+            let fault = end.fault();
+            if !status_cell.begin_redial(&end) {
+                return fault;
+            }
+            let unsent = self.pipeline.lock().as_mut().map(Pipeline::interrupt).unwrap_or_default();
+            self.transfers.close();
+            self.finish_in_turns(unsent).await;
+            let redialled = tokio::select! {
+                biased;
+                _ = self.monitor_liveness(&mut ticker) => None,
+                redialled = redial(status_cell, &fault, options.timeout(status_cell), dial(status_cell, options)) => redialled,
+            };
+            let Some(redialled) = redialled else { return fault };
+            connection = redialled;
+            let lost = self.pipeline.lock().as_mut().map(|pipeline| pipeline.resume(&fault)).unwrap_or_default();
+            self.writer_wakeup.notify_one();
+            self.finish_in_turns(lost).await;
+        }
+    }
+
     /// Transports messages until something fails. Then it discards what the socket still holds: the kernel would go on
     /// for minutes to send what has already failed here, and nothing may arrive that late.
-    async fn serve(&self, Connection { stream, reader, .. }: Connection) -> LinkFault {
+    async fn serve(&self, Connection { stream, reader, .. }: Connection, ticker: &mut Ticker) -> ConnectionEnd {
         let mut stream = MovingStream::new(stream);
-        let fault = self.transport(tokio::io::split(&mut stream), reader).await;
+        let end = self.transport(tokio::io::split(&mut stream), reader, ticker).await;
         // This fails only if the connection is gone already.
         let _ = stream.socket().set_zero_linger();
-        fault
+        end
     }
 
     async fn transport(
         &self,
         (read_half, write_half): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
         reader: ReplyReader,
-    ) -> LinkFault {
+        ticker: &mut Ticker,
+    ) -> ConnectionEnd {
         tokio::select! {
-            fault = self.read_replies(read_half, reader) => fault,
-            fault = self.write_messages(write_half) => fault,
-            fault = self.monitor_liveness() => fault,
+            end = self.read_replies(read_half, reader) => end,
+            end = self.write_messages(write_half) => end,
+            fault = self.monitor_liveness(ticker) => ConnectionEnd::GivenUp(fault),
             never = self.run_transfers() => match never {},
             never = clock_probe::run(&self.status_cell, &self.options.clock, |message| self.exchange(message)) => match never {},
         }
     }
 
     /// Writes everything that is queued, all of it at once.
-    async fn write_messages(&self, mut socket: impl AsyncWrite + Unpin) -> LinkFault {
+    async fn write_messages(&self, mut socket: impl AsyncWrite + Unpin) -> ConnectionEnd {
         let mut writing = WriteBuffer::default();
         let mut watermark_sender = WatermarkSender::default();
         loop {
@@ -190,16 +222,16 @@ impl TcpLink {
                     _ => socket.write_buf(&mut (&mut writing).take(IO_BYTES_MAX)).await,
                 };
                 match written {
-                    Ok(0) => return LinkFault::Lost("the socket takes no more".to_owned()),
+                    Ok(0) => return ConnectionEnd::Reset("the socket takes no more".to_owned()),
                     Ok(count) => self.with_pipeline(|pipeline| pipeline.wrote(count)),
-                    Err(error) => return LinkFault::Lost(error.to_string()),
+                    Err(error) => return ConnectionEnd::Reset(error.to_string()),
                 }
                 if writing.has_remaining() {
                     tokio::task::yield_now().await;
                 }
             }
             if let Err(error) = socket.flush().await {
-                return LinkFault::Lost(error.to_string());
+                return ConnectionEnd::Reset(error.to_string());
             }
         }
     }
@@ -237,7 +269,7 @@ impl TcpLink {
     }
 
     /// Reads replies and completes the exchanges that wait for them, with one wake-up per message.
-    async fn read_replies(&self, mut socket: impl AsyncRead + Unpin, mut reader: ReplyReader) -> LinkFault {
+    async fn read_replies(&self, mut socket: impl AsyncRead + Unpin, mut reader: ReplyReader) -> ConnectionEnd {
         let mut replies = Vec::new();
         let mut finished = Vec::new();
         let mut count = 0;
@@ -249,24 +281,24 @@ impl TcpLink {
             }
             self.finish_exchanges(finished.drain(..));
             if let Err(error) = decoded {
-                return LinkFault::Lost(error.to_string());
+                return ConnectionEnd::invalid(error.to_string());
             }
             if matched.is_err() {
-                return LinkFault::Lost("a reply that nobody asked for".to_owned());
+                return ConnectionEnd::invalid("a reply that nobody asked for");
             }
             if count >= IO_BYTES_MAX / 2 {
                 tokio::task::yield_now().await;
             }
             count = match socket.read_buf(&mut reader.buffer().limit(IO_BYTES_MAX)).await {
                 Ok(0) if reader.has_partial_reply() => {
-                    return LinkFault::Lost("closed by the peer within a reply".to_owned());
+                    return ConnectionEnd::Reset("closed by the peer within a reply".to_owned());
                 }
-                Ok(0) => return LinkFault::Lost("closed by the peer".to_owned()),
+                Ok(0) => return ConnectionEnd::Reset("closed by the peer".to_owned()),
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                    return LinkFault::Lost("closed by the peer".to_owned());
+                    return ConnectionEnd::Reset("closed by the peer".to_owned());
                 }
-                Err(error) => return LinkFault::Lost(error.to_string()),
+                Err(error) => return ConnectionEnd::Reset(error.to_string()),
             };
         }
     }
@@ -284,9 +316,8 @@ impl TcpLink {
     }
 
     /// Ends overdue exchanges, and the connection if the peer shows no activity.
-    async fn monitor_liveness(&self) -> LinkFault {
+    async fn monitor_liveness(&self, ticker: &mut Ticker) -> LinkFault {
         let length = || self.options.tick(&self.status_cell);
-        let mut ticker = Ticker::new(length());
         loop {
             ticker.tick(length).await;
             let outcome = self.pipeline.lock().as_mut().map(Pipeline::tick).unwrap_or_default();

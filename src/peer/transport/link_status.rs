@@ -16,6 +16,7 @@ use tracing::{debug, info, warn};
 
 use super::clock_probe::{ClockFilter, ClockSample};
 use super::health::Liveness;
+use super::redial::ConnectionEnd;
 use crate::peer::greeting::dialback::{DialbackKey, new_key};
 use crate::peer::{Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode};
 use crate::ring::NodeNumber;
@@ -25,6 +26,8 @@ use crate::version::Incarnation;
 const UP: u64 = 1 << 63;
 /// Also set while the peer is suspect.
 const SUSPECT: u64 = 1 << 62;
+/// Also set during a redial, in which the peer is suspect whatever the ticks find.
+const REDIALLING: u64 = 1 << 61;
 
 /// The status of the link to one peer.
 pub struct LinkStatusCell {
@@ -51,6 +54,8 @@ struct LinkHistory {
     last_error: String,
     /// When the previous connection got its last reply.
     last_reply_at: Option<Instant>,
+    /// When the last redial began.
+    last_redial: Option<Instant>,
     clock: ClockFilter,
 }
 
@@ -61,6 +66,7 @@ impl LinkStatusCell {
             since: Instant::now(),
             last_error: String::new(),
             last_reply_at: None,
+            last_redial: None,
             clock: ClockFilter::default(),
         };
         Self {
@@ -96,13 +102,13 @@ impl LinkStatusCell {
     pub(in crate::peer) fn health(&self) -> Health {
         match self.packed_state.load(Ordering::Acquire) {
             0 => Health::Down,
-            word if word & SUSPECT != 0 => Health::Suspect,
+            word if word & (SUSPECT | REDIALLING) != 0 => Health::Suspect,
             _ => Health::Alive,
         }
     }
 
     pub(in crate::peer) fn incarnation(&self) -> Incarnation {
-        Incarnation::new(self.packed_state.load(Ordering::Acquire) & !(UP | SUSPECT))
+        Incarnation::new(self.packed_state.load(Ordering::Acquire) & !(UP | SUSPECT | REDIALLING))
     }
 
     pub(super) fn renew_dialback_key(&self) -> DialbackKey {
@@ -154,6 +160,26 @@ impl LinkStatusCell {
         info!(peer = %node, address = %self.address(), start, clock_offset_ms, ?catch_up, "link is up");
         self.node.link_changed(self.peer, LinkState::Up);
         self.node.clock_measured(self.peer, clock_offset_ms);
+    }
+
+    /// Whether the link stays up for a redial after this end of its connection. If so, the peer is suspect from now on.
+    pub(in crate::peer) fn begin_redial(&self, end: &ConnectionEnd) -> bool {
+        let now = Instant::now();
+        let mut history = self.history.lock();
+        let begins = end.allows_redial(history.last_redial, now);
+        if begins {
+            history.last_redial = Some(now);
+            self.packed_state.fetch_or(REDIALLING, Ordering::AcqRel);
+        }
+        begins
+    }
+
+    /// The redial has reached the same process.
+    pub(super) fn redialled(&self, reason: &LinkFault, clock: ClockSample) {
+        self.packed_state.fetch_and(!REDIALLING, Ordering::AcqRel);
+        self.history.lock().last_error = reason.to_string();
+        self.add_clock_sample(clock);
+        info!(peer = %self.node.name_of(self.peer), address = %self.address(), %reason, "link has a new connection");
     }
 
     /// Sets the health that a tick has found. The link must be up.

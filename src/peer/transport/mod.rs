@@ -9,6 +9,7 @@ pub(super) mod link_status;
 pub(super) mod links;
 mod moving_stream;
 pub(super) mod pipeline;
+pub(super) mod redial;
 pub(super) mod resp;
 pub(super) mod ticker;
 mod write_buffer;

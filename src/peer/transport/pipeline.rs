@@ -1,7 +1,7 @@
 //! The queues of one connection: which reply belongs to which exchange, and when an exchange times out.
 //!
 //! A plain state machine without sockets, locks or clocks: the link moves the bytes and reports what happened, and
-//! ticks are its only time. Every connection has a pipeline of its own, so a late reply is never matched to a newer
+//! ticks are its only time. A new connection begins with nothing sent, so a late reply is never matched to a newer
 //! request.
 //!
 //! Messages are in `queued` until the writer takes their bytes, then in `sent`. Only the latter may have reached the
@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use tokio::sync::oneshot;
 
 use super::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessInputs, TICKS_PER_TIMEOUT};
@@ -83,8 +83,9 @@ struct PendingExchange {
     /// Where the response goes; `None` for a watermark or after a timeout: the replies are dropped.
     sender: Option<oneshot::Sender<PeerResponse>>,
     replies: Vec<PeerReply>,
-    /// The message, if its sender wants it back in case of a fault.
-    unacked: Option<MessageBytes>,
+    /// The message, if it is repeatable, or if its sender wants it back in case of a fault.
+    message: Option<MessageBytes>,
+    is_repeatable: bool,
     /// The number of replies that have not come.
     missing: usize,
     /// The length of the message. Once the writer has taken it, the value of [`Pipeline::written`] at its end.
@@ -209,6 +210,7 @@ impl Pipeline {
     ) -> bool {
         let (sender, replies) = recipient;
         let (missing, returns_unacked) = (message.len(), message.returns_unacked());
+        let is_repeatable = message.is_repeatable();
         let before = self.outgoing.remaining();
         let pushed = match message.has_large() {
             false => self.outgoing.push(message.into_bytes()),
@@ -226,7 +228,8 @@ impl Pipeline {
         self.queued.push_back(PendingExchange {
             sender: Some(sender),
             replies,
-            unacked: returns_unacked.then_some(pushed),
+            message: (returns_unacked | is_repeatable).then_some(pushed),
+            is_repeatable,
             missing,
             end,
             queued_at: self.now,
@@ -275,7 +278,15 @@ impl Pipeline {
         self.unwritten += watermark.len();
         self.requests += 1;
         let (replies, queued_at) = (Vec::new(), self.now);
-        self.sent.push_back(PendingExchange { sender: None, replies, unacked: None, missing: 1, end, queued_at });
+        self.sent.push_back(PendingExchange {
+            sender: None,
+            replies,
+            message: None,
+            is_repeatable: false,
+            missing: 1,
+            end,
+            queued_at,
+        });
     }
 
     /// The socket accepted `count` bytes. They are activity only if the first exchange is not written out: those of
@@ -372,6 +383,43 @@ impl Pipeline {
         idle && !std::mem::replace(&mut self.writer_woken, true)
     }
 
+    /// The connection was reset, and a redial begins. What is queued may name large values of that connection, so it ends as not
+    /// sent unless it is repeatable. What was sent ends with the redial, so that its sender finds the link either usable or down.
+    pub(super) fn interrupt(&mut self) -> Vec<FinishedExchange> {
+        let (repeatable, others): (Vec<_>, Vec<_>) = self.queued.drain(..).partition(|exchange| exchange.is_repeatable);
+        self.sent.extend(repeatable);
+        self.requests = self.sent.iter().map(|exchange| exchange.missing).sum();
+        self.head_since = self.now;
+        self.outgoing = WriteBuffer::default();
+        self.unwritten = 0;
+        self.bytes_after_large = None;
+        self.remote_values = RemoteValues::default();
+        others
+            .into_iter()
+            .filter_map(|exchange| exchange.finish(Some(LinkFault::Down), Incarnation::default()))
+            .collect()
+    }
+
+    /// The redial has succeeded. Repeatable messages are queued again before all others, and keep their timeouts. The other
+    /// exchanges that were sent end with `fault`. The writer must be woken.
+    pub(super) fn resume(&mut self, fault: &LinkFault) -> Vec<FinishedExchange> {
+        let (repeated, lost): (Vec<_>, Vec<_>) =
+            self.sent.drain(..).partition(|exchange| exchange.is_repeatable && exchange.sender.is_some());
+        for mut exchange in repeated.into_iter().rev() {
+            let bytes = Bytes::from(exchange.message.take().expect("a repeatable message is kept"));
+            self.outgoing.push_front(bytes.to_vec());
+            exchange.missing += exchange.replies.len();
+            exchange.replies.clear();
+            exchange.end = bytes.len() as u64;
+            exchange.message = Some(MessageBytes::Shared(bytes));
+            self.queued.push_front(exchange);
+        }
+        self.requests = self.queued.iter().map(|exchange| exchange.missing).sum();
+        self.unwritten = self.outgoing.remaining();
+        self.writer_woken = true;
+        lost.into_iter().filter_map(|exchange| exchange.finish(Some(fault.clone()), self.incarnation)).collect()
+    }
+
     /// Closes the connection. Exchanges that were sent end with `fault`, the others as not sent.
     pub(in crate::peer) fn close(self, fault: &LinkFault) -> Vec<FinishedExchange> {
         debug_assert!(fault.was_sent());
@@ -384,16 +432,21 @@ impl Pipeline {
 }
 
 impl PendingExchange {
+    /// The message, if its sender wants it back.
+    fn take_unacked(&mut self) -> Option<MessageBytes> {
+        self.message.take_if(|_| !self.is_repeatable)
+    }
+
     fn finish(mut self, fault: Option<LinkFault>, incarnation: Incarnation) -> Option<FinishedExchange> {
         let replies = std::mem::take(&mut self.replies);
-        let response = PeerResponse::new(incarnation, replies, fault).with_unacked(self.unacked);
+        let response = PeerResponse::new(incarnation, replies, fault).with_unacked(self.take_unacked());
         self.sender.map(|sender| FinishedExchange { sender, response })
     }
 
     fn time_out(&mut self, incarnation: Incarnation) -> Option<FinishedExchange> {
         let replies = std::mem::take(&mut self.replies);
         let response =
-            PeerResponse::new(incarnation, replies, Some(LinkFault::TimedOut)).with_unacked(self.unacked.take());
+            PeerResponse::new(incarnation, replies, Some(LinkFault::TimedOut)).with_unacked(self.take_unacked());
         self.sender.take().map(|sender| FinishedExchange { sender, response })
     }
 }

@@ -375,3 +375,43 @@ fn only_what_was_queued_before_is_urgent() {
     let _other = bench.push(1, 10);
     assert!(!bench.pipeline.is_urgent(), "the writer has taken what was");
 }
+
+#[test]
+fn after_a_redial_repeatable_messages_go_first_and_the_others_have_ended() {
+    let mut bench = Bench::new();
+    let fault = LinkFault::Lost("reset".to_owned());
+    let mut repeated = bench.push_message(PeerMessage::new().repeatable(), 2, 10);
+    let mut lost = bench.push(1, 100);
+    bench.write_out();
+    bench.reply().unwrap();
+    let mut unsent = bench.push(1, 1000);
+
+    bench.pipeline.interrupt().into_iter().map(FinishedExchange::send).for_each(drop);
+    assert_eq!(unsent.try_recv().unwrap().fault, Some(LinkFault::Down));
+    assert!(lost.try_recv().is_err());
+    let mut later = bench.push(1, 1);
+    bench.pipeline.resume(&fault).into_iter().map(FinishedExchange::send).for_each(drop);
+    assert_eq!(lost.try_recv().unwrap().fault, Some(fault));
+
+    bench.take();
+    assert_eq!(bench.writing.remaining(), 21);
+    bench.write(21);
+    (0..2).for_each(|_| bench.reply().unwrap());
+    assert_eq!(repeated.try_recv().unwrap().replies, [PeerReply::Ok, PeerReply::Ok]);
+    assert!(later.try_recv().is_err());
+    bench.reply().unwrap();
+    assert_eq!(later.try_recv().unwrap().fault, None);
+    assert_eq!(bench.pipeline.liveness().requests, 0);
+}
+
+#[test]
+fn a_message_that_has_waited_for_a_failed_redial_was_not_sent() {
+    let mut bench = Bench::new();
+    assert!(bench.pipeline.interrupt().is_empty());
+    let mut waiting = bench.push_message(PeerMessage::new().repeatable(), 1, 1);
+    bench.pipeline.close(&LinkFault::TimedOut).into_iter().map(FinishedExchange::send).for_each(drop);
+    assert_eq!(
+        waiting.try_recv().unwrap(),
+        PeerResponse::new(Incarnation::default(), Vec::new(), Some(LinkFault::Down))
+    );
+}

@@ -119,7 +119,7 @@ pub(in crate::coordinator::update) fn send(
     if let Some(last) = small.clone().map(|reply| reply.id).max() {
         let mut message = PeerMessage::new();
         small.for_each(|reply| message.push(&reply.request(reply.result.bytes())));
-        replica.sent_results.note(to, peers.exchange(to, message), last);
+        replica.sent_results.note(to, peers.exchange(to, message.repeatable()), last);
     }
     // Each of these has its own message, so that no other reply waits for it.
     for reply in replies.iter().filter(is_large) {
