@@ -22,6 +22,10 @@ pub enum Mutation {
     ResetLinkIsDown,
     /// No message that a reset has left without its replies is sent again.
     ResetRepeatsNothing,
+    /// Wait queues, proposers and messages take no notice of links that are down between running nodes.
+    BrokenLinksAreIgnored,
+    /// Blocked clients rely on their wait queue although it cannot wake them.
+    KeysAreNotPolled,
     /// A syncing node counts toward W.
     SyncingAcks,
     /// A node that restarted empty confirms reverts for its earlier incarnation. The rule that only the incarnation
@@ -420,6 +424,8 @@ impl Mutation {
         Self::SyncingServesReads,
         Self::ResetLinkIsDown,
         Self::ResetRepeatsNothing,
+        Self::BrokenLinksAreIgnored,
+        Self::KeysAreNotPolled,
         Self::SyncingAcks,
         Self::SyncingConfirmsRevert,
         Self::SyncingCountsForFlush,

@@ -3,6 +3,8 @@
 
 #[path = "peers/handshake.rs"]
 mod handshake;
+#[path = "peers/links.rs"]
+mod links;
 #[path = "peers/misbehaving.rs"]
 mod misbehaving;
 #[path = "peers/unsupported.rs"]

@@ -107,6 +107,8 @@ const SEEDS_PER_SHARED_KEYS_SEED: u64 = 4;
 const SEEDS_PER_SESSIONS_SEED: u64 = 4;
 /// The same for the themes of the model.
 const SEEDS_PER_MODEL_SEED: u64 = 4;
+/// The same for the themes of faulty links.
+const SEEDS_PER_FAULTY_LINKS_SEED: u64 = 10;
 /// The same for the contests, in which waits are judged.
 const SEEDS_PER_WAITS_SEED: u64 = 4;
 /// The same for the clients of distant nodes.
@@ -167,6 +169,7 @@ fn promises_hold_under_random_faults() {
         run_seeds(&[theme::SHARED_KEYS], count / SEEDS_PER_SHARED_KEYS_SEED);
         run_seeds(&[theme::SESSIONS], count / SEEDS_PER_SESSIONS_SEED);
         run_seeds(&[theme::MODEL], count / SEEDS_PER_MODEL_SEED);
+        run_seeds(&[theme::FAULTY_LINKS], count / SEEDS_PER_FAULTY_LINKS_SEED);
     }
 }
 

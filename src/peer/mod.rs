@@ -85,6 +85,7 @@ pub use messages::removal_request::{Holding, RemovalRequest, RemovedKey, Witness
 pub use messages::reply::{PeerReply, ReplyError};
 pub use messages::request::PeerRequest;
 pub use messages::scan::{PeerScanReply, PeerScanRequest, ScannedKey};
+pub(crate) use messages::server::LinkReport;
 pub use messages::server::{
     BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, ScriptRequest,
     ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,

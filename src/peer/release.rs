@@ -11,6 +11,8 @@
 //!
 //! Each use of [`Release::V0_5`] is a place where a node of 0.4.0 is treated differently.
 //!
+//! It does not report its links (`node/pace/probe.rs`), and passes no messages on (`coordinator/cluster/publish.rs`).
+//!
 //! # How a release extends the protocol between nodes
 //!
 //! 1. No message that an earlier release knows changes its bytes: `tests/golden/` holds them.

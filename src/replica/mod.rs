@@ -36,6 +36,7 @@ pub use backlog::{Backlog, LargeRecord};
 pub(crate) use backlog::{BehindReplicas, Derivation};
 pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
+pub(crate) use peers::broken_links::{BrokenLinks, LinkRank};
 pub use peers::clocks::{ClockState, ClockStatus};
 pub(crate) use peers::fan_out::{FanOut, Patience};
 pub use peers::releases::FastPaths;
@@ -91,6 +92,7 @@ pub struct Replica {
     pub syncing: SyncingSlots,
     /// The nodes that requests should not wait for.
     pub slow_nodes: SlowNodes,
+    pub(crate) broken_links: BrokenLinks,
     /// What clients have lately done here, and what has held them up.
     pub(crate) activity: Recorder,
     /// Counters of what it took to keep the replicas equal.
@@ -166,6 +168,7 @@ impl Replica {
             has_later_epoch: AtomicBool::new(false),
             syncing,
             slow_nodes: SlowNodes::default(),
+            broken_links: BrokenLinks::default(),
             activity: Recorder::default(),
             clock: HybridClock::default(),
             convergence: Convergence::default(),

@@ -29,6 +29,16 @@ impl LinkProxies {
         self.proxy(other, one).cut();
     }
 
+    /// Keeps `from` from dialling `to`.
+    pub(crate) fn block(&self, from: usize, to: usize) {
+        self.proxy(from, to).cut();
+    }
+
+    /// Ends all connections, which can be made again at once.
+    pub(crate) fn reset(&self) {
+        self.proxies.iter().flatten().flatten().for_each(Proxy::reset);
+    }
+
     /// Holds back everything that `from` sends to `to`. The other direction stays as it is.
     pub(crate) fn freeze_one_way(&self, from: usize, to: usize) {
         self.set_one_way(from, to, LinkMode::Frozen);

@@ -76,6 +76,11 @@ impl Proxy {
         });
     }
 
+    /// Ends all connections, and takes new ones.
+    pub(crate) fn reset(&self) {
+        self.shared.change(ProxyState::end_connections);
+    }
+
     pub(crate) fn set(&self, direction: Direction, mode: LinkMode) {
         self.shared.change(|state| *state.mode(direction) = mode);
     }

@@ -2,6 +2,7 @@
 
 mod disk_faults;
 pub(crate) mod eviction;
+mod link_faults;
 mod member_faults;
 pub(crate) mod single_failures;
 
@@ -42,6 +43,8 @@ pub(crate) struct FaultInjector {
     hint_target: Option<usize>,
     /// A node, and an earlier copy of its directory.
     old_directory: Option<(usize, SimulatedDirectory)>,
+    /// When [`Self::reset_links`] has last done so.
+    last_reset: Option<tokio::time::Instant>,
 }
 
 impl FaultInjector {
@@ -56,6 +59,7 @@ impl FaultInjector {
             unreachable: Vec::new(),
             hint_target: None,
             old_directory: None,
+            last_reset: None,
         }
     }
 
@@ -195,8 +199,7 @@ impl FaultInjector {
 
     fn cut_direction(&self, from: usize, to: usize) {
         if self.simulation.blocks_links {
-            self.log(format!("block the link {from} -> {to}"));
-            self.cluster().network.block_link(index(from), index(to));
+            self.block_link(from, to);
         } else {
             self.log(format!("cut {from} -> {to}"));
             self.cluster().network.cut_one_way(index(from), index(to));

@@ -8,11 +8,11 @@ use crate::fault_injector::{FaultAction, FaultInjector};
 use crate::model::Workload;
 
 const UNEVEN_LINKS: &[FaultAction] = &[FaultInjector::set_delays, FaultInjector::congest_links];
-const READ_ONE: &[(u16, QuorumSizes)] = &[(3, (3, 2, 1)), (5, (3, 2, 1)), (5, (3, 2, 1))];
+pub(super) const READ_ONE: &[(u16, QuorumSizes)] = &[(3, (3, 2, 1)), (5, (3, 2, 1)), (5, (3, 2, 1))];
 const READ_TWO: &[(u16, QuorumSizes)] = &[(3, (3, 2, 2)), (5, (3, 2, 2))];
 
 /// Where the cluster has R = 1 and the workload needs R = 2, each connection chooses that.
-const HEALTHY: Theme = Theme {
+pub(super) const HEALTHY: Theme = Theme {
     name: "model of all commands in a healthy cluster",
     weight: 2,
     clusters: &[(3, (3, 2, 2)), (5, (3, 2, 2)), (3, (3, 2, 1)), (5, (3, 2, 1))],
@@ -47,6 +47,7 @@ const FAULTS: Theme = Theme {
         (40, FREEZES),
         (30, ONE_WAY_CUTS),
         (30, LINK_FAULTS),
+        (30, &[FaultInjector::reset_links]),
     ],
     ..HEALTHY
 };

@@ -53,6 +53,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::SyncingLogsPosition
         | Mutation::DamagedCopyOutdatesPeers
         | Mutation::ProofIgnoresDisk => &["disks that are replaced by old copies"],
+        Mutation::ResetLinkIsDown | Mutation::ResetRepeatsNothing => &["amid resets"],
+        Mutation::BrokenLinksAreIgnored => &["at a broken link"],
+        Mutation::KeysAreNotPolled => &["at a node that none can dial"],
         Mutation::NoIncarnation => &["a coordinator that forgets"],
         Mutation::TombstonesByAge | Mutation::ProofOfOneRound => &["deletes while somebody is away"],
         Mutation::EarlyDropUnconfirmed | Mutation::EarlyDropWithoutDrain | Mutation::LateBaseIsStored => {
@@ -242,6 +245,19 @@ fn each_fixed_scenario_fails_under_its_mutation() {
     };
     let survivors: Vec<_> = Mutation::ALL.iter().copied().filter(survives).collect();
     assert!(survivors.is_empty(), "their scenarios pass although these rules are broken: {survivors:?}");
+}
+
+/// These rules have no scenario, since a few random seeds notice them.
+#[test]
+fn seeds_catch_the_mutations_of_faulty_links() {
+    use Mutation::{BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing};
+    for mutation in [BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing] {
+        let failure = first_failure(Search::Faults, 0, 50, || break_rule(mutation), |_| {});
+        let failure = failure.unwrap_or_else(|| panic!("no seed notices {mutation:?}"));
+        print(&format!("{mutation:?}: seed {}, {}", failure.seed, failure.failed_check()));
+        theme::select_themes(themes_of(mutation));
+        assert_eq!(run(Search::Faults, failure.seed).verdict, Ok(()), "it fails without {mutation:?}, too");
+    }
 }
 
 #[test]

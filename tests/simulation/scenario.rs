@@ -70,7 +70,7 @@ impl Scenario {
     /// Adapts the configuration to the theme.
     pub(crate) fn configure(&self, config: &mut ClusterConfig) {
         config.max_clock_drift_ms = DRIFT_MS_MAX;
-        if self.theme.is_healthy() || self.theme.has_single_failures() {
+        if self.theme.is_healthy() || self.theme.has_single_failures() || self.theme.has_faulty_links() {
             config.request_timeout_ms = ClusterConfig::single_node().request_timeout_ms;
         }
         if self.theme.collects_tombstones {

@@ -102,7 +102,7 @@ impl Simulation {
         let accounts = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
         // In a quarter of the seeds, transactions of two or three keys are large, at all nodes or at some.
         let part_keys: &[usize] = match seed % 17 {
-            _ if scenario.theme.is_healthy() => &[0],
+            _ if scenario.theme.is_healthy() || scenario.theme.has_faulty_links() => &[0],
             1 => &[1],
             3 => &[2],
             4 => &[1, 0],
@@ -143,7 +143,7 @@ impl Simulation {
         if let Some(total) = simulation.wrong_total.get().filter(|_| simulation.keeps_total()) {
             return Err(format!("transactions took effect in part:\n{total}"));
         }
-        if simulation.scenario.theme.has_single_failures() {
+        if simulation.scenario.theme.has_single_failures() || simulation.scenario.theme.has_faulty_links() {
             single_failures::check(&simulation)?;
         }
         simulation.heal().await;
@@ -198,6 +198,10 @@ impl Simulation {
 
     /// Runs the clients while faults are injected.
     async fn run_under_faults(self: &Arc<Self>, rng: &mut SeededRng) {
+        if let Some(fault) = self.scenario.theme.lasting_fault() {
+            fault(&mut FaultInjector::new(Arc::clone(self), rng.fork()));
+            self.cluster.sleep_ms(3 * self.cluster.config.request_timeout_ms).await;
+        }
         let count = usize::try_from(self.scenario.clients).expect("a few");
         let clients: Vec<_> =
             (0..count).map(|number| tokio::spawn(SimClient::new(Arc::clone(self), rng.fork(), number).run())).collect();

@@ -123,7 +123,7 @@ pub(crate) fn check(simulation: &Simulation) -> Result<(), Violation> {
         };
         if !outages.iter().any(explains) {
             return Err(format!(
-                "a client has noticed that another node has failed:\nnode {}: {}",
+                "a client has noticed that another node or a link has failed:\nnode {}: {}",
                 error.node, error.text
             ));
         }

@@ -6,6 +6,7 @@
 
 mod disk_themes;
 mod exclusion_themes;
+mod link_themes;
 mod member_themes;
 mod model_themes;
 mod session_themes;
@@ -21,6 +22,7 @@ use crate::fault_injector::FaultAction;
 use crate::model::Workload;
 
 use disk_themes::DISK_THEMES;
+use link_themes::LINK_THEMES;
 use member_themes::MEMBER_THEMES;
 use model_themes::MODEL_THEMES;
 use session_themes::SESSION_THEMES;
@@ -42,6 +44,8 @@ pub(crate) const GROUPS: &str = "shared keys in groups";
 pub(crate) const SESSIONS: &str = "sessions";
 /// The same for the themes of `model/`.
 pub(crate) const MODEL: &str = "model";
+/// The same for the themes in which only links fail.
+pub(crate) const FAULTY_LINKS: &str = "faulty links";
 
 /// What a scenario may choose from. The entries of a list are equally likely; a double entry is twice as likely.
 pub(crate) struct Theme {
@@ -108,7 +112,17 @@ impl Theme {
 
     /// What its clients do, if they are those of `model/`.
     pub(crate) fn workload(&self) -> Option<Workload> {
-        MODEL_THEMES.iter().find(|(_, theme)| theme.name == self.name).map(|(workload, _)| *workload)
+        with_workloads().find(|(_, theme)| theme.name == self.name).map(|(workload, _)| workload)
+    }
+
+    /// Whether all nodes keep their quorums while links fail, so that no request may fail.
+    pub(crate) fn has_faulty_links(&self) -> bool {
+        self.name.starts_with(FAULTY_LINKS)
+    }
+
+    /// The fault that all nodes have noticed before the first request, and that lasts.
+    pub(crate) fn lasting_fault(&self) -> Option<FaultAction> {
+        LINK_THEMES.iter().find(|(.., theme)| theme.name == self.name)?.1
     }
 
     /// Whether only one node fails at a time, so that no client of another may get an error.
@@ -161,7 +175,7 @@ pub(crate) struct Mix {
 
 thread_local! {
     /// Seeds on this thread draw from the themes whose names contain one of these words. If there are none, they draw
-    /// from all but those of shared keys, of sessions and of the model.
+    /// from all but those of shared keys, of sessions, of the model and of faulty links.
     static WANTED: Cell<&'static [&'static str]> = const { Cell::new(&[]) };
 }
 
@@ -199,5 +213,10 @@ fn all_themes() -> impl Iterator<Item = &'static Theme> {
         .chain(&SHARED_KEY_THEMES)
         .chain(&SESSION_THEMES)
         .chain(&single_failure_themes::SINGLE_FAILURE_THEMES)
-        .chain(MODEL_THEMES.iter().map(|(_, theme)| theme))
+        .chain(with_workloads().map(|(_, theme)| theme))
+}
+
+fn with_workloads() -> impl Iterator<Item = (Workload, &'static Theme)> {
+    let of_model = MODEL_THEMES.iter().map(|(workload, theme)| (*workload, theme));
+    of_model.chain(LINK_THEMES.iter().map(|(workload, _, theme)| (*workload, theme)))
 }

@@ -72,7 +72,12 @@ impl BlockingCommand {
 
     /// What it waits for.
     pub(super) fn awaited(&self) -> Option<Awaited> {
-        let words = self.for_key(self.keys.start);
+        self.awaited_at(self.keys.start)
+    }
+
+    /// What it waits for in the key at this position.
+    pub(super) fn awaited_at(&self, key: usize) -> Option<Awaited> {
+        let words = self.for_key(key);
         (self.blocking.awaited)(&words.iter().map(|word| &**word).collect::<SmallVec<[&[u8]; 8]>>()).ok()
     }
 

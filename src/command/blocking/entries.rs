@@ -16,7 +16,7 @@ use super::clients::Wait;
 use super::messages::{Outbox, entry, send};
 
 /// The entries of so many clients are renewed before other tasks run.
-const CLIENTS_AT_ONCE: usize = 512;
+pub(super) const CLIENTS_AT_ONCE: usize = 512;
 /// The most entries in one message.
 const ENTRIES_PER_MESSAGE: usize = 512;
 /// How often a node looks for silent peers, as a fraction of `request_timeout`.

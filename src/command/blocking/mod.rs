@@ -16,6 +16,7 @@ mod divided;
 mod entries;
 mod messages;
 mod pipelined;
+mod polling;
 mod precedence;
 mod queues;
 pub(super) mod specs;

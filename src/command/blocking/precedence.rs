@@ -175,7 +175,7 @@ async fn ask_queues(server: &Server, keys: &[Bytes], deadline: Instant) -> Vec<O
     let blocked = &server.clients.blocked;
     let (silent, mut outbox) = (silent_nodes(server), Outbox::new(server));
     let ask = |key: &Bytes| {
-        let node = queue_node(server, &silent, key)?;
+        let node = queue_node(server, &silent, key).filter(|&node| server.coordinator.is_reached_by(node))?;
         let (number, (sender, answer)) = (blocked.last_began.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         blocked.followers.lock().insert(number, sender);
         outbox.add(node, WaitQueueRequest::Await(number, key));
@@ -195,7 +195,7 @@ async fn ask_queues(server: &Server, keys: &[Bytes], deadline: Instant) -> Vec<O
 }
 
 /// Reads keys so that every acknowledged update is found, without their long values.
-async fn read_briefly(server: &Server, quorum: Quorum, keys: &[Bytes]) -> Outcomes {
+pub(super) async fn read_briefly(server: &Server, quorum: Quorum, keys: &[Bytes]) -> Outcomes {
     if keys.is_empty() {
         return Outcomes::new();
     }

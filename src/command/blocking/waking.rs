@@ -13,9 +13,9 @@ use crate::peer::{Place, WaitQueueRequest};
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 
-use super::entries;
 use super::messages::{Outbox, entry};
 use super::queues::{Circumstances, Wakeup};
+use super::{entries, polling};
 
 /// The queues of so many keys are swept before other tasks run.
 const KEYS_AT_ONCE: usize = 512;
@@ -24,7 +24,7 @@ const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Serves this node's wait queues and renews the entries of its own clients, until the future is dropped.
 pub async fn wake_clients(server: Arc<Server>) {
-    tokio::join!(wake_on_changes(&server), sweep(&server), entries::keep_renewed(&server));
+    tokio::join!(wake_on_changes(&server), sweep(&server), entries::keep_renewed(&server), polling::run(&server));
 }
 
 async fn wake_on_changes(server: &Server) {

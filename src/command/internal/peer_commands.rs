@@ -19,8 +19,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::node::Unanswered;
 use crate::node::addresses::Trust;
 use crate::peer::{
-    DialbackQuestion, LocalNode, PeerReply, PeerRequest, ServerRequest, SignedAnnouncement, TransactionRequest,
-    UpdateRequest,
+    DialbackQuestion, LinkReport, LocalNode, PeerReply, PeerRequest, ServerRequest, SignedAnnouncement,
+    TransactionRequest, UpdateRequest,
 };
 use crate::record::Record;
 use crate::ring::NodeNumber;
@@ -119,6 +119,16 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
             server.node.pace.serve(peer, report).encode(&mut context.batch.out);
             return Ok(Flow::Next);
         }
+        ServerRequest::Links => {
+            let peers = &*server.coordinator.peers;
+            // The sender runs, so the link to it must not count as broken only because the next dial is far off.
+            peers.dial_now(peer);
+            LinkReport::of(peers, server.replica.topology.numbers(), server.replica.number)
+                .to_reply()
+                .encode(&mut context.batch.out);
+            return Ok(Flow::Next);
+        }
+        ServerRequest::Relay(node, message) => server.coordinator.pass_on(node, message),
         ServerRequest::Info(_) => return info::info(context),
     }
     Ok(context.ok())

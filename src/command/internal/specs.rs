@@ -187,6 +187,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RPace, "rpace", 3, "Says whether a node is slow, and asks for this node's delay.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("cause"), Argument::integer("round-trip")]),
+    command(CommandId::RLinks, "rlinks", 1, "Returns the peers that this node finds suspect or down.")
+        .documented(Group::Internal, "0.5.0", "O(N) where N is the number of nodes")
+        .flags(INTERNAL),
+    command(CommandId::RRelay, "rrelay", 5, "Passes a message on to the subscribers of another node.")
+        .documented(Group::Internal, "0.5.0", "O(1)")
+        .flags(INTERNAL)
+        .arguments(&[
+            Argument::integer("node"),
+            Argument::string("kind"),
+            Argument::string("channel"),
+            Argument::string("message"),
+        ]),
     command(CommandId::RClients, "rclients", -2, "Lists or closes the node's clients, for a client of another node.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::string("filter").optional().multiple()]),

@@ -8,7 +8,9 @@ use smallvec::SmallVec;
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::context::{Context, Flow};
 use crate::node::Unanswered;
-use crate::peer::{ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer};
+use crate::peer::{
+    ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ServerRequest, ValueRequest, encode_offer,
+};
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
@@ -76,6 +78,10 @@ fn serve_with_values(
                 args[position] = value.bytes.clone();
             }
             return slow_deltas::serve(peer, args, values.to_vec());
+        }
+        Ok(PeerRequest::Server(ServerRequest::Relay(node, message))) => {
+            context.server.coordinator.pass_on(node, message);
+            reply::ok(out);
         }
         // It might wait for the admission that the request around it holds.
         Ok(PeerRequest::Membership(_)) => reply::error(out, NO_LARGE_VALUES),

@@ -66,7 +66,9 @@ impl Barriers {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let own = coordinator.replica.number;
         let has_own = nodes.contains(&own);
-        nodes.retain(|&node| node != own && coordinator.replica.topology.member(node).is_some());
+        nodes.retain(|&node| {
+            node != own && coordinator.replica.topology.member(node).is_some() && coordinator.is_reached_by(node)
+        });
         for &node in &nodes {
             send(coordinator, node, BarrierRequest::Begin(number));
         }

@@ -57,7 +57,7 @@ fn counts_of<'a>(
 /// Follows the nodes that have not reported yet, and waits for their reports, but not for long.
 pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
     let subscriptions = &coordinator.node.subscriptions;
-    let nodes: Vec<_> = peers::alive(coordinator).collect();
+    let nodes: Vec<_> = peers::alive(coordinator).filter(|&node| coordinator.is_reached_by(node)).collect();
     for &node in nodes.iter().filter(|&&node| counts_of(coordinator, &subscriptions.peer_counts.read(), node).is_none())
     {
         // If it is lost, the next script asks again.

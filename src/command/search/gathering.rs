@@ -122,7 +122,9 @@ impl<'a> Gathering<'a> {
         require_quorum(self.topology, &nodes)?;
         // Each node prefers those behind it, so that all get a share of the searches.
         let is_late = |node| coordinator.silence().may_give_up(node) || replica.slow_nodes.contains(node);
-        nodes.sort_unstable_by_key(|&node| (is_late(node), node < replica.number, node));
+        nodes.sort_unstable_by_key(|&node| {
+            (!coordinator.is_reached_by(node), is_late(node), node < replica.number, node)
+        });
         Ok(nodes)
     }
 

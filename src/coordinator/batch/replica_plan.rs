@@ -4,11 +4,13 @@
 //! that is syncing gets the writes, but the quorum must be possible without it. Neither changes how the batch is
 //! carried out.
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::LinkState;
+use crate::replica::LinkRank;
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Topology;
 use crate::version::Incarnation;
@@ -127,13 +129,38 @@ impl ConsistentHashingKvStore {
         self.replica.topology.replicas(slot).iter().copied().find(|&node| self.is_eligible(node, slot))
     }
 
-    /// The same, but `silent` nodes, slow ones and those that are behind on a large value come last.
+    /// The same, but `silent` nodes, slow ones, and those that are behind on a large value or have broken links come last.
     pub(crate) fn best_eligible(&self, slot: Slot, silent: &[NodeNumber]) -> Option<NodeNumber> {
         let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
         let eligible = replicas.filter(|&node| self.is_eligible(node, slot));
         eligible.min_by_key(|&node| {
-            (silent.contains(&node), self.replica.behind.contains(slot, node), self.replica.slow_nodes.contains(node))
+            (
+                silent.contains(&node),
+                self.link_rank(node),
+                self.replica.behind.contains(slot, node),
+                self.replica.slow_nodes.contains(node),
+            )
         })
+    }
+
+    /// How well `node` is linked with this one and with the others.
+    #[inline]
+    pub(crate) fn link_rank(&self, node: NodeNumber) -> LinkRank {
+        self.replica.broken_links.rank(node, self.replica.number)
+    }
+
+    /// Whether `node` can send this one requests, such as the result of an update, as far as known here.
+    #[inline]
+    pub(crate) fn is_reached_by(&self, node: NodeNumber) -> bool {
+        !self.replica.broken_links.contains(node, self.replica.number)
+    }
+
+    /// Whether `node` reaches this one, and no replica of the first of these keys is linked better.
+    #[inline]
+    pub(in crate::coordinator) fn is_well_linked(&self, node: NodeNumber, keys: &[Bytes]) -> bool {
+        let best = || self.best_eligible(Slot::of_key(keys.first()?), &[]);
+        self.replica.broken_links.is_empty()
+            || self.is_reached_by(node) && best().is_none_or(|best| self.link_rank(node) <= self.link_rank(best))
     }
 
     /// Whether `node` is reachable and may serve `slot`, as far as known here. A peer has to be in sync on all its

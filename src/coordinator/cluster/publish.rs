@@ -1,8 +1,10 @@
 //! Publishes messages to the subscribers of all nodes, and asks all nodes for their subscribers.
 //!
 //! A message goes to each node once, on the link that also carries the writes, so a node that keeps a key has every
-//! earlier write of this node when it delivers the message. A node that cannot be reached misses it: messages are not
-//! stored. A publisher learns how many subscribers have got the message, from the nodes that answer soon; a hung one
+//! earlier write of this node when it delivers the message. Behind a broken link, a node gets it through a third one.
+//! A node that none can reach misses it: messages are not stored.
+//!
+//! A publisher learns how many subscribers have got the message, from the nodes that answer soon; a hung one
 //! delays it only until it is known to be suspect. A slow one is not waited for: it reports its numbers of subscribers.
 
 mod removals;
@@ -16,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
-use crate::peer::{Exchange, Health, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, Release, ServerRequest};
 use crate::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
 use crate::replica::FanOut;
 use crate::ring::{NodeNumber, Slot};
@@ -62,11 +64,15 @@ impl ConsistentHashingKvStore {
         let patience = (!is_large).then(|| self.replica.config.request_timeout() / ANSWER_DIVISOR);
         let mut pending = PendingPublish { known: 0, sent_at, exchanges: SmallVec::new(), patience };
         let mut encoded = None;
-        for node in self.linked_nodes() {
+        for node in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
+            if self.peers.link_state(node) == LinkState::Down {
+                self.relay(node, message);
+                continue;
+            }
             if self.idle_nodes.contains(node, sent_at) {
                 continue;
             }
-            let request = encoded.get_or_insert_with(|| encode(message));
+            let request = encoded.get_or_insert_with(|| encode(message, None));
             let exchange = self.peers.exchange(node, request.clone());
             if !is_large && let Some(there) = self.reported_by_slow_node(node, |counts| Some(counts.receivers(message)))
             {
@@ -80,6 +86,24 @@ impl ConsistentHashingKvStore {
         }
         pending.known += self.node.subscriptions.deliver(message);
         pending
+    }
+
+    /// Has a third node pass a message on to `node`, if the link to that is broken. Its subscribers are not counted.
+    #[cold]
+    fn relay(&self, node: NodeNumber, message: Message<'_>) {
+        let replica = &self.replica;
+        let reaches =
+            |&relay: &NodeNumber| replica.peer_has(relay, Release::V0_5) && !replica.broken_links.contains(relay, node);
+        if replica.broken_links.contains(replica.number, node)
+            && let Some(relay) = self.linked_nodes().find(reaches)
+        {
+            drop(self.peers.exchange(relay, encode(message, Some(node))));
+        }
+    }
+
+    /// RRELAY. As any message, it is lost if the link is down.
+    pub(crate) fn pass_on(&self, node: NodeNumber, message: Message<'_>) {
+        drop(self.peers.exchange(node, encode(message, None)));
     }
 
     /// Reads the numbers of subscribers at `node`, if it is slow and has reported them.
@@ -206,13 +230,18 @@ pub(in crate::coordinator) fn are_large(messages: &[OwnedMessage]) -> bool {
     messages.iter().map(OwnedMessage::as_message).map(bytes).sum::<usize>() >= LARGE_BULK_BYTES
 }
 
-fn encode(message: Message<'_>) -> PeerMessage {
+/// The request that delivers a message, or that has it passed on to a node.
+fn encode(message: Message<'_>, relay_to: Option<NodeNumber>) -> PeerMessage {
+    let request = |message| match relay_to {
+        Some(node) => PeerRequest::Server(ServerRequest::Relay(node, message)),
+        None => PeerRequest::Publish(message),
+    };
     let mut encoded = PeerMessage::new();
     if message.payload.len() < LARGE_BULK_BYTES {
-        encoded.push(&PeerRequest::Publish(message));
+        encoded.push(&request(message));
     } else {
         let payload = Bytes::copy_from_slice(message.payload);
-        encoded.push_with_args(&PeerRequest::Publish(Message { payload: b"", ..message }), &[payload]);
+        encoded.push_with_args(&request(Message { payload: b"", ..message }), &[payload]);
     }
     encoded.keep_publish_order();
     encoded

@@ -7,10 +7,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::detector::{Activity, Baseline, Sample, nth_shortest};
+use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
-    DiskRequest, FollowRequest, LogState, NodeCommunicator, PaceReport, PeerMessage, PeerReply, PeerRequest,
-    ServerRequest,
+    DiskRequest, FollowRequest, LinkReport, LogState, NodeCommunicator, PaceReport, PeerMessage, PeerReply,
+    PeerRequest, Release, ServerRequest,
 };
 use crate::ring::NodeNumber;
 use crate::util::vec_map::VecMap;
@@ -62,7 +63,7 @@ async fn disk_delay(local: &Node) -> Duration {
 }
 
 /// Reports to all peers, and returns their answers within `request_timeout`. The same message asks whether their logs work:
-/// anti-entropy asks that more rarely, and only of peers that share slots with this node.
+/// anti-entropy asks that more rarely, and only of peers that share slots with this node. It also asks for their links.
 async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Answers) -> Answers {
     let replica = &local.replica;
     let cause = replica.slow_nodes.cause(replica.number);
@@ -72,17 +73,28 @@ async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Ans
         let round_trip = previous.get(&peer).map_or(Duration::ZERO, |answer| answer.round_trip);
         let mut message = PeerMessage::from(ServerRequest::Pace(PaceReport { cause, round_trip }));
         message.push(&PeerRequest::Disk(DiskRequest::Report));
-        let exchange = peers.exchange(peer, message);
+        if replica.peer_has(peer, Release::V0_5) {
+            message.push(&PeerRequest::Server(ServerRequest::Links));
+        }
+        let exchange = peers.exchange(peer, message.repeatable());
         exchanges.spawn(async move { (peer, exchange.await) });
     }
     let mut answers = Answers::new();
+    let mut links = vec![(replica.number, LinkReport::of(peers, replica.topology.numbers(), replica.number))];
     while let Some(Ok((peer, response))) = exchanges.join_next().await {
-        if let [_, PeerReply::Disk(report)] = &response.replies[..] {
+        links.extend(response.replies.get(2).and_then(LinkReport::from_reply).map(|report| (peer, report)));
+        if let [_, PeerReply::Disk(report), ..] = &response.replies[..] {
             local.persistence.set_peer_unwell(peer, report.log == LogState::Unwell && replica.is_linked(peer));
         }
         if let [PeerReply::Integer(millis), ..] = response.replies[..] {
             answers.insert(peer, Answer { round_trip: sent_at.elapsed(), peak_delay: Duration::from_millis(millis) });
         }
+    }
+    if replica.fast_paths.avoids_broken_links
+        && !is_on(Mutation::BrokenLinksAreIgnored)
+        && replica.broken_links.take_reports(&links)
+    {
+        replica.cluster_changed.notify_waiters();
     }
     answers
 }

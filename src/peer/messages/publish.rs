@@ -21,22 +21,23 @@ const NAMES: &[u8] = b"NAMES";
 pub(super) fn encode_message(message: &Message<'_>, out: &mut Vec<u8>) {
     reply::array(out, 4);
     reply::bulk(out, b"RPUBLISH");
+    encode_arguments(message, out);
+}
+
+/// Appends the three arguments that a message takes.
+pub(super) fn encode_arguments(message: &Message<'_>, out: &mut Vec<u8>) {
     reply::bulk(out, if message.is_sharded { SHARD_CHANNELS } else { CHANNELS });
     reply::bulk(out, message.channel);
     reply::bulk(out, message.payload);
 }
 
-pub(super) fn parse_message<'a>(
-    kind: &[u8],
-    channel: &'a [u8],
-    payload: &'a [u8],
-) -> Result<PeerRequest<'a>, ParseError> {
+pub(super) fn parse_message<'a>(kind: &[u8], channel: &'a [u8], payload: &'a [u8]) -> Result<Message<'a>, ParseError> {
     let is_sharded = match parse_kind(kind)? {
         SubscriptionKind::Channel => false,
         SubscriptionKind::ShardChannel => true,
         SubscriptionKind::Pattern => return Err(wrong_argument("kind of channel", kind)),
     };
-    Ok(PeerRequest::Publish(Message { is_sharded, channel, payload }))
+    Ok(Message { is_sharded, channel, payload })
 }
 
 /// Appends `RSUBS CHANNELS|PATTERNS|SHARD [MATCH pattern | NAMES name..]`.

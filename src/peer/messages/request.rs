@@ -373,7 +373,9 @@ impl<'a> PeerRequest<'a> {
             (b"RLEDGER", args) => LedgerRequest::parse(args).map(Self::Ledger),
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
             (b"RSTEPS", [count, steps]) => Steps::parse(count, steps).map(Self::Steps),
-            (b"RPUBLISH", [kind, channel, payload]) => publish::parse_message(kind, channel, payload),
+            (b"RPUBLISH", [kind, channel, payload]) => {
+                publish::parse_message(kind, channel, payload).map(Self::Publish)
+            }
             (b"RSUBS", args) => publish::parse_query(args),
             (b"RSUMS", [slots]) => scan::parse_slot_digests(slots, DigestKind::Versions),
             (b"RSUMS", [slots, b"KEYED"]) => scan::parse_slot_digests(slots, DigestKind::Keyed),

@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 56] = [
+pub(super) const NAMES: [&str; 58] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -63,6 +63,8 @@ pub(super) const NAMES: [&str; 56] = [
     "RNOTIFY",
     "RSENTINEL",
     "RPACE",
+    "RLINKS",
+    "RRELAY",
     "INFO",
 ];
 

@@ -1,6 +1,7 @@
 //! What a replica knows of its peers: their processes, their releases, their clocks, and which are slow or silent. It also
 //! has the way to ask several of them.
 
+pub(super) mod broken_links;
 mod clock_comparison;
 mod clock_drift_warning;
 pub(super) mod clocks;

@@ -33,6 +33,8 @@ pub struct FastPaths {
     pub contended_writes_as_updates: bool,
     /// Whether requests in doubt are decided by the ledgers. If not, a write that misses its quorum is reverted or stays in doubt.
     pub ledger_decisions: bool,
+    /// Whether wait queues and proposers avoid the nodes at broken links.
+    pub avoids_broken_links: bool,
     /// How long a script or a transaction may run on a thread that serves clients.
     pub quick_run_max: Duration,
 }
@@ -44,6 +46,7 @@ impl FastPaths {
         early_tombstone_drop: true,
         contended_writes_as_updates: true,
         ledger_decisions: true,
+        avoids_broken_links: true,
         quick_run_max: Duration::from_millis(5),
     };
 }

@@ -19,15 +19,15 @@ const SETTLING_TIME: Duration = Duration::from_millis(250);
 const SERVING_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The commands for one kind of queue. `$k` is its key, `$n` a number of jobs, and `$j` the number of a job.
-struct Queue {
-    create: Option<&'static str>,
+pub(super) struct Queue {
+    pub(super) create: Option<&'static str>,
     /// The command that adds jobs, and its words for each. Without those, it is repeated for each job in a transaction.
     push: (&'static str, Option<&'static str>),
-    blocking: &'static [&'static str],
+    pub(super) blocking: &'static [&'static str],
     at_once: &'static [&'static str],
 }
 
-const QUEUES: [Queue; 4] = [
+pub(super) const QUEUES: [Queue; 4] = [
     Queue {
         create: None,
         push: ("RPUSH $k", Some("job-$j")),
@@ -110,7 +110,7 @@ pub(super) async fn take_jobs(trial: &Arc<Trial>, rng: &mut SeededRng) -> Option
 }
 
 impl Queue {
-    fn pushes(&self, jobs: std::ops::Range<usize>) -> Vec<String> {
+    pub(super) fn pushes(&self, jobs: std::ops::Range<usize>) -> Vec<String> {
         let for_each = |words: &'static str| jobs.map(move |job| words.replace("$j", &job.to_string()));
         match self.push {
             (command, Some(words)) => vec![format!("{command} {}", for_each(words).collect::<Vec<_>>().join(" "))],
@@ -155,9 +155,6 @@ impl Redis<'_> {
 
     async fn expect(&self, mut connection: Connection, expected: &[usize]) -> Option<()> {
         let reply = timeout(SERVING_TIME_MAX, connection.reply()).await.ok().flatten();
-        let jobs_of = |reply: &String| -> Vec<usize> {
-            reply.lines().filter_map(|line| line.strip_prefix("job-")?.parse().ok()).collect()
-        };
         if reply.as_ref().is_some_and(|reply| !reply.starts_with('-') && jobs_of(reply) == expected) {
             return Some(());
         }
@@ -165,4 +162,9 @@ impl Redis<'_> {
         self.trial.fail("clients are not served in the order of Redis", &detail);
         None
     }
+}
+
+/// The numbers of the jobs in a reply.
+pub(super) fn jobs_of(reply: &str) -> Vec<usize> {
+    reply.lines().filter_map(|line| line.strip_prefix("job-")?.parse().ok()).collect()
 }

@@ -9,6 +9,7 @@ mod node_reads;
 mod notifications;
 mod searches;
 mod trial;
+mod workers;
 
 use std::sync::{Arc, OnceLock};
 
@@ -38,6 +39,8 @@ pub(crate) enum Workload {
     Caches,
     /// With R = 2, blocked clients are served in their order, and before later commands.
     BlockedClients,
+    /// With any R, each job reaches one blocked client within a few round trips.
+    Workers,
     /// With any R, a search is a strict read of each key.
     Searches,
 }
@@ -54,7 +57,7 @@ pub(crate) struct Model {
 
 impl Workload {
     fn read_quorum(self) -> u16 {
-        if matches!(self, Self::Writes | Self::NodeReads | Self::Searches) { 1 } else { 2 }
+        if matches!(self, Self::Writes | Self::NodeReads | Self::Workers | Self::Searches) { 1 } else { 2 }
     }
 
     fn order(self) -> Order {
@@ -63,7 +66,12 @@ impl Workload {
 
     fn admits(self, command: &Command) -> bool {
         match self {
-            Self::AllCommands | Self::Notifications | Self::Caches | Self::BlockedClients | Self::Searches => true,
+            Self::AllCommands
+            | Self::Notifications
+            | Self::Caches
+            | Self::BlockedClients
+            | Self::Workers
+            | Self::Searches => true,
             Self::SimpleCommands if command.form == Form::Plain => command.keys().len() == 1,
             Self::SimpleCommands | Self::Writes => command.may_write(),
             Self::NodeReads => !command.is_watch(),
@@ -103,6 +111,7 @@ impl Model {
             Workload::NodeReads => node_reads::take_turns(&trial, rng, node).await,
             Workload::Notifications => notifications::read_when_told(&trial, rng, node).await,
             Workload::BlockedClients => blocked_clients::take_jobs(&trial, rng).await,
+            Workload::Workers => workers::serve_jobs(&trial, rng).await,
             Workload::Caches => self.caches.add(&trial, rng, node).await,
             Workload::Searches => self.searches.as_ref().expect("it is made for them").add(&trial, rng).await,
         };

@@ -25,8 +25,10 @@ const REPLIES_MIN: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
     None,
-    /// Nodes 0 and 1 do not reach each other.
+    /// Nodes 0 and 1 do not reach each other, and go on proposing, as they do until all nodes have noticed that.
     CutLink,
+    /// Node 0 cannot dial node 1.
+    OneWayLink,
     DeadZone,
 }
 
@@ -64,6 +66,7 @@ impl Contest {
         let zones = (0..self.nodes).map(|node| format!("zone-{}", node * 3 / self.nodes));
         setup.config.zones = setup.config.nodes.iter().map(|node| node.id.clone()).zip(zones).collect();
         setup.fast_paths.one_round_updates = !self.has_fixed_proposers;
+        setup.fast_paths.avoids_broken_links = self.fault != Fault::CutLink;
         setup.part_keys = PART_KEYS;
         setup.executor = |commands| Arc::new(WithSlowScript(commands));
         let cluster = setup.without_anti_entropy().start().await;
@@ -79,6 +82,7 @@ impl Contest {
         match self.fault {
             Fault::None => {}
             Fault::CutLink => cluster.network.cut(index(0), index(1)),
+            Fault::OneWayLink => cluster.network.block_link(index(0), index(1)),
             Fault::DeadZone => Fault::dead_zone(self.nodes).for_each(|node| cluster.crash(node)),
         }
         tokio::time::sleep(2 * REQUEST_TIMEOUT).await;

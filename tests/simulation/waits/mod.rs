@@ -29,7 +29,7 @@ pub(crate) async fn run(seed: u64, history: Arc<History>) -> Result<(), Violatio
 
 fn draw(rng: &mut SeededRng) -> Contest {
     let nodes = rng.pick(&[3, 5]);
-    let fault = rng.pick(&[Fault::None, Fault::None, Fault::CutLink, Fault::DeadZone]);
+    let fault = rng.pick(&[Fault::None, Fault::None, Fault::CutLink, Fault::OneWayLink, Fault::DeadZone]);
     let alive = if fault == Fault::DeadZone { Fault::dead_zone(nodes).end..nodes } else { 0..nodes };
     let client = |rng: &mut SeededRng| (alive.start + rng.index(alive.len()), rng.pick(Request::ALL));
     Contest {

@@ -1,4 +1,4 @@
-//! The requests of a contest. All of them use its first key, and the large ones many more.
+//! The requests of a contest. Most of them use its first key, and the large ones many more.
 
 use std::time::Duration;
 
@@ -29,6 +29,9 @@ pub(super) enum Request {
     MSet,
     Del,
     MGet,
+    /// These two use a list of their own, which is soon so long that it travels as deltas.
+    Push,
+    Range,
 }
 
 impl Request {
@@ -43,6 +46,8 @@ impl Request {
         Self::MSet,
         Self::Del,
         Self::MGet,
+        Self::Push,
+        Self::Range,
     ];
 
     pub(super) fn commands(self) -> Vec<String> {
@@ -58,6 +63,8 @@ impl Request {
                 one(r#"EVAL "redis.call('SET', KEYS[1] .. ARGV[1], 1) return redis.call('INCR', KEYS[1])" 1 {k0} job"#)
             }
             Self::SlowScript => one(r#"EVAL "return redis.call('INCR', KEYS[1])" 1 {k0} slow"#),
+            Self::Push => one(&format!("RPUSH {{k0}}list {}", "e".repeat(1000))),
+            Self::Range => one("LRANGE {k0}list -1 -1"),
             Self::MSet => one(&format!("MSET {}", all("2"))),
             Self::Del => one(&format!("DEL {}", all(""))),
             Self::MGet => one(&format!("MGET {}", all(""))),

@@ -109,6 +109,16 @@ async fn both_ends_of_a_cut_link_get_their_turns() {
     }
 }
 
+/// A proposer that cannot dial a node refuses its updates. That node must not go on sending them there.
+#[tokio::test(start_paused = true)]
+async fn a_busy_list_serves_all_nodes_beside_a_one_way_link() {
+    let clients = [0, 1, 2].map(|node| [(node, Request::Push), (node, Request::Push), (node, Request::Range)]);
+    for contest in contests(clients.as_flattened()) {
+        let contest = Contest { fault: Fault::OneWayLink, ..contest };
+        assert_eq!(contest.run().await.err(), None, "{contest:?}");
+    }
+}
+
 /// The reader's node gets none of the writes, and the only replica that it reaches always has an undecided one.
 #[tokio::test(start_paused = true)]
 async fn a_read_gets_its_turn_between_transactions() {

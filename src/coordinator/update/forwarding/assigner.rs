@@ -54,6 +54,7 @@ impl<'a> Assigner<'a> {
             update.has_effect()
                 && (has_copy(update.slot) || keys.iter().skip(1).any(|key| has_copy(Slot::of_key(key))))
                 && !self.is_behind(own, keys)
+                && self.coordinator.is_well_linked(own, keys)
         };
         self.assigned(keys).map(Version::node).or_else(|| self.announced(keys)).or_else(|| may_propose().then_some(own))
     }
@@ -86,7 +87,10 @@ impl<'a> Assigner<'a> {
                 && !replica.is_peer_syncing(node)
                 && !self.coordinator.silence().may_give_up(node)
         };
-        is_well && !replica.slow_nodes.contains(node) && !self.is_behind(node, keys)
+        is_well
+            && !replica.slow_nodes.contains(node)
+            && !self.is_behind(node, keys)
+            && self.coordinator.is_well_linked(node, keys)
     }
 
     #[inline]

@@ -67,12 +67,11 @@ impl Proposers for View<'_> {
     }
 
     fn is_linked(&self, node: NodeNumber) -> bool {
-        self.engine.is_linked(node)
+        self.engine.can_forward_to(node)
     }
 
     fn may_stand_in(&self, slot: Slot) -> bool {
-        let UpdateEngine { coordinator, replica, .. } = self.engine;
-        coordinator.quorum().replicas > 1 && (!coordinator.is_replica(slot) || replica.may_serve_reads(slot))
+        self.engine.may_stand_in(slot)
     }
 
     fn none_left(&self) -> UpdateResult {
@@ -171,7 +170,7 @@ impl UpdateEngine {
 
     /// The first replica of a slot that is reachable and in sync and has not refused. If the slot `is_shared` with others
     /// in transactions, it is the one with the lowest number, so that updates with some keys in common meet at one node.
-    /// Nodes that are silent, behind or `slow` come last.
+    /// Nodes that are silent, behind or `slow`, or have broken links, come last. If none can return a result, this node stands in.
     fn preferred_proposer(
         &self,
         slot: Slot,
@@ -182,19 +181,32 @@ impl UpdateEngine {
     ) -> Option<NodeNumber> {
         let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
         let eligible = replicas.filter(|node| self.coordinator.is_eligible(*node, slot) && !refused_by.contains(node));
-        eligible.min_by_key(|node| {
+        let best = eligible.min_by_key(|node| {
             (
                 self.coordinator.silence().may_give_up(*node),
+                self.coordinator.link_rank(*node),
                 is_behind(*node),
                 slow.contains(node),
                 is_shared.then_some(*node),
             )
-        })
+        })?;
+        let own = self.replica.number;
+        let stands_in = !self.coordinator.is_reached_by(best) && !refused_by.contains(&own) && self.may_stand_in(slot);
+        Some(if stands_in { own } else { best })
+    }
+
+    fn may_stand_in(&self, slot: Slot) -> bool {
+        let Self { coordinator, replica, .. } = self;
+        coordinator.quorum().replicas > 1 && (!coordinator.is_replica(slot) || replica.may_serve_reads(slot))
     }
 
     /// The node that has announced that it proposes the transactions of a key, if it can be reached and is not slow.
-    fn announced_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
-        self.replica.key_proposer(key).filter(|&node| self.is_linked(node) && !self.replica.slow_nodes.contains(node))
+    fn announced_proposer(&self, key: &Bytes) -> Option<NodeNumber> {
+        self.replica.key_proposer(key).filter(|&node| {
+            self.is_linked(node)
+                && !self.replica.slow_nodes.contains(node)
+                && self.coordinator.is_well_linked(node, std::slice::from_ref(key))
+        })
     }
 
     /// Whether `node` is this one, or a member with a link that is not silent.
@@ -203,6 +215,11 @@ impl UpdateEngine {
             || self.replica.topology.member(node).is_some()
                 && self.coordinator.peers.link_state(node) == LinkState::Up
                 && !self.coordinator.silence().may_give_up(node)
+    }
+
+    /// Whether `node` is linked, and can also return the result of an update.
+    pub(in crate::coordinator::update) fn can_forward_to(&self, node: NodeNumber) -> bool {
+        self.is_linked(node) && self.coordinator.is_reached_by(node)
     }
 
     /// The result of an update whose proposer does not reply any more.

@@ -168,6 +168,10 @@ impl Host for UpdateEngine {
         }
     }
 
+    fn takes_updates(&self, node: NodeNumber) -> bool {
+        self.can_forward_to(node)
+    }
+
     fn is_slow(&self, node: NodeNumber) -> bool {
         self.replica.slow_nodes.contains(node)
     }

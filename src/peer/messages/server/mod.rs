@@ -3,18 +3,23 @@
 
 mod claims;
 mod clients;
+mod links;
 mod pace;
 mod scripts;
 #[cfg(test)]
 mod tests;
 mod wait_queues;
 
+use super::publish;
 use super::wire::{ParseError, begin_request, bulk_number, encode_words, number_of, wrong_argument};
 use crate::codec::reply;
 use crate::config::EventClasses;
+use crate::pubsub::Message;
+use crate::ring::NodeNumber;
 
 pub use claims::ClaimRequest;
 pub use clients::{ClientsRequest, TrackingRequest};
+pub(crate) use links::LinkReport;
 pub use pace::{PaceReport, SlowCause};
 pub use scripts::{BarrierRequest, FollowRequest, ScriptRequest};
 pub use wait_queues::{Place, QueueEntry, WaitQueueRequest};
@@ -63,6 +68,11 @@ pub enum ServerRequest<'a> {
     Sentinel(&'a [u8]),
     /// Whether the sender is slow: `RPACE`.
     Pace(PaceReport),
+    /// Asks which peers the receiver finds suspect or down: `RLINKS`.
+    Links,
+    /// The receiver passes a message on to the subscribers at a node that the sender cannot reach:
+    /// `RRELAY node CHANNELS|SHARD channel message`.
+    Relay(NodeNumber, Message<'a>),
     /// The dashboard asks for these sections by the clients' own command: `INFO [section ..]`.
     Info(Vec<&'a [u8]>),
 }
@@ -93,6 +103,12 @@ impl<'a> ServerRequest<'a> {
             }
             Self::Sentinel(json) => encode_words(&[b"RSENTINEL"], &[json], out),
             Self::Pace(report) => report.encode(out),
+            Self::Links => encode_words(&[b"RLINKS"], &[], out),
+            Self::Relay(node, message) => {
+                begin_request(&[b"RRELAY"], 4, out);
+                bulk_number(node.0.into(), out);
+                publish::encode_arguments(message, out);
+            }
             Self::Info(sections) => encode_words(&[b"INFO"], sections, out),
         }
     }
@@ -119,6 +135,10 @@ impl<'a> ServerRequest<'a> {
             }
             ("RSENTINEL", [json]) => Ok(Self::Sentinel(json)),
             ("RPACE", [cause, millis]) => PaceReport::parse(cause, millis).map(Self::Pace),
+            ("RLINKS", []) => Ok(Self::Links),
+            ("RRELAY", [node, kind, channel, payload]) => {
+                Ok(Self::Relay(NodeNumber(number_of("node", node)?), publish::parse_message(kind, channel, payload)?))
+            }
             ("INFO", sections) => Ok(Self::Info(sections.to_vec())),
             _ => Err(ParseError::WrongArguments(name)),
         }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::*;
 use crate::codec::Protocol;
-use crate::peer::PeerRequest;
-use crate::peer::messages::golden::{CLAIMS, SERVER, WAVES};
+use crate::peer::messages::golden::{CLAIMS, LINKS, SERVER, WAVES, bytes_of, lines};
 use crate::peer::messages::golden_tests::{assert_golden_requests, version};
+use crate::peer::{Health, PeerRequest};
 use crate::pubsub::{KeyState, SubscriptionKind};
 use crate::ring::NodeNumber;
 use crate::version::{Hlc, Version};
@@ -153,6 +153,25 @@ fn reports_of_slowness_keep_their_golden_bytes() {
     let report = |cause| PaceReport { cause, round_trip: Duration::from_millis(17) };
     let slow = SlowCause::ALL.into_iter().map(|cause| (cause.word(), report(Some(cause))));
     assert_golden("pace:", ServerRequest::Pace, slow.chain([("none", report(None))]).collect());
+}
+
+#[test]
+fn messages_about_broken_links_keep_their_golden_bytes() {
+    let relay = ServerRequest::Relay(NodeNumber(2), Message { is_sharded: false, channel: b"c", payload: b"m" });
+    let requests = [("links", ServerRequest::Links), ("relay", relay)];
+    assert_golden_requests(
+        LINKS,
+        "request:",
+        requests.map(|(name, request)| (name, PeerRequest::Server(request))).into(),
+    );
+
+    let report = LinkReport(vec![(NodeNumber(2), Health::Down), (NodeNumber(4), Health::Suspect)]);
+    let mut bytes = Vec::new();
+    report.to_reply().encode(&mut bytes);
+    assert_eq!(bytes, bytes_of(lines(LINKS)["reply:links"]));
+    for report in [report, LinkReport::default()] {
+        assert_eq!(LinkReport::from_reply(&report.to_reply()), Some(report));
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cached::cache_writes;
-use super::{Effect, KeyState, KeyVersions, Next, PeerState, Phase, Proposal, ProposalKey, Purpose, StepContext};
+use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::QuorumError;
 use crate::coordinator::claims::{QUICK_LOSSES_MAX, RenewedClaim};
 use crate::coordinator::cluster::publish::are_large;
@@ -299,5 +299,5 @@ impl Proposal {
 
 /// Whether an update cannot share its rounds with the one under this ballot, because that is large or its proposer has no link.
 fn is_out_of_reach(rival: Version, context: &StepContext<'_>) -> bool {
-    context.host.is_large_intent(rival) || context.host.peer_state(rival.node()) == PeerState::Unreachable
+    context.host.is_large_intent(rival) || !context.host.takes_updates(rival.node())
 }

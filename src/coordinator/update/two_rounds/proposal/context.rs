@@ -83,6 +83,9 @@ pub(in crate::coordinator::update) trait Host {
     /// The state of another node.
     fn peer_state(&self, node: NodeNumber) -> PeerState;
 
+    /// Whether updates can be forwarded to a node, which needs the links in both directions.
+    fn takes_updates(&self, node: NodeNumber) -> bool;
+
     /// Whether a node, which may be this one, is often late.
     fn is_slow(&self, node: NodeNumber) -> bool;
 

@@ -316,6 +316,10 @@ impl Host for TestNode {
         if self.down == Some(node) { PeerState::Unreachable } else { PeerState::InSync }
     }
 
+    fn takes_updates(&self, node: NodeNumber) -> bool {
+        self.down != Some(node)
+    }
+
     fn is_slow(&self, _: NodeNumber) -> bool {
         false
     }

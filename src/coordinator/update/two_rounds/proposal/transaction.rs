@@ -229,7 +229,7 @@ impl Proposal {
             && other != cluster.own
             && self.attempts.next_pause >= cluster.request_timeout() / GIVE_WAY_DIVISOR
             && self.updates.iter().all(|update| !matches!(update.reply_to, super::ReplyTo::Discard))
-            && context.host.peer_state(other) != PeerState::Unreachable
+            && context.host.takes_updates(other)
     }
 
     /// Notes the result of the steps of a distributed transaction.
