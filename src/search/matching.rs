@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use roaring::RoaringBitmap;
 
+use super::definition::Flags;
 use super::document::Values;
 use super::error::Result;
 use super::fields::Lookup;
@@ -15,6 +16,7 @@ use super::fields::text::Text;
 use super::ids::{DocumentId, bitmap_of};
 use super::index::Index;
 use super::query::{Condition, WantedVector, WantedWords, Words};
+use super::words::all_words;
 use super::work::Work;
 
 /// The steps for an operation on sets, beside one for every so many documents.
@@ -116,7 +118,7 @@ impl<'a> Matcher<'a, '_> {
         self.work.spend(SET_STEPS)?;
         match wanted {
             WantedWords::Word { word, stem } => {
-                let has_stems = !self.index.definition.fields[field].has(super::definition::Flags::NOSTEM);
+                let has_stems = !self.index.definition.fields[field].has(Flags::NOSTEM);
                 Ok(self.text(field).forms_of(word, stem.as_deref().filter(|_| has_stems)))
             }
             WantedWords::Pattern(pattern) => self.text(field).words.matching(pattern, self.work),
@@ -124,29 +126,35 @@ impl<'a> Matcher<'a, '_> {
         }
     }
 
-    /// The documents that have a phrase in a field, and how often. No positions are kept, so it reads those that have all its words.
+    /// The documents that have a phrase in a field, and how often. No positions are kept, so it reads those that have all its indexed words.
     fn phrase_counts(
         &mut self,
         field: usize,
         phrase: &[Vec<u8>],
         within: &RoaringBitmap,
     ) -> Result<Vec<(DocumentId, u32)>> {
+        let definition = &self.index.definition;
+        if phrase.is_empty() || definition.fields[field].has(Flags::NOINDEX) {
+            return Ok(Vec::new());
+        }
+        let is_indexed = |word: &[u8]| !definition.stop_words.contains(word);
+        let has_stop_words = !phrase.iter().all(|word| is_indexed(word));
         let mut candidates = Cow::Borrowed(within);
-        for word in phrase {
+        for word in phrase.iter().filter(|word| is_indexed(word)) {
             let mut holders = RoaringBitmap::new();
             self.add_postings(&mut holders, &self.text(field).forms_of(word, None), &candidates)?;
             candidates = Cow::Owned(holders);
         }
-        let definition = &self.index.definition;
         let mut counts = Vec::new();
         for id in &*candidates {
+            self.work.spend(OPENING_STEPS)?;
             let document = self.index.entry(id).open();
             let Ok(Some(Values::Texts(texts))) = document.values(&definition.fields[field]) else { continue };
             let mut count = 0;
             for text in &texts {
-                self.work.spend(OPENING_STEPS + text.len() * (TEXT_BYTE_STEPS + phrase.len()))?;
+                self.work.spend((1 + text.len()) * (TEXT_BYTE_STEPS + phrase.len()))?;
                 let mut last_words = VecDeque::with_capacity(phrase.len());
-                for word in definition.stop_words.split(text) {
+                for word in all_words(text).filter(|word| has_stop_words || is_indexed(word)) {
                     if last_words.len() == phrase.len() {
                         last_words.pop_front();
                     }

@@ -76,17 +76,22 @@ impl StopWords {
         }
     }
 
-    /// The words of a text in lower case, without these. A backslash makes the next byte a part of its word.
-    pub(super) fn split<'a>(&'a self, mut text: &'a [u8]) -> impl Iterator<Item = Cow<'a, [u8]>> {
-        let next = move || {
-            text = &text[text.iter().position(|&byte| is_in_word(byte))?..];
-            Some(match take_word(&mut text) {
-                Cow::Borrowed(word) => lower_case(word),
-                Cow::Owned(word) => lower_case(&word).into_owned().into(),
-            })
-        };
-        std::iter::from_fn(next).filter(|word| !word.is_empty() && !self.contains(word))
+    /// [The words](all_words) of a text without these.
+    pub(super) fn split<'a>(&'a self, text: &'a [u8]) -> impl Iterator<Item = Cow<'a, [u8]>> {
+        all_words(text).filter(|word| !self.contains(word))
     }
+}
+
+/// The words of a text in lower case. A backslash makes the next byte a part of its word.
+pub(super) fn all_words(mut text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+    let next = move || {
+        text = &text[text.iter().position(|&byte| is_in_word(byte))?..];
+        Some(match take_word(&mut text) {
+            Cow::Borrowed(word) => lower_case(word),
+            Cow::Owned(word) => lower_case(&word).into_owned().into(),
+        })
+    };
+    std::iter::from_fn(next).filter(|word| !word.is_empty())
 }
 
 pub(super) fn is_in_word(byte: u8) -> bool {

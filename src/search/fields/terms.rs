@@ -36,6 +36,8 @@ impl Pattern {
     /// The pattern of a text that may have a star before it, and one behind it.
     pub(in crate::search) fn with_stars(text: Vec<u8>, before: bool, behind: bool) -> Self {
         match (before, behind) {
+            // Every term begins and ends with the empty text.
+            _ if text.is_empty() => Self::Exact(text),
             (false, false) => Self::Exact(text),
             (false, true) => Self::Prefix(text),
             (true, false) => Self::Suffix(text),

@@ -66,6 +66,8 @@ pub(super) struct Words {
     pub(super) wanted: WantedWords,
     /// The factor of its share in the score.
     pub(super) weight: f64,
+    /// Stop words alone have no share, since counting their documents would mean reading all.
+    pub(super) is_scored: bool,
 }
 
 #[derive(Debug)]
@@ -76,7 +78,7 @@ pub(super) enum WantedWords {
         stem: Option<Vec<u8>>,
     },
     Pattern(Pattern),
-    /// Several words in a row.
+    /// Words in a row. The stop words of a text count only if these have one. No document has a phrase without words.
     Phrase(Vec<Vec<u8>>),
 }
 
@@ -100,7 +102,7 @@ impl Condition {
         match self {
             Self::And(conditions) | Self::Or(conditions) => conditions.iter().for_each(|one| one.scored_words(found)),
             Self::Optional(condition) => condition.scored_words(found),
-            Self::Words(words) => found.push(words),
+            Self::Words(words) if words.is_scored => found.push(words),
             _ => {}
         }
     }

@@ -6,7 +6,7 @@ use crate::search::definition::{Field, Flags};
 use crate::search::error::{Result, not_offered};
 use crate::search::fields::normalize_tag;
 use crate::search::fields::terms::Pattern;
-use crate::search::words::{is_in_word, lower_case, take_until};
+use crate::search::words::{all_words, is_in_word, lower_case, take_until};
 
 const EDITS_MAX: usize = 3;
 const NEEDS_INDEX_EMPTY: &str = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
@@ -30,15 +30,15 @@ pub(super) fn is_word_next(parser: &mut Parser<'_>) -> bool {
     word.first().is_some_and(|&byte| is_in_word(byte) || byte == b'$') && !word.starts_with(b"ismissing(")
 }
 
-/// A word, a pattern or a phrase, to be found in these fields. `None` if it has only stop words.
+/// A word, a pattern or a phrase, to be found in these fields. `None` if the query itself spells it, and only with stop words.
 pub(super) fn words(parser: &mut Parser<'_>, fields: &[usize]) -> Result<Option<Condition>> {
     let (start, definition) = (parser.rest, parser.settings.definition);
-    let split = |text| definition.stop_words.split(text).map(Into::into).collect::<Vec<Vec<u8>>>();
+    let stop_words = &definition.stop_words;
     let wanted = if let Some(text) = parser.quotation() {
         if text.is_empty() && !fields.iter().any(|&field| definition.fields[field].has(Flags::INDEXEMPTY)) {
             return parser.fail_at(start, NEEDS_INDEX_EMPTY);
         }
-        phrase(if text.is_empty() { vec![Vec::new()] } else { split(text) })
+        phrase(if text.is_empty() { vec![Vec::new()] } else { stop_words.split(text).map(Into::into).collect() })
     } else if parser.peek() == Some(b'%') {
         Some(WantedWords::Pattern(fuzzy(parser)?))
     } else {
@@ -46,24 +46,36 @@ pub(super) fn words(parser: &mut Parser<'_>, fields: &[usize]) -> Result<Option<
         let parameter = parser.parameter()?;
         let word =
             lower_case(&parameter.map_or_else(|| parser.word("a word"), |value| Ok(value.to_vec()))?).into_owned();
-        if word == b"w" && parser.rest.starts_with(b"'") {
+        if parameter.is_none() && word == b"w" && parser.rest.starts_with(b"'") {
             return not_offered("wildcards in w'...'");
         }
         let has_star_behind = parser.take_adjacent("*");
         // An apostrophe within a word begins no phrase.
         parser.take_adjacent("'");
-        match parameter.filter(|value| !value.is_empty()).map(|value| split(value)) {
+        match parameter {
             _ if has_star_before || has_star_behind => {
                 Some(WantedWords::Pattern(Pattern::with_stars(word, has_star_before, has_star_behind)))
             }
-            Some(mut words) if words.len() == 1 => words.pop().map(|word| with_stem(parser, word)),
-            Some(words) => phrase(words),
-            None => (!definition.stop_words.contains(&word)).then(|| with_stem(parser, word)),
+            Some(value) => Some(words_of_parameter(parser, value)),
+            None => (!stop_words.contains(&word)).then(|| with_stem(parser, word)),
         }
     };
-    let word_count = if let Some(WantedWords::Phrase(words)) = &wanted { words.len() } else { 1 };
+    let (word_count, is_scored) = match &wanted {
+        Some(WantedWords::Phrase(words)) => (words.len(), words.iter().any(|word| !stop_words.contains(word))),
+        _ => (1, true),
+    };
     parser.count_memory(size_of_val(fields) + word_count * size_of::<Vec<u8>>())?;
-    Ok(wanted.map(|wanted| Condition::Words(Words { fields: fields.to_vec(), wanted, weight: 1.0 })))
+    Ok(wanted.map(|wanted| Condition::Words(Words { fields: fields.to_vec(), wanted, weight: 1.0, is_scored })))
+}
+
+/// A parameter keeps its stop words. Otherwise `Will Smith` would find every Smith, and `Will` would be no condition at all.
+fn words_of_parameter(parser: &Parser<'_>, value: &[u8]) -> WantedWords {
+    let mut words: Vec<Vec<u8>> = all_words(value).map(Into::into).collect();
+    match &mut words[..] {
+        [] if value.is_empty() => WantedWords::Word { word: Vec::new(), stem: None },
+        [word] if !parser.settings.definition.stop_words.contains(word) => with_stem(parser, std::mem::take(word)),
+        _ => WantedWords::Phrase(words),
+    }
 }
 
 fn with_stem(parser: &Parser<'_>, word: Vec<u8>) -> WantedWords {
@@ -82,6 +94,10 @@ fn fuzzy(parser: &mut Parser<'_>) -> Result<Pattern> {
     let edits = (0..EDITS_MAX).take_while(|_| parser.take_adjacent("%")).count();
     let word = parser.parameter()?.map_or_else(|| parser.word("a word"), |value| Ok(value.to_vec()))?;
     parser.expect(&"%".repeat(edits))?;
+    // Edits would make every short word of a value that has none.
+    if all_words(&word).next().is_none() {
+        return Ok(Pattern::Exact(word));
+    }
     Ok(Pattern::Fuzzy(String::from_utf8_lossy(&lower_case(&word)).into_owned(), edits))
 }
 

@@ -3,6 +3,7 @@
 mod aggregations;
 mod errors;
 mod model;
+mod parameters;
 mod queries;
 mod vectors;
 
