@@ -176,6 +176,34 @@ async fn a_user_searches_only_indexes_whose_keys_it_may_read() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_searcher_of_the_manual_changes_nothing() {
+    let rule =
+        include_str!("../../docs/search.md").lines().find(|line| line.starts_with("ACL SETUSER searcher")).unwrap();
+    let cluster = with_items(three(), 3).await;
+    ask(&cluster, 0, "FT.ALIASADD goods items").await;
+    ask(&cluster, 0, &rule.replace("product:", "item:")).await;
+    let mut client = cluster.connect(1);
+    client.call("AUTH searcher PASSWORD").await;
+    for (command, start) in [
+        ("FT.DROPINDEX items", "-NOPERM"),
+        ("FT.DROPINDEX items DD", "-NOPERM"),
+        ("FT.ALTER items SCHEMA ADD more TAG", "-NOPERM"),
+        ("FT.CREATE own PREFIX 1 item: SCHEMA name TEXT", "-NOPERM"),
+        ("FT.ALIASADD own items", "-NOPERM"),
+        ("FT.ALIASUPDATE goods items", "-NOPERM"),
+        ("FT.ALIASDEL goods", "-NOPERM"),
+        ("FLUSHDB", "-NOPERM"),
+        ("FT.SEARCH goods *", "*"),
+        ("FT.AGGREGATE items *", "*"),
+        ("FT.INFO items", "*"),
+        ("FT._LIST", "*"),
+    ] {
+        let reply = client.pipeline(&[command]).await.remove(0).unwrap();
+        assert!(reply.starts_with(start), "{command}: {reply}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_search_is_refused_in_a_script_and_served_in_a_transaction() {
     let cluster = with_items(three(), 3).await;
     assert!(ask(&cluster, 0, "EVAL return(redis.call('FT.SEARCH','items','*')) 0").await.contains("not allowed"));
