@@ -211,6 +211,24 @@ fn a_full_node_shows_everywhere() {
     assert!(String::from_utf8_lossy(&status.unwrap().stdout).contains("node-1 is at its maxmemory"));
 }
 
+#[test]
+fn an_unfinished_restore_shows_everywhere() {
+    let cluster = start(1);
+    let (http, mut client) = (Http::of(cluster.node(0)), cluster.node(0).client());
+    for (report, verdict, code) in [(&["RESTORING", "monday"][..], "degraded", 1), (&["RESTORED"], "converged", 0)] {
+        assert_eq!(client.ask(&[&["CAPTURE", "REPORT"], report].concat()), Reply::ok());
+        wait_until("the dashboard has the verdict", || http.overview()["verdict"] == verdict);
+        assert!(http.get("/metrics").1.contains(&format!("\nringkv_restore_unfinished {code}\n")));
+        let status = ringkv_command(None)
+            .args(["status", "--timeout", "20000", "--config"])
+            .arg(&cluster.config)
+            .output()
+            .unwrap();
+        let is_named = String::from_utf8_lossy(&status.stdout).contains("the restore of monday is unfinished");
+        assert_eq!((status.status.code(), is_named), (Some(code), code == 1));
+    }
+}
+
 /// The value of a metric without labels.
 fn metric(metrics: &str, name: &str) -> f64 {
     let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -101,6 +101,15 @@ groups:
           description: "See whether its job still runs, and reaches the cluster."
           runbook: "docs/troubleshooting.md#a-backup-has-failed-or-is-too-old"
 
+      - alert: RingkvRestoreUnfinished
+        expr: max without (instance, pod) (ringkv_restore_unfinished) == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "A restore has begun and not ended"
+          description: "Keys are missing. If ringkv restore has stopped, repeat it."
+          runbook: "docs/troubleshooting.md#a-restore-is-unfinished"
+
       - alert: RingkvMemoryNearLimit
         expr: redis_memory_used_dataset_bytes{job="ringkv"} / ringkv_memory_max_dataset_bytes > 0.9 and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m

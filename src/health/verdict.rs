@@ -319,6 +319,7 @@ fn verdict(first: &NodeReport, reports: &[&NodeReport], rows: &[Row], availabili
     let worse = availability.impaired_nodes();
     let mut troubles = troubles(reports, rows);
     troubles.extend(refusal(&worse));
+    troubles.extend(unfinished_restore(reports));
     let repairs = repairs(reports, rows);
     let (write_quorum, read_quorum) = (first.write_quorum, first.read_quorum);
     if lacking_writes > 0 || lacking_reads > 0 {
@@ -406,6 +407,14 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
         );
     }
     troubles
+}
+
+/// The replicas may well agree while the cluster has only a part of its keys.
+fn unfinished_restore(reports: &[&NodeReport]) -> Option<String> {
+    let name = reports.iter().find_map(|report| report.unfinished_restore.as_ref())?;
+    Some(format!(
+        "the restore of {name} is unfinished, so keys are missing (if `ringkv restore` has stopped, repeat it)"
+    ))
 }
 
 /// What to report of the nodes that reach too few others, if there are any.

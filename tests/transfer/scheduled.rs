@@ -80,6 +80,7 @@ fn a_failed_backup_shows_until_a_good_one_follows() {
     Transfer::start("status", port).wait_for("the last scheduled backup has failed");
     ask(port, "CAPTURE REPORT RESTORING monday");
     Transfer::start(&format!("backup --to {path} --keep 1"), port).expect(1, "only a part of monday");
+    Transfer::start(&format!("backup --to {path}/single"), port).expect(0, "the restore of monday is unfinished");
     ask(port, "CAPTURE REPORT RESTORED");
     Transfer::start(&format!("backup --to {path} --keep 1"), port).expect(0, "with 1 key");
     assert_eq!(status().as_deref(), Some("ok"));

@@ -68,6 +68,7 @@ pub(super) fn info_fields(server: &Server, now: UnixMs) -> impl Iterator<Item = 
         ("last_backup_age_seconds", good_at.map(|at| (now.0.saturating_sub(at) / 1000).to_string())),
         ("restore_state", table.value(RESTORE)),
         ("restore_name", table.value(RESTORE_NAME)),
+        ("restore_unfinished", Some(u8::from(table.value(RESTORE_NAME).is_some()).to_string())),
     ];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }

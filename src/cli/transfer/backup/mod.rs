@@ -15,7 +15,7 @@ use std::path::Path;
 use super::capture::CaptureError;
 use super::client::Client;
 use super::export::{Attempt, Target, Written, connect, unwritable, write_file};
-use super::progress;
+use super::progress::{self, Warnings};
 use crate::cli::connection::Reply;
 use crate::cli::{Failure, print};
 use store::Store;
@@ -40,7 +40,12 @@ pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>)
         }
         (Store::Directory(directory), None) => {
             let mut cluster = connect(&arguments.cluster, config)?;
+            // A user who may not call INFO gets a backup all the same.
+            let unfinished = info_field(&mut cluster, "persistence", "restore_name").ok().flatten();
             let written = file::create(&directory, |file| write_moment(&mut cluster, arguments.max_pause, file))?;
+            if let Some(name) = unfinished {
+                Warnings::last(format!("the restore of {name} is unfinished, so the file has only a part of its keys"));
+            }
             (directory, written)
         }
     };
