@@ -1,10 +1,12 @@
 //! Scheduled backups, their restore, and the backup of a cluster that has lost its quorum.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
 
 use super::setup::{Transfer, ask, run};
-use crate::harness::{Cluster, Layout, Reply, wait_until};
+use crate::harness::{Cluster, Layout, Reply, TIMEOUT, poll, wait_until};
 
 fn filled(nodes: usize, keys: usize) -> Cluster {
     let cluster = Cluster::start(&Layout::of(nodes));
@@ -66,6 +68,47 @@ fn a_remote_keeps_the_newest_good_backups() {
     let directory = tempfile::tempdir().unwrap();
     let remote = format!("--remote :local:{}", directory.path().display());
     keeps_the_newest_and_restores_once(directory.path(), &remote, &remote);
+}
+
+/// Answers as an empty bucket of S3 does, and returns the first line of the first request that writes.
+fn first_write_to_bucket(listener: &TcpListener) -> String {
+    listener.set_nonblocking(true).unwrap();
+    loop {
+        let (mut socket, _) = poll("rclone connects", TIMEOUT, || listener.accept().ok());
+        socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(TIMEOUT))).unwrap();
+        let head: Vec<String> =
+            BufReader::new(&socket).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        let (status, body) = match head[0].split(' ').next() {
+            Some("HEAD") => ("404 Not Found", ""),
+            Some("GET") => ("200 OK", "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"),
+            _ => return head[0].clone(),
+        };
+        write!(socket, "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+            .unwrap();
+    }
+}
+
+#[test]
+fn a_backup_does_not_try_to_create_its_bucket() {
+    let (cluster, listener) = (filled(1, 1), TcpListener::bind("127.0.0.1:0").unwrap());
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let variables = [
+        ("RCLONE_CONFIG", "/dev/null"),
+        ("RCLONE_S3_PROVIDER", "Other"),
+        ("RCLONE_S3_ENDPOINT", &endpoint),
+        ("RCLONE_S3_ACCESS_KEY_ID", "test"),
+        ("RCLONE_S3_SECRET_ACCESS_KEY", "test"),
+        ("RCLONE_RETRIES", "1"),
+        ("RCLONE_LOW_LEVEL_RETRIES", "1"),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("AWS_CA_BUNDLE", ""),
+    ];
+    let arguments = format!("backup --remote :s3:bucket/path --keep 1 --addr 127.0.0.1:{}", cluster.ports[0]);
+    let mut backup = Transfer::start_in(&variables, &arguments);
+    let request = first_write_to_bucket(&listener);
+    drop(listener);
+    backup.expect(1, "check the remote");
+    assert!(request.starts_with("PUT /bucket/path/"), "{request}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod arguments;
 mod file;
 mod names;
+mod rclone;
 mod restore;
 mod scheduled;
 mod store;

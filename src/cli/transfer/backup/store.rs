@@ -1,17 +1,15 @@
 //! Where scheduled backups are kept: in a directory, or at a remote, for which the program rclone is run.
-//!
-//! rclone finds the credentials by itself, and writes its errors to the same standard error. Its own timeouts bound each run.
 
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
 use super::file::{self, unwritable};
 use super::names::{Name, Stored};
+use super::rclone::{ignore, rclone};
 use crate::cli::Failure;
 use crate::cli::transfer::failure;
 use crate::util::fsync::sync_directory;
@@ -19,8 +17,6 @@ use crate::util::sort;
 
 /// Where a backup lies in a directory until it has its name.
 const STAGE: &str = "partial";
-/// The exit code of rclone for a directory that does not exist.
-const NOT_FOUND: i32 = 3;
 
 pub(super) enum Store {
     Directory(PathBuf),
@@ -171,37 +167,6 @@ fn remove_files(directory: &Path) -> io::Result<()> {
     let is_harmless = |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty);
     let mut errors = removed.into_iter().chain([fs::remove_dir(directory)]).filter_map(Result::err);
     errors.find(|error| !is_harmless(error)).map_or(Ok(()), Err)
-}
-
-#[expect(clippy::unnecessary_wraps, reason = "it is a reader of the output")]
-fn ignore(_: &mut dyn Read) -> Result<(), Failure> {
-    Ok(())
-}
-
-/// Runs a subcommand of rclone on these paths, and passes its output to `read`.
-fn rclone(
-    words: &[&str],
-    paths: &[&str],
-    read: impl FnOnce(&mut dyn Read) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut command = Command::new("rclone");
-    command.args(words).arg("--").args(paths).stdin(Stdio::null()).stdout(Stdio::piped());
-    let unusable = |error| failure(format!("cannot run rclone, which --remote needs on the PATH: {error}"));
-    let mut child = command.spawn().map_err(unusable)?;
-    let mut output = child.stdout.take().expect("it is piped");
-    let outcome = read(&mut output);
-    io::copy(&mut output, &mut io::sink()).map_err(unusable)?;
-    let (status, paths) = (child.wait().map_err(unusable)?, paths.join(" "));
-    match status.code() {
-        Some(0) => outcome,
-        Some(NOT_FOUND) => {
-            Err(failure(format!("{paths} does not exist; correct it, or create it with `rclone mkdir`")))
-        }
-        _ => Err(failure(format!(
-            "`rclone {} {paths}` has failed ({status}); check the remote and its credentials",
-            words[0]
-        ))),
-    }
 }
 
 #[cfg(test)]
