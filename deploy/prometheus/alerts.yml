@@ -101,6 +101,15 @@ groups:
           description: "See whether its job still runs, and reaches the cluster."
           runbook: "docs/troubleshooting.md#a-backup-has-failed-or-is-too-old"
 
+      - alert: RingkvBackupShrunk
+        expr: max without (instance, pod) (ringkv_last_backup_shrunk) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data has dropped sharply between two backups"
+          description: "The last backup before the drop is kept, and ringkv status names it."
+          runbook: "docs/backups.md#after-a-sharp-drop"
+
       - alert: RingkvRestoreUnfinished
         expr: max without (instance, pod) (ringkv_restore_unfinished) == 1
         for: 15m

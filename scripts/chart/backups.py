@@ -34,7 +34,8 @@ def cache(machines: Machines) -> None:
     total = release.connect().call("DBSIZE")
     assert release.run_backup().exit_code == 0
     good = sorted(bucket.glob("cache/*/*"))
-    assert [file.name for file in good] == 2 * ["dump.rdb"], good
+    # Three nodes have about half of the keys of six, so the first backup may be held.
+    assert [file.name for file in good if not file.with_name("held.txt").exists()] == 2 * ["dump.rdb", "keys.json"], good
 
     for wrong in [{"existingSecret": "wrong"}, {"remote": ":s3:typo"}]:
         release.apply({"backup": {**backup, **wrong}})

@@ -74,6 +74,8 @@ pub(crate) struct NodeReport {
     pub(crate) is_full: bool,
     pub(crate) settings: ReportedSettings,
     pub(crate) backups: Option<Backups>,
+    /// An earlier backup that has far more than the last one.
+    pub(crate) fuller_backup: Option<String>,
     /// The backup whose restore has begun and not ended.
     pub(crate) unfinished_restore: Option<String>,
     /// The members that are kept out because they have taken writes as a cluster of their own. It may be among them.
@@ -179,6 +181,7 @@ impl NodeReport {
                 has_last_failed: status.trim() != "ok",
                 age_seconds: number(&fields, "last_backup_age_seconds"),
             }),
+            fuller_backup: fields.get("last_backup_shrunk_from").copied().map(sanitize),
             unfinished_restore: fields.get("restore_name").copied().map(sanitize),
             separate_nodes: fields.get("separate_nodes").unwrap_or(&"").split_whitespace().map(sanitize).collect(),
             unsupported_nodes: fields

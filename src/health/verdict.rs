@@ -141,6 +141,7 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
         .chain(build_warning(&reports))
         .chain(refusal_warning(&reports))
         .chain(has_failed.then(|| "the last scheduled backup has failed; see its log".to_owned()))
+        .chain(drop_warning(&reports))
         .chain(recovery_advice(&verdict, &rows))
         .collect();
     Some(Assessment { cluster: first.cluster.clone(), quorum, rows, backups, warnings, verdict })
@@ -239,6 +240,11 @@ fn recovery_advice(verdict: &Verdict, rows: &[Row]) -> Option<String> {
 fn refusal_warning(reports: &[&NodeReport]) -> Option<String> {
     let error = reports.iter().find_map(|report| report.refusal.as_ref())?;
     Some(format!("a change was refused: {error}. If pods were scaled away, set their number back before they stop"))
+}
+
+fn drop_warning(reports: &[&NodeReport]) -> Option<String> {
+    let name = reports.iter().find_map(|report| report.fuller_backup.as_ref())?;
+    Some(format!("the data has dropped sharply since the backup {name}, which is kept; see the log of the last backup"))
 }
 
 fn damage_warning(reports: &[&NodeReport]) -> Option<String> {

@@ -70,6 +70,48 @@ fn a_remote_keeps_the_newest_good_backups() {
     keeps_the_newest_and_restores_once(directory.path(), &remote, &remote);
 }
 
+fn holds_the_last_backup_before_a_drop(directory: &Path, to: &str, from: &str) {
+    const WARNING: &str = "Warning: the data has dropped sharply";
+    let (cluster, backup) = (filled(1, 20), format!("backup {to} --keep 1"));
+    let port = cluster.ports[0];
+    Transfer::start(&backup, port).expect(0, "with 20 keys");
+    let held = names(directory).remove(0);
+    // The later files are larger.
+    run(port, &["FLUSHALL", &format!("SET heartbeat {}", "x".repeat(1000))]);
+    for _ in 0..2 {
+        Transfer::start(&backup, port).expect(0, WARNING);
+        assert!(matches!(&names(directory)[..], [first, _] if *first == held));
+    }
+    Transfer::start("status", port).wait_for(&format!("dropped sharply since the backup {held}"));
+    assert_eq!(cluster.node(0).info("last_backup_shrunk").as_deref(), Some("1"));
+    ask(port, "FLUSHALL");
+    Transfer::start(&format!("restore {from}"), port).expect_warning(&format!("--name {held}"));
+    let other = filled(1, 0);
+    let mut import = Transfer::start(&format!("import {}", directory.join(&held).display()), other.ports[0]);
+    import.expect(0, "20 keys");
+    assert!(!import.text().contains("Warning"), "{}", import.text());
+
+    fs::remove_file(directory.join(&held).join("held.txt")).unwrap();
+    fs::write(directory.join(&held).join("notes"), "of an operator").unwrap();
+    Transfer::start(&backup, port).expect(0, &format!("Deleted {held}"));
+    assert_eq!(names(&directory.join(&held)), ["notes"]);
+    assert_eq!(cluster.node(0).info("last_backup_shrunk").as_deref(), Some("0"));
+}
+
+#[test]
+fn a_directory_holds_the_last_backup_before_a_drop() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display();
+    holds_the_last_backup_before_a_drop(directory.path(), &format!("--to {path}"), &format!("--from {path}"));
+}
+
+#[test]
+fn a_remote_holds_the_last_backup_before_a_drop() {
+    let directory = tempfile::tempdir().unwrap();
+    let remote = format!("--remote :local:{}", directory.path().display());
+    holds_the_last_backup_before_a_drop(directory.path(), &remote, &remote);
+}
+
 /// Answers as an empty bucket of S3 does, and returns the first line of the first request that writes.
 fn first_write_to_bucket(listener: &TcpListener) -> String {
     listener.set_nonblocking(true).unwrap();

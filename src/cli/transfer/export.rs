@@ -1,5 +1,6 @@
 //! `ringkv export`, and what backups share with it: all keys and libraries of a running cluster as one RDB file.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
 
@@ -42,6 +43,7 @@ pub(super) struct Attempt {
 /// A file that is complete.
 pub(super) struct Written {
     pub(super) summary: Summary,
+    pub(super) keys_by_database: BTreeMap<u64, u64>,
     pub(super) moment: Moment,
 }
 
@@ -179,6 +181,7 @@ pub(super) fn write_items(
     let version = writer.version();
     let (mut summary, mut progress, mut done, mut lost_libraries) = (Summary::default(), Progress::new(), 0, 0);
     let (mut hashes, mut streams) = (Losses::default(), Losses::default());
+    let mut keys_by_database = BTreeMap::new();
     let moment = read(&mut |item| {
         let (database, key, expires_at, value) = match item {
             Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
@@ -226,6 +229,7 @@ pub(super) fn write_items(
             warnings.add("the file has JSON documents, so Redis and Valkey read it only with their module for JSON");
         }
         summary.add(value.kind());
+        *keys_by_database.entry(database).or_default() += 1;
         done += 1;
         progress.show(|| format!("Copying {} {}", bar(done, total), keys(done)));
         writer.entry(database, &key, expires_at, value).map_err(unwritable)
@@ -238,7 +242,7 @@ pub(super) fn write_items(
     }
     hashes.warn(version, "the expiries of hash fields");
     streams.warn(version, "the counters of streams");
-    Ok(Written { summary, moment })
+    Ok(Written { summary, keys_by_database, moment })
 }
 
 fn needs_version(database: u64, key: &[u8]) -> Failure {

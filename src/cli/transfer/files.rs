@@ -6,6 +6,7 @@ use std::hash::BuildHasher;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use super::backup::is_note;
 use super::progress::Warnings;
 use super::{describe_key, failure};
 use crate::cli::Failure;
@@ -49,7 +50,8 @@ impl<'a> Files<'a> {
                 "append-only files cannot be imported; let redis-server SAVE, and name that file",
             ));
         }
-        let (paths, others): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| has_extension(entry, "rdb"));
+        let (paths, others): (Vec<_>, Vec<_>) =
+            entries.into_iter().filter(|entry| !is_note(entry)).partition(|entry| has_extension(entry, "rdb"));
         if paths.is_empty() {
             return Err(unusable(path, "there is no .rdb file in this directory"));
         }

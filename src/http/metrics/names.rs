@@ -54,6 +54,7 @@ pub(super) const NODE: &[Mapping] = &[
     ("aof_last_bgrewrite_status", "redis_aof_last_bgrewrite_status", "Whether the log could be replaced."),
     ("last_backup_status", "ringkv_last_backup_status", "Whether the last scheduled backup of the cluster was good."),
     ("last_backup_age_seconds", "ringkv_last_backup_age_seconds", "The age of the last good scheduled backup."),
+    ("last_backup_shrunk", "ringkv_last_backup_shrunk", "Whether the last backup has far less than a held one."),
     ("restore_unfinished", "ringkv_restore_unfinished", "Whether a restore has begun and not ended."),
     ("disk_unwell", "ringkv_disk_unwell", "Whether the disk has failed or is too slow."),
     ("disk_damage_found", "ringkv_disk_damage_found", "Damaged places that were found in the files at the start."),

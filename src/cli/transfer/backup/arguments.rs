@@ -17,7 +17,8 @@ pub struct BackupArguments {
     /// A place that the program rclone reaches, such as :s3:BUCKET/PATH. It takes the credentials from its environment or its file
     #[arg(long, value_name = "REMOTE:PATH", requires = "keep")]
     pub(super) remote: Option<String>,
-    /// For scheduled backups: add one that is named after its time, check it, delete all but so many, and tell the cluster
+    /// For scheduled backups: add one that is named after its time, check it, delete all but so many, and tell the cluster.
+    /// The last backup before a sharp drop stays as well
     #[arg(long, value_name = "COUNT")]
     pub(super) keep: Option<NonZeroUsize>,
     /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments

@@ -5,6 +5,7 @@ mod file;
 mod names;
 mod rclone;
 mod restore;
+mod retention;
 mod scheduled;
 mod store;
 mod survivors;
@@ -23,6 +24,7 @@ use store::Store;
 
 pub use arguments::{BackupArguments, RestoreArguments};
 pub(in crate::cli) use restore::restore;
+pub(super) use store::is_note;
 
 /// How often a backup begins whose snapshot is lost.
 const ATTEMPTS_MAX: usize = 3;

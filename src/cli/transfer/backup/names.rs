@@ -1,10 +1,6 @@
-//! The names of scheduled backups, and which of them are deleted or restored. Plain functions.
-//!
-//! A name is a time and a *series*. A backup displaces only those of its own series. So a cluster that has lost its data, or a
-//! backup that is not of one moment, never costs a good backup.
+//! The names of scheduled backups: a time and a *series*.
 
 use std::fmt;
-use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use x509_cert::der::DateTime;
@@ -30,14 +26,6 @@ pub(super) enum Series {
 pub(super) struct Name {
     time: String,
     pub(super) series: Series,
-}
-
-/// A directory with such a name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Stored {
-    pub(super) name: Name,
-    /// If not, it is what a job that was killed has left.
-    pub(super) is_whole: bool,
 }
 
 impl Name {
@@ -69,29 +57,9 @@ impl fmt::Display for Name {
     }
 }
 
-/// Those of the `earlier` backups, which are in order, that `new` displaces. It stays itself even if the clock was set back.
-pub(super) fn displaced<'a>(earlier: &'a [Stored], new: &Name, keep: NonZeroUsize) -> Vec<&'a Stored> {
-    let mut room = if matches!(new.series, Series::Cluster(_)) { keep.get() - 1 } else { 0 };
-    let goes = |stored: &&Stored| {
-        let stays = stored.is_whole && room > 0;
-        room -= usize::from(stays);
-        !stays
-    };
-    earlier.iter().rev().filter(|stored| stored.name.series == new.series && stored.name != *new).filter(goes).collect()
-}
-
-/// The backup that is restored unless one is named.
-pub(super) fn newest_good(all: &[Stored]) -> Option<&Stored> {
-    all.iter().rfind(|stored| stored.is_whole && matches!(stored.name.series, Series::Cluster(_)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn stored(ms: u64, series: Series, is_whole: bool) -> Stored {
-        Stored { name: Name::new(UnixMs(ms), series).unwrap(), is_whole }
-    }
 
     #[test]
     fn only_own_names_are_read() {
@@ -103,29 +71,5 @@ mod tests {
         {
             assert_eq!(Name::parse(other), None, "{other}");
         }
-    }
-
-    #[test]
-    fn a_backup_displaces_only_those_of_its_series() {
-        let own = Series::Cluster(7);
-        let all = [
-            stored(1, Series::Cluster(6), true),
-            stored(2, own, true),
-            stored(3, own, true),
-            stored(4, own, false),
-            stored(5, Series::Empty, true),
-            stored(6, Series::Inconsistent, true),
-        ];
-        let displaced_by = |ms, series, keep| -> Vec<usize> {
-            let gone = displaced(&all, &stored(ms, series, true).name, NonZeroUsize::new(keep).unwrap());
-            gone.into_iter().map(|gone| all.iter().position(|one| one == gone).unwrap()).collect()
-        };
-        assert_eq!(displaced_by(9, own, 3), [3]);
-        assert_eq!(displaced_by(9, own, 2), [3, 1]);
-        assert_eq!(displaced_by(0, own, 1), [3, 2, 1]);
-        assert_eq!(displaced_by(9, Series::Cluster(8), 1), [0; 0]);
-        assert_eq!(displaced_by(9, Series::Empty, 3), [4]);
-        assert_eq!(displaced_by(9, Series::Inconsistent, 3), [5]);
-        assert_eq!(newest_good(&all), Some(&all[2]));
     }
 }

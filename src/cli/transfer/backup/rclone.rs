@@ -25,6 +25,13 @@ pub(super) fn ignore(_: &mut dyn Read) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The output of a subcommand.
+pub(super) fn output_of(words: &[&str], path: &str) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    rclone(words, &[path], |output| output.read_to_end(&mut bytes).map(drop).map_err(failure))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
 /// Runs a subcommand of rclone on these paths, and passes its output to `read`.
 pub(super) fn rclone(
     words: &[&str],

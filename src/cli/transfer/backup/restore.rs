@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::names::{Name, Stored, newest_good};
+use super::names::Name;
+use super::retention::{Stored, fuller, newest_good};
 use super::store::Store;
 use super::{RestoreArguments, info_field, report};
 use crate::cli::membership::{SURVEY_TIMEOUT, block_on};
@@ -55,7 +56,7 @@ pub(in crate::cli) fn restore(arguments: &RestoreArguments, config: Option<&Path
     let noted = begun.as_deref().map_or(if state.is_some() { Noted::Done } else { Noted::Nothing }, Noted::Running);
     let has_keys = scan::databases(&mut cluster)?.iter().any(|&(_, keys)| keys > 0);
     match (next_step(noted, has_keys, arguments.name.as_deref(), arguments.if_new), noted) {
-        (Step::Restore(name), _) => fill(&mut cluster, &target, &store, &choose(&store, name)?),
+        (Step::Restore(name), _) => fill(&mut cluster, &target, &store, name),
         (Step::Skip, _) => {
             report(&mut cluster, &[b"RESTORED"])?;
             print("Nothing is restored, since the cluster has keys or was restored before\n")
@@ -93,12 +94,21 @@ fn wait_for_members(Target { addresses, access, retry_period, .. }: &Target, cou
     }
 }
 
-fn choose(store: &Store, name: Option<&str>) -> Result<Name, Failure> {
+fn choose(store: &Store, name: Option<&str>, warnings: &Warnings) -> Result<Name, Failure> {
     let mut all = store.list()?;
-    all.retain(|stored| stored.is_whole);
-    let is_named = |stored: &&Stored| Some(&*stored.name.to_string()) == name;
-    match if name.is_some() { all.iter().find(is_named) } else { newest_good(&all) } {
-        Some(stored) => Ok(stored.name.clone()),
+    all.retain(Stored::is_whole);
+    let is_named = |stored: &Stored| Some(&*stored.name.to_string()) == name;
+    match if name.is_some() { all.iter().position(is_named) } else { newest_good(&all) } {
+        Some(position) => {
+            let chosen = &all[position];
+            for stored in fuller(&all[..position], chosen) {
+                warnings.add(format!(
+                    "the data has dropped sharply from {stored} to {chosen}. To have the former, restore into an empty cluster with --name {}",
+                    stored.name
+                ));
+            }
+            Ok(chosen.name.clone())
+        }
         None if all.is_empty() => Err(failure(format!(
             "{store} has no backup of `ringkv backup --keep`; for any other one, use `ringkv import`"
         ))),
@@ -109,9 +119,11 @@ fn choose(store: &Store, name: Option<&str>) -> Result<Name, Failure> {
     }
 }
 
-fn fill(cluster: &mut Client, target: &Target, store: &Store, name: &Name) -> Result<(), Failure> {
+fn fill(cluster: &mut Client, target: &Target, store: &Store, name: Option<&str>) -> Result<(), Failure> {
+    let warnings = Warnings::default();
+    let name = choose(store, name, &warnings)?;
     print(&format!("Restoring {name}\n"))?;
-    let ((path, _stage), warnings) = (store.fetch(name)?, Warnings::default());
+    let (path, _stage) = store.fetch(&name)?;
     let (files, mut loader) = (Files::find(&path, &warnings)?, Loader::new(target.connect()?, Mode::Keep, false)?);
     let total = import::check(&files, loader.limits.databases, false)
         .map_err(|failure| with_advice(failure, "Nothing of it was restored. Choose another backup with --name."))?;

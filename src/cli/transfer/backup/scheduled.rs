@@ -2,12 +2,14 @@
 
 use std::num::NonZeroUsize;
 
-use super::names::{Name, Series, displaced};
-use super::store::Store;
+use super::names::{Name, Series};
+use super::retention::{Stored, displaced, fuller, to_hold};
+use super::store::{HELD, Store};
 use super::{BackupArguments, file, info_field, report, write_moment};
 use crate::cli::transfer::client::Client;
 use crate::cli::transfer::export::Moment;
-use crate::cli::transfer::{failure, progress};
+use crate::cli::transfer::failure;
+use crate::cli::transfer::progress::{self, Warnings};
 use crate::cli::{Failure, print};
 use crate::time::WallClock;
 
@@ -18,37 +20,72 @@ pub(super) fn run(
     arguments: &BackupArguments,
 ) -> Result<(), Failure> {
     let outcome = add(cluster, store, keep, arguments);
-    if let Err(Failure { message, .. }) = report(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]) {
-        progress::note(format!("{message}; so `ringkv status` and the metrics may not show this backup"));
+    let mut reported = report(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]);
+    if let Ok(Some(held)) = &outcome {
+        reported = reported.and_then(|()| report(cluster, &[b"SHRUNK", held.to_string().as_bytes()]));
     }
-    outcome
+    if let Err(Failure { message, .. }) = reported {
+        progress::note(format!("{message}; so `ringkv status` and the metrics may not show how this backup has gone"));
+    }
+    outcome.map(drop)
 }
 
-fn add(cluster: &mut Client, store: &Store, keep: NonZeroUsize, arguments: &BackupArguments) -> Result<(), Failure> {
+/// Returns the largest held backup that has far more than the new one.
+fn add(
+    cluster: &mut Client,
+    store: &Store,
+    keep: NonZeroUsize,
+    arguments: &BackupArguments,
+) -> Result<Option<Name>, Failure> {
     if let Some(name) = info_field(cluster, "persistence", "restore_name")? {
         return Err(failure(format!("the cluster has only a part of {name}; let `ringkv restore` finish first")));
     }
     let stage = store.stage()?;
     // A wrong target shows before the cluster is read.
-    let earlier = store.list()?;
+    let mut earlier = store.list()?;
     let (id, began) = (info_field(cluster, "ring", "cluster_id")?, WallClock::System.now());
     let written = file::create(stage.path(), |file| write_moment(cluster, arguments.max_pause, file))?;
+    let own = Series::Cluster(id.and_then(|id| id.parse().ok()).unwrap_or(0));
     let series = match written.summary.keys() {
         _ if written.moment != Moment::AsAsked && !arguments.allow_inconsistent => Series::Inconsistent,
         0 => Series::Empty,
-        _ => Series::Cluster(id.and_then(|id| id.parse().ok()).unwrap_or(0)),
+        _ => own,
     };
     let name = Name::new(began, series).ok_or_else(|| failure("the clock of this machine is wrong"))?;
-    store.add(&stage, &name, written.summary.keys())?;
-    print(&format!("Wrote and checked {} with {}", store.locate(&name, file::NAME), written.summary))?;
-    for stored in displaced(&earlier, &name, keep) {
-        store.remove(stored)?;
-        print(&format!("Deleted {}\n", stored.name))?;
+    let bytes = stage.path().join(file::NAME).metadata().map_err(file::unwritable(stage.path()))?.len();
+    let new = Stored { name, bytes: Some(bytes), keys: Some(written.keys_by_database.clone()), is_held: false };
+    // This comes first, since later runs take a stored backup as proof that its drop was found.
+    if let Some(position) = to_hold(&earlier, own, &new) {
+        store.hold(&earlier[position].name)?;
+        earlier[position].is_held = true;
     }
-    match series {
-        Series::Inconsistent => Err(failure(
+    store.add(&stage, &new.name, &written.keys_by_database)?;
+    print(&format!("Wrote and checked {} with {}", store.locate(&new.name, file::NAME), written.summary))?;
+    let gone: Vec<Name> = displaced(&earlier, &new.name, keep).into_iter().map(|stored| stored.name.clone()).collect();
+    for name in &gone {
+        store.remove(name)?;
+        print(&format!("Deleted {name}\n"))?;
+    }
+    if series == Series::Inconsistent {
+        return Err(failure(
             "the file is kept, but does not count, since its keys are from different moments. Try again, or add --allow-inconsistent.",
-        )),
-        Series::Cluster(_) | Series::Empty => Ok(()),
+        ));
     }
+    earlier.retain(|stored| stored.is_held && stored.is_whole() && !gone.contains(&stored.name));
+    describe_held(store, &earlier, &new)
+}
+
+/// Lists the `held` backups, and warns of those that have far more than `new`. Returns the largest of these.
+fn describe_held(store: &Store, held: &[Stored], new: &Stored) -> Result<Option<Name>, Failure> {
+    for stored in held {
+        print(&format!("Kept {stored}, the last backup before a sharp drop\n"))?;
+    }
+    let fuller = fuller(held, new);
+    for stored in &fuller {
+        Warnings::last(format!(
+            "the data has dropped sharply from {stored} to {new}. If it was lost, restore the former with --name. If not, delete {}",
+            store.locate(&stored.name, HELD)
+        ));
+    }
+    Ok(fuller.into_iter().max_by_key(|stored| stored.bytes).map(|stored| stored.name.clone()))
 }

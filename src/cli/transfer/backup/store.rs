@@ -1,22 +1,46 @@
 //! Where scheduled backups are kept: in a directory, or at a remote, for which the program rclone is run.
+//!
+//! A backup is a directory with its file, and with up to two small *notes*. These outlive the cluster, and go with their backup.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::file::{self, unwritable};
-use super::names::{Name, Stored};
-use super::rclone::{ignore, rclone};
+use super::names::Name;
+use super::rclone::{ignore, output_of, rclone};
+use super::retention::{KeyCounts, Stored, total};
 use crate::cli::Failure;
 use crate::cli::transfer::failure;
+use crate::cli::transfer::progress::Warnings;
 use crate::util::fsync::sync_directory;
 use crate::util::sort;
 
 /// Where a backup lies in a directory until it has its name.
 const STAGE: &str = "partial";
+/// The note with a line of [`Counted`].
+const KEYS: &str = "keys.json";
+/// The note of a backup that is held.
+pub(super) const HELD: &str = "held.txt";
+const HELD_TEXT: &str =
+    "This is the last backup before a sharp drop. Delete this file to let `ringkv backup --keep` delete the backup.\n";
+/// All that ringkv puts into the directory of a backup.
+const FILES: [&str; 4] = [file::NAME, file::PARTIAL_NAME, KEYS, HELD];
+
+/// It names its backup, since those of a remote are read in one piece.
+#[derive(Serialize, Deserialize)]
+struct Counted {
+    backup: String,
+    keys_by_database: KeyCounts,
+}
+
+/// A file of a backup, with its size.
+type Listed = (Name, &'static str, u64);
 
 pub(super) enum Store {
     Directory(PathBuf),
@@ -62,18 +86,46 @@ impl Store {
 
     /// The backups, the oldest first. All else is left out.
     pub(super) fn list(&self) -> Result<Vec<Stored>, Failure> {
-        let mut all = match self {
-            Self::Directory(directory) => list_directory(directory)
-                .map_err(|error| failure(format!("cannot read {}: {error}", directory.display())))?,
+        let mut files = match self {
+            Self::Directory(directory) => list_directory(directory).map_err(unreadable(directory))?,
             Self::Remote(remote) => {
-                let mut text = String::new();
-                let read = |output: &mut dyn Read| output.read_to_string(&mut text).map(drop).map_err(failure);
-                rclone(&["lsf", "--recursive", "--max-depth=2", "--files-only"], &[remote], read)?;
-                text.lines().filter_map(stored_at).collect()
+                let words = ["lsf", "--recursive", "--max-depth=2", "--files-only", "--format=sp", "--separator=;"];
+                output_of(&words, remote)?.lines().filter_map(listed_in).collect()
             }
         };
-        sort::ascending(&mut all);
-        Ok(all)
+        sort::ascending(&mut files);
+        // An archive may take hours to hand out a file, which is no reason to go without a backup.
+        let mut counts = self.read_counts(&files).unwrap_or_else(|Failure { message, .. }| {
+            Warnings::last(format!("backups are compared only by their bytes ({message})"));
+            HashMap::new()
+        });
+        let backups = files.chunk_by(|one, other| one.0 == other.0).map(|files| {
+            let size_of = |wanted| files.iter().find(|(_, file, _)| *file == wanted).map(|&(.., bytes)| bytes);
+            let name = files[0].0.clone();
+            Stored {
+                keys: counts.remove(&name.to_string()),
+                name,
+                bytes: size_of(file::NAME),
+                is_held: size_of(HELD).is_some(),
+            }
+        });
+        Ok(backups.collect())
+    }
+
+    /// The numbers of keys, by the names of the backups. A damaged note counts as none.
+    fn read_counts(&self, files: &[Listed]) -> Result<HashMap<String, KeyCounts>, Failure> {
+        let mut names = files.iter().filter(|(_, file, _)| *file == KEYS).map(|(name, ..)| name);
+        let text = match self {
+            Self::Directory(directory) => {
+                let notes = names.map(|name| fs::read(directory.join(name.to_string()).join(KEYS)));
+                let notes = notes.collect::<io::Result<Vec<_>>>().map_err(unreadable(directory))?;
+                String::from_utf8_lossy(&notes.join(&b'\n')).into_owned()
+            }
+            Self::Remote(_) if names.next().is_none() => String::new(),
+            Self::Remote(remote) => output_of(&["cat", "--max-depth=2", &format!("--include=/*/{KEYS}")], remote)?,
+        };
+        let notes = text.lines().filter_map(|line| serde_json::from_str::<Counted>(line).ok());
+        Ok(notes.map(|note| (note.backup, note.keys_by_database)).collect())
     }
 
     /// An empty directory for a new backup.
@@ -85,26 +137,42 @@ impl Store {
     }
 
     /// Gives the backup in `stage`, which has so many `keys`, its name. A remote's copy is read back first.
-    pub(super) fn add(&self, stage: &Stage, name: &Name, keys: u64) -> Result<(), Failure> {
+    pub(super) fn add(&self, stage: &Stage, name: &Name, keys: &KeyCounts) -> Result<(), Failure> {
+        let counted = Counted { backup: name.to_string(), keys_by_database: keys.clone() };
+        let note = serde_json::to_string(&counted).map_err(failure)? + "\n";
         if let Stage::InStore { path, lock } = stage {
+            write_note(path, KEYS, &note)?;
             let named = path.with_file_name(name.to_string());
             return fs::rename(path, &named).and_then(|()| sync_directory(lock)).map_err(unwritable(&named));
         }
         let (local, partial) = (stage.path().join(file::NAME), self.locate(name, file::PARTIAL_NAME));
         rclone(&["copyto"], &[&local.to_string_lossy(), &partial], ignore)?;
-        rclone(&["cat"], &[&partial], |output| file::check(output, keys))?;
+        rclone(&["cat"], &[&partial], |output| file::check(output, total(keys)))?;
+        self.add_note(name, KEYS, &note)?;
         rclone(&["moveto"], &[&partial, &self.locate(name, file::NAME)], ignore)
     }
 
-    /// Deletes the file of a backup, and no other.
-    pub(super) fn remove(&self, Stored { name, is_whole }: &Stored) -> Result<(), Failure> {
+    pub(super) fn hold(&self, name: &Name) -> Result<(), Failure> {
+        self.add_note(name, HELD, HELD_TEXT)
+    }
+
+    fn add_note(&self, name: &Name, note: &str, text: &str) -> Result<(), Failure> {
+        if let Self::Directory(directory) = self {
+            return write_note(&directory.join(name.to_string()), note, text);
+        }
+        let stage = temporary()?;
+        write_note(stage.path(), note, text)?;
+        rclone(&["copyto"], &[&stage.path().join(note).to_string_lossy(), &self.locate(name, note)], ignore)
+    }
+
+    /// Deletes the files of a backup, and no others.
+    pub(super) fn remove(&self, name: &Name) -> Result<(), Failure> {
         match self {
             Self::Directory(directory) => {
                 remove_files(&directory.join(name.to_string())).map_err(unwritable(directory))
             }
             Self::Remote(remote) => {
-                let file = if *is_whole { file::NAME } else { file::PARTIAL_NAME };
-                rclone(&["deletefile"], &[&self.locate(name, file)], ignore)?;
+                rclone(&["delete", &format!("--include=/{{{}}}", FILES.join(","))], &[&self.locate(name, "")], ignore)?;
                 rclone(&["rmdirs", "--leave-root", &format!("--include=/{name}/**")], &[remote], ignore)
             }
         }
@@ -144,26 +212,51 @@ fn temporary() -> Result<Stage, Failure> {
         .map_err(|error| failure(format!("cannot create a temporary directory (TMPDIR): {error}")))
 }
 
-/// The backup to which a path in a store belongs.
-fn stored_at(path: &str) -> Option<Stored> {
-    let (name, file) = path.split_once('/').filter(|(_, file)| [file::NAME, file::PARTIAL_NAME].contains(file))?;
-    Some(Stored { name: Name::parse(name)?, is_whole: file == file::NAME })
+/// Whether a file is a note of a backup, and so has nothing to import.
+pub(in crate::cli::transfer) fn is_note(path: &Path) -> bool {
+    path.ends_with(KEYS) || path.ends_with(HELD)
 }
 
-fn list_directory(directory: &Path) -> io::Result<Vec<Stored>> {
-    let mut all = Vec::new();
+fn write_note(directory: &Path, note: &str, text: &str) -> Result<(), Failure> {
+    let write = || {
+        let mut file = File::create(directory.join(note))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        sync_directory(&File::open(directory)?)
+    };
+    write().map_err(unwritable(directory))
+}
+
+fn unreadable(directory: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| failure(format!("cannot read {}: {error}", directory.display()))
+}
+
+/// The file in a line of `rclone lsf`, if it belongs to a backup.
+fn listed_in(line: &str) -> Option<Listed> {
+    let (bytes, path) = line.split_once(';')?;
+    let (name, file) = path.split_once('/')?;
+    // A remote that does not know a size gives -1.
+    Some((Name::parse(name)?, FILES.into_iter().find(|own| *own == file)?, bytes.parse().unwrap_or(0)))
+}
+
+fn list_directory(directory: &Path) -> io::Result<Vec<Listed>> {
+    let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if let Some(name) = entry.file_name().to_str().and_then(Name::parse) {
-            all.push(Stored { name, is_whole: entry.path().join(file::NAME).try_exists()? });
+        let Some(name) = entry.file_name().to_str().and_then(Name::parse) else { continue };
+        for file in FILES {
+            match entry.path().join(file).metadata() {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                metadata => files.push((name.clone(), file, metadata?.len())),
+            }
         }
     }
-    Ok(all)
+    Ok(files)
 }
 
 /// Removes the files of a backup, and their directory unless somebody has put others there.
 fn remove_files(directory: &Path) -> io::Result<()> {
-    let removed = [file::NAME, file::PARTIAL_NAME].map(|name| fs::remove_file(directory.join(name)));
+    let removed = FILES.map(|name| fs::remove_file(directory.join(name)));
     let is_harmless = |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty);
     let mut errors = removed.into_iter().chain([fs::remove_dir(directory)]).filter_map(Result::err);
     errors.find(|error| !is_harmless(error)).map_or(Ok(()), Err)
