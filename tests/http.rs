@@ -212,6 +212,13 @@ fn a_full_node_shows_everywhere() {
 }
 
 #[test]
+fn a_body_may_begin_with_a_byte_order_mark() {
+    let cluster = start(1);
+    Http::of(cluster.node(0)).request("POST /kv/set", "\u{feff}{\"key\":\"k\",\"value\":\"v\"}");
+    assert_eq!(cluster.node(0).client().ask(&["GET", "k"]).text(), "v");
+}
+
+#[test]
 fn an_unfinished_restore_shows_everywhere() {
     let cluster = start(1);
     let (http, mut client) = (Http::of(cluster.node(0)), cluster.node(0).client());

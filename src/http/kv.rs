@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::response::HttpError;
 use crate::codec::ReplyFrame;
+use crate::util::byte_order_mark;
 
 /// The longest time to live, a thousand years.
 const TTL_MS_MAX: u64 = 1000 * 365 * 24 * 3600 * 1000;
@@ -64,10 +65,14 @@ pub(super) struct KeyRequest {
 
 impl KeyRequest {
     pub(super) fn parse(operation: Operation, body: &[u8]) -> Result<Self, HttpError> {
+        let body = byte_order_mark::strip(body);
         let body: Body = match body.trim_ascii_start().first() {
             None => Body::default(),
             Some(b'{') => serde_json::from_slice(body)
                 .map_err(|error| HttpError::bad_request(format_args!("invalid JSON: {error}")))?,
+            Some(_) if let Some(complaint) = byte_order_mark::complaint(body) => {
+                return Err(HttpError::bad_request(format_args!("invalid JSON: the body {complaint}")));
+            }
             Some(_) => return Err(HttpError::bad_request(r#"invalid JSON: send an object such as {"key": "name"}"#)),
         };
         let key = body.key.filter(|key| !key.is_empty()).ok_or_else(|| HttpError::bad_request("key required"))?;

@@ -9,6 +9,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::provider;
+use crate::util::byte_order_mark;
 
 /// Why TLS cannot be used as configured.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +44,10 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     if !metadata.is_file() || metadata.len() > BYTES_MAX {
         return Err(TlsError::file(path, "it must be a regular file of at most 4 MiB"));
     }
-    std::fs::read(path).map_err(failed)
+    // A byte order mark would hide the section behind it. Files that were joined have one at the start of each part.
+    let text = std::fs::read(path).map_err(failed)?;
+    let text: Vec<u8> = text.split_inclusive(|&byte| byte == b'\n').flat_map(byte_order_mark::strip).copied().collect();
+    byte_order_mark::complaint(&text).map_or(Ok(text), |complaint| Err(TlsError::file(path, format!("it {complaint}"))))
 }
 
 /// All certificates of a file, one at least.

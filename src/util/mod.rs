@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod allocator;
+pub(crate) mod byte_order_mark;
 pub(crate) mod checksum;
 pub(crate) mod earth;
 pub mod fsync;

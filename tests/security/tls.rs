@@ -139,6 +139,18 @@ fn clients_need_a_valid_certificate_as_far_as_the_setting_says() {
 }
 
 #[test]
+fn files_may_have_byte_order_marks() {
+    let (files, foreign) = (Certificates::new(), Certificates::new());
+    let marked = |files: &Certificates, name| format!("\u{feff}{}", fs::read_to_string(files.path(name)).unwrap());
+    for name in ["node.crt", "node.key"] {
+        fs::write(files.path(name), marked(&files, name)).unwrap();
+    }
+    fs::write(files.path("ca.crt"), marked(&foreign, "ca.crt") + &marked(&files, "ca.crt")).unwrap();
+    let (_cluster, ports) = start(files.configure(1, ""));
+    assert!(ask(&mut files.connect(ports.numbers[0], "127.0.0.1").unwrap(), &[b"PING"]).contains("PONG"));
+}
+
+#[test]
 fn a_self_signed_certificate_is_trusted_only_until_it_expires() {
     let files = Certificates::new();
     let (cluster, ports) = start(files.configure(1, "tls_auth_clients = \"no\""));

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, RequestDecoder};
+use crate::util::byte_order_mark;
 
 /// The name that stands for standard input.
 pub(in crate::cli) const STANDARD_INPUT: &str = "-";
@@ -15,8 +16,6 @@ pub(in crate::cli) const STANDARD_INPUT: &str = "-";
 const FILE_BYTES_MAX: usize = 64 << 20;
 /// The line ends of all systems, and those of Unicode. Of two that begin alike, the longer one comes first.
 pub(super) const LINE_ENDS: [&str; 6] = ["\r\n", "\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"];
-/// Files that were joined have one at the start of each part.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Where the `file` of a setting is. Redis changes into `dir`, so a relative one that the working directory lacks may be there.
 pub(in crate::cli) fn locate(file: &Path, dir: Option<&Path>) -> PathBuf {
@@ -42,7 +41,8 @@ pub(super) fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
         let end_at = |at: usize| LINE_ENDS.iter().find_map(|end| Some((at, text[at..].strip_prefix(end.as_bytes())?)));
         let (length, rest) = (0..text.len()).find_map(end_at).or((!text.is_empty()).then_some((text.len(), &[][..])))?;
         let line = &std::mem::replace(&mut text, rest)[..length];
-        Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii())
+        // Files that were joined have a mark at the start of each part.
+        Some(byte_order_mark::strip(line).trim_ascii())
     })
 }
 

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::text::{self, Children};
 use super::{Budget, JsonError, JsonValue, Number};
+use crate::util::byte_order_mark;
 use crate::value::limits::COLLECTION_BYTES_MAX;
 
 /// What it takes to parse a byte and to store it.
@@ -28,12 +29,18 @@ impl Text {
     pub fn parse(json: &[u8], budget: &mut Budget) -> Result<Self, JsonError> {
         budget.allow_for(json.len());
         budget.spend(STEPS_PER_BYTE * json.len())?;
+        let refusal = |reason: String| {
+            JsonError::Syntax(match byte_order_mark::complaint(json) {
+                Some(complaint) => format!("{reason}: the text {complaint}"),
+                None => reason,
+            })
+        };
         let json = str::from_utf8(json)
-            .map_err(|error| JsonError::Syntax(format!("invalid UTF-8 at byte {}", error.valid_up_to() + 1)))?;
+            .map_err(|error| refusal(format!("invalid UTF-8 at byte {}", error.valid_up_to() + 1)))?;
         let mut writer = Writer { out: Vec::with_capacity(json.len()), names: SmallVec::new() };
         let mut parser = serde_json::Deserializer::from_str(json);
         let parsed = writer.deserialize(&mut parser).and_then(|()| parser.end());
-        parsed.map(|()| Self(writer.out)).map_err(|error| JsonError::Syntax(error.to_string()))
+        parsed.map(|()| Self(writer.out)).map_err(|error| refusal(error.to_string()))
     }
 
     /// Parses each text, and makes an array of them.

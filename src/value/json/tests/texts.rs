@@ -71,3 +71,11 @@ fn a_long_string_is_divided_between_its_characters_and_escapes() {
     }
     assert_eq!(&*unescape(string.as_bytes()), "a\u{1}é\\😀\"\nb".as_bytes());
 }
+
+#[test]
+fn a_byte_order_mark_is_named() {
+    for json in [&b"\xef\xbb\xbf{}"[..], b"\xff\xfe{\0}\0", b"\xfe\xff\0{\0}"] {
+        let error = Text::parse(json, &mut Budget::default()).unwrap_err();
+        assert!(matches!(&error, JsonError::Syntax(text) if text.contains("byte order mark")), "{error:?}");
+    }
+}
