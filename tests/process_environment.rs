@@ -6,6 +6,8 @@ mod command_line;
 mod log;
 #[path = "process_environment/open_files.rs"]
 mod open_files;
+#[path = "process_environment/secrets.rs"]
+mod secrets;
 #[path = "process_environment/settings.rs"]
 mod settings;
 #[path = "process_environment/variables.rs"]

@@ -14,8 +14,9 @@ use crate::topology::{TopologyFile, join_proof};
 use super::connection::Access;
 use super::membership::{ask, block_on};
 use super::network::{host_toward, host_toward_any};
+use super::output::warn;
 use super::restart::{ALONE, Unsaved, alone, failure};
-use super::secrets::password;
+use super::secrets::{mark_warnings, node_warnings, password};
 use super::serve::DEFAULT_PORT;
 use super::{FAILURE, Failure, ServeArguments, ServeOptions};
 
@@ -67,7 +68,11 @@ impl JoinArguments {
             // As at its first start, a node that is told no other address is reached where it listens.
             return self.serve.options_of_restart(dir, topology, config, Unsaved::IsBound);
         }
-        let topology = self.ask_seeds(own.clone(), replaces, config.is_some())?;
+        warn(mark_warnings(&[("the password", self.password.as_ref())]));
+        // A node that is admitted warns when it begins to serve.
+        let topology = self
+            .ask_seeds(own.clone(), replaces, config.is_some())
+            .inspect_err(|_| warn(node_warnings(&own.cluster, &own.server)))?;
         let address = check_name_in(&topology, &node)?;
         let node = NodeConfig { announce: (*address != node.addr).then(|| address.clone()), ..node };
         self.serve.options_of_member(own, JoinedNode { node, topology }, config)

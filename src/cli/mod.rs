@@ -37,7 +37,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-use output::{FAILURE, Failure, USAGE_ERROR, print, write_final};
+use output::{FAILURE, Failure, USAGE_ERROR, print, warn, write_final};
 
 pub use crate::config::{is_foreign_log_filter, log_filter};
 pub use arguments::{Cli, Command, Directives, ServeArguments};
@@ -81,16 +81,11 @@ pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Ex
     outcome.map_or_else(report, ExitCode::from)
 }
 
-fn warn(warnings: Vec<String>) {
-    if !warnings.is_empty() {
-        write_final(move || warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}")));
-    }
-}
-
 fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Result<u8, Failure> {
     let file = cli.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
     let config = cli.config.as_deref();
-    let serve = |options| {
+    let serve = |options: ServeOptions| {
+        warn(secrets::node_warnings(&options.cluster, &options.server));
         original::check_has_stopped(&options)?;
         serve(options).map_err(|error| Failure::from_error(error.as_ref()))
     };

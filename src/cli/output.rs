@@ -35,6 +35,12 @@ pub(super) fn write_final(write: impl FnOnce() -> io::Result<()> + Send + 'stati
     let _ = is_done.recv_timeout(FINAL_WRITE_TIMEOUT);
 }
 
+pub(super) fn warn(warnings: Vec<String>) {
+    if !warnings.is_empty() {
+        write_final(move || warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}")));
+    }
+}
+
 /// An error with which ringkv ends, with an exit code other than 0.
 #[derive(Debug)]
 pub(super) struct Failure {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::secrets::node_warnings;
 use super::{Failure, ServeArguments, ServeOptions};
 use crate::command::Users;
 use crate::config::{ClusterConfig, LoadedConfig, Secret};
@@ -49,7 +50,7 @@ fn finish(config: &LoadedConfig, file: &Path, lines: Vec<String>, warnings: &[St
     let of_users = declared.map_err(|error| Failure::usage_error(error.to_string()))?;
     let mut text = summary(config, file);
     text.extend(lines);
-    for warning in warnings.iter().chain(&of_users) {
+    for warning in warnings.iter().chain(&of_users).chain(&node_warnings(&config.cluster, &config.server)) {
         text.extend(["warning: ", warning, "\n"]);
     }
     Ok(text)

@@ -7,8 +7,8 @@ use clap::Args;
 
 use super::connection::Request;
 use super::membership::{ChangeArguments, REQUEST_TIMEOUT, SURVEY_TIMEOUT, block_on, call, members};
-use super::output::{FAILURE, Failure, print};
-use super::secrets::secret_file;
+use super::output::{FAILURE, Failure, print, warn};
+use super::secrets::{mark_warnings, secret_file};
 use super::status::survey;
 use crate::config::{Assignment, Secret};
 use crate::health::Survey;
@@ -53,6 +53,10 @@ impl SetArguments {
     pub(super) fn run(mut self, config: Option<&Path>) -> Result<(), Failure> {
         let Plan { mut words, assigned, needs_switch } =
             self.plan().map_err(|reason| Failure::usage_error(format!("ringkv: {reason}")))?;
+        warn(mark_warnings(&[
+            ("the new secret", self.secret_file.as_ref()),
+            ("the new password", self.requirepass_file.as_ref()),
+        ]));
         if !words.is_empty() {
             words.extend(self.anyway.then(|| "ANYWAY".to_owned()));
             self.cluster.no_wait |= !needs_switch;

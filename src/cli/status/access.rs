@@ -6,7 +6,8 @@ use clap::Args;
 
 use super::Failure;
 use crate::cli::connection::Access;
-use crate::cli::secrets::password;
+use crate::cli::output::warn;
+use crate::cli::secrets::{mark_warnings, password};
 use crate::cli::tls_arguments::TlsArguments;
 use crate::config::{ClusterConfig, Secret, TlsConfig};
 use crate::ring::NodeNumber;
@@ -71,6 +72,7 @@ impl LoginArguments {
 impl AccessArguments {
     /// Combines these arguments with the file at `config`, if there is one.
     pub(in crate::cli) fn resolve(&self, password: Option<Secret>, config: Option<&Path>) -> Result<Access, Failure> {
+        warn(mark_warnings(&[("the password", password.as_ref())]));
         let mut options = self.tls.options();
         let tls = match config.map(|file| self.tls_of_nodes(file)).transpose()?.flatten() {
             Some(of_nodes) if options == ClientOptions::default() && of_nodes.ca_cert_file.is_some() => {
