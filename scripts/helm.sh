@@ -7,7 +7,7 @@
 #
 #   --scenario NAME  only this one: `values` (what the chart accepts and refuses), `plain` (the default values), `secure`
 #                    (TLS, zones, an existing Secret, a ServiceMonitor and backups on a volume), `cache` (full nodes, backups
-#                    in S3, and a restore) or `upgrade` (from the chart and the binary of 0.3.0, with a stale DNS)
+#                    in S3, and a restore) or `upgrade` (from the chart and the binary of 0.4.0, with a stale DNS)
 #   --help           this text
 #
 # It needs root, because it runs in namespaces of its own, from which no network can be reached. Helm, etcd, Kubernetes' servers,
@@ -20,8 +20,10 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 PROGRAMS=(helm etcd kube-apiserver kube-controller-manager kube-scheduler bwrap rclone)
 PACKAGES=(kubernetes-helm=4.2 etcd kubernetes-server=1.34 bubblewrap rclone)
-# 0.3.0
-PREVIOUS_RELEASE=2d01f1a5
+# 0.4.0
+PREVIOUS_RELEASE=437431cc
+# 0.3.0. Installations that began with its chart still have its names and Secrets.
+FIRST_CHART=2d01f1a5
 SECONDS_MAX=3600
 # unshare ignores SIGTERM, so clean_up need not wait before it kills it.
 CHILD_SECONDS_MAX=1
@@ -54,7 +56,8 @@ main() {
     previous=$ROOT/target/upgrade/ringkv-$(git -C "$ROOT" rev-parse "$PREVIOUS_RELEASE")
     require_kubernetes
     TEMP=$(mktemp -d)
-    mkdir "$TEMP/previous"
+    mkdir "$TEMP/first" "$TEMP/previous"
+    git -C "$ROOT" archive "$FIRST_CHART:deploy/helm/ringkv" | tar -x -C "$TEMP/first"
     git -C "$ROOT" archive "$PREVIOUS_RELEASE:deploy/helm/ringkv" | tar -x -C "$TEMP/previous"
     # All processes and network devices end with these namespaces.
     run_interruptible unshare --net --pid --mount-proc --kill-child timeout "$SECONDS_MAX" env PYTHONPATH="$ROOT/scripts" \

@@ -78,7 +78,7 @@ class Machines:
         pods = {}
         for described in self.api.items(f"{CORE}/pods?fieldSelector=spec.nodeName!="):
             metadata = described["metadata"]
-            binary = self.previous_binary if described["spec"]["containers"][0]["image"].endswith(":0.3.0") else self.binary
+            binary = self.previous_binary if described["spec"]["containers"][0]["image"].endswith(":0.4.0") else self.binary
             if described["spec"]["restartPolicy"] == "Never":
                 if metadata["name"] not in self.job_pods:
                     self.job_pods[metadata["name"]] = job_pod = JobPod(self.api, described, binary)

@@ -87,10 +87,10 @@ def upgrade(machines: Machines) -> None:
     release = Release(machines, "ringkv-old", {"replicaCount": 4}, str(machines.api.state / "previous"))
     release.settle()
     load = Load(release)
-    with load.during("an upgrade from the chart of 0.3.0"):
+    with load.during("an upgrade from the chart of 0.4.0"):
         # These values lack all that is new in the chart.
         run("helm", "upgrade", release.name, CHART, "--reuse-values")
-    assert all("ringkv_version:0.3" not in str(release.connect(address).call("INFO")) for address in release.endpoints())
+    assert all("ringkv_version:0.4" not in str(release.connect(address).call("INFO")) for address in release.endpoints())
     with load.during("4 to 3 nodes"):
         release.apply({"replicaCount": 3})
     machines.stale_seconds = 30

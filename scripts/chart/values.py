@@ -77,7 +77,7 @@ def check_rollback(machines: Machines) -> None:
 def check_aliases(machines: Machines) -> None:
     """An application has used the chart of 0.3.0 under one alias, and adds a second one."""
     parent, present = machines.api.state / "shop", (Path(CHART), ["cache", "queue"])
-    for chart, aliases in [(machines.api.state / "previous", ["cache"]), present, present]:
+    for chart, aliases in [(machines.api.state / "first", ["cache"]), present, present]:
         shutil.rmtree(parent, ignore_errors=True)
         shutil.copytree(chart, parent / "charts/ringkv")
         uses = [{"name": "ringkv", "version": "*", "alias": alias} for alias in aliases]
