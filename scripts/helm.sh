@@ -12,13 +12,13 @@
 #
 # It needs root, because it runs in namespaces of its own, from which no network can be reached. Helm, etcd, Kubernetes' servers,
 # bubblewrap and rclone (1.65 or later) are taken from the PATH. If one is missing, micromamba installs them from conda-forge into
-# target/kubernetes.
+# target/kubernetes. Rollbacks are also tried with Helm 3, which it calls `helm3`.
 # Environment: RINGKV_BIN names the binary to test (default: the release build).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-PROGRAMS=(helm etcd kube-apiserver kube-controller-manager kube-scheduler bwrap rclone)
+PROGRAMS=(helm helm3 etcd kube-apiserver kube-controller-manager kube-scheduler bwrap rclone)
 PACKAGES=(kubernetes-helm=4.2 etcd kubernetes-server=1.34 bubblewrap rclone)
 # 0.4.0
 PREVIOUS_RELEASE=437431cc
@@ -29,12 +29,19 @@ SECONDS_MAX=3600
 CHILD_SECONDS_MAX=1
 SCENARIO=''
 
+# install_packages DIRECTORY PACKAGE...
+install_packages() {
+    say "installing ${*:2} from conda-forge into $1"
+    run_interruptible micromamba create --quiet --yes --prefix "$ROOT/$1" --override-channels --channel conda-forge "${@:2}"
+}
+
 require_kubernetes() {
     PATH=$ROOT/target/kubernetes/bin:$PATH
     if hash "${PROGRAMS[@]}" 2>/dev/null; then return; fi
     command -v micromamba >/dev/null || die "install micromamba, or put these programs on the PATH: ${PROGRAMS[*]}"
-    say "installing ${PACKAGES[*]} from conda-forge into target/kubernetes"
-    run_interruptible micromamba create --quiet --yes --prefix "$ROOT/target/kubernetes" --override-channels --channel conda-forge "${PACKAGES[@]}"
+    install_packages target/kubernetes "${PACKAGES[@]}"
+    install_packages target/helm3 kubernetes-helm=3.19
+    ln -sf ../../helm3/bin/helm "$ROOT/target/kubernetes/bin/helm3"
 }
 
 # print_logs STATUS: prints the end of each log if the test failed. clean_up calls it.

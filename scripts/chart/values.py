@@ -50,7 +50,10 @@ def check(machines: Machines) -> None:
     expect_refusal(longest_name, {"tls.enabled": True}, "tls.enabled cannot change")
     run("helm", "uninstall", longest_name)
     check_names_and_image(machines)
-    check_rollback(machines)
+    for helm in ["helm", "helm3"]:
+        check_rollback(machines, helm)
+        check_rollback_to_first_chart(machines, helm)
+    check_way_back_through_previous_chart(machines)
     check_aliases(machines)
 
 
@@ -65,13 +68,47 @@ def check_names_and_image(machines: Machines) -> None:
     assert "fsGroup:" not in run("helm", "template", CHART, "--api-versions", "security.openshift.io/v1")
 
 
-def check_rollback(machines: Machines) -> None:
-    run("helm", "install", "back", CHART, "--set", "replicaCount=0")
-    machines.api.call("PATCH", f"{CORE}/secrets/back-ringkv", {"stringData": {"password": "changed"}})
-    run("helm", "upgrade", "back", CHART, "--reuse-values", "--set", "image.tag=next")
-    run("helm", "rollback", "back", "1")
-    assert machines.api.secret("back-ringkv")["password"] == "changed"
-    run("helm", "uninstall", "back")
+def check_rollback(machines: Machines, helm: str) -> None:
+    name = f"ringkv-back-{helm}"
+    run(helm, "install", name, CHART, "--set", "replicaCount=0")
+    expect_rollback_keeps_password(machines, helm, name)
+    run(helm, "rollback", name, "1")
+    assert machines.api.secret(name)["password"] == "changed"
+    run(helm, "uninstall", name)
+
+
+def check_rollback_to_first_chart(machines: Machines, helm: str) -> None:
+    """The chart of 0.3.0 had its Secrets in each revision."""
+    name = f"ringkv-first-{helm}"
+    run(helm, "install", name, str(machines.api.state / "first"), "--set", "replicaCount=0,tls.enabled=true")
+    secrets = {secret: machines.api.secret(secret) for secret in [name, f"{name}-tls"]}
+    for verb, target in [("upgrade", CHART), ("upgrade", CHART), ("rollback", "1"), ("rollback", "3")]:
+        run(helm, verb, name, target)
+        assert {secret: machines.api.secret(secret) for secret in secrets} == secrets, (helm, verb, target)
+    machines.api.call("PATCH", f"{CORE}/secrets/{name}", {"metadata": {"labels": {"helm.sh/chart": None}}})
+    expect_rollback_keeps_password(machines, helm, name)
+    run(helm, "uninstall", name)
+
+
+def check_way_back_through_previous_chart(machines: Machines) -> None:
+    """Secrets that have left the revisions stay out of them, and the notes name a way back that works."""
+    name, first = "ringkv-through", str(machines.api.state / "first")
+    run("helm3", "install", name, first, "--set", "replicaCount=0")
+    run("helm3", "upgrade", name, str(machines.api.state / "previous"))
+    assert "Go back with `helm upgrade`" in run("helm3", "upgrade", name, CHART)
+    expect_rollback_keeps_password(machines, "helm3", name)
+    run("helm3", "rollback", name, "2")
+    run("helm3", "upgrade", name, first)
+    assert machines.api.secret(name)["password"] == "changed"
+    run("helm3", "uninstall", name)
+
+
+def expect_rollback_keeps_password(machines: Machines, helm: str, name: str) -> None:
+    run(helm, "upgrade", name, CHART)
+    machines.api.call("PATCH", f"{CORE}/secrets/{name}", {"stringData": {"password": "changed"}})
+    run(helm, "upgrade", name, CHART, "--reuse-values", "--set", "image.tag=next")
+    run(helm, "rollback", name)
+    assert machines.api.secret(name)["password"] == "changed"
 
 
 def check_aliases(machines: Machines) -> None:
