@@ -146,7 +146,7 @@ run_suite() {
         redis-cli) run_redis_cli_suite ;;
         tls) run_tls_suite ;;
         sentinel) run_failover sentinel kill redis-py ioredis node-redis ;;
-        haproxy) run_failover haproxy kill redis-py ;;
+        haproxy) run_failover --certificates "$TEMP" haproxy kill redis-py ;;
         redis-py)
             run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/suite.py" \
                 --ports "${PORTS[@]}" "${victim[@]}" ;;

@@ -9,6 +9,7 @@ import itertools
 import os
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -16,7 +17,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import redis  # type: ignore[import-not-found]
@@ -104,15 +105,15 @@ def listens(port: int) -> bool:
 
 
 @contextmanager
-def haproxy(nodes: list[Node], state: Path, idle_timeout: str = "1m") -> Iterator[int]:
-    """Runs the file of deploy/ with these nodes' addresses, and yields its port."""
+def haproxy(nodes: list[Node], state: Path, idle_timeout: str = "1m", edits: dict[str, str] | None = None) -> Iterator[int]:
+    """Runs the file of deploy/ with these nodes' addresses and further edits, and yields its port."""
     with socket.create_server((HOST, 0)) as free:
         port: int = free.getsockname()[1]
     changes = {f"10.0.0.{number}:7001": f"{HOST}:{node.port}" for number, node in enumerate(nodes, 1)}
     changes |= {"bind :6379": f"bind {HOST}:{port}"}
     changes |= {f"timeout {side} 1m": f"timeout {side} {idle_timeout}" for side in ("client", "server")}
     text = (ROOT / "deploy/haproxy/haproxy.cfg").read_text()
-    for old, new in changes.items():
+    for old, new in (changes | (edits or {})).items():
         require(old in text, f"haproxy.cfg has no {old}")
         text = text.replace(old, new)
     (state / "haproxy.cfg").write_text(text)
@@ -144,6 +145,25 @@ def check_full_nodes(nodes: list[Node], state: Path) -> None:
         require(client.recv(100) == b"*-1\r\n", "HAProxy has cut a client of a full node")
 
 
+def check_tls(nodes: list[Node], state: Path, certificates: Path) -> None:
+    """In front of TLS ports, HAProxy names the line to enable. With that line, its checks pass and clients get through."""
+    nodes = [replace(node, port=int(node.client().config_get("tls-port")["tls-port"])) for node in nodes]
+    log, authority, identity = state / "haproxy.log", certificates / "ca.crt", state / "node.pem"
+    log.write_text("")
+    with haproxy(nodes, state):
+        require(wait_for(lambda: "check-ssl" in log.read_text()), "HAProxy does not say why its checks fail")
+    identity.write_text("".join((certificates / name).read_text() for name in ("node.crt", "node.key")))
+    edits = {"# default-server": "default-server", "ca.crt crt node.pem": f"{authority} crt {identity}"}
+    edits["option tcp-check"] = "option tcp-check\n    option log-health-checks"
+    with haproxy(nodes, state, edits=edits) as port:
+        require(wait_for(lambda: log.read_text().count("succeeded") >= len(nodes)), "the checks with TLS fail")
+        context = ssl.create_default_context(cafile=authority)
+        context.load_cert_chain(identity)
+        with context.wrap_socket(socket.create_connection((HOST, port), PATIENCE_SECONDS), server_hostname=HOST) as client:
+            client.sendall(b"PING\r\n")
+            require(client.recv(100) == b"+PONG\r\n", "HAProxy reaches no node with TLS")
+
+
 def master_port(sentinel: redis.Redis) -> int | None:
     try:
         address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
@@ -169,6 +189,8 @@ def run(options: argparse.Namespace, nodes: list[Node], stack: ExitStack) -> Non
     elif options.way == "haproxy":
         check_silent_client(nodes, options.dir)
         check_full_nodes(nodes, options.dir)
+        if options.certificates:
+            check_tls(nodes, options.dir, options.certificates)
         ports = [stack.enter_context(haproxy(nodes, options.dir))]
     before = {node.name: node.writes() for node in nodes}
     writers = [Writer(stack, library, options.way, ports, options.dir) for library in options.libraries]
@@ -207,6 +229,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--dir", type=Path, required=True, help="the state directory of the cluster")
     parser.add_argument("--seconds", type=float, default=PATIENCE_SECONDS, help="how long to wait for the clients to go on")
+    parser.add_argument("--certificates", type=Path, help="the directory of the certificates, if the nodes have TLS ports")
     parser.add_argument("way", choices=["sentinel", "haproxy", "cluster"])
     parser.add_argument("fault", choices=["kill", "hang"])
     parser.add_argument("libraries", nargs="+", choices=["redis-py", "ioredis", "node-redis"])
