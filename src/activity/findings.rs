@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::report::{Contention, Name, Report, Request, Tables};
 use super::text::{bytes, duration, number};
-use super::{keep_largest_of_each, ratio};
+use super::{ROWS_MAX, errors, keep_largest_of_each, ratio};
 use crate::util::phases::Phase;
 
 const MILLISECOND: u64 = 1000;
@@ -107,10 +107,10 @@ fn subject(noun: &str, name: &Name) -> String {
 }
 
 fn failing_requests(reports: &Reports<'_>) -> Option<String> {
-    let (mut counts, mut nodes) = (BTreeMap::<&str, u64>::new(), Vec::new());
+    let (mut counts, mut nodes) = (BTreeMap::<String, u64>::new(), Vec::new());
     for &(node, report) in reports {
         for (code, count) in report.errors.iter().filter(|(code, _)| !ROUTINE_ERRORS.contains(&code.as_str())) {
-            *counts.entry(code).or_default() += count;
+            *counts.entry(code.clone()).or_default() += count;
             nodes.push(node);
         }
     }
@@ -118,7 +118,11 @@ fn failing_requests(reports: &Reports<'_>) -> Option<String> {
     let (count, window) = (counts.values().sum::<u64>(), reports.iter().map(|(_, report)| report.window_usec).max()?);
     let commands: f64 = reports.iter().map(|(_, report)| report.figures.commands_per_second).sum();
     let is_frequent = ratio(count * SECOND, window) >= ERRORS_PER_SECOND_MIN.min(commands * ERROR_SHARE_MIN);
-    let is_trouble = CLUSTER_ERRORS.iter().any(|code| counts.contains_key(code)) || count >= ERRORS_MIN && is_frequent;
+    let is_trouble = CLUSTER_ERRORS.iter().any(|&code| counts.contains_key(code)) || count >= ERRORS_MIN && is_frequent;
+    // A long list would bury the server's own errors.
+    if counts.len() > ROWS_MAX {
+        errors::hide_other_words(&mut counts);
+    }
     let counts: Vec<String> = counts.iter().map(|(code, count)| format!("{count} with {code}")).collect();
     is_trouble.then(|| {
         format!("Requests fail at {}: {} in the last {}.", nodes.join(", "), counts.join(", "), duration(window))

@@ -7,8 +7,10 @@
 //! | `report.rs` | what one node reports |
 //! | `view.rs` | the reports of all nodes as one |
 //! | `findings.rs` | the rules that name a cause |
+//! | `errors.rs` | which first words of errors are the server's own |
 //! | `text.rs` | names and amounts as text |
 
+pub(crate) mod errors;
 mod findings;
 mod recorder;
 pub(crate) mod report;

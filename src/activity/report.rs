@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::text;
+use super::{errors, text};
 use crate::util::phases::Phase;
 use crate::util::sort;
 
@@ -231,6 +231,7 @@ impl Report {
         for name in names {
             *name = None;
         }
+        errors::hide_other_words(&mut self.errors);
         self.hides_names = true;
     }
 }

@@ -84,7 +84,7 @@ struct Report<'a> {
     now: UnixMs,
     /// Whether the user may read the values of the settings.
     shows_settings: bool,
-    /// Whether the user may see the names of keys and clients.
+    /// Whether the user may see the names of keys and clients, and the errors of scripts.
     shows_names: bool,
     /// Computed at most once per reply, because it visits every slot.
     counts: OnceCell<StoreCounts>,

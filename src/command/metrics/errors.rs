@@ -1,10 +1,15 @@
 //! Error replies by their code: the first word, by which clients distinguish errors.
+//!
+//! Each code of the server is always counted. Other words share a limited table, since a script may begin its error with any text.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// Limit of the counted codes. There are fewer; a bug must not make the map grow.
+use crate::activity::errors::{OTHER_CODE, is_server_code};
+use crate::activity::text;
+
+/// With so many codes in the table, only those of the server are added.
 const CODES_MAX: usize = 128;
 /// The code has to end within this many bytes of the reply.
 const CODE_BYTES_MAX: usize = 32;
@@ -23,10 +28,16 @@ impl ErrorCounts {
 
     /// Counts so many error replies.
     pub(super) fn add_several(&self, code: &str, replies: u64) {
+        let escaped = (!is_server_code(code)).then(|| escape(code));
         let mut counts = self.0.lock();
+        let code = match &escaped {
+            None => code,
+            Some(word) if counts.len() < CODES_MAX || counts.contains_key(word) => word,
+            Some(_) => OTHER_CODE,
+        };
         if let Some(count) = counts.get_mut(code) {
             *count += replies;
-        } else if counts.len() < CODES_MAX {
+        } else {
             counts.insert(code.to_owned(), replies);
         }
     }
@@ -44,6 +55,11 @@ impl ErrorCounts {
     pub(super) fn reset(&self) {
         self.0.lock().clear();
     }
+}
+
+/// A word as it is safe in a terminal, and in the name of a field of INFO.
+fn escape(word: &str) -> String {
+    text::name(word.as_bytes()).replace([':', '#'], "_")
 }
 
 /// The code of an error reply, with or without the leading `-`.
@@ -78,7 +94,12 @@ mod tests {
         for number in 0..2 * CODES_MAX {
             counts.add(&number.to_string());
         }
-        assert_eq!(counts.all().len(), CODES_MAX);
+        counts.add("NOQUORUM");
+        assert_eq!(counts.all().len(), CODES_MAX + 2);
+        for (code, count) in [("NOQUORUM", 1), (OTHER_CODE, CODES_MAX as u64 + 2)] {
+            assert!(counts.all().contains(&(code.to_owned(), count)), "{code}");
+        }
+        assert_eq!(counts.total(), 2 * CODES_MAX as u64 + 4);
         counts.reset();
         assert_eq!(counts.total(), 0);
     }

@@ -1,5 +1,6 @@
 //! The sections of INFO on commands and errors, in Redis' formats.
 
+use crate::activity::errors::hide_other_words;
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::catalog::table;
 use crate::command::metrics::{CommandCounters, Metrics};
@@ -28,7 +29,11 @@ impl Report<'_> {
     }
 
     pub(super) fn add_error_statistics(&mut self) {
-        for (code, count) in self.server.metrics.errors.all() {
+        let mut counts = self.server.metrics.errors.all().into_iter().collect();
+        if !self.shows_names {
+            hide_other_words(&mut counts);
+        }
+        for (code, count) in counts {
             self.field(format_args!("errorstat_{code}"), format_args!("count={count}"));
         }
     }

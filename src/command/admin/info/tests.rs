@@ -160,3 +160,19 @@ fn human_readable_bytes_are_cut_to_two_decimals() {
 fn clock_is_milliseconds_and_counter() {
     assert_eq!(clock(Hlc::first_of(UnixMs(1_700_000_000_123)).next()), "1700000000123-1");
 }
+
+#[test]
+fn the_words_of_scripts_are_escaped_and_shown_only_to_those_who_may_see_names() {
+    let mut bench = TestBench::single_node();
+    bench.ask("EVAL \"return redis.error_reply(ARGV[1] .. ' is sold out')\" 0 item:\u{202e}7");
+    bench.ask("GET");
+    bench.ask("ACL SETUSER watcher on nopass +info");
+    for word in [r"item_\u{202e}7", "OTHER"] {
+        let text = bench.ask("INFO errorstats activity");
+        let codes = text.lines().filter_map(|line| line.strip_prefix("errorstat_")?.strip_suffix(":count=1"));
+        assert_eq!(codes.collect::<Vec<_>>(), ["ERR", word]);
+        let report: crate::activity::report::Report = crate::activity::report::decode(&text, ACTIVITY).unwrap();
+        assert_eq!(report.errors.into_keys().collect::<Vec<_>>(), ["ERR", word]);
+        bench.ask("AUTH watcher any");
+    }
+}
