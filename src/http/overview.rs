@@ -44,12 +44,13 @@ const SECTIONS: [&str; 10] = [
     ACTIVITY,
 ];
 /// The numbers of INFO that are passed on as they are.
-const NUMBERS: [&str; 14] = [
+const NUMBERS: [&str; 15] = [
     "server_time_usec",
     "uptime_in_seconds",
     "connected_clients",
     "throttled_clients",
     "used_memory",
+    "used_memory_rss",
     "used_memory_dataset",
     "maxmemory",
     "maxmemory_dataset",

@@ -41,11 +41,13 @@ mod table_library;
 mod tests;
 mod to_reply;
 mod vm;
+mod vm_memory;
 
 pub use cache::ScriptCache;
 pub(crate) use globals::uses_global;
 pub use library::{Library, LibraryFunction};
 pub use shebang::ScriptFlags;
+pub(crate) use vm_memory::vm_bytes;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

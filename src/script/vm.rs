@@ -20,6 +20,7 @@ use super::registration::{self, Registered};
 use super::run_state::RunState;
 use super::shebang::{self, ScriptFlags};
 use super::to_reply::{self, FieldNames, ReplyWriter};
+use super::vm_memory::VmMemory;
 use super::{
     CommandHost, Script, ScriptDigest, ScriptOutcome, Stop, TimeLimit, base_library, bit_library, errors, json_library,
     msgpack_library, os_library, random, redis_library, string_library, struct_library, table_library,
@@ -73,6 +74,7 @@ pub(super) fn with_vm<R>(call: impl FnOnce(&mut Vm) -> R) -> R {
     let mut vm = VM.take().unwrap_or_else(|| Box::new(Vm::new()));
     let result = call(&mut vm);
     if !vm.is_worn_out() {
+        vm.memory.set(vm.lua.used_memory());
         VM.set(Some(vm));
     }
     result
@@ -89,6 +91,7 @@ pub(super) struct Vm {
     field_names: FieldNames,
     compiled: CompiledScripts,
     libraries: LoadedLibraries,
+    memory: VmMemory,
     /// Out of memory, or something else that no later script should meet.
     worn_out: bool,
 }
@@ -127,6 +130,7 @@ impl Vm {
             field_names,
             compiled,
             libraries,
+            memory: VmMemory::default(),
             worn_out: false,
         })
     }

@@ -1,4 +1,4 @@
-//! Measures ten times a second: the rates in INFO, the activity of clients, and how busy the threads are.
+//! Measures ten times a second: the rates in INFO, the activity of clients, the memory in use, and how busy the threads are.
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ pub(super) async fn sample(server: Arc<Server>, mut workers: Workers) {
         server.metrics.rates.sample(&server.statistics, now - last);
         last = now;
         advance_activity(&server);
+        server.node.memory.follow_usage();
         workers.rebalance();
         server.node.pace.set_cpu_time(workers.cpu_time());
     }

@@ -27,6 +27,7 @@ use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use super::activity::slots_owned;
 use super::{activity, process};
+use crate::activity::ratio;
 use crate::activity::report::{ACTIVITY, HISTORY, encode};
 use crate::codec::reply;
 use crate::command::acl;
@@ -40,6 +41,7 @@ use crate::health::placement::Placement;
 use crate::peer::{Health, LinkState, LinkStatus, SlowCause};
 use crate::pubsub::SubscriptionKind;
 use crate::ring::NodeNumber;
+use crate::script;
 use crate::store::{ExpiryStats, StoreCounts};
 use crate::time::UnixMs;
 use crate::util::phases::Phase;
@@ -200,17 +202,21 @@ impl<'a> Report<'a> {
         self.field("throttled_batches", server.coordinator.throttle.waits());
     }
 
-    /// Allocated memory is not counted, so `used_memory` is what the operating system counts: the resident pages of the
-    /// process, including code and free blocks of the allocator.
     fn add_memory(&mut self) {
-        let memory = process::memory();
-        self.bytes("used_memory", memory.resident);
+        let (memory, usage) = (process::memory(), self.server.node.memory.usage());
+        let (used, peak) = (usage.total as u64, usage.peak as u64);
+        let (scripts, script_bytes) = self.server.scripts.size();
+        self.bytes("used_memory", used);
         self.bytes("used_memory_rss", memory.resident);
-        self.bytes("used_memory_peak", memory.resident_peak);
-        let hundredths = (10_000 * memory.resident).checked_div(memory.resident_peak).unwrap_or(0);
-        self.field("used_memory_peak_perc", format_args!("{}.{:02}%", hundredths / 100, hundredths % 100));
+        self.bytes("used_memory_rss_peak", memory.resident_peak);
+        self.bytes("used_memory_peak", peak);
+        self.field("used_memory_peak_perc", format_args!("{:.2}%", 100.0 * ratio(used, peak)));
+        self.field("mem_fragmentation_ratio", format_args!("{:.2}", ratio(memory.resident, used)));
+        self.field("mem_fragmentation_bytes", memory.resident.cast_signed() - used.cast_signed());
         self.bytes("total_system_memory", memory.system);
-        self.field("number_of_cached_scripts", self.server.scripts.size().0);
+        self.bytes("used_memory_lua", script::vm_bytes() as u64);
+        self.bytes("used_memory_scripts", script_bytes as u64);
+        self.field("number_of_cached_scripts", scripts);
         let (libraries, functions) = self.server.libraries.counts();
         self.field("number_of_functions", functions);
         self.field("number_of_libraries", libraries);

@@ -86,7 +86,7 @@ function describeNode(node, index) {
     Share: share(node.slots),
     "As primary": share(node.primary),
     Keys: count(node.keys),
-    Memory: bytes(node.used_memory),
+    Memory: bytes(node.used_memory_rss),
     ...(node.maxmemory > 0 && { "Of the limit": `${count((100 * node.used_memory_dataset) / (node.maxmemory_dataset ?? node.maxmemory))}%` }),
     Clients: count(node.connected_clients),
     ...(node.throttled_clients > 0 && { "Throttled clients": count(node.throttled_clients) }),

@@ -4,6 +4,7 @@
 //! ever. `coordinator/eviction` makes room.
 
 mod budget;
+mod census;
 mod keeping;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::util::admission::{Admission, Ticket};
 use crate::version::Version;
 
 use budget::{AtLimit, Budget, allowance};
+use census::{Census, Effort};
 use keeping::Keeping;
 
 /// About what a transaction takes for each key beside the values: at each replica, and in addition at a proposer of several copies.
@@ -36,6 +38,9 @@ const LONG_WRITES_BYTES: u32 = 16 << 20;
 const VALUE_COPIES: usize = 3;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
 const PROCESS_BYTES: usize = 20 << 20;
+/// The process is reported as this much at least, which its slots take, or as this fraction of a small limit.
+const SLOTS_BYTES: usize = 1 << 20;
+const SLOTS_DIVISOR: usize = 1024;
 /// The keys may fill a limit up to this size alone, or a small one would leave them nothing.
 const KEYS_ONLY_BYTES: usize = 32 << 20;
 /// The ledger may take this fraction of the limit from the keys. Beyond that it gets only the room that they leave.
@@ -70,6 +75,20 @@ pub struct Memory {
     long_writes: Arc<Admission>,
     /// The memory of the search indexes, which counts as that of keys does.
     pub(crate) indexes: WorkingMemory,
+    /// Kept once somebody has asked for the [`Usage`] of a node without a limit.
+    census: Mutex<Option<Census>>,
+    peak_bytes: AtomicUsize,
+}
+
+/// The bytes that a node has in use. Unlike its resident memory, they fall when keys are deleted.
+#[derive(Clone, Copy)]
+pub(crate) struct Usage {
+    /// Those of the keys and their values.
+    pub(crate) keys: usize,
+    /// With the process, working memory, and all else that counts toward a limit. So it reaches `maxmemory` when the node is full.
+    pub(crate) total: usize,
+    /// The highest total so far.
+    pub(crate) peak: usize,
 }
 
 /// An MSET or a DEL of so many keys or bytes that the memory of its transaction matters.
@@ -101,6 +120,8 @@ impl Memory {
             full_peers: NodeTable::new(replica.config.nodes.len()),
             long_writes: Admission::with_limit(LONG_WRITES_BYTES),
             indexes: WorkingMemory::default(),
+            census: Mutex::default(),
+            peak_bytes: AtomicUsize::new(0),
             replica,
         }
     }
@@ -151,6 +172,37 @@ impl Memory {
             self.replica.hints.set_room(if bytes == 0 { usize::MAX } else { allowance(self.key_limit()) });
         }
         self.changed.notify_one();
+    }
+
+    /// The memory in use. Without a limit, it visits every slot.
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage_after(|census| census.get_or_insert_with(Census::new).update(&self.replica.store))
+    }
+
+    /// Keeps the [`Usage`] and its peak up to date. Call it ten times a second.
+    pub(crate) fn follow_usage(&self) {
+        self.usage_after(|census| {
+            if let Some(census) = census {
+                census.measure(&self.replica.store, Effort::IN_BACKGROUND);
+            }
+        });
+    }
+
+    /// The usage, after a `step` of the census if there is no limit.
+    fn usage_after(&self, step: impl FnOnce(&mut Option<Census>)) -> Usage {
+        let (keys, process) = match self.limit() {
+            0 => {
+                let mut census = self.census.lock();
+                step(&mut census);
+                (census.as_ref().map_or(0, Census::bytes), SLOTS_BYTES)
+            }
+            limit => (
+                self.replica.store.used_bytes(),
+                Self::process_share(limit).max(SLOTS_BYTES.min(limit / SLOTS_DIVISOR)),
+            ),
+        };
+        let total = process + keys + self.bytes_beside_keys() + self.working_bytes();
+        Usage { keys, total, peak: self.peak_bytes.fetch_max(total, Ordering::Relaxed).max(total) }
     }
 
     /// The memory that counts toward the limit.
@@ -208,8 +260,11 @@ impl Memory {
     }
 
     fn stored_bytes(&self) -> usize {
-        self.replica.store.used_bytes()
-            + self.indexes.bytes()
+        self.replica.store.used_bytes() + self.bytes_beside_keys()
+    }
+
+    fn bytes_beside_keys(&self) -> usize {
+        self.indexes.bytes()
             + self.counted_tombstone_bytes()
             + self.replica.store.ledger.bytes().min(self.key_limit() / LEDGER_DIVISOR)
     }

@@ -178,6 +178,20 @@ impl LocalKvStore {
         counted.unwrap_or_else(|| sampled() * records.len() / records.len().clamp(1, SAMPLES))
     }
 
+    /// The number of keys in a slot, and a digest that changes with each of them.
+    pub(crate) fn keys_and_digest(&self, slot: Slot) -> (usize, u64) {
+        let stats = self.slots[slot.as_usize()].lock().stats;
+        (stats.live as usize, stats.digest)
+    }
+
+    /// Calls `visit` with the memory of each record in a page of a slot; 0 for a tombstone. Returns where the next page begins.
+    pub(crate) fn measure_page(&self, slot: Slot, from: u32, visit: impl FnMut(usize)) -> Option<u32> {
+        let table = self.slots[slot.as_usize()].lock();
+        let Page { records, next, .. } = table.records.page(from);
+        records.into_iter().map(used_bytes).for_each(visit);
+        next
+    }
+
     /// Adds the candidates of the next page to `found`. Returns how many records it has looked at.
     pub(crate) fn find_candidates(
         &self,

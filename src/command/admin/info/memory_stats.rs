@@ -1,27 +1,22 @@
-//! MEMORY STATS. As in INFO, the total is the resident memory, and fields that this node does not count are left out.
+//! MEMORY STATS. As in INFO, fields that this node does not count are left out.
 
-use super::process;
 use crate::codec::reply;
 use crate::command::context::{Context, Flow};
-use crate::ring::Slot;
 
 pub(crate) fn memory_stats(context: &mut Context<'_>) -> Flow {
     let store = &context.server.replica.store;
-    let memory = process::memory();
+    let usage = context.server.node.memory.usage();
     let keys = store.counts().live_keys as u64;
-    let dataset: u64 = Slot::all().map(|slot| store.slot_bytes(slot) as u64).sum();
+    let [dataset, total, peak] = [usage.keys, usage.total, usage.peak].map(|bytes| bytes as u64);
     let counts = [
-        ("peak.allocated", memory.resident_peak),
-        ("total.allocated", memory.resident),
-        ("overhead.total", memory.resident.saturating_sub(dataset)),
+        ("peak.allocated", peak),
+        ("total.allocated", total),
+        ("overhead.total", total.saturating_sub(dataset)),
         ("keys.count", keys),
         ("keys.bytes-per-key", dataset.checked_div(keys).unwrap_or(0)),
         ("dataset.bytes", dataset),
     ];
-    let shares = [
-        ("dataset.percentage", percentage(dataset, memory.resident)),
-        ("peak.percentage", percentage(memory.resident, memory.resident_peak)),
-    ];
+    let shares = [("dataset.percentage", percentage(dataset, total)), ("peak.percentage", percentage(total, peak))];
     let out = &mut context.batch.out;
     reply::map(out, context.state.protocol, counts.len() + shares.len());
     for (name, count) in counts {

@@ -176,3 +176,53 @@ fn the_words_of_scripts_are_escaped_and_shown_only_to_those_who_may_see_names() 
         bench.ask("AUTH watcher any");
     }
 }
+
+fn memory_field(bench: &mut TestBench, field: &str) -> usize {
+    value(&bench.ask("INFO memory"), field).unwrap().parse().unwrap()
+}
+
+#[test]
+fn used_memory_follows_the_keys_and_reaches_the_limit_when_the_node_is_full() {
+    for limit in [0, 1 << 20] {
+        let mut bench = TestBench::single_node();
+        bench.ask(&format!("CONFIG SET maxmemory {limit}"));
+        let (empty, mut keys) = (memory_field(&mut bench, "used_memory"), 0);
+        while keys < 2000 && !bench.server.node.memory.is_full() {
+            bench.ask(&format!("SETRANGE {keys} 700 x"));
+            keys += 1;
+        }
+        let full = memory_field(&mut bench, "used_memory");
+        assert!(empty > 0 && full - empty > 700 * keys && (limit == 0 || 100 * full / limit == 100), "{empty} {full}");
+        for key in (0..keys).filter(|key| key % 10 > 0) {
+            bench.ask(&format!("DEL {key}"));
+        }
+        assert_eq!(100 * (memory_field(&mut bench, "used_memory") - empty) / (full - empty), 10);
+        assert_eq!(memory_field(&mut bench, "used_memory_peak"), full);
+    }
+}
+
+#[test]
+fn without_a_limit_many_new_keys_are_estimated_and_then_measured() {
+    for tag in ["", "{one-slot}"] {
+        let mut bench = TestBench::single_node();
+        let node = std::sync::Arc::clone(&bench.server.node);
+        node.replica.store.count_memory();
+        for key in 10_000..35_000 {
+            bench.ask(&format!("SET {tag}{key} value"));
+        }
+        assert_eq!(node.memory.usage().keys, node.replica.store.used_bytes(), "keys of one size");
+        bench.ask(&format!("SETRANGE {tag}20000 50000 x"));
+        (0..32).for_each(|_| node.memory.follow_usage());
+        assert_eq!(node.memory.usage().keys, node.replica.store.used_bytes(), "one large key");
+    }
+}
+
+#[test]
+fn the_memory_of_lua_and_the_fragmentation_are_shown() {
+    let mut bench = TestBench::single_node();
+    bench.ask("EVAL \"return 1\" 0");
+    assert!(memory_field(&mut bench, "used_memory_lua") > 10_000);
+    let text = bench.ask("INFO memory");
+    let number = |field| value(&text, field).unwrap().parse::<f64>().unwrap();
+    assert!((number("used_memory_rss") / number("used_memory") - number("mem_fragmentation_ratio")).abs() < 0.01);
+}
