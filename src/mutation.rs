@@ -341,6 +341,10 @@ pub enum Mutation {
     ReplyBeforeSync,
     /// The session of a peer sends its replies at once, where it should hold them for a sync.
     HeldReplyIsSent,
+    /// Messages, invalidations and the lines of MONITOR go to clients without a wait for the disk.
+    PushBeforeSync,
+    /// Messages and invalidations go to other nodes without a wait for the disk.
+    MessageLeavesBeforeSync,
     /// The session of a peer serves nothing while its replies wait for a sync.
     LinkWaitsForEachSync,
     /// A revert is confirmed before it is on disk.
@@ -583,6 +587,8 @@ impl Mutation {
         Self::SyncingHoldNothing,
         Self::ReplyBeforeSync,
         Self::HeldReplyIsSent,
+        Self::PushBeforeSync,
+        Self::MessageLeavesBeforeSync,
         Self::LinkWaitsForEachSync,
         Self::RevertNotSynced,
         Self::FlushMarkerNotSynced,

@@ -38,7 +38,7 @@ pub use memory::Memory;
 use pace::Pace;
 use password_change::PasswordChange;
 pub use password_change::SecretFileError;
-pub(crate) use persistence::{DISK_UNWELL, LogReports};
+pub(crate) use persistence::{DISK_UNWELL, Departure, LogReports};
 pub use persistence::{DiskThread, Persistence};
 pub(crate) use removals::Removals;
 use repair::large_values::LargeValues;

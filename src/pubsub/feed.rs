@@ -205,6 +205,12 @@ impl MessageFeed {
         self.state.lock().take_ready()
     }
 
+    /// The bytes of the messages that are not held back. Nothing is ever put before these.
+    pub(crate) fn ready_bytes(&self) -> usize {
+        let state = self.state.lock();
+        state.queued - state.queue.range(state.ready()..).map(Bytes::len).sum::<usize>()
+    }
+
     /// Counts `bytes` that the session begins to send. They count until [`Self::end_sending`].
     pub fn begin_sending(&self, bytes: usize) {
         self.state.lock().sending += bytes;
@@ -342,6 +348,17 @@ mod tests {
         let (output, ()) = tokio::join!(feed.next_output(|| NO_LIMIT), async { feed.push(Bytes::from_static(b"d")) });
         assert_eq!(output.unwrap(), "d");
         assert_eq!(feed.state.lock().queued, 0);
+    }
+
+    #[test]
+    fn messages_that_an_invalidation_may_overtake_are_not_ready() {
+        let feed = Arc::new(feed(NO_LIMIT));
+        feed.push(bytes(1));
+        let hold = feed.hold();
+        feed.push(bytes(10));
+        assert_eq!(feed.ready_bytes(), 1);
+        drop(hold);
+        assert_eq!(feed.ready_bytes(), 11);
     }
 
     #[tokio::test]

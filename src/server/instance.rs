@@ -158,6 +158,7 @@ impl Instance {
         self.spawn_background(track_remote_keys(server()));
         self.spawn_background(accept::close_idle(server()));
         self.spawn_background(evict_clients(server()));
+        self.spawn_background(run_outbox(server()));
         if let Some(directory) = self.small_files.clone() {
             self.spawn_background(follow_password(server(), directory, self.kept_secret.clone()));
         }
@@ -213,6 +214,10 @@ fn load_small_files(server: &Server, directory: Option<&Arc<dyn SmallFiles>>) ->
     load_indexes(server, Arc::clone(directory))?;
     load_settings(server, Arc::clone(directory))?;
     Ok(node.password_change.restore(&**directory, &node.membership.state())?)
+}
+
+async fn run_outbox(server: Arc<Server>) {
+    server.node.persistence.outbox.run(&server.replica, &*server.coordinator.peers).await;
 }
 
 async fn follow_password(server: Arc<Server>, directory: Arc<dyn SmallFiles>, kept: Option<Secret>) {

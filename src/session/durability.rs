@@ -28,7 +28,7 @@ pub(super) async fn await_disk(hold: ReplyHold, phases: &mut PhaseTimer) -> io::
     if is_logged { Ok(()) } else { Err(disk_failure()) }
 }
 
-fn disk_failure() -> io::Error {
+pub(super) fn disk_failure() -> io::Error {
     io::Error::other("the disk has failed before the replies were durable")
 }
 

@@ -382,7 +382,7 @@ impl Session {
             self.requests.release();
         }
         if self.state.subscriber.is_some() {
-            Box::pin(self.append_pushes()).await;
+            Box::pin(self.append_pushes()).await?;
         }
         let (out, large) = (std::mem::take(&mut self.batch.out), self.batch.take_large());
         let mut sent = Ok(());

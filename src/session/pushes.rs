@@ -2,6 +2,7 @@
 //! mode the commands of others.
 //!
 //! It is sent behind the replies of a batch, or while the session waits for the next request, so never within a reply.
+//! It may tell of writes, so it waits for the disk as a reply does.
 //! A subscriber that does not take its output is closed by the limits of the class `pubsub`: its messages go on arriving
 //! while it is waited for.
 
@@ -11,14 +12,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::connection::Received;
 use super::disconnect::ignore_disconnect;
+use super::durability::disk_failure;
 use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
 use crate::codec::Protocol;
 use crate::command::Purpose;
-use crate::command::{self, KillToken, Statistics, Subscriber};
+use crate::command::{self, KillToken, Server, Statistics, Subscriber};
+use crate::mutation::{Mutation, is_on};
 use crate::pubsub::{Meter, OutputLimitExceeded};
 
 impl Session {
@@ -29,11 +33,16 @@ impl Session {
 
     /// Puts what the batch has caused behind its replies, unless the last of them is incomplete. So a client has the invalidation
     /// for its own write before it acts on the reply.
-    pub(super) async fn append_pushes(&mut self) {
+    pub(super) async fn append_pushes(&mut self) -> io::Result<()> {
+        let reply_bytes = self.batch.out.len();
         command::settle_own_writes(&self.server, &self.client, &mut self.batch);
         if self.resume_at.is_none_or(|argument| argument == 0) {
             command::append_messages(&self.client, &self.state, &mut self.batch).await;
         }
+        if self.batch.out.len() > reply_bytes {
+            wait_for_disk(&self.server).await?;
+        }
+        Ok(())
     }
 
     /// Waits for bytes of the client, and meanwhile sends it what others cause.
@@ -50,6 +59,8 @@ impl Session {
             }
         }
         let mut charge = self.client.account.charge(Purpose::Output, 0, 0);
+        // So many bytes of the next messages have shared the last wait for the disk. With a sync for each, a subscriber would fall behind.
+        let mut durable_bytes = 0;
         loop {
             let (subscriber, monitor_feed) = (&self.state.subscriber, &self.state.monitor_feed);
             let messages = async {
@@ -66,14 +77,20 @@ impl Session {
                     None => pending().await,
                 }
             };
-            let output = tokio::select! {
+            let (output, are_messages) = tokio::select! {
                 biased;
                 received = self.connection.receive(kill_signal.as_mut(), killed) => return received,
-                messages = messages => messages.map_err(closed)?,
-                lines = lines => charge.share(lines.into()),
-                () = self.state.login.outdated(self.server.users()) => Bytes::new(),
+                messages = messages => (messages.map_err(closed)?, true),
+                lines = lines => (charge.share(lines.into()), false),
+                () = self.state.login.outdated(self.server.users()) => (Bytes::new(), false),
             };
             charge.resize(0, output.len());
+            if are_messages && output.len() <= durable_bytes {
+                durable_bytes -= output.len();
+            } else if !output.is_empty() && self.server.node.persistence.disk().is_some() {
+                durable_bytes = subscriber.as_ref().map_or(0, |subscriber| subscriber.feed.ready_bytes());
+                wait_for_disk(&self.server).await?;
+            }
             let users = self.server.users();
             if self.state.login.is_outdated(users) && !Box::pin(self.refresh_login(killed)).await {
                 return Ok(Received::Killed);
@@ -104,6 +121,14 @@ impl Session {
         };
         feed.end_sending(bytes);
         sent
+    }
+}
+
+/// Waits until a client may be told of all changes so far.
+async fn wait_for_disk(server: &Server) -> io::Result<()> {
+    match server.node.persistence.hold_replies(Instant::now()).filter(|_| !is_on(Mutation::PushBeforeSync)) {
+        Some(hold) => hold.await.then_some(()).ok_or_else(disk_failure),
+        None => Ok(()),
     }
 }
 

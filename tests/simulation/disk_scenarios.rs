@@ -17,6 +17,8 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::FlushMarkerNotSynced => Some(a_flush_is_on_disk_before_its_reply),
         Mutation::HeldReplyIsSent => Some(a_replica_acknowledges_only_what_it_has_synced),
+        Mutation::PushBeforeSync => Some(no_client_hears_of_a_write_before_its_sync),
+        Mutation::MessageLeavesBeforeSync => Some(no_client_of_another_node_hears_of_a_write_before_its_sync),
         Mutation::LinkWaitsForEachSync => Some(the_writes_on_a_link_share_their_syncs),
         Mutation::IncarnationNotSynced => Some(no_incarnation_is_used_twice_although_the_clock_is_set_back),
         Mutation::RefusedWritesAreLogged => Some(a_refused_write_does_not_return_from_the_log),
@@ -417,5 +419,93 @@ async fn held_replies_keep_their_order_and_their_long_values() {
     cluster.set_disk_hangs(1, false);
     for (number, mut client) in clients.into_iter().enumerate() {
         assert!(ClientReply::of(client.reply().await).of_read() == ClientReply::value(&value_of(number)), "{number}");
+    }
+}
+
+/// What a listener sends, and the commands of which it then hears. `$` stands for a key.
+const MESSAGES_OF_WRITES: [(&str, &str); 7] = [
+    ("SUBSCRIBE news", "SET $ 1; PUBLISH news 1"),
+    ("SUBSCRIBE news", "INCR $; PUBLISH news 1"),
+    ("SUBSCRIBE news", "SET $ 1; MULTI; PUBLISH news 1; EXEC"),
+    ("SUBSCRIBE news", "SET $ 1; EVAL redis.call('PUBLISH','news',1) 0"),
+    ("SSUBSCRIBE news", "MULTI; INCR $; SPUBLISH news 1; EXEC"),
+    ("PSUBSCRIBE n*", "EVAL \"redis.call('INCR', KEYS[1]) redis.call('PUBLISH', 'news', 1)\" 1 $"),
+    ("CONFIG SET notify-keyspace-events EA; SUBSCRIBE __keyevent@0__:incrby", "INCR $"),
+];
+const INVALIDATION: (&str, &str) = ("HELLO 3; CLIENT TRACKING ON; GET $", "INCR $");
+
+async fn start_with_syncs(nodes: u16, quorum: (u16, u16, u16)) -> Arc<TestCluster> {
+    let setup = Setup::new(nodes, quorum).with(|config| config.request_timeout_ms = 4000);
+    Setup { disks: Some(AppendFsync::Always), ..setup }.without_anti_entropy().start().await
+}
+
+fn key_of_node_0(cluster: &TestCluster) -> String {
+    (0..1000).map(|number| format!("k{number}")).find(|key| cluster.replicas_of(key)[0] == 0).unwrap()
+}
+
+/// Checks that a client of the last node hears of writes at node 0 only when that has synced them.
+async fn assert_heard_after_sync(cluster: &TestCluster, (listens, writes): (&str, &str)) {
+    let key = key_of_node_0(cluster);
+    let commands = |text: &str| text.split("; ").map(|command| command.replace('$', &key)).collect::<Vec<_>>();
+    let (mut listener, writer) = (cluster.connect(cluster.indices().len() - 1), cluster.connect(0));
+    listener.pipeline(&commands(listens)).await;
+    cluster.set_disk_hangs(0, true);
+    writer.send(&commands(writes));
+    assert_eq!(timeout(Duration::from_millis(200), listener.push()).await.ok(), None, "{listens}: {writes}");
+    cluster.set_disk_hangs(0, false);
+    assert!(matches!(timeout(Duration::from_secs(1), listener.push()).await, Ok(Some(_))), "{listens}: {writes}");
+    cluster.sleep_ms(100).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_client_hears_of_a_write_before_its_sync() {
+    let cluster = start_with_syncs(1, (1, 1, 1)).await;
+    for way in MESSAGES_OF_WRITES.into_iter().chain([INVALIDATION, ("MONITOR", "SET $ 1")]) {
+        assert_heard_after_sync(&cluster, way).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_client_of_another_node_hears_of_a_write_before_its_sync() {
+    for (nodes, quorum) in [(2, (1, 1, 1)), (3, (3, 1, 1)), (3, (3, 2, 1)), (5, (3, 2, 2))] {
+        let cluster = start_with_syncs(nodes, quorum).await;
+        // Another replica may tell of its own copy, as it may show it to a reader.
+        for way in MESSAGES_OF_WRITES.into_iter().chain((quorum.0 == 1).then_some(INVALIDATION)) {
+            assert_heard_after_sync(&cluster, way).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_keep_their_order_and_their_counts_while_they_wait_for_a_sync() {
+    for quorum in [(1, 1, 1), (3, 2, 1), (3, 2, 2)] {
+        let cluster = start_with_syncs(3, quorum).await;
+        let (mut listener, mut publisher) = (cluster.connect(2), cluster.connect(0));
+        listener.call("SUBSCRIBE news").await;
+        let key = key_of_node_0(&cluster);
+        let set = format!("SET {key} v");
+        for commands in [
+            &[&set, "PUBLISH news 0", &set][..],
+            &["MULTI", "PUBLISH news 0", "EXEC"],
+            &["EVAL redis.call('PUBLISH','news',0) 0"],
+        ] {
+            cluster.set_disk_hangs(0, true);
+            let other = cluster.connect(0);
+            other.send(&[&set]);
+            cluster.sleep_ms(1).await;
+            let commands = [commands, &["PUBLISH news 1"]].concat();
+            let (replies, ()) = tokio::join!(publisher.pipeline(&commands), async {
+                cluster.sleep_ms(1100).await;
+                cluster.set_disk_hangs(0, false);
+            });
+            assert_eq!(
+                ClientReply::of(replies.last().unwrap().clone()),
+                ClientReply::value(":1"),
+                "{quorum:?} {commands:?}"
+            );
+            for payload in ['0', '1'] {
+                assert!(listener.push().await.unwrap().trim_end().ends_with(payload), "{quorum:?} {commands:?}");
+            }
+        }
     }
 }

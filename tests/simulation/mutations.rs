@@ -33,6 +33,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::SyncingHoldNothing
         | Mutation::FlushMarkerNotSynced
         | Mutation::HeldReplyIsSent
+        | Mutation::PushBeforeSync
+        | Mutation::MessageLeavesBeforeSync
         | Mutation::LinkWaitsForEachSync => &["disks that lose their last second"],
         Mutation::ReplyBeforeSync
         | Mutation::LogRemovedTooEarly

@@ -70,7 +70,7 @@ impl Relay {
             Changed::All => Vec::new(),
         };
         let request = TrackingRequest::Tell { client: self.receiver, run_id: &self.run_id, names };
-        let response = self.coordinator.peers.exchange(self.node, ServerRequest::Tracking(request).into()).await;
+        let response = self.coordinator.send_after_disk(self.node, ServerRequest::Tracking(request).into()).await;
         response.replies.first().map(|reply| *reply == PeerReply::Integer(1))
     }
 }

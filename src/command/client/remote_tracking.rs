@@ -119,7 +119,7 @@ async fn report_changes(server: &Server) {
                     TrackingRequest::States(keys)
                 }
             };
-            let exchange = server.coordinator.peers.exchange(node, ServerRequest::Tracking(report).into());
+            let exchange = server.coordinator.send_after_disk(node, ServerRequest::Tracking(report).into());
             reports.spawn(async move { (node, exchange.await.replies == [PeerReply::Ok]) });
         }
         sleep(REPORT_PAUSE).await;

@@ -135,7 +135,12 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
         });
     }
     let (channel, payload) = (context.request.arg(1), context.request.arg(2));
-    let pending = context.server.coordinator.start_publish(Message { is_sharded, channel, payload });
+    let (coordinator, message) = (&context.server.coordinator, Message { is_sharded, channel, payload });
+    // Earlier batches have waited for the disk. Within this one, only a transaction or a single copy has been written by now.
+    let may_follow_write = context.batch.is_within_exec
+        || coordinator.replica.topology.quorum.replicas == 1 && !context.batch.out.is_empty();
+    let pending =
+        if may_follow_write { coordinator.start_publish(message) } else { coordinator.start_publish_at_once(message) };
     write_messages(context.client, context.state, context.batch);
     match pending.known_count() {
         Some(count) => drop(context.integer(count.cast_signed())),

@@ -166,6 +166,7 @@ async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Ord
         let Step { mut awaited, pieces } = chains.next_step();
         if order == Order::WithMessages && !pieces.is_empty() {
             awaited = std::mem::replace(&mut last_written, pieces.iter().flat_map(Update::slots).collect());
+            engine.coordinator.departure_of_messages().await;
         }
         wait_before_push(engine, awaited).await;
         let moves: Vec<_> = pieces.iter().map(in_steps::move_of).collect();

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
+use crate::node::Departure;
 use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, Release, ServerRequest};
 use crate::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
 use crate::replica::FanOut;
@@ -36,6 +37,8 @@ pub struct PendingPublish {
     /// The subscribers of this node and of slow ones.
     known: u64,
     sent_at: Instant,
+    /// Set if it waits for this node's disk. The patience begins after that.
+    departure: Option<Departure>,
     exchanges: SmallVec<[(NodeNumber, Exchange); 2]>,
     /// How long to wait for the other nodes. `None`: as long as it takes, which is bounded by the links.
     patience: Option<Duration>,
@@ -55,31 +58,58 @@ impl ConsistentHashingKvStore {
         self.count_receivers(self.start_publish(message)).await
     }
 
-    /// Delivers a message here and sends it to all other nodes, before it returns. Messages that are published one after
+    /// Delivers a message here and sends it to all other nodes, once this node's disk has the earlier writes. Messages that are published one after
     /// the other arrive in that order, also if nobody waits for the first.
     #[must_use]
     pub fn start_publish(&self, message: Message<'_>) -> PendingPublish {
+        let mut pending = self.start_publish_by(message, &|node, request| self.send_after_disk(node, request));
+        if !pending.exchanges.is_empty() {
+            pending.departure = self.node.persistence.outbox.departure();
+        }
+        pending
+    }
+
+    /// The same for a client whose earlier writes and messages have all passed that wait. It is sent before this returns.
+    pub(crate) fn start_publish_at_once(&self, message: Message<'_>) -> PendingPublish {
+        self.start_publish_by(message, &|node, request| self.peers.exchange(node, request))
+    }
+
+    /// Sends something that tells the clients of a peer of writes.
+    pub(crate) fn send_after_disk(&self, node: NodeNumber, message: PeerMessage) -> Exchange {
+        self.node.persistence.send_after_disk(&*self.peers, node, message)
+    }
+
+    /// Whether a message for `node` may have to wait behind a large one.
+    fn has_publish_backlog(&self, node: NodeNumber) -> bool {
+        self.node.persistence.outbox.has_large_message() || self.peers.has_publish_backlog(node)
+    }
+
+    fn start_publish_by(
+        &self,
+        message: Message<'_>,
+        send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange,
+    ) -> PendingPublish {
         let sent_at = Instant::now();
         let is_large = message.payload.len() >= LARGE_BULK_BYTES;
         let patience = (!is_large).then(|| self.replica.config.request_timeout() / ANSWER_DIVISOR);
-        let mut pending = PendingPublish { known: 0, sent_at, exchanges: SmallVec::new(), patience };
+        let mut pending = PendingPublish { known: 0, sent_at, departure: None, exchanges: SmallVec::new(), patience };
         let mut encoded = None;
         for node in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
             if self.peers.link_state(node) == LinkState::Down {
-                self.relay(node, message);
+                self.relay(node, message, send);
                 continue;
             }
             if self.idle_nodes.contains(node, sent_at) {
                 continue;
             }
             let request = encoded.get_or_insert_with(|| encode(message, None));
-            let exchange = self.peers.exchange(node, request.clone());
+            let exchange = send(node, request.clone());
             if !is_large && let Some(there) = self.reported_by_slow_node(node, |counts| Some(counts.receivers(message)))
             {
                 pending.known += there as u64;
             } else if is_large || self.peers.health(node) == Health::Alive {
                 pending.exchanges.push((node, exchange));
-                if self.peers.has_publish_backlog(node) {
+                if self.has_publish_backlog(node) {
                     pending.patience = None;
                 }
             }
@@ -90,14 +120,14 @@ impl ConsistentHashingKvStore {
 
     /// Has a third node pass a message on to `node`, if the link to that is broken. Its subscribers are not counted.
     #[cold]
-    fn relay(&self, node: NodeNumber, message: Message<'_>) {
+    fn relay(&self, node: NodeNumber, message: Message<'_>, send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange) {
         let replica = &self.replica;
         let reaches =
             |&relay: &NodeNumber| replica.peer_has(relay, Release::V0_5) && !replica.broken_links.contains(relay, node);
         if replica.broken_links.contains(replica.number, node)
             && let Some(relay) = self.linked_nodes().find(reaches)
         {
-            drop(self.peers.exchange(relay, encode(message, Some(node))));
+            drop(send(relay, encode(message, Some(node))));
         }
     }
 
@@ -125,12 +155,29 @@ impl ConsistentHashingKvStore {
         }
     }
 
+    /// Publishes the messages of a transaction without keys that its session carries out at once. Only a single copy can have been
+    /// written earlier in its batch. Otherwise they must not wait for the disk, or a later PUBLISH would overtake them.
+    pub(in crate::coordinator) fn publish_without_keys(&self, messages: &[OwnedMessage]) {
+        if self.quorum().replicas == 1 {
+            return self.publish_all(messages);
+        }
+        for message in messages {
+            drop(self.start_publish_at_once(message.as_message()));
+        }
+    }
+
+    /// Ends when no message so far waits for this node's disk.
+    pub(crate) async fn departure_of_messages(&self) {
+        if let Some(departure) = self.node.persistence.outbox.departure() {
+            let _is_stopping = departure.await.is_err();
+        }
+    }
+
     /// Whether these messages of an update would take longer to other nodes than its reply. Then the reply has to wait for
     /// [`Self::arrival_of_messages`], since the client's next message may leave from another node.
     #[inline]
     pub(in crate::coordinator) fn would_arrive_late(&self, messages: &[OwnedMessage]) -> bool {
-        !messages.is_empty()
-            && self.linked_nodes().any(|node| are_large(messages) || self.peers.has_publish_backlog(node))
+        !messages.is_empty() && self.linked_nodes().any(|node| are_large(messages) || self.has_publish_backlog(node))
     }
 
     /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before the call.
@@ -138,7 +185,10 @@ impl ConsistentHashingKvStore {
         let mut marker = PeerMessage::new();
         marker.push(&PeerRequest::Heartbeat);
         marker.keep_publish_order();
-        let asked = FanOut::to_all(&*self.peers, self.linked_nodes(), &marker);
+        let mut asked = FanOut::default();
+        for node in self.linked_nodes() {
+            asked.add(node, self.send_after_disk(node, marker.clone()));
+        }
         async move { drop(asked.replies(self.until_suspect()).await) }
     }
 
@@ -168,11 +218,15 @@ impl ConsistentHashingKvStore {
 
     /// Waits until the other nodes have counted the subscribers that got a message, but not for long.
     pub async fn count_receivers(&self, pending: PendingPublish) -> u64 {
-        let PendingPublish { known, sent_at, exchanges, patience } = pending;
+        let PendingPublish { known, sent_at, departure, exchanges, patience } = pending;
+        let left_at = match departure {
+            Some(departure) => departure.await.unwrap_or(sent_at),
+            None => sent_at,
+        };
         let mut count = known;
         for (node, exchange) in exchanges {
             let response = match patience {
-                Some(patience) => timeout_at(sent_at + patience, exchange).await.ok(),
+                Some(patience) => timeout_at(left_at + patience, exchange).await.ok(),
                 None => Some(exchange.await),
             };
             match response.and_then(|response| response.replies.into_iter().next()) {

@@ -34,11 +34,14 @@ impl<'a> Questions<'a> {
             } else {
                 let mut message = PeerMessage::new();
                 let request = request_for(node);
-                if matches!(request, LedgerRequest::Publish { .. }) {
-                    message.keep_publish_order();
-                }
+                let publishes = matches!(request, LedgerRequest::Publish { .. });
                 message.push(&PeerRequest::Ledger(request));
-                questions.others.send(&*coordinator.peers, node, message.repeatable());
+                if publishes {
+                    message.keep_publish_order();
+                    questions.others.add(node, coordinator.send_after_disk(node, message.repeatable()));
+                } else {
+                    questions.others.send(&*coordinator.peers, node, message.repeatable());
+                }
             }
         }
         questions

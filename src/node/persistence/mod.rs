@@ -6,6 +6,7 @@
 //! its own state is later and its files are whole, so the latest whole copy of each slot always stays.
 
 mod disk_thread;
+mod outbox;
 mod reports;
 
 use std::sync::Arc;
@@ -17,12 +18,14 @@ use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Horizons, ReplyHold};
+use crate::peer::{Exchange, Horizons, NodeCommunicator, PeerMessage, ReplyHold};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::version::{Hlc, LogPosition, Version};
 
 pub use disk_thread::DiskThread;
+pub(crate) use outbox::Departure;
+use outbox::Outbox;
 pub(crate) use reports::LogReports;
 pub(super) use reports::serve;
 
@@ -44,6 +47,7 @@ pub struct Persistence {
     peers: NodeTable<PeerLog>,
     /// How many of them are unwell, so that a batch need not look at each.
     unwell_peers: AtomicUsize,
+    pub(crate) outbox: Outbox,
 }
 
 #[derive(Default)]
@@ -64,7 +68,7 @@ impl Persistence {
                 *peers[node.as_usize()].position.lock() = disk.position_of(node);
             }
         }
-        Self { replica, disk, peers, unwell_peers: AtomicUsize::new(0) }
+        Self { replica, disk, peers, unwell_peers: AtomicUsize::new(0), outbox: Outbox::default() }
     }
 
     /// The node's files, if it has a directory.
@@ -76,7 +80,27 @@ impl Persistence {
     /// What the replies to requests that were served since `began` have to wait for, if anything.
     #[inline]
     pub fn hold_replies(&self, began: Instant) -> Option<ReplyHold> {
-        let (disk, replica) = (self.disk.as_ref()?, &self.replica);
+        let hold = self.hold_for(self.disk.as_ref()?, began);
+        if self.outbox.is_empty() { hold } else { self.outbox.extend_hold(hold) }
+    }
+
+    /// Sends something for the clients of a peer, after the same wait as a reply.
+    pub(crate) fn send_after_disk(
+        &self,
+        peers: &dyn NodeCommunicator,
+        to: NodeNumber,
+        message: PeerMessage,
+    ) -> Exchange {
+        let disk = self.disk.as_ref().filter(|_| !is_on(Mutation::MessageLeavesBeforeSync));
+        match disk.and_then(|disk| self.hold_for(disk, Instant::now())) {
+            None if self.outbox.is_empty() => peers.exchange(to, message),
+            hold => self.outbox.add(hold, to, message),
+        }
+    }
+
+    #[inline]
+    fn hold_for(&self, disk: &Arc<Disk>, began: Instant) -> Option<ReplyHold> {
+        let replica = &self.replica;
         let write_time_limit = || replica.config.request_timeout() / WRITE_WAIT_DIVISOR;
         disk.hold_replies(began, (!replica.topology.is_unreplicated()).then(write_time_limit))
     }

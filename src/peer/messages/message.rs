@@ -245,7 +245,7 @@ impl PeerMessage {
 
     /// Whether there are large values, which are sent without being copied.
     #[inline]
-    pub(in crate::peer) fn has_large(&self) -> bool {
+    pub(crate) fn has_large(&self) -> bool {
         self.large.is_some()
     }
 

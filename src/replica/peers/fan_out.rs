@@ -43,6 +43,11 @@ impl FanOut {
         self.0.push((node, peers.exchange(node, message)));
     }
 
+    /// Adds an exchange that has begun.
+    pub(crate) fn add(&mut self, node: NodeNumber, exchange: Exchange) {
+        self.0.push((node, exchange));
+    }
+
     /// Whether no response is left to take.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()

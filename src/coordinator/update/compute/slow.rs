@@ -75,7 +75,7 @@ impl UpdateEngine {
         if self.coordinator.would_arrive_late(&result.messages) {
             return LocalResult::NotHere;
         }
-        self.coordinator.publish_all(&result.messages);
+        self.coordinator.publish_without_keys(&result.messages);
         out.extend_from_slice(&reply);
         LocalResult::Done
     }
