@@ -68,6 +68,34 @@ fn config_set_still_changes_one_node_and_status_names_the_difference() {
 }
 
 #[test]
+fn config_set_saves_the_policy_once_a_node_has_peers() {
+    let (_data, mut cluster) = start(1);
+    let policy = |node: &NodeProcess| value(node, "maxmemory-policy");
+    let request = ["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"];
+    assert_eq!(cluster.node(0).client().ask(&request), Reply::ok());
+    cluster.kill(0);
+    cluster.spawn(0);
+    cluster.wait_all_ready();
+    assert_eq!(policy(cluster.node(0)), "noeviction");
+
+    assert_eq!(cluster.node(0).client().ask(&request), Reply::ok());
+    let ports = Ports::reserve(1);
+    let second = spawn(&cluster, "join", "node-2", ports.numbers[0]);
+    wait_until_stable(&second, "nodes = 2");
+    wait_until("the new node has it", || policy(&second) == "volatile-ttl");
+
+    assert_eq!(
+        second.client().ask(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "timeout", "900"]),
+        Reply::ok()
+    );
+    assert_eq!([policy(cluster.node(0)), value(cluster.node(0), "timeout")], ["allkeys-lru", "700"]);
+    drop(second);
+    cluster.kill(0);
+    cluster.spawn(0);
+    assert_eq!(policy(cluster.node(0)), "allkeys-lru");
+}
+
+#[test]
 fn a_request_with_a_refused_part_changes_nothing() {
     let (_data, cluster) = start(2);
     for (pair, error) in [

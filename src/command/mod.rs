@@ -82,6 +82,7 @@ pub(crate) use admin::activity::advance_activity;
 pub(crate) use admin::backup_state::is_restored;
 pub(crate) use admin::cluster::{hex_node_id, is_wildcard, split_address};
 pub(crate) use admin::cluster_settings::{disk_settings, load_settings, replicate_settings};
+pub(crate) use admin::eviction_policy::ClusterPolicy;
 pub(crate) use admin::live_settings::{apply_settings, on_log_level};
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;

@@ -282,7 +282,7 @@ server_settings! {
 rows! {
     fn cluster_rows for cluster in Cluster;
 
-    /// What happens at `maxmemory`.
+    /// What happens at `maxmemory`. CONFIG SET changes it on all nodes.
     maxmemory_policy, Kind::Choice(MaxmemoryPolicy::WORDS),
         dashed_key(), effect(MemoryPolicy), heading(STORAGE), page("memory.md");
     /// The channels of the users that this node creates.

@@ -54,7 +54,7 @@ pub use cluster::publish::PendingPublish;
 pub use cluster::scan_pages::{ScanRange, ScannedKeys};
 pub(crate) use deadline::Deadline;
 pub use error::QuorumError;
-pub use eviction::run as run_eviction;
+pub(crate) use eviction::{PolicySource, run as run_eviction};
 pub use field_expiry::run as run_field_expiry;
 pub(crate) use ledger::floors::run as trim_ledger;
 pub(crate) use ledger::serve::serve as serve_ledger;

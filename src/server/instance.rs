@@ -12,9 +12,9 @@ use super::accept;
 use super::directory::{NodeDirectory, restore};
 use super::error::ServeError;
 use crate::command::{
-    Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, evict_clients, expire_captures,
-    load_indexes, load_settings, maintain_indexes, replicate_functions, replicate_settings, replicate_users,
-    start_notifications, track_remote_keys, wake_clients,
+    ClusterPolicy, Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, evict_clients,
+    expire_captures, load_indexes, load_settings, maintain_indexes, replicate_functions, replicate_settings,
+    replicate_users, start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{ClusterConfig, Secret};
 use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
@@ -149,7 +149,7 @@ impl Instance {
         self.spawn_background(trim_ledger(Arc::clone(&self.server.coordinator)));
         self.spawn_background(run_throttle(Arc::clone(&self.server.coordinator)));
         self.spawn_background(confirm_slots(Arc::clone(&self.server.coordinator)));
-        self.spawn_background(run_eviction(updates()));
+        self.spawn_background(run_eviction(updates(), Box::new(ClusterPolicy::new(server()))));
         self.spawn_background(run_field_expiry(updates()));
         let coordinator = Arc::clone(&self.server.coordinator);
         self.spawn_background(async move { coordinator.run_read_repair().await });

@@ -239,3 +239,30 @@ async fn peers_refuse_writes_for_a_full_node_until_it_has_room_or_is_gone() {
     cluster.until_unlinked(2).await;
     assert!(!cluster.node(0).local().refuses_writes());
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_config_set_noeviction_not_even_a_node_that_was_away_evicts() {
+    for (policy, restarts) in [(MaxmemoryPolicy::AllKeysRandom, true), (MaxmemoryPolicy::AllKeysLru, false)] {
+        let cluster = start(3, policy).await;
+        let keys = fill(&cluster, 0).await;
+        if restarts {
+            cluster.stop(2);
+        } else {
+            cluster.isolate(2);
+        }
+        cluster.call(0, "CONFIG SET maxmemory-policy noeviction").await;
+        assert_eq!(cluster.node(1).local().memory.policy(), MaxmemoryPolicy::NoEviction);
+        if restarts {
+            cluster.start(2);
+        }
+        cluster.node(2).local().memory.set_limit(5_000);
+        cluster.sleep_ms(500).await;
+        cluster.network.heal_all();
+        cluster.until_in_sync().await;
+        cluster.sleep_ms(300).await;
+        for node in cluster.indices() {
+            assert_eq!(cluster.node(node).local().memory.policy(), MaxmemoryPolicy::NoEviction);
+            assert!(keys.iter().all(|key| cluster.value_at(node, key).is_some()), "{policy}");
+        }
+    }
+}

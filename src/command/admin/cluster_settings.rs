@@ -11,9 +11,9 @@ use bytes::Bytes;
 use super::settings_change::{MemoryChange, SettingsChange};
 use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable};
 use super::settings_trial::Trial;
-use super::{backup_state, live_settings};
+use super::{backup_state, eviction_policy, live_settings};
 use crate::codec::reply;
-use crate::command::context::Flow;
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::notifications;
 use crate::command::server::Server;
@@ -79,6 +79,12 @@ pub(in crate::command) fn serve_peer(server: &Server, json: &[u8]) -> Result<Flo
     }))
 }
 
+/// RSETTINGS GET: replies with the table.
+pub(in crate::command) fn show_to_peer(context: &mut Context<'_>) -> Flow {
+    reply::bulk(&mut context.batch.out, &context.server.runtime_config.of_cluster.to_json());
+    Flow::Next
+}
+
 /// `configured` with the settings of the cluster in `directory`. A node needs them before it opens its data, because a log
 /// that is switched on later holds no write until a snapshot is done.
 pub(crate) fn disk_settings(
@@ -130,7 +136,11 @@ pub(crate) async fn replicate_settings(server: Arc<Server>) {
             generations.changed().await.expect("the table has the sender");
         }
     };
-    tokio::join!(keep_applying, sharing(&server.coordinator, table).run());
+    tokio::join!(
+        keep_applying,
+        sharing(&server.coordinator, table).run(),
+        eviction_policy::share_with_first_peer(&server)
+    );
 }
 
 /// The fields of `INFO settings`, which `health/settings.rs` reads.

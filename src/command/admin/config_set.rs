@@ -4,14 +4,16 @@
 //! Such a setting may still be "set" to its current value, because scripts written for Redis begin with
 //! `CONFIG SET save ""`.
 
+use crate::codec::reply;
 use crate::command::context::{Context, Flow};
+use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
 use crate::command::notifications;
 use crate::command::server::Server;
 use crate::config::{Effect, Setting};
 
 use super::settings_change::{SettingsChange, obstacle};
-use super::{config_get, live_settings, settings_loss};
+use super::{config_get, eviction_policy, live_settings, settings_loss};
 
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it for the whole cluster with CLUSTER SET or `ringkv set`";
@@ -26,6 +28,8 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let mut change = SettingsChange::begin(server);
     let effects = parse(server, pairs, &mut change)?;
     let classes = change.has(Effect::Events).then_some(change.settings().server.notify_keyspace_events);
+    let has_peers = server.replica.topology.members().len() > 1;
+    let policy = (has_peers && change.has(Effect::MemoryPolicy)).then_some(change.settings().cluster.maxmemory_policy);
     let loss = settings_loss::of(server, &live_settings::current(server), change.settings());
     let change_memory = change.apply().map_err(|why| {
         let position = effects.iter().position(|&effect| effect == Some(Effect::Tls)).expect("only TLS can fail");
@@ -36,19 +40,27 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         tracing::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
     }
     let events_sent = classes.map(|classes| notifications::set_classes(context, classes));
-    if events_sent.is_none() && change_memory.is_none() {
+    if events_sent.is_none() && change_memory.is_none() && policy.is_none() {
         return Ok(context.ok());
     }
-    Ok(Flow::task(async move {
-        if let Some(sent) = events_sent {
-            sent.await;
-        }
-        if let Some(change) = change_memory
-            && !change.run_aside().await
-        {
-            return "-ERR the memory settings were not changed; the log says why\r\n";
-        }
-        "+OK\r\n"
+    Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+        infallible(async move {
+            let mut error = None;
+            if let Some(sent) = events_sent {
+                sent.await;
+            }
+            if let Some(change) = change_memory
+                && !change.run_aside().await
+            {
+                error = Some("ERR the memory settings were not changed; the log says why".to_owned());
+            } else if let Some(policy) = policy {
+                eviction_policy::share(server, policy).await;
+            }
+            match error {
+                Some(error) => reply::error(&mut batch.out, &error),
+                None => reply::ok(&mut batch.out),
+            }
+        })
     }))
 }
 
@@ -210,6 +222,17 @@ mod tests {
         assert_eq!(bench.run_deferred(*command).await, b"+OK\r\n");
         assert!(bench.server.node.memory.is_at_limit());
         assert_eq!(value(&mut bench, "maxmemory-policy"), "volatile-lfu");
+    }
+
+    #[test]
+    fn eviction_ends_before_many_keys_are_looked_at() {
+        let mut bench = TestBench::single_node();
+        bench.ask("CONFIG SET maxmemory-policy allkeys-lfu");
+        for key in 0..=QUICK_KEYS {
+            bench.ask(&format!("SET {key} v"));
+        }
+        assert_eq!(bench.ask("CONFIG SET maxmemory-policy noeviction"), "", "the reply is deferred");
+        assert_eq!(value(&mut bench, "maxmemory-policy"), "noeviction");
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub(super) mod cluster;
 pub(super) mod cluster_settings;
 pub(super) mod config_get;
 pub(super) mod config_set;
+pub(super) mod eviction_policy;
 pub(super) mod info;
 pub(super) mod latency;
 pub(super) mod live_settings;

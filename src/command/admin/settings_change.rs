@@ -126,9 +126,13 @@ impl<'a> SettingsChange<'a> {
 
     fn apply_to_memory(&self) -> Option<MemoryChange> {
         let limit = self.has(Effect::MemoryLimit).then_some(self.new.server.maxmemory);
-        let policy = self.has(Effect::MemoryPolicy).then_some(self.new.cluster.maxmemory_policy);
+        let mut policy = self.has(Effect::MemoryPolicy).then_some(self.new.cluster.maxmemory_policy);
         if limit.is_none() && policy.is_none() {
             return None;
+        }
+        // The old policy must not evict while the keys are looked at. But a new one must not evict by the old limit.
+        if let Some(policy) = policy.take_if(|policy| limit.is_none() || *policy == MaxmemoryPolicy::NoEviction) {
+            self.server.node.memory.set_policy(policy);
         }
         let change = MemoryChange { node: Arc::clone(&self.server.node), limit, policy };
         if self.server.replica.store.counts().keys > QUICK_KEYS {

@@ -116,6 +116,11 @@ impl SettingsTable {
         Ok(())
     }
 
+    /// What [`Self::merge`] takes.
+    pub(super) fn to_json(&self) -> Vec<u8> {
+        encode(&self.entries.lock())
+    }
+
     pub(super) fn value(&self, key: &str) -> Option<String> {
         self.entries.lock().get(key)?.value.clone()
     }
@@ -154,7 +159,7 @@ impl SharedTable for Arc<SettingsTable> {
     }
 
     fn request(&self, _since: u64) -> PeerMessage {
-        ServerRequest::Settings(&encode(&self.entries.lock())).into()
+        ServerRequest::Settings(&self.to_json()).into()
     }
 
     fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {

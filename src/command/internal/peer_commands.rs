@@ -107,6 +107,7 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::Script(request) => return Ok(scripting::serve_peer(context, request)),
         ServerRequest::Users(changes) => return acl::serve_peer(server, changes),
         ServerRequest::Settings(json) => return cluster_settings::serve_peer(server, json),
+        ServerRequest::GetSettings => return Ok(cluster_settings::show_to_peer(context)),
         ServerRequest::Functions(offer) => return scripting::functions::replication::serve_peer(server, offer),
         ServerRequest::Indexes(offer) => return search::serve_definitions(server, offer),
         ServerRequest::Search(request) => return search::serve_peer(context, peer, request),

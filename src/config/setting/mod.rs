@@ -55,7 +55,7 @@ pub(crate) enum Effect {
     Events,
     /// The node may have to count the memory of its keys.
     MemoryLimit,
-    /// The node may have to prepare its keys for another policy.
+    /// The node may have to prepare its keys for another policy. It is sent to all nodes.
     MemoryPolicy,
 }
 

@@ -30,6 +30,7 @@ use crate::peer::{PeerMessage, PeerReply, PeerRequest};
 use crate::record::Record;
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Candidate, EvictionCursor, KeyEditor, Selection, StoredRecord};
+use crate::util::task::BoxedFuture;
 use crate::version::Version;
 
 use choice::{choose_horizon, choose_oldest, choose_victims, keep_mark, next_to_keep};
@@ -54,6 +55,12 @@ const KEEP_FROM: usize = 98;
 const KEEP_AHEAD: usize = 92;
 const KEEP_TARGET: usize = 90;
 
+/// Where a node learns of a change of the policy that it has missed.
+pub(crate) trait PolicySource: Send {
+    /// Puts such a change in force. False if the node cannot know whether there is one.
+    fn refresh(&mut self) -> BoxedFuture<'_, bool>;
+}
+
 struct Evictor {
     coordinator: Arc<ConsistentHashingKvStore>,
     engine: Arc<UpdateEngine>,
@@ -69,12 +76,12 @@ struct Evictor {
 }
 
 /// Evicts keys whenever this node is at its `maxmemory`, until the future is dropped.
-pub async fn run(engine: Arc<UpdateEngine>) {
+pub(crate) async fn run(engine: Arc<UpdateEngine>, mut source: Box<dyn PolicySource>) {
     let keeper = Evictor::new(Arc::clone(&engine));
-    tokio::join!(evict(Evictor::new(engine)), keeper.serve_keep_requests());
+    tokio::join!(evict(Evictor::new(engine), &mut *source), keeper.serve_keep_requests());
 }
 
-async fn evict(mut evictor: Evictor) {
+async fn evict(mut evictor: Evictor, source: &mut dyn PolicySource) {
     let (node, replica) = (Arc::clone(&evictor.coordinator.node), Arc::clone(&evictor.coordinator.replica));
     loop {
         evictor.apply_horizon().await;
@@ -84,9 +91,9 @@ async fn evict(mut evictor: Evictor) {
             continue;
         }
         let has_succeeded = match policy.covers_all_keys() {
-            true if replica.topology.quorum.replicas > 1 => evictor.raise_horizon(policy).await,
-            true => evictor.delete_keys(Selection::All, policy).await,
-            false => evictor.delete_keys(Selection::Volatile, policy).await,
+            true if replica.topology.quorum.replicas > 1 => evictor.raise_horizon(policy, source).await,
+            true => evictor.delete_keys(Selection::All, policy, source).await,
+            false => evictor.delete_keys(Selection::Volatile, policy, source).await,
         };
         memory.is_exhausted.store(!has_succeeded, Ordering::Relaxed);
         let _ =
@@ -148,8 +155,20 @@ impl Evictor {
         sample
     }
 
+    /// Whether the limit is reached, and `policy` is known to be still in force.
+    async fn is_due(&self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> bool {
+        let memory = &self.coordinator.node.memory;
+        let seems_due = || memory.is_at_limit() && memory.policy() == policy;
+        seems_due() && source.refresh().await && seems_due()
+    }
+
     /// Deletes keys if the limit is reached. False if that is needed and not possible.
-    async fn delete_keys(&mut self, selection: Selection, policy: MaxmemoryPolicy) -> bool {
+    async fn delete_keys(
+        &mut self,
+        selection: Selection,
+        policy: MaxmemoryPolicy,
+        source: &mut dyn PolicySource,
+    ) -> bool {
         let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let goes_by_age = replica.topology.quorum.replicas > 1
             && matches!(policy, MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLfu);
@@ -158,7 +177,7 @@ impl Evictor {
             if goes_by_age {
                 self.keep_from_deletes().await;
             }
-            if !node.memory.is_at_limit() || node.memory.policy() != policy {
+            if !self.is_due(policy, source).await {
                 return true;
             }
             let mut sample = self.sample((selection, !goes_by_age), DELETE_SAMPLE * self.urgency()).await;
@@ -238,7 +257,7 @@ impl Evictor {
     }
 
     /// Raises the horizon if the limit is reached. False if that is needed and not possible.
-    async fn raise_horizon(&mut self, policy: MaxmemoryPolicy) -> bool {
+    async fn raise_horizon(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> bool {
         let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let keeps_read_keys = policy != MaxmemoryPolicy::AllKeysRandom;
         if !node.memory.is_at_limit() {
@@ -251,12 +270,15 @@ impl Evictor {
             }
             return true;
         }
+        if !self.is_due(policy, source).await {
+            return true;
+        }
         let Some((mut horizon, up_to)) = self.estimate_horizons(HORIZON_TARGET).await else { return false };
         if keeps_read_keys && !self.keep_everywhere(horizon, up_to).await {
             // Much has been written meanwhile, and there is no time to save what is in use.
             horizon = self.estimate_horizons(HORIZON_TARGET).await.map_or(horizon, |(later, _)| later);
         }
-        if node.memory.is_at_limit() && node.memory.policy() == policy && self.new_horizon().is_none() {
+        if self.is_due(policy, source).await && self.new_horizon().is_none() {
             if is_on(Mutation::EvictionOfOneNode) {
                 Slot::all().for_each(|slot| drop(replica.store.discard(slot, horizon, replica.wall.now())));
                 return true;

@@ -152,19 +152,25 @@ impl Memory {
         self.configure(Some(bytes), None);
     }
 
+    /// Changes the policy at once. [`Self::configure`] has to follow, which prepares the keys for it.
+    pub(crate) fn set_policy(&self, policy: MaxmemoryPolicy) {
+        if std::mem::replace(&mut *self.policy.lock(), policy) != policy {
+            self.is_exhausted.store(false, Ordering::Relaxed);
+        }
+    }
+
     /// Changes `maxmemory`, the policy, or both at one moment. Before that, the first limit and a change to or from LFU take
     /// as long as a look at every key.
     pub fn configure(&self, limit: Option<u64>, policy: Option<MaxmemoryPolicy>) {
         let _changing = self.changing.lock();
         // A node sets its limit when it starts, so the configured policy takes effect here.
-        let policy = policy.unwrap_or_else(|| self.policy());
-        self.replica.store.count_reads(policy.is_lfu());
+        self.replica.store.count_reads(policy.unwrap_or_else(|| self.policy()).is_lfu());
         if limit.is_some_and(|bytes| bytes > 0) {
             self.replica.store.count_memory();
             self.is_in_use.store(true, Ordering::Relaxed);
         }
         let mut current = self.policy.lock();
-        if std::mem::replace(&mut *current, policy) != policy {
+        if policy.is_some_and(|policy| std::mem::replace(&mut *current, policy) != policy) {
             self.is_exhausted.store(false, Ordering::Relaxed);
         }
         if let Some(bytes) = limit {

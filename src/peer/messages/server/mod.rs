@@ -57,6 +57,8 @@ pub enum ServerRequest<'a> {
     Search(&'a [u8]),
     /// The settings of the cluster, as in `command/admin/settings_table.rs`: `RSETTINGS json`. The reply is `OK` once they are saved.
     Settings(&'a [u8]),
+    /// Asks a node of 0.5.0 or later for that JSON: `RSETTINGS GET`.
+    GetSettings,
     /// A change of `notify-keyspace-events`: `RNOTIFY time classes`.
     Events {
         /// When it was made, in Unix milliseconds. The latest change counts.
@@ -96,6 +98,7 @@ impl<'a> ServerRequest<'a> {
             Self::Indexes(offer) => encode_words(&[b"RINDEXES"], &[offer], out),
             Self::Search(request) => encode_words(&[b"RSEARCH", b"ONE"], &[request], out),
             Self::Settings(json) => encode_words(&[b"RSETTINGS"], &[json], out),
+            Self::GetSettings => encode_words(&[b"RSETTINGS", b"GET"], &[], out),
             Self::Events { changed_at, classes } => {
                 begin_request(&[b"RNOTIFY"], 2, out);
                 bulk_number(*changed_at, out);
@@ -129,6 +132,7 @@ impl<'a> ServerRequest<'a> {
             ("RFUNCTIONS", [offer]) => Ok(Self::Functions(offer)),
             ("RINDEXES", [offer]) => Ok(Self::Indexes(offer)),
             ("RSEARCH", [b"ONE", request]) => Ok(Self::Search(request)),
+            ("RSETTINGS", [b"GET"]) => Ok(Self::GetSettings),
             ("RSETTINGS", [json]) => Ok(Self::Settings(json)),
             ("RNOTIFY", [time, classes]) => {
                 Ok(Self::Events { changed_at: number_of("time", time)?, classes: parse_classes(classes)? })

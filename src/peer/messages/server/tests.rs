@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::codec::Protocol;
-use crate::peer::messages::golden::{CLAIMS, LINKS, SERVER, WAVES, bytes_of, lines};
+use crate::peer::messages::golden::{CLAIMS, LINKS, SERVER, SETTINGS, WAVES, bytes_of, lines};
 use crate::peer::messages::golden_tests::{assert_golden_requests, version};
 use crate::peer::{Health, PeerRequest};
 use crate::pubsub::{KeyState, SubscriptionKind};
@@ -146,6 +146,7 @@ fn tables_and_reports_keep_their_golden_bytes() {
 #[test]
 fn the_settings_keep_their_golden_bytes() {
     assert_golden("settings:", ServerRequest::Settings, vec![("empty", b"{}".as_slice())]);
+    assert_golden_requests(SETTINGS, "settings:", vec![("get", PeerRequest::Server(ServerRequest::GetSettings))]);
 }
 
 #[test]
