@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{NodeConfig, ServerConfig};
+use crate::config::{ClientView, NodeConfig, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, Executor, UpdateEngine};
 use crate::node::Node;
 use crate::peer::NodeCommunicator;
@@ -14,6 +14,7 @@ use crate::replica::Replica;
 use crate::script::ScriptCache;
 use crate::time::UnixMs;
 use crate::tls::Tls;
+use crate::util::script_digest::ScriptDigest;
 
 use super::acl::Users;
 use super::admin::report_exchange::ReportExchange;
@@ -126,6 +127,16 @@ impl Server {
             libraries: Arc::default(),
             metrics: Metrics::default(),
         }
+    }
+
+    /// The run id that all nodes show in this view, if they look like one server. Clients such as Nchan compare the ids of their
+    /// connections. It rests on what handshakes require to be equal, so no restart and no change of members alters it.
+    pub(crate) fn shared_run_id(&self, view: ClientView) -> Option<String> {
+        let Replica { config, topology, .. } = &*self.replica;
+        (view == ClientView::Single && topology.members().len() > 1).then(|| {
+            ScriptDigest::of(format!("{} {}", config.name, topology.initial().ring.fingerprint()).as_bytes())
+                .to_string()
+        })
     }
 
     /// The users that this node knows.

@@ -15,6 +15,11 @@ impl<'a> Fields<'a> {
         Self(value.split(',').filter_map(|part| part.split_once('=')).collect())
     }
 
+    pub(super) fn with(mut self, name: &'a str, value: &'a str) -> Self {
+        self.0.insert(name, value);
+        self
+    }
+
     /// A value, with the colons that INFO escapes; empty if there is none.
     pub(super) fn text(&self, name: &str) -> String {
         self.0.get(name).map(|value| value.replace("%3A", ":")).unwrap_or_default()

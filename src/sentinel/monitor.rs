@@ -190,7 +190,8 @@ impl Monitor {
         let chosen = own.opinion.choice.and_then(|choice| Some((choice, topology.member(choice.master)?.clone())));
         let Some((choice, master)) = chosen else { return View { is_up: false, sentinels, ..(*self.view()).clone() } };
         let report = if choice.master == knowledge.me { Some(own) } else { peers.last().get(&choice.master) };
-        let run_id = report.map(|report| report.run_id.clone()).unwrap_or_default();
+        let shared_id = self.server.shared_run_id(self.server.settings.client_view);
+        let run_id = shared_id.or_else(|| Some(report?.run_id.clone())).unwrap_or_default();
         View { epoch: choice.epoch, master, run_id, is_up: knowledge.is_confirmed(choice), sentinels }
     }
 

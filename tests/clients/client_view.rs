@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::sentinel::ask;
-use crate::harness::{Cluster, Layout, RawClient, Reply, ringkv_command, wait_until};
+use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, ringkv_command, wait_until};
 
 const KEYS: usize = 300;
 
@@ -147,4 +147,34 @@ fn ids_are_unique_in_the_default_view() {
     let cluster = start(3, "mixed");
     let ids = (0..60).map(|number| integer(&ask(&mut cluster.node(number % 3).client(), "CLIENT ID")));
     assert_eq!(ids.collect::<BTreeSet<_>>().len(), 60);
+}
+
+#[test]
+fn only_in_a_single_view_do_the_nodes_share_their_run_id_and_their_password() {
+    let mut cluster = start(3, "single");
+    let ids =
+        |cluster: &Cluster, field| (0..3).map(|node| cluster.node(node).info(field).unwrap()).collect::<BTreeSet<_>>();
+    assert_eq!(["run_id", "master_replid"].map(|field| ids(&cluster, field).len()), [1, 1]);
+    let shared = ids(&cluster, "run_id");
+    let is_open = |node: &NodeProcess| !matches!(ask(&mut node.client(), "PING"), Reply::Error(_));
+
+    let mut client = cluster.node(0).client();
+    cluster.kill(2);
+    assert_eq!(ask(&mut client, "CONFIG SET requirepass sesame"), Reply::ok());
+    cluster.spawn(2);
+    wait_until("the node listens", || std::net::TcpStream::connect(("127.0.0.1", cluster.ports[2])).is_ok());
+    for node in (0..3).map(|node| cluster.node(node)) {
+        assert!(!is_open(node));
+        assert_eq!(ask(&mut node.client(), "AUTH sesame"), Reply::ok());
+    }
+    let mut other = cluster.node(1).client();
+    assert_eq!(ask(&mut other, "AUTH sesame"), Reply::ok());
+    assert_eq!(other.ask(&["CONFIG", "SET", "requirepass", ""]), Reply::ok());
+    wait_until("the last node is open", || is_open(cluster.node(2)));
+    assert_eq!(ids(&cluster, "run_id"), shared);
+
+    assert_eq!(ask(&mut client, "CLIENT VIEW mixed"), Reply::ok());
+    assert!(!ask(&mut client, "INFO").text().contains(shared.first().unwrap()));
+    assert_eq!(ask(&mut client, "CONFIG SET requirepass sesame"), Reply::ok());
+    assert_eq!([0, 1].map(|node| is_open(cluster.node(node))), [false, true]);
 }

@@ -10,12 +10,14 @@ use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::config::Secret;
 use crate::version::Version;
 
 use super::command_rules::commands_in;
 use super::permissions::Denial;
 use super::rule::{RuleSource, hex, is_word, join_selectors};
 use super::selector::Selector;
+use super::user::Passwords;
 use super::{DEFAULT_USER, replication};
 
 /// ACL WHOAMI: the user that the connection acts for.
@@ -107,6 +109,29 @@ pub(in crate::command) fn delete_users(context: &mut Context<'_>) -> Result<Flow
     }
     reply::integer(&mut success, count);
     Ok(replication::publish(context.server, generation, success))
+}
+
+/// Makes `password` the only one of `default` on all nodes. The future ends with the error for the client, if there is one.
+pub(in crate::command) fn share_password(
+    context: &Context<'_>,
+    password: Option<&Secret>,
+) -> impl Future<Output = Option<String>> + use<> {
+    let (users, passwords) = (context.server.users(), Passwords::of_requirepass(password));
+    // An empty password must not override one that is configured later, and the hash of the cluster's secret must not be shown.
+    let is_configured = password == context.server.settings.requirepass.as_ref()
+        && users.is_requirepass(&passwords)
+        && (password.is_none() || password == context.server.replica.config.secret.as_ref());
+    let stored = replication::until_stored(context.server, users.generation());
+    let changed = users.change(DEFAULT_USER, new_version(context), |mut user| {
+        (user.passwords, user.uses_requirepass) = (passwords, is_configured);
+        Ok(Some(user))
+    });
+    async move {
+        match changed {
+            Ok(()) => stored.await,
+            Err(error) => Some(format!("{error}; the password has not changed")),
+        }
+    }
 }
 
 fn new_version(context: &Context<'_>) -> Version {

@@ -49,13 +49,18 @@ fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, users: &'a Arc<Users>)
 
 /// Replies with `success` once this node and all linked ones have stored the changes after `generation`.
 pub(super) fn publish(server: &Server, generation: u64, success: Vec<u8>) -> Flow {
+    let stored = until_stored(server, generation);
+    Flow::task(async move { stored.await.map_or(success.into(), |error| reply::encoded_error(&error)) })
+}
+
+/// The wait of [`publish`]. It ends with the error for the client, if there is one.
+pub(super) fn until_stored(server: &Server, generation: u64) -> impl Future<Output = Option<String>> + use<> {
     let coordinator = Arc::clone(&server.coordinator);
     let users = Arc::clone(server.users());
-    Flow::task(async move {
+    async move {
         let sharing = sharing(&coordinator, &users);
-        let published = sharing.publish(generation).await;
-        sharing.error_of(published).map_or(success.into(), |error| reply::encoded_error(&error))
-    })
+        sharing.error_of(sharing.publish(generation).await)
+    }
 }
 
 /// Replies `OK` once the changes are in the node's directory.

@@ -268,6 +268,10 @@ impl Users {
         self.state.lock().pubsub_default = channels;
     }
 
+    pub(super) fn is_requirepass(&self, passwords: &Passwords) -> bool {
+        self.state.lock().requirepass == *passwords
+    }
+
     /// Replaces the passwords of `default` on this node.
     pub(in crate::command) fn set_requirepass(&self, password: Option<&Secret>) {
         let mut state = self.state.lock();

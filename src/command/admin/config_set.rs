@@ -8,9 +8,9 @@ use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
-use crate::command::notifications;
 use crate::command::server::Server;
-use crate::config::{Effect, Setting};
+use crate::command::{acl, notifications};
+use crate::config::{ClientView, Effect, Setting};
 
 use super::settings_change::{SettingsChange, obstacle};
 use super::{config_get, eviction_policy, live_settings, settings_loss};
@@ -30,6 +30,9 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let classes = change.has(Effect::Events).then_some(change.settings().server.notify_keyspace_events);
     let has_peers = server.replica.topology.members().len() > 1;
     let policy = (has_peers && change.has(Effect::MemoryPolicy)).then_some(change.settings().cluster.maxmemory_policy);
+    // Behind a balancer, a client does not choose the node of its next connection.
+    let shares_password = has_peers && context.state.view == ClientView::Single && change.take(Effect::Password);
+    let password = shares_password.then(|| change.settings().server.requirepass.clone());
     let loss = settings_loss::of(server, &live_settings::current(server), change.settings());
     let change_memory = change.apply().map_err(|why| {
         let position = effects.iter().position(|&effect| effect == Some(Effect::Tls)).expect("only TLS can fail");
@@ -40,12 +43,16 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         tracing::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
     }
     let events_sent = classes.map(|classes| notifications::set_classes(context, classes));
-    if events_sent.is_none() && change_memory.is_none() && policy.is_none() {
+    let password_sent = password.map(|password| acl::commands::share_password(context, password.as_ref()));
+    if password_sent.is_none() && events_sent.is_none() && change_memory.is_none() && policy.is_none() {
         return Ok(context.ok());
     }
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
-            let mut error = None;
+            let mut error = match password_sent {
+                Some(sent) => sent.await,
+                None => None,
+            };
             if let Some(sent) = events_sent {
                 sent.await;
             }

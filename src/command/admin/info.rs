@@ -36,6 +36,7 @@ use crate::command::client::connection::{REDIS_VERSION, redis_mode, write_module
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
+use crate::config::ClientView;
 use crate::database::Database;
 use crate::health::placement::Placement;
 use crate::peer::{Health, LinkState, LinkStatus, SlowCause};
@@ -59,6 +60,7 @@ pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let sections = Section::select(context.request.args().skip(1));
     let mut report = Report::new(context.server, context.now, acl::allows(context, CommandId::ConfigGet));
     report.shows_names = acl::allows(context, CommandId::SlowLogGet);
+    report.view = context.state.view;
     for section in sections {
         report.add(section);
     }
@@ -88,6 +90,7 @@ struct Report<'a> {
     shows_settings: bool,
     /// Whether the user may see the names of keys and clients, and the errors of scripts.
     shows_names: bool,
+    view: ClientView,
     /// Computed at most once per reply, because it visits every slot.
     counts: OnceCell<StoreCounts>,
     /// The names of the fields so far.
@@ -102,6 +105,7 @@ impl<'a> Report<'a> {
             now,
             shows_settings,
             shows_names: false,
+            view: ClientView::default(),
             counts: OnceCell::new(),
             field_names: HashSet::new(),
             text: String::new(),
@@ -170,6 +174,10 @@ impl<'a> Report<'a> {
         self.counts.get_or_init(|| self.server.replica.store.counts()).clone()
     }
 
+    fn run_id(&self) -> String {
+        self.server.shared_run_id(self.view).unwrap_or_else(|| self.server.run_id.clone())
+    }
+
     fn add_server(&mut self) {
         let server = self.server;
         let uptime_seconds = self.now.0.saturating_sub(server.started_at.0) / 1000;
@@ -179,7 +187,7 @@ impl<'a> Report<'a> {
         self.field("os", process::operating_system());
         self.field("arch_bits", usize::BITS);
         self.field("process_id", std::process::id());
-        self.field("run_id", &server.run_id);
+        self.field("run_id", self.run_id());
         self.field("tcp_port", server.port);
         self.field("server_time_usec", self.now.0.saturating_mul(1000));
         self.field("uptime_in_seconds", uptime_seconds);
@@ -274,11 +282,10 @@ impl<'a> Report<'a> {
 
     /// In Redis' sense there is no replication: every node is a master and none follows another.
     fn add_replication(&mut self) {
-        let server = self.server;
         self.field("role", "master");
         self.field("connected_slaves", 0);
         self.field("master_failover_state", "no-failover");
-        self.field("master_replid", &server.run_id);
+        self.field("master_replid", self.run_id());
         self.field("master_repl_offset", 0);
         self.field("repl_backlog_active", 0);
     }

@@ -90,6 +90,11 @@ impl<'a> SettingsChange<'a> {
         self.effects.contains(&effect)
     }
 
+    /// The same, and leaves it to the caller to bring that effect about.
+    pub(super) fn take(&mut self, effect: Effect) -> bool {
+        self.effects.extract_if(.., |other| *other == effect).count() > 0
+    }
+
     /// Fails as [`Self::apply`] would, and changes nothing.
     pub(super) fn check(&self) -> Result<(), String> {
         let Some((_, config)) = self.tls() else { return Ok(()) };

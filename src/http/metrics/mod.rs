@@ -22,7 +22,8 @@ const BOUNDS: u32 = 27;
 
 /// The metrics of `server`, whose reply to `INFO everything` is `info`.
 pub(super) fn render(server: &Server, info: &str) -> String {
-    let (info, mut out) = (Fields::of_info(info), Exposition::default());
+    // Metrics describe one process in every view.
+    let (info, mut out) = (Fields::of_info(info).with("run_id", &server.run_id), Exposition::default());
     out.add("redis_up", "Whether the node answers.", &[], 1);
     out.add("redis_start_time_seconds", "When the node started.", &[], server.started_at.0 / 1000);
     out.add("redis_slowlog_length", "Entries of the slow log.", &[], server.metrics.slow_log.len());
