@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use mlua::{Function, Lua, RegistryKey};
-use tokio::time::Instant;
 
 use super::c_api::{self, Compilation};
 use super::errors::{LIBRARY_CHUNK_NAME, SCRIPT_CHUNK_NAME};
 use super::library::Library;
 use super::{ScriptDigest, shebang};
+use crate::util::stopwatch::{Counted, Stopwatch};
 
 /// How many functions a VM keeps.
 const FUNCTIONS_MAX: usize = 1000;
@@ -25,7 +25,7 @@ pub(super) const COMPILER_TIME_MIN: Duration = Duration::from_millis(50);
 
 /// Why a script or a library has no function.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum CompileError {
+pub(crate) enum CompileError {
     /// Redis' reply.
     Invalid(String),
     TimedOut,
@@ -129,8 +129,10 @@ fn compile_chunk(
     time: Duration,
     invalid: fn(&dyn Display) -> CompileError,
 ) -> Result<Function, CompileError> {
-    let (started, time) = (Instant::now(), time.max(COMPILER_TIME_MIN));
-    match c_api::compile(lua, code, name.as_bytes(), &|| started.elapsed() >= time).map_err(|error| invalid(&error))? {
+    // The compiler waits for nothing, so all other time is that of a busy machine.
+    let stopwatch = Stopwatch::start(Counted::Processor);
+    let is_late = || stopwatch.time() >= time.max(COMPILER_TIME_MIN);
+    match c_api::compile(lua, code, name.as_bytes(), &is_late).map_err(|error| invalid(&error))? {
         Compilation::Compiled(function) => Ok(function),
         Compilation::Failed(error) => Err(invalid(&error.display())),
         Compilation::Binary => Err(invalid(&"attempt to load a binary chunk (mode is 't')")),

@@ -52,7 +52,7 @@ pub(super) struct Limits {
     /// How the run has ended, if it was not by itself.
     outcome: Cell<Option<ScriptOutcome>>,
     stopwatch: RefCell<Stopwatch>,
-    /// What the host of the run counts.
+    /// What the host of the run counts. The text of a library has no host, and waits for nothing.
     counted: Cell<Counted>,
     time: Cell<Duration>,
     /// Once it is set, no time is left.
@@ -75,7 +75,7 @@ impl Limits {
         Self {
             outcome: Cell::new(None),
             stopwatch: RefCell::new(Stopwatch::start(Counted::Elapsed)),
-            counted: Cell::new(Counted::Elapsed),
+            counted: Cell::new(Counted::Processor),
             time: Cell::new(Duration::MAX),
             kill_switch: RefCell::new(None),
             steps_left: Cell::new(0),
@@ -96,7 +96,7 @@ impl Limits {
 
     /// Takes what the host of the next run says of its time, its memory and its end. Without a host, the last run has ended.
     pub(super) fn follow(&self, lua: &Lua, host: Option<&mut dyn CommandHost>) {
-        self.counted.set(host.as_ref().map_or(Counted::Elapsed, |host| host.counted_time()));
+        self.counted.set(host.as_ref().map_or(Counted::Processor, |host| host.counted_time()));
         let Some(host) = host else { return drop(self.kill_switch.take()) };
         self.kill_switch.replace(host.kill_switch());
         let bytes = host.memory_bytes_max();

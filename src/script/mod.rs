@@ -44,6 +44,7 @@ mod vm;
 mod vm_memory;
 
 pub use cache::ScriptCache;
+pub(crate) use compiled::CompileError;
 pub(crate) use globals::uses_global;
 pub use library::{Library, LibraryFunction};
 pub use shebang::ScriptFlags;
@@ -165,17 +166,7 @@ pub fn flags(source: &[u8]) -> Result<ScriptFlags, String> {
     shebang::parse(source).map(|(flags, _)| flags)
 }
 
-/// Compiles a script without running it, on a thread that serves clients. The errors of a text that takes the compiler too long show
-/// only in its first run.
-///
-/// # Errors
-///
-/// The text of Redis' error reply, with its code.
-pub fn check(source: &[u8]) -> Result<ScriptFlags, String> {
-    check_within(source, compiled::COMPILER_TIME_MIN)
-}
-
-/// As [`check`], on a thread that can give the compiler more `time`.
-pub(crate) fn check_within(source: &[u8], time: Duration) -> Result<ScriptFlags, String> {
+/// Compiles a script without running it. The compiler gets this processor time, or the little that any thread can spare.
+pub(crate) fn check(source: &[u8], time: Duration) -> Result<(), CompileError> {
     vm::with_vm(|vm| vm.check(source, time))
 }

@@ -18,7 +18,6 @@ use super::library::{Library, LibraryFunction};
 use super::limits;
 use super::registration::{self, Registered};
 use super::run_state::RunState;
-use super::shebang::{self, ScriptFlags};
 use super::to_reply::{self, FieldNames, ReplyWriter};
 use super::vm_memory::VmMemory;
 use super::{
@@ -139,11 +138,8 @@ impl Vm {
         self.worn_out || self.lua.used_memory() > IDLE_MEMORY_BYTES_MAX
     }
 
-    pub(super) fn check(&mut self, source: &[u8], time: Duration) -> Result<ScriptFlags, String> {
-        match self.compiled.get(&self.lua, source, None, time) {
-            Ok(_) | Err(CompileError::TimedOut) => shebang::parse(source).map(|(flags, _)| flags),
-            Err(CompileError::Invalid(text)) => Err(text),
-        }
+    pub(super) fn check(&mut self, source: &[u8], time: Duration) -> Result<(), CompileError> {
+        self.compiled.get(&self.lua, source, None, time).map(drop)
     }
 
     /// The functions that the text of a library registers.

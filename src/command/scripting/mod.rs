@@ -11,6 +11,7 @@
 pub(super) mod barrier;
 mod declared;
 pub(super) mod functions;
+mod load;
 mod peers;
 mod run;
 pub(super) mod specs;
@@ -18,7 +19,6 @@ pub(super) mod subscribers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -29,7 +29,6 @@ use crate::database::Database;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, ScriptRequest, ServerRequest};
 use crate::replica::{FanOut, Patience};
 use crate::script::{self, Library, ScriptDigest};
-use crate::util::task::off_thread;
 
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};
@@ -44,12 +43,8 @@ use super::updates;
 
 use functions::FUNCTION_NOT_FOUND;
 
+pub(super) use load::valid_sources;
 pub(super) use run::{apply, execute};
-
-/// A text of this length is compiled in about a millisecond.
-const QUICK_SOURCE_BYTES: usize = 64 << 10;
-/// How long SCRIPT LOAD compiles a longer text. It is ample, so that a busy machine does not make it miss a syntax error.
-const LOAD_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A change of the script caches of all nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -103,19 +98,19 @@ impl Context<'_> {
     /// SCRIPT LOAD. A long text is compiled on a thread that serves no clients.
     pub(super) fn script_load(&mut self) -> Result<Flow, CommandError> {
         let source = self.request.bytes(2);
-        if source.len() <= QUICK_SOURCE_BYTES {
-            script::check(&source).map_err(CommandError::Script)?;
+        if let Some(checked) = load::check_quickly(&source) {
+            checked?;
             self.server.scripts.insert(&source);
             return Ok(defer_change(CacheChange::Add(source)));
         }
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             infallible(async move {
-                match off_thread(move || script::check_within(&source, LOAD_TIME_MAX).map(|_| source)).await {
-                    Ok(source) => {
+                match load::check_slowly(server, source.clone()).await {
+                    Ok(()) => {
                         server.scripts.insert(&source);
                         change_caches(server, CacheChange::Add(source), &mut batch.out).await;
                     }
-                    Err(error) => reply::error(&mut batch.out, &error),
+                    Err(error) => reply::error(&mut batch.out, &error.to_string()),
                 }
             })
         }))
@@ -264,12 +259,14 @@ fn find_function(
     Ok((ScriptCode::Function { name: name.clone(), library }, key_count))
 }
 
-/// As [`prepare`], for any command of a transaction. A script that it loads is known to the commands behind it.
+/// As [`prepare`], for any command of a transaction. A script that it loads is known to the commands behind it, if its
+/// text is the next of the [`valid_sources`].
 pub(super) fn prepare_queued(
     server: &Server,
     state: &SessionState,
     (command, database): (CommandId, Database),
     words: &[Bytes],
+    valid_sources: &mut &[Bytes],
 ) -> Result<Option<ScriptCall>, CommandError> {
     use CommandId as Id;
     match command {
@@ -277,8 +274,8 @@ pub(super) fn prepare_queued(
             let header = [words[1].clone(), words[2].clone()];
             return prepare(server, state, (command, database), &header, words[3..].to_vec()).map(Some);
         }
-        Id::ScriptLoad => {
-            script::check(&words[2]).map_err(CommandError::Script)?;
+        Id::ScriptLoad if valid_sources.first() == Some(&words[2]) => {
+            *valid_sources = &valid_sources[1..];
             server.scripts.insert(&words[2]);
         }
         _ => {}

@@ -116,17 +116,20 @@ impl Context<'_> {
         self.state.transaction_key = transaction.first_key;
         self.batch.timer.prefer_exec();
         let (queue, server) = (transaction.queue, self.server);
-        let unknown = queue.has_scripts.then(|| scripting::unknown_digests(server, queue.digests()));
-        if let Some(unknown) = unknown.filter(|unknown| !unknown.is_empty()) {
+        if queue.has_scripts
+            && let (unknown, sources) = (scripting::unknown_digests(server, queue.digests()), queue.loaded_sources())
+            && !(unknown.is_empty() && sources.is_empty())
+        {
             return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
                 infallible(async move {
                     scripting::fetch(server, unknown).await;
-                    let execution = Execution::new(server, state, watched, queue);
+                    let sources = scripting::valid_sources(server, sources).await;
+                    let execution = Execution::new(server, state, watched, queue, &sources);
                     run(server, client, state, execution, batch).await;
                 })
             }));
         }
-        let execution = Execution::new(server, self.state, watched, queue);
+        let execution = Execution::new(server, self.state, watched, queue, &[]);
         // The batch corrects the replies to messages, unless they are made at once or have to be shown to monitors.
         let batch_counts = || !server.replica.topology.is_unreplicated() && !server.metrics.monitors.any();
         if !(execution.is_one_update() || execution.has_one_part() && batch_counts()) {

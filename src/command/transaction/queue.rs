@@ -139,11 +139,21 @@ impl QueuedCommands {
             .map(|(_, words)| words[1])
     }
 
+    /// The text of each SCRIPT LOAD.
+    pub(super) fn loaded_sources(&self) -> Vec<Bytes> {
+        let mut rest = self.words.words();
+        let source = |command: &QueuedCommand| {
+            let words = rest.split_to(command.words);
+            (command.id == CommandId::ScriptLoad).then(|| words.handles().nth(2))?
+        };
+        self.commands.iter().filter_map(source).collect()
+    }
+
     /// Has `prepare` look at each command, and return its call if it is a script. One for which it fails is served on its
     /// own, which gives the client the error.
     pub(super) fn prepare_scripts(
         &mut self,
-        prepare: impl Fn(CommandId, Database, &[Bytes]) -> Result<Option<ScriptCall>, CommandError>,
+        mut prepare: impl FnMut(CommandId, Database, &[Bytes]) -> Result<Option<ScriptCall>, CommandError>,
     ) {
         let mut rest = self.words.words();
         for command in &mut self.commands {

@@ -45,10 +45,11 @@ impl Execution {
         state: &SessionState,
         watched: Vec<WatchedKey>,
         mut queue: QueuedCommands,
+        mut valid_sources: &[Bytes],
     ) -> Self {
         if queue.has_scripts {
             queue.prepare_scripts(|command, database, words| {
-                scripting::prepare_queued(server, state, (command, database), words)
+                scripting::prepare_queued(server, state, (command, database), words, &mut valid_sources)
             });
         }
         Self { watched, commands: queue.len(), has_messages: queue.has_messages, parts: queue.into_parts() }
