@@ -293,6 +293,10 @@ pub enum Mutation {
     UpdatesGoSideBySide,
     /// The reads and plain writes of a strict connection keep their order only for each key.
     OperationsGoSideBySide,
+    /// A run of updates goes side by side despite `ordered_pipelines`.
+    OrderedUpdatesFormRuns,
+    /// A run of reads or plain writes goes side by side despite `ordered_pipelines`.
+    OrderedOperationsFormRuns,
     /// Keys that were read one by one count as of one moment.
     KeysAreReadOnce,
     /// Keys count as of one moment although the own copies have changed while another replica checked them.
@@ -563,6 +567,8 @@ impl Mutation {
         Self::InvalidationOvertakesWrite,
         Self::UpdatesGoSideBySide,
         Self::OperationsGoSideBySide,
+        Self::OrderedUpdatesFormRuns,
+        Self::OrderedOperationsFormRuns,
         Self::KeysAreReadOnce,
         Self::OwnCopiesAreReadOnce,
         Self::VersionIsNotChecked,

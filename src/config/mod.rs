@@ -82,6 +82,9 @@ pub struct ClusterConfig {
     /// R: how many nodes a read queries. 1 is fastest, and needs only this node if it keeps the key; R + W > N
     /// (and R > 1) shows every acknowledged write. 1 to N; 1 by default.
     pub read_quorum: u16,
+    /// Whether a run of the same command in a pipeline of a strict connection keeps its order across keys. It applies to the
+    /// clients of this node, so it can be changed node by node. False by default.
+    pub ordered_pipelines: bool,
     /// How many positions each node has on the ring. No node is primary for more than 1.05 times the mean of the slots.
     /// More positions bring the least busy node closer to the mean, let less data move when a node joins, and lengthen the
     /// slot map that clients load. 1 to 4096; 256 by default.
@@ -179,6 +182,7 @@ impl ClusterConfig {
             replication_factor: 1,
             write_quorum: 1,
             read_quorum: defaults::READ_QUORUM,
+            ordered_pipelines: false,
             virtual_nodes: defaults::VIRTUAL_NODES,
             request_timeout_ms: defaults::REQUEST_TIMEOUT_MS,
             max_clock_drift_ms: defaults::MAX_CLOCK_DRIFT_MS,

@@ -287,6 +287,8 @@ rows! {
         dashed_key(), effect(MemoryPolicy), heading(STORAGE), page("memory.md");
     /// The channels of the users that this node creates.
     acl_pubsub_default, Kind::Choice(AclPubsubDefault::WORDS), effect(Live), page("users.md");
+    /// With R = 2, whether a run of the same command in a pipeline keeps its order across keys, too.
+    ordered_pipelines, Kind::Switch, effect(Live), page("consistency.md#ordered-pipelines");
     /// Nodes of clusters with different names refuse each other.
     name, Kind::Name, effect(Shared), not_in_config();
     /// N: how many nodes keep each key.

@@ -110,6 +110,8 @@ pub struct Replica {
     pub(crate) sent_results: SentResults,
     /// The limits of transactions and scripts.
     pub limits: UpdateLimits,
+    /// The setting `ordered_pipelines`, as it is now.
+    ordered_pipelines: AtomicBool,
     /// What transactions, repairs and buffers hold at present.
     pub working_memory: WorkingMemory,
     /// Values of keys that this node proposes and does not keep.
@@ -179,6 +181,7 @@ impl Replica {
             progress: Progress::default(),
             sent_results: SentResults::default(),
             limits: UpdateLimits::default(),
+            ordered_pipelines: config.ordered_pipelines.into(),
             working_memory: WorkingMemory::default(),
             value_cache: ValueCache::default(),
             key_proposers: KeyProposers::default(),
@@ -280,6 +283,16 @@ impl Replica {
     /// A new id for a request of this node's clients.
     pub(crate) fn next_id(&self) -> Version {
         Version::new(self.clock.tick(self.wall.now()), self.number, self.incarnation())
+    }
+
+    /// Whether the runs in the pipelines of strict connections keep their order.
+    #[inline]
+    pub(crate) fn orders_pipelines(&self) -> bool {
+        self.ordered_pipelines.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_ordered_pipelines(&self, are_ordered: bool) {
+        self.ordered_pipelines.store(are_ordered, Ordering::Relaxed);
     }
 
     /// What links send before this node's requests.

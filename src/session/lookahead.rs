@@ -84,14 +84,14 @@ impl Lookahead {
         self.batch.get(position)
     }
 
-    /// Whether requests follow the current one. For a connection that `is_strict` they count only if another command is among
+    /// Whether requests follow the current one. For a connection that `has_runs` they count only if another command is among
     /// the next ones: a run costs less in a batch of its own.
     #[cold]
-    pub(super) fn goes_on(&self, is_strict: bool) -> bool {
+    pub(super) fn goes_on(&self, has_runs: bool) -> bool {
         let mut names = (self.next..).map_while(|position| self.at(position)).map(|request| request.arg(0));
         names
             .next()
-            .is_some_and(|first| names.take(LONG_RUN).any(|name| !is_strict || !name.eq_ignore_ascii_case(first)))
+            .is_some_and(|first| names.take(LONG_RUN).any(|name| !has_runs || !name.eq_ignore_ascii_case(first)))
     }
 
     /// Whether as many requests are left as make a long run.

@@ -329,6 +329,7 @@ impl Session {
             self.state.follow_quorum(replica.topology.quorum);
         }
         self.batch.is_strict = self.state.is_strict();
+        self.batch.is_ordered = replica.orders_pipelines();
         self.batch.share_with(self.server.coordinator.throttle.waiting());
         let first = self.requests.position();
         let mut end = self.dispatch_batch(now);
@@ -522,7 +523,7 @@ impl Session {
                     self.resume_at = Some(from);
                     // Further commands would wait with it, so it may be worth an update of its own.
                     let saves_round_trip = self.batch.has_strict_update_of(slot) && !self.requests.has_many_left();
-                    if (saves_round_trip || self.requests.goes_on(self.batch.is_strict))
+                    if (saves_round_trip || self.requests.goes_on(self.batch.has_runs()))
                         && self.batch.note_that_it_goes_on()
                     {
                         continue;

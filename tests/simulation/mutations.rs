@@ -183,6 +183,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::OwnCopiesAreReadOnce
         | Mutation::KeysAreReadOnce
         | Mutation::OperationsGoSideBySide
+        | Mutation::OrderedOperationsFormRuns
+        | Mutation::OrderedUpdatesFormRuns
         | Mutation::UpdatesGoSideBySide => &["model of all commands"],
         Mutation::InvalidationOvertakesWrite => &["model of notifications", "model of caches"],
         Mutation::UnlinkedProposerIsGone => &["model of caches"],

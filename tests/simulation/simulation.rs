@@ -81,6 +81,7 @@ impl Simulation {
         history.log(scenario.describe());
         let setup = Setup::new(scenario.nodes, scenario.quorum).seed(rng.next()).skews_ms(&scenario.skews_ms);
         let mut setup = Setup { refusing: scenario.refusing(), ..setup }.with(|config| scenario.configure(config));
+        setup = setup.with(|config| config.ordered_pipelines = seed % 29 < 10);
         // Otherwise few plain writes would be left in doubt.
         setup.fast_paths.contended_writes_as_updates = seed % 19 < 7;
         if seed % 23 == 9 {

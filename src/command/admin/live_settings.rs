@@ -85,6 +85,7 @@ fn of_cluster(server: &Server) -> ClusterConfig {
         move_rate: membership.move_rate.unwrap_or(configured.move_rate),
         maxmemory_policy: server.node.memory.policy(),
         acl_pubsub_default: server.users().pubsub_default(),
+        ordered_pipelines: server.replica.orders_pipelines(),
         ..configured
     }
 }

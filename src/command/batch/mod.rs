@@ -89,6 +89,8 @@ pub struct RequestBatch {
     /// Whether its connection is strict. Then each command has to follow all before it, except within a run. So its operations
     /// are reads, or a run of plain writes, and its updates come after them.
     pub(crate) is_strict: bool,
+    /// Whether `ordered_pipelines` was set when the batch began, so that a strict connection has no runs.
+    pub(crate) is_ordered: bool,
     /// Whether its reply becomes an element of the reply to EXEC, among which no message may stand.
     pub(crate) is_within_exec: bool,
     /// Set once a tracking client has sent a write or a script.

@@ -17,11 +17,17 @@ impl RequestBatch {
         self.is_strict && !self.continues_run() || self.read_slots.contains(&slot) || self.has_update_of(slot)
     }
 
+    /// Whether its commands keep their order across keys, except within a run.
+    pub(crate) fn has_runs(&self) -> bool {
+        self.is_strict && (!self.is_ordered || is_on(Mutation::OrderedOperationsFormRuns))
+    }
+
     /// Whether all operations so far are of the command that is being dispatched, and may go side by side with it.
     #[inline(never)]
     pub(crate) fn continues_run(&self) -> bool {
         let is_same = |last: &PendingReply| last.command == self.timer.current().id;
-        self.operations.is_empty() || self.repeatable.is_empty() && self.replies.last().is_some_and(is_same)
+        self.operations.is_empty()
+            || self.has_runs() && self.repeatable.is_empty() && self.replies.last().is_some_and(is_same)
     }
 
     /// Whether updates keep their order with operations of other slots.

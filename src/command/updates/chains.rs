@@ -26,7 +26,7 @@ use crate::ring::Slot;
 const MEMBERS_MAX: usize = 512;
 const PROGRAMS_MAX: usize = 128;
 /// The most bytes of the arguments of a series. The delta of one key has to fit into the message of one round.
-const BYTES_MAX: usize = 256 << 10;
+pub(super) const BYTES_MAX: usize = 256 << 10;
 const ONE_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The updates of a batch, and their results so far.

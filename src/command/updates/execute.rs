@@ -132,8 +132,10 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
 }
 
 async fn run_in_stages(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
-    let stages =
-        stages(&updates, |updates| engine.coordinator.have_same_replicas(updates.iter().flat_map(Update::slots)));
+    let has_runs = !engine.coordinator.replica.orders_pipelines() || is_on(Mutation::OrderedUpdatesFormRuns);
+    let stages = stages(&updates, has_runs, |updates| {
+        engine.coordinator.have_same_replicas(updates.iter().flat_map(Update::slots))
+    });
     let mut results = Vec::with_capacity(updates.len());
     let mut updates = updates.into_iter();
     let mut written = Vec::new();

@@ -14,6 +14,7 @@ use crate::store::ascending_slots;
 use crate::time::UnixMs;
 use crate::value::limits::in_place_bytes_max;
 
+use super::chains;
 use super::execute::run_now;
 use super::executor::traits_of;
 use super::handler::Handler;
@@ -148,7 +149,10 @@ impl Context<'_> {
 
     /// Whether a command that has another way can be a member of a series instead. Its keys are at `positions`, and have these `slots`.
     pub(in crate::command) fn may_join_chain(&self, positions: &[usize], slots: &[Slot]) -> bool {
-        self.request.frame_len() <= FOLLOWER_BYTES_MAX
+        // Without runs, each plain write would take a round trip. So a series is better as soon as two fit into it.
+        let is_ordered = self.batch.is_strict && self.batch.is_ordered;
+        let bytes_max = if is_ordered { chains::BYTES_MAX / 2 } else { FOLLOWER_BYTES_MAX };
+        self.request.frame_len() <= bytes_max
             && self.server.coordinator.is_within_transaction_limits(positions.len(), self.request.frame_len())
             && self.server.coordinator.check_transaction(slots).is_ok()
             && !self.server.replica.topology.is_unreplicated()

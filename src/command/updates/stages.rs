@@ -22,8 +22,14 @@ pub(super) enum Order {
 }
 
 /// The length and the order of each stage. `have_same_replicas` tells whether the same nodes keep all keys of some updates.
-pub(super) fn stages(updates: &[Update], have_same_replicas: impl Fn(&[Update]) -> bool) -> Vec<(usize, Order)> {
-    let runs: Vec<usize> = updates.chunk_by(are_same_command).map(<[Update]>::len).collect();
+/// Unless the connection `has_runs`, each update counts as another command.
+pub(super) fn stages(
+    updates: &[Update],
+    has_runs: bool,
+    have_same_replicas: impl Fn(&[Update]) -> bool,
+) -> Vec<(usize, Order)> {
+    let runs: Vec<usize> =
+        updates.chunk_by(|one, next| has_runs && are_same_command(one, next)).map(<[Update]>::len).collect();
     let mut stages = Vec::new();
     let mut rest = updates;
     for runs in runs.chunk_by(|&one, &next| one.max(next) < LONG_RUN) {
@@ -67,7 +73,7 @@ mod tests {
             Update::new(action, letters.collect(), Traits::empty(), Protocol::Resp2)
         };
         let updates: Vec<_> = words.split_whitespace().map(update).collect();
-        stages(&updates, |some| some.iter().flat_map(|update| &update.keys).all(|key| *key == some[0].keys[0]))
+        stages(&updates, true, |some| some.iter().flat_map(|update| &update.keys).all(|key| *key == some[0].keys[0]))
     }
 
     #[test]

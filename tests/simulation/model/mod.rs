@@ -60,8 +60,12 @@ impl Workload {
         if matches!(self, Self::Writes | Self::NodeReads | Self::Workers | Self::Searches) { 1 } else { 2 }
     }
 
-    fn order(self) -> Order {
-        if self.read_quorum() == 1 { Order::PerKey } else { Order::AcrossKeys }
+    fn order(self, cluster: &TestCluster) -> Order {
+        match self.read_quorum() {
+            1 => Order::PerKey,
+            _ if cluster.config.ordered_pipelines => Order::Total,
+            _ => Order::AcrossKeys,
+        }
     }
 
     fn admits(self, command: &Command) -> bool {

@@ -30,6 +30,8 @@ pub(crate) enum Order {
     PerKey,
     /// All, except those that share no key within a run of one and the same command or script.
     AcrossKeys,
+    /// All.
+    Total,
 }
 
 /// A command that a client has sent, and what became of it.

@@ -138,7 +138,7 @@ fn precedes(history: &[Operation], order: Order, earlier: usize, later: usize) -
     }
     let mut between = history[earlier + 1..=later].iter().filter(|other| other.connection == first.connection);
     let is_run = between.all(|other| other.command.continues_run_of(&first.command));
-    first.command.shares_key_with(&second.command) || order == Order::AcrossKeys && !is_run
+    order == Order::Total || first.command.shares_key_with(&second.command) || order == Order::AcrossKeys && !is_run
 }
 
 fn set_of(places: impl Iterator<Item = usize>) -> Places {
