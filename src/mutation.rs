@@ -285,6 +285,10 @@ pub enum Mutation {
     PredictionIsNotConfirmed,
     /// WATCH does not notice the change of an earlier member of its group.
     WatchMissesEarlierMember,
+    /// A watched key that was missing and is missing again counts as unchanged.
+    WatchIgnoresTombstone,
+    /// The tombstone of a key is dropped although a client watches that key.
+    WatchedTombstoneIsDropped,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
     /// A strict connection is told of a change as soon as one replica has stored it.
@@ -563,6 +567,8 @@ impl Mutation {
         Self::AdoptedWriteIsStale,
         Self::PredictionIsNotConfirmed,
         Self::WatchMissesEarlierMember,
+        Self::WatchIgnoresTombstone,
+        Self::WatchedTombstoneIsDropped,
         Self::LaggingCopyIsRead,
         Self::InvalidationOvertakesWrite,
         Self::UpdatesGoSideBySide,

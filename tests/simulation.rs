@@ -90,6 +90,8 @@ mod tombstone_scenarios;
 mod update_scenarios;
 #[path = "simulation/waits/mod.rs"]
 mod waits;
+#[path = "simulation/watch_scenarios.rs"]
+mod watch_scenarios;
 
 use std::sync::LazyLock;
 

@@ -265,6 +265,11 @@ impl ClusterConfig {
         Duration::from_millis(self.max_clock_drift_ms)
     }
 
+    /// For how long a missing key can be watched through other nodes. The proof by digests drops no tombstone that is younger.
+    pub(crate) fn watch_time_max(&self) -> Duration {
+        Duration::from_millis(self.hint_ttl_ms) + self.max_clock_drift()
+    }
+
     /// [`Self::sync_timeout_ms`] as a duration; `None` waits for ever.
     #[must_use]
     pub fn sync_timeout(&self) -> Option<Duration> {

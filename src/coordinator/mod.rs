@@ -63,13 +63,13 @@ pub use reads::speculative_retry::SpeculativeRetry;
 pub(crate) use reads::strict::StrictReads;
 pub(crate) use reads::unconfirmed_slots::run as confirm_slots;
 pub(crate) use throttle::{Cost, pass as pass_throttle, run as run_throttle};
-pub(crate) use update::KILLED;
 pub use update::transaction::TransactionError;
 pub use update::{
     Action, ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Keys, LocalResult, Reading,
     RunScope, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
     UpdateEngine, UpdateRef, WatchedKey, Word, WordList, Words,
 };
+pub(crate) use update::{KILLED, Registration, Seen};
 
 pub use cluster::written_slots::WrittenSlots;
 pub(crate) use writes::further_copies::{check_reachable, ensure_copies};

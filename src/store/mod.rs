@@ -45,6 +45,7 @@ pub(crate) use changes::feed::Feed;
 pub(crate) use changes::journal::{Changes, Journal, NotTaken};
 pub use changes::observers::Observers;
 pub(crate) use changes::replay::{Replay, SnapshotCursor};
+pub(crate) use changes::watched_keys::watch_hash;
 pub use listing::counts::StoreCounts;
 pub use listing::digest::{RecordMeta, RecordPage, SlotDigest};
 pub use listing::scan::{RECORDS_PER_CALL, ScanEntry, ScanPage};
@@ -389,6 +390,7 @@ impl LocalKvStore {
     /// nothing.
     pub fn sweep(&self, now: UnixMs) {
         self.promises.sweep(&self.intents.large_ballots(), now);
+        self.observers().with_watched_keys(|keys| keys.sweep(now));
         self.fences.sweep(&self.commit_rules, now);
         self.uncommitted.drain_timed_out(|arrived_at| self.context(Slot::FIRST, now).is_timed_out(arrived_at));
         for slot in self.dirty.iter() {

@@ -182,6 +182,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::VersionIsNotChecked
         | Mutation::OwnCopiesAreReadOnce
         | Mutation::KeysAreReadOnce
+        | Mutation::WatchIgnoresTombstone
+        | Mutation::WatchedTombstoneIsDropped
         | Mutation::OperationsGoSideBySide
         | Mutation::OrderedOperationsFormRuns
         | Mutation::OrderedUpdatesFormRuns

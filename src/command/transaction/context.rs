@@ -12,6 +12,7 @@
 mod growth;
 mod limits;
 mod listing;
+mod missing_keys;
 mod node;
 mod working_copies;
 
@@ -33,7 +34,7 @@ use crate::command::key::qualify::parse_database_below;
 use crate::command::key::read_query::{self, ReadQuery};
 use crate::command::updates::{self, Handler};
 use crate::config::EventClasses;
-use crate::coordinator::{GroupKeys, RunScope};
+use crate::coordinator::{GroupKeys, RunScope, Seen, WatchedKey};
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
 use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
@@ -161,10 +162,13 @@ impl<'a> TransactionContext<'a> {
         reply::count(out, here + elsewhere);
     }
 
-    /// The version of a key's record; `None` if it has no value, or is no key of the update.
-    pub(super) fn version_of(&self, key: &[u8]) -> Option<Version> {
-        let position = self.keys.position_of(key)?;
-        self.keys[position].before(self.now).map(|before| before.version)
+    /// Whether a watched key is as WATCH has seen it.
+    pub(super) fn is_unchanged(&self, watched: &WatchedKey) -> bool {
+        let before = self.keys.position_of(&watched.key).and_then(|position| self.keys[position].before(self.now));
+        match before {
+            Some(before) => watched.seen() == Seen::Value(before.version),
+            None => self.scope.is_some_and(|scope| missing_keys::has_stayed_missing(watched, scope)),
+        }
     }
 
     /// Carries out a command and appends its reply, which may be an error. `args` begin with its name.

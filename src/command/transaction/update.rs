@@ -9,7 +9,7 @@ use crate::command::errors::CommandError;
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::command::metrics::ScriptTrace;
 use crate::command::scripting;
-use crate::coordinator::{Keys, StepRef, Traits, Transaction, WatchedKey, Word};
+use crate::coordinator::{Keys, StepRef, Traits, Transaction, Word};
 use crate::handler::UpdateContext;
 use crate::util::name_index::NameIndex;
 
@@ -79,8 +79,7 @@ pub(in crate::command) fn apply(
     mut context: TransactionContext<'_>,
     update: &mut UpdateContext<'_>,
 ) -> Result<(), CommandError> {
-    let has_changed = |WatchedKey { key, version }: &&WatchedKey| context.version_of(key) != *version;
-    if let Some(changed) = transaction.watched.iter().find(has_changed) {
+    if let Some(changed) = transaction.watched.iter().find(|watched| !context.is_unchanged(watched)) {
         context.note_conflict(&changed.key);
         reply::null_array(update.out, update.protocol);
         return Ok(());
@@ -136,7 +135,7 @@ fn reported_step(transaction: &Transaction) -> Option<StepRef<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::{Step, WordList};
+    use crate::coordinator::{Seen, Step, WatchedKey, WordList};
 
     #[test]
     fn each_key_is_named_once() {
@@ -145,7 +144,7 @@ mod tests {
         {
             let mut words = WordList::default();
             words.extend(line.split(' ').map(Into::into));
-            let watched = vec![WatchedKey { key: "w".into(), version: None }];
+            let watched = vec![WatchedKey::new("w".into(), Seen::Missing, None)];
             let steps = [3, words.words().count() - 4, 1].map(Step::command).into();
             assert_eq!(
                 describe(&Transaction { watched, steps, words, scripts: Vec::new() }).0.concat(),

@@ -4,6 +4,8 @@
 //! update. What the client reads in between must not be older than what WATCH has seen: else it would compute from an
 //! old value, and EXEC would find no change. Therefore a connection that watches keys reads as WATCH does, from enough
 //! replicas that one of them has every acknowledged write, until the transaction ends.
+//!
+//! A missing key is registered before it is read, so that a write leaves a trace even if the key is deleted again.
 
 use bytes::Bytes;
 
@@ -11,8 +13,12 @@ use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::client::state::SessionState;
 use crate::command::errors::CommandError;
 use crate::command::limits::WATCHED_MAX;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, WatchedKey};
+use crate::coordinator::{
+    ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, Registration, Seen, WatchedKey,
+};
+use crate::node::Removals;
 use crate::ring::Slot;
+use crate::store::watch_hash;
 use crate::topology::Quorum;
 
 /// The keys that a connection watches.
@@ -63,15 +69,43 @@ pub(in crate::command) async fn watch_all(
     if commands.is_empty() {
         return Vec::new();
     }
-    let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
-    let reads = commands.iter().flatten().map(read).collect();
     let quorum = watching_quorum(state.chosen_quorum(), coordinator.quorum());
-    let mut outcomes = coordinator.start_with(quorum, reads, coordinator.replica.wall.now()).wait().await.into_iter();
+    let mut found = look_at(coordinator, commands.concat(), quorum).await.into_iter();
     let reply = |keys: Vec<Bytes>| {
-        let outcomes = outcomes.by_ref().take(keys.len()).collect();
-        watch(state, keys, outcomes, quorum).err().unwrap_or_else(|| Bytes::from_static(b"+OK\r\n").into())
+        let found = found.by_ref().take(keys.len()).collect();
+        watch(state, found, quorum).err().unwrap_or_else(|| Bytes::from_static(b"+OK\r\n").into())
     };
     commands.into_iter().map(reply).collect()
+}
+
+/// Finds out for each key what EXEC has to compare.
+async fn look_at(
+    coordinator: &ConsistentHashingKvStore,
+    keys: Vec<Bytes>,
+    quorum: Quorum,
+) -> Vec<Result<WatchedKey, QuorumError>> {
+    let replica = &coordinator.replica;
+    let registrations: Vec<_> = keys.iter().map(|key| Registration::new(replica, key)).collect();
+    let time = replica.clock.last();
+    let is_unreplicated = replica.topology.is_unreplicated();
+    let needs_stamp_of_peer = |key: &[u8]| is_unreplicated && !coordinator.is_replica(Slot::of_key(key));
+    let of_peers: Vec<_> = keys.iter().map(|key| &key[..]).filter(|key| needs_stamp_of_peer(key)).collect();
+    let stamps = Removals { node: &coordinator.node, peers: &*coordinator.peers }.stamp(&of_peers).await;
+
+    let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
+    let outcomes = coordinator.start_with(quorum, keys.iter().map(read).collect(), replica.wall.now()).wait().await;
+    let watched = |((key, registration), outcome): ((Bytes, Registration), Outcome)| {
+        let seen = match outcome.into_read()? {
+            Some(found) if found.value.is_some() => return Ok(WatchedKey::new(key, Seen::Value(found.version), None)),
+            _ if needs_stamp_of_peer(&key) => {
+                stamps.get(&watch_hash(&key)).copied().map_or_else(Seen::nothing, Seen::Stamp)
+            }
+            _ if is_unreplicated => Seen::Stamp(registration.stamp),
+            found => Seen::Tombstone { version: found.map(|found| found.version).unwrap_or_default(), time },
+        };
+        Ok(WatchedKey::new(key, seen, Some(registration)))
+    };
+    keys.into_iter().zip(registrations).zip(outcomes).map(watched).collect()
 }
 
 /// Watches keys with the versions that a read of this quorum has found. A key that was watched before is so twice: neither
@@ -81,19 +115,14 @@ pub(in crate::command) async fn watch_all(
 /// The reply if a read has failed or the keys are too many. Nothing more is watched than before.
 fn watch(
     state: &mut SessionState,
-    keys: Vec<Bytes>,
-    outcomes: Vec<Outcome>,
+    found: Vec<Result<WatchedKey, QuorumError>>,
     read_with: Quorum,
 ) -> Result<(), EncodedReply> {
-    check_room(state, keys.len())?;
-    let watched = |(key, outcome): (Bytes, Outcome)| {
-        let version = outcome.into_read()?.filter(|found| found.value.is_some()).map(|found| found.version);
-        Ok(WatchedKey { key, version })
-    };
-    let added = keys.into_iter().zip(outcomes).map(watched).collect::<Result<Vec<_>, QuorumError>>()?;
+    check_room(state, found.len())?;
+    let added = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let quorum = state.chosen_quorum();
     let watch = state.watch.get_or_insert_with(|| Box::new(Watch { keys: Vec::new(), bytes: 0, quorum }));
-    watch.bytes += added.iter().map(|watched| size_of::<WatchedKey>() + watched.key.len()).sum::<usize>();
+    watch.bytes += added.iter().map(WatchedKey::memory_len).sum::<usize>();
     watch.keys.extend(added);
     state.quorum = read_with;
     Ok(())

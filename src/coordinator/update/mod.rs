@@ -70,10 +70,12 @@ use request::RequestId;
 pub use compute::executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
 pub use compute::local::LocalResult;
 pub(crate) use request::result::KILLED;
+pub use request::watched::WatchedKey;
+pub(crate) use request::watched::{Registration, Seen};
 pub use request::word_list::{Word, WordList, Words};
 pub use request::{
     Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
-    UpdateRef, WatchedKey,
+    UpdateRef,
 };
 
 /// Carries out the updates of this node's clients, and those that other nodes forward to it.

@@ -1,6 +1,7 @@
 //! Sends and serves the requests about removals: of tombstones, of keys that are evicted, and of values that expire.
 
 mod tombstones;
+mod watches;
 mod witness;
 
 use std::ops::Range;
@@ -161,6 +162,8 @@ pub(super) fn serve(local: &Node, request: RemovalRequest<'_>, now: UnixMs) -> P
         RemovalRequest::Absent { nodes, .. } => absence::begin(local, &nodes, now),
         RemovalRequest::Exclude { horizon, nodes, .. } => absence::exclude(local, &nodes, horizon, now),
         RemovalRequest::Keep { needed, up_to } => ready_or_not(local.memory.keeping.request(needed, up_to)),
+        RemovalRequest::Watched(hashes) => watches::watched(replica, hashes),
+        RemovalRequest::Stamp(hashes) => watches::stamp(replica, &hashes, now),
         RemovalRequest::Witness(keys) => letters(&keys, |key| witness::witness(replica, key, now) as u8),
     }
 }

@@ -7,6 +7,7 @@
 //!    an older value.
 //! 2. *Every member drains:* it moves its clock past the tombstones, sends no older hint any more, and finishes the
 //!    operations and fetches that it has begun. So nobody carries an older value, and nobody can read one any more.
+//!    It also names the keys that its clients watch, whose tombstones stay.
 //! 3. *Every replica syncs its log.* So no disk has an older value, except in a directory that is known to be outdated.
 //! 4. Every replica drops the tombstones. Its slots refuse what still arrives of the operations that have ended.
 //!
@@ -23,6 +24,7 @@ use crate::node::{LogReports, Removals};
 use crate::peer::{DiskRequest, Holding, LogState, PeerReply, RemovalRequest, RemovedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
+use crate::store::watch_hash;
 use crate::util::vec_map::VecMap;
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
@@ -71,8 +73,14 @@ impl<'a> DropProof<'a> {
         let confirmed = self.confirm(&keys).await?;
         let Some(newest) = confirmed.iter().map(|tally| tally.key.version).max() else { return Some(Vec::new()) };
         let up_to = newest.max(Version::last_of(absent_since));
-        self.drain_members(up_to).await?;
-        let keys = self.confirm_again(confirmed).await?;
+        let names: Vec<_> = confirmed.iter().map(|tally| tally.key.key).collect();
+        let (drained, watched) =
+            tokio::join!(biased; self.drain_members(up_to), self.removals.watched_among(&names, &self.absent));
+        let watched = drained.and(watched)?;
+        let mut keys = self.confirm_again(confirmed).await?;
+        if !watched.is_empty() && !is_on(Mutation::WatchedTombstoneIsDropped) {
+            keys.retain(|key| !watched.contains(&watch_hash(key.key)));
+        }
         self.exclude(up_to.hlc()).await?;
         let positions = self.durable_positions().await?;
         // A replica that misses this finds its tombstones as leftovers.

@@ -27,6 +27,7 @@ pub(crate) const DATABASE_SCANS: &str = include_str!("../../../tests/golden/data
 pub(crate) const KEYED_DIGESTS: &str = include_str!("../../../tests/golden/keyed-digests.txt");
 pub(crate) const CLUSTER_ID: &str = include_str!("../../../tests/golden/cluster-id.txt");
 pub(crate) const HORIZONS: &str = include_str!("../../../tests/golden/horizons.txt");
+pub(crate) const WATCHES: &str = include_str!("../../../tests/golden/watches.txt");
 pub(crate) const PUBSUB: &str = include_str!("../../../tests/golden/pubsub.txt");
 pub(crate) const FORWARDED: &str = include_str!("../../../tests/golden/forwarded.txt");
 pub(crate) const LINKS: &str = include_str!("../../../tests/golden/links.txt");

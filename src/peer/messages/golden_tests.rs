@@ -24,7 +24,7 @@ use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 use super::golden::{
     BACKLOG, CHECKS, CLAIMS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS,
     KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, STEPS,
-    WAVES, bytes_of, lines,
+    WATCHES, WAVES, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -482,6 +482,13 @@ fn messages_with_the_id_of_the_cluster_keep_their_bytes() {
     let report = PeerReply::Disk(Box::new(DiskReport { cluster_id, ..DiskReport::default() }));
     let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
     assert_golden(CLUSTER_ID, "reply:", &[("report", report)], PeerReply::encode, read);
+}
+
+#[test]
+fn requests_about_watched_keys_keep_their_bytes() {
+    let watched = PeerRequest::Removal(RemovalRequest::Watched(vec![1, 258]));
+    let stamp = PeerRequest::Removal(RemovalRequest::Stamp(vec![1]));
+    assert_golden_requests(WATCHES, "request:", vec![("watched", watched), ("stamp", stamp)]);
 }
 
 #[test]

@@ -18,6 +18,8 @@ const ABSENT: &[u8] = b"ABSENT";
 const EXCLUDE: &[u8] = b"EXCLUDE";
 const KEEP: &[u8] = b"KEEP";
 const WITNESS: &[u8] = b"WITNESS";
+const WATCHED: &[u8] = b"WATCHED";
+const STAMP: &[u8] = b"STAMP";
 
 /// A key, and the version of its tombstone or of the value that it has lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,6 +101,12 @@ pub enum RemovalRequest<'a> {
     /// Asks whether these values have expired, or were evicted, at the receiver too:
     /// `RREMOVAL WITNESS [key version ...]`. The reply is a text with one letter for each.
     Witness(Vec<RemovedKey<'a>>),
+    /// Asks which of the keys with these hashes the receiver's clients watch, so that their tombstones have to stay:
+    /// `RREMOVAL WATCHED hashes`, with eight bytes for each. The reply is a text with those hashes. Only for nodes of 0.5.0.
+    Watched(Vec<u64>),
+    /// Has the only replica of these keys, which keeps no tombstones, notice their writes for WATCH: `RREMOVAL STAMP hashes`.
+    /// The reply is a text with the stamp of each. Only for nodes of 0.5.0.
+    Stamp(Vec<u64>),
 }
 
 /// What a replica has of a tombstone, as its letter in the reply to [`RemovalRequest::Check`] or `Hold`.
@@ -166,6 +174,8 @@ impl<'a> RemovalRequest<'a> {
             }
             Self::Keep { needed, up_to } => encode(KEEP, &[], &[*needed, *up_to], &[], out),
             Self::Witness(keys) => encode(WITNESS, &[], &[], keys, out),
+            Self::Watched(hashes) => encode_hashes(WATCHED, hashes, out),
+            Self::Stamp(hashes) => encode_hashes(STAMP, hashes, out),
         }
     }
 
@@ -188,6 +198,8 @@ impl<'a> RemovalRequest<'a> {
             }
             [KEEP, needed, up_to] => Ok(Self::Keep { needed: parse_version(needed)?, up_to: parse_version(up_to)? }),
             [WITNESS, ref keys @ ..] => parse_keys(keys).map(Self::Witness),
+            [WATCHED, hashes] => parse_hashes(hashes).map(Self::Watched),
+            [STAMP, hashes] => parse_hashes(hashes).map(Self::Stamp),
             _ => Err(wrong_arguments(NAME)),
         }
     }
@@ -207,6 +219,18 @@ fn encode(word: &[u8], numbers: &[u64], versions: &[Version], keys: &[RemovedKey
         reply::bulk(out, key);
         bulk_version(version, out);
     }
+}
+
+fn encode_hashes(word: &[u8], hashes: &[u64], out: &mut Vec<u8>) {
+    reply::array(out, 3);
+    reply::bulk(out, NAME);
+    reply::bulk(out, word);
+    reply::bulk(out, &hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect::<Vec<_>>());
+}
+
+fn parse_hashes(bytes: &[u8]) -> Result<Vec<u64>, ParseError> {
+    let (hashes, []) = bytes.as_chunks() else { return Err(wrong_arguments(NAME)) };
+    Ok(hashes.iter().copied().map(u64::from_le_bytes).collect())
 }
 
 fn with_nodes(numbers: &[u64], nodes: &[NodeNumber]) -> Vec<u64> {
@@ -264,9 +288,17 @@ mod tests {
 
     #[test]
     fn malformed_requests_are_refused() {
-        for line in
-            ["", "CHECK", "CHECK x", "HOLD 0 k", "WITNESS k v", "DROP 0 1 2 3", "DROP 0 1 70000 1 1", "DROP 0 -1"]
-        {
+        for line in [
+            "",
+            "CHECK",
+            "CHECK x",
+            "HOLD 0 k",
+            "WITNESS k v",
+            "DROP 0 1 2 3",
+            "DROP 0 1 70000 1 1",
+            "DROP 0 -1",
+            "STAMP x",
+        ] {
             let words: Vec<_> = line.split_whitespace().map(str::as_bytes).collect();
             assert!(RemovalRequest::parse(&words).is_err(), "{line}");
         }

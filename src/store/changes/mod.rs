@@ -9,3 +9,4 @@ pub(super) mod feed;
 pub(super) mod journal;
 pub(super) mod observers;
 pub(super) mod replay;
+pub(super) mod watched_keys;

@@ -1,4 +1,4 @@
-//! The observers of changes of keys: the journal, feeds, captures, clients of any node that track keys, and subscribers to expiries and evictions.
+//! The observers of changes of keys: the journal, feeds, captures, clients of any node that track or watch keys, and subscribers to expiries and evictions.
 //!
 //! One word says whether there is any of them, so a write without observers costs one branch.
 
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::capture::{Capture, Captures};
 use super::change::{Cause, Change};
 use super::feed::ChangedKeys;
+use super::watched_keys::{WatchedKeys, watch_hash};
 use crate::config::EventClasses;
 use crate::pubsub::{KeyEvent, KeyState, Tracker, Tracking, Watchers};
 use crate::ring::{NodeNumber, Slot};
@@ -31,7 +32,8 @@ const FEEDS: usize = 4;
 const WATCHERS: usize = 8;
 const CAPTURES: usize = 16;
 const SNAPSHOTS: usize = 32;
-const TRACKER: usize = 64;
+const WATCHED_KEYS: usize = 64;
+const TRACKER: usize = 128;
 
 /// The observers of a store.
 #[derive(Default)]
@@ -45,6 +47,7 @@ pub struct Observers {
     pub tracking: Tracking,
     /// The other nodes whose clients do.
     pub watchers: Watchers,
+    watched_keys: Mutex<WatchedKeys>,
     /// Keys that have expired or were evicted.
     removals: Mutex<Removals>,
     /// Whether only those are wanted whose hash has lost its last field.
@@ -99,10 +102,10 @@ impl Observers {
         self.present.load(Ordering::Relaxed) & SNAPSHOTS != 0
     }
 
-    /// Whether any of them has to learn of a change of this key.
+    /// Whether any of them has to learn of a change of this key, which has a value.
     #[inline]
     pub(in crate::store) fn concern(&self, key: &[u8]) -> bool {
-        let present = self.present.load(Ordering::Relaxed);
+        let present = self.present.load(Ordering::Relaxed) & !WATCHED_KEYS;
         present != 0 && (present != CAPTURES || self.captures.concern(key))
     }
 
@@ -149,6 +152,26 @@ impl Observers {
             true => self.present.fetch_or(WATCHERS, Ordering::SeqCst),
             false => self.present.fetch_and(!WATCHERS, Ordering::SeqCst),
         };
+    }
+
+    /// Reads or changes the keys of WATCH. The lock of each slot that is read afterwards makes writers see a change.
+    pub(crate) fn with_watched_keys<T>(&self, act: impl FnOnce(&mut WatchedKeys) -> T) -> T {
+        let mut keys = self.watched_keys.lock();
+        let was_empty = keys.is_empty();
+        let result = act(&mut keys);
+        if keys.is_empty() != was_empty {
+            self.present.fetch_xor(WATCHED_KEYS, Ordering::SeqCst);
+        }
+        result
+    }
+
+    /// Tells WATCH that a key without replicas was written. The caller holds the lock of its slot.
+    #[inline]
+    pub(crate) fn note_for_watches(&self, key: &[u8]) {
+        if self.present.load(Ordering::Relaxed) & WATCHED_KEYS != 0 {
+            let hash = watch_hash(key);
+            self.watched_keys.lock().note_write(hash);
+        }
     }
 
     /// How many clients track keys.
@@ -201,6 +224,9 @@ impl CommitRules {
         let (observers, present) = (&self.observers, self.observers.present.load(Ordering::Relaxed));
         if present & FEEDS != 0 && matches!(change, Change::Write { .. }) {
             observers.note_for_feeds(change.key());
+        }
+        if !self.is_replicated() && matches!(change, Change::Write { .. }) {
+            observers.note_for_watches(change.key());
         }
         if present & CAPTURES != 0 {
             observers.captures.note(change);
@@ -255,7 +281,7 @@ impl CommitRules {
         cause: Cause,
         has_record: impl Fn(&[u8]) -> bool,
     ) {
-        if self.observers.present.load(Ordering::Relaxed) <= JOURNAL {
+        if self.observers.present.load(Ordering::Relaxed) & !WATCHED_KEYS <= JOURNAL {
             return;
         }
         let mut records: Vec<_> = dropped.iter().collect();

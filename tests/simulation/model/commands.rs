@@ -79,6 +79,14 @@ const TRANSACTIONS: &[&str] = &[
     "WATCH $a; MULTI GET $b",
     "MGET $a $b",
 ];
+/// Keys come and go while they are watched.
+const WATCHES: &[&str] = &[
+    "WATCH $a; WATCH $b; GET $a; MULTI INCR $n",
+    "WATCH $l; GET $n; GET $a; MULTI INCR $n",
+    "SET $a $v; DEL $a",
+    "RPUSH $l $v; LPOP $l",
+    "MULTI SET $a $v, DEL $a",
+];
 const SCRIPTS: &[&str] = &[
     "EVAL SET $a $v, SET $b $v",
     "EVAL GET $a, SET $b $v",
@@ -90,7 +98,7 @@ const SCRIPTS: &[&str] = &[
     "GET $a",
 ];
 const FAMILIES: &[&[&str]] =
-    &[PLAIN, PLAIN, UPDATES, SEVERAL_KEYS, SEVERAL_KEYS, RENAMES, HASHES, SETS, LISTS, TRANSACTIONS, SCRIPTS];
+    &[PLAIN, PLAIN, UPDATES, SEVERAL_KEYS, SEVERAL_KEYS, RENAMES, HASHES, SETS, LISTS, TRANSACTIONS, WATCHES, SCRIPTS];
 
 /// The letters of the keys of each type.
 const KEY_LETTERS: [&str; 5] = ["abc", "n", "h", "st", "lm"];

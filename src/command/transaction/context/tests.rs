@@ -57,9 +57,13 @@ fn an_error_leaves_the_other_commands() {
 }
 
 #[test]
-fn a_key_that_ends_as_absent_as_it_began_does_not_change() {
+fn a_key_that_ends_as_absent_as_it_began_changes_only_if_it_has_had_a_value() {
+    assert_eq!(run(&[("a", None)], &["DEL a", "SUNIONSTORE a a"]).1, []);
     let (replies, changes, _) = run(&[("a", None)], &["SET a 1", "DEL a a", "SET a 1 PXAT 1", "EXISTS a", "DEL a"]);
-    assert_eq!((replies.as_str(), changes), ("+OK\r\n:1\r\n+OK\r\n:0\r\n:0\r\n", Vec::new()));
+    assert_eq!(
+        (replies.as_str(), changes),
+        ("+OK\r\n:1\r\n+OK\r\n:0\r\n:0\r\n", vec![("a".to_owned(), Change::Delete)])
+    );
 }
 
 #[test]

@@ -45,6 +45,7 @@ impl<'a> WorkingCopies<'a> {
             last_byte: last_byte(source.name()),
             source,
             change: None,
+            was_put: false,
             reads: Accesses::empty(),
             counted_bytes: 0,
         });
@@ -143,6 +144,8 @@ pub(super) struct WorkingCopy<'a> {
     /// That of its name. Keys of one application mostly differ at their ends.
     last_byte: u8,
     pub(super) change: Option<Change>,
+    /// Whether a command has given it a value, even if a later one has deleted that.
+    was_put: bool,
     /// Whether commands that only read have used it, for CLIENT TRACKING.
     pub(super) reads: Accesses,
     /// What `growth.rs` has counted for its change. A value that is changed in place cannot tell its earlier size.
@@ -183,6 +186,7 @@ impl WorkingCopy<'_> {
         if !self.reads.is_empty() {
             self.reads = Accesses::READ_EARLIER;
         }
+        self.was_put |= matches!(change, Change::Put { .. });
         match (&mut self.change, change) {
             (Some(Change::Put { expires_at, .. }), Change::Expire(at)) => *expires_at = at,
             (earlier, change) => *earlier = Some(change),
@@ -193,7 +197,7 @@ impl WorkingCopy<'_> {
     fn key_use(&self, now: UnixMs) -> Option<KeyUse> {
         let (before, after, mut accesses) = (self.before(now), self.current(now), self.reads);
         accesses.set(Accesses::CHANGED, self.change.is_some());
-        let is_written = self.change.is_some() && (before.is_some() || after.is_some());
+        let is_written = self.change.is_some() && (before.is_some() || self.was_put);
         let content = || fingerprint(after.map(|after| after.value), after.and_then(|after| after.expires_at));
         (!accesses.is_empty()).then(|| KeyUse {
             key: self.name().to_vec().into(),
@@ -203,9 +207,10 @@ impl WorkingCopy<'_> {
         })
     }
 
-    /// The change to carry out. A key that was absent and is absent again does not change.
+    /// The change to carry out. A key that was absent and is absent again is deleted if it has had a value in between, so
+    /// that WATCH notices.
     pub(super) fn into_change(self, now: UnixMs) -> Option<Change> {
         let is_absent = self.before(now).is_none() && self.current(now).is_none();
-        self.change.filter(|_| !is_absent)
+        if is_absent { self.was_put.then_some(Change::Delete) } else { self.change }
     }
 }

@@ -18,6 +18,7 @@ use crate::ring::ScanPosition;
 use crate::store::LockingReader;
 use crate::time::UnixMs;
 use crate::value::Kind;
+use crate::version::Version;
 
 /// Knows the commands, which the engine does not.
 pub trait Executor: Send + Sync {
@@ -67,6 +68,9 @@ pub trait GroupKey {
 
     /// Its value, if it has one at that time.
     fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>>;
+
+    /// The version of its record or flush marker, even if it has no value. `None` if the group has changed it.
+    fn stored_version(&self) -> Option<Version>;
 }
 
 /// The node on which an update runs, and what it may do there.

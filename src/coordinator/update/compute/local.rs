@@ -12,7 +12,7 @@ use super::executor::{KeyListings, RunScope};
 use super::run::RunResult;
 use crate::coordinator::update::UpdateRef;
 use crate::coordinator::update::request::result::{CONTENDED, KILLED, failed, refused_with};
-use crate::coordinator::{QuorumError, UpdateEngine};
+use crate::coordinator::{Action, QuorumError, Seen, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, UpdateContext};
 use crate::node::DISK_UNWELL;
 use crate::peer::{Reason, UpdateResult};
@@ -192,6 +192,7 @@ impl UpdateEngine {
 
     /// Runs an update without locks.
     fn run_unlocked(&self, update: &UpdateRef<'_>, scope: RunScope<'_>, now: UnixMs, out: &mut Vec<u8>) -> Run {
+        let stamps = self.stamps_of_watched(update);
         let (result, mut versions) = self.run_on_copies(update, scope, now, out);
         if !result.has_ended() {
             return Run::Dropped(result);
@@ -202,12 +203,21 @@ impl UpdateEngine {
         let slots = ascending_slots(keys.iter().map(|key| Slot::of_key(key)));
         self.replica.store.edit_all(&slots, now, |editor| {
             if !keys.iter().map(|key| editor.look_up(key).live().map(StoredRecord::version)).eq(versions)
+                || self.stamps_of_watched(update) != stamps
                 || !self.replica.topology.is_unreplicated()
             {
                 return Run::Dropped(result);
             }
             self.commit(&keys, &result, scope.may_block, editor, now)
         })
+    }
+
+    /// The stamps of the keys that an update watches. A key that is missing before and after a run shows no other change.
+    fn stamps_of_watched(&self, update: &UpdateRef<'_>) -> Vec<Option<Version>> {
+        let observers = self.replica.store.observers();
+        let watched =
+            update.action.into_iter().flat_map(Action::watched).filter(|key| matches!(key.seen(), Seen::Stamp(_)));
+        watched.map(|watched| observers.with_watched_keys(|keys| keys.stamp_of(&watched.key))).collect()
     }
 
     /// Writes the changes of a run. Its messages leave under the locks, so they have the order of the changes.
@@ -234,6 +244,10 @@ impl UpdateEngine {
         editor.atomically(|editor| {
             for (key, change) in &result.changes {
                 self.write_change(keys[*key], change, editor, now);
+                // The store sees no change in a key that the run has both made and deleted.
+                if matches!(change, Change::Delete) {
+                    self.replica.store.observers().note_for_watches(keys[*key]);
+                }
             }
         });
         self.coordinator.publish_all(&result.messages);

@@ -182,6 +182,11 @@ impl Workspace {
         self.keys.iter().map(|key| (&key.name, key.assumption()))
     }
 
+    /// The version with which a key has begun, even if it had no value.
+    pub(in crate::coordinator::update) fn first_version(&self, name: &[u8]) -> Option<Version> {
+        Some(self.keys[self.find(name)?].copy.first_version())
+    }
+
     /// The keys that have changed, with what they have to hold.
     pub(in crate::coordinator::update) fn changes(&self) -> impl Iterator<Item = (&Bytes, &SharedContent)> {
         self.keys.iter().filter_map(|key| Some((&key.name, key.copy.change()?)))
@@ -434,6 +439,10 @@ impl GroupKey for WorkspaceKey {
 
     fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         self.copy.current(now)
+    }
+
+    fn stored_version(&self) -> Option<Version> {
+        (!self.copy.is_changed()).then(|| self.copy.first_version())
     }
 }
 

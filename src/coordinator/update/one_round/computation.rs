@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::group::{Computed, Group, Messages, RoundKey};
 use super::votes::Vote;
 use crate::coordinator::update::cluster_view::ClusterView;
+use crate::coordinator::update::compute::content::SharedContent;
 use crate::coordinator::update::compute::working_copy::WorkingCopy;
 use crate::coordinator::update::compute::workspace::{Stop, Workspace};
 use crate::coordinator::update::proposer::key_limit::{has_open, uncovered_keys};
@@ -170,7 +171,11 @@ impl<'a> Computation<'a> {
             let slot = if group.keys.len() == 1 { group.updates[0].command.slot } else { Slot::of_key(name) };
             let (base, record) = self.engine.replica.store.base(slot, name, now);
             self.bases.push(base);
-            (name.clone(), slot, WorkingCopy::of_record(record))
+            (
+                name.clone(),
+                slot,
+                WorkingCopy::of_content(record.map_or(SharedContent::Absent, SharedContent::Record), base.version),
+            )
         }));
         let Err(stop) = self.workspace.compute(self.engine, &group.updates, false, None, self.checked_at) else {
             return true;

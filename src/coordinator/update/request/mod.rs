@@ -1,6 +1,7 @@
 //! An update as it is asked for: its keys, and what it does with them.
 
 pub(super) mod result;
+pub(super) mod watched;
 pub(super) mod word_list;
 pub(super) mod words;
 
@@ -18,6 +19,7 @@ use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
 use crate::util::script_digest::ScriptDigest;
 use crate::version::Version;
+use watched::WatchedKey;
 use word_list::{WordList, Words};
 
 /// The keys of an update. A key may occur twice.
@@ -215,15 +217,6 @@ pub enum StepRef<'a> {
     Script(&'a ScriptCall),
 }
 
-/// A watched key, and the version that it had.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WatchedKey {
-    /// The key.
-    pub key: Bytes,
-    /// `None` if it had no value.
-    pub version: Option<Version>,
-}
-
 impl Action {
     /// Whether it is a script, or a transaction or a series with one.
     pub(crate) fn has_script(&self) -> bool {
@@ -232,6 +225,12 @@ impl Action {
             Self::Series(members) => members.iter().any(|member| member.action.has_script()),
             action => matches!(action, Self::Script(_)),
         }
+    }
+
+    /// The keys that it watches, if it is a transaction.
+    #[inline]
+    pub(super) fn watched(&self) -> &[WatchedKey] {
+        if let Self::Transaction(transaction) = self { &transaction.watched } else { &[] }
     }
 
     /// Whether it is work on which earlier requests may depend.

@@ -8,6 +8,7 @@
 //! | script by its digest | as a script, with `REVALSHA` and the 20 bytes of its digest, which its source may follow in the same word |
 //! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
+//! | what was seen of an absent key | `"- version time"` with replicas and `"- stamp"` without, in place of `-`; only for nodes of 0.5.0 |
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
 //! | series | `RMANY "length..." update...` |
 //! | a member that may block, or is divided | `RBLOCKS update`, `RDIVIDED update`, or both in this order |
@@ -27,9 +28,8 @@ use std::vec::IntoIter;
 
 use bytes::Bytes;
 
-use super::{
-    Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, StepRef, Traits, Transaction, Update, WatchedKey,
-};
+use super::watched::{Seen, WatchedKey};
+use super::{Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, StepRef, Traits, Transaction, Update};
 use crate::codec::Protocol;
 use crate::coordinator::update::compute::executor::Executor;
 use crate::database::Database;
@@ -237,9 +237,8 @@ fn encode_transaction(transaction: &Transaction, form_of: &mut ChooseForm<'_>, w
         StepRef::Script(call) => SCRIPT_HEADER_WORDS + call.words.len(),
     });
     words.extend([TRANSACTION.into(), numbers(std::iter::once(transaction.watched.len()).chain(lengths))]);
-    for WatchedKey { key, version } in &transaction.watched {
-        words
-            .extend([key.clone(), version.map_or(ABSENT.into(), |version| Bytes::copy_from_slice(&version.to_text()))]);
+    for watched in &transaction.watched {
+        words.extend([watched.key.clone(), encode_seen(watched.seen())]);
     }
     for step in transaction.steps() {
         match step {
@@ -247,6 +246,27 @@ fn encode_transaction(transaction: &Transaction, form_of: &mut ChooseForm<'_>, w
             StepRef::Script(call) => encode_script(call, form_of, words),
         }
     }
+}
+
+fn encode_seen(seen: Seen) -> Bytes {
+    match seen {
+        Seen::Value(version) => Bytes::copy_from_slice(&version.to_text()),
+        Seen::Tombstone { version, time } => [ABSENT, &version.to_text(), &numbers([time.0])].join(&b' ').into(),
+        Seen::Stamp(stamp) => [ABSENT, &stamp.to_text()].join(&b' ').into(),
+        Seen::Missing => ABSENT.into(),
+    }
+}
+
+fn parse_seen(word: &[u8]) -> Option<Seen> {
+    let mut parts = word.splitn(3, |&byte| byte == b' ');
+    Some(match (parts.next()?, parts.next(), parts.next()) {
+        (ABSENT, None, _) => Seen::Missing,
+        (ABSENT, Some(stamp), None) => Seen::Stamp(Version::parse(stamp)?),
+        (ABSENT, Some(version), Some(time)) => {
+            Seen::Tombstone { version: Version::parse(version)?, time: Hlc(parse_number(time)?) }
+        }
+        _ => Seen::Value(Version::parse(word)?),
+    })
 }
 
 fn parse_member(mut words: Vec<Bytes>, protocol: Protocol, executor: &dyn Executor) -> Result<Update, String> {
@@ -342,9 +362,7 @@ fn parse_transaction(mut words: IntoIter<Bytes>) -> Option<Transaction> {
     }
     let mut transaction = Transaction::default();
     for _ in 0..watched {
-        let (key, version) = (words.next()?, words.next()?);
-        let version = if version == ABSENT { None } else { Some(Version::parse(&version)?) };
-        transaction.watched.push(WatchedKey { key, version });
+        transaction.watched.push(WatchedKey::new(words.next()?, parse_seen(&words.next()?)?, None));
     }
     for &length in lengths {
         if matches!(&*words.as_slice()[0], SCRIPT | SCRIPT_BY_DIGEST | FUNCTION) {
@@ -421,6 +439,7 @@ mod tests {
             "REVAL|RW|7|return 1|1 0 2 1|k",
             "REXEC|0 6|RFCALL|RO|7|f jobs 0000000000000009-0002-000000000007|1 0|k",
             "REXEC|0",
+            "REXEC|2|a|- 0000000000000009-0002-000000000007 12|b|- 0000000000000009-0002-000000000007",
             "REXEC|2 2 6 1|a|-|b|0000000000000009-0002-000000000007|INCR|k|REVAL|RW|7|return 1|1 0|k|PING",
             "RMANY|2 8 4|INCR|k|ROPEN|0|REVAL|RW|7|return 1|1 0|k|REXEC|0 2|GET|k",
             "RSYNC|k",
@@ -491,6 +510,7 @@ mod tests {
             "REXEC|0 1|GET|k",
             "REXEC|1 2|k|-|GET",
             "REXEC|1|k|soon",
+            "REXEC|1|k|- soon",
             "REXEC|0 0",
             "REXEC|x|GET",
             "REXEC|18446744073709551615 1",

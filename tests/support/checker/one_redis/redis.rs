@@ -12,14 +12,8 @@ pub(crate) type Value = Vec<String>;
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Redis {
     values: BTreeMap<String, Value>,
-    /// By the number of their transaction, and their key.
-    watches: BTreeMap<(usize, String), Watch>,
-}
-
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct Watch {
-    was_missing: bool,
-    is_written: bool,
+    /// Whether each watched key was written, by the number of its transaction and the key.
+    watches: BTreeMap<(usize, String), bool>,
 }
 
 impl Redis {
@@ -33,8 +27,8 @@ impl Redis {
     }
 
     pub(crate) fn store(&mut self, key: &str, value: Value) {
-        for ((_, watched), watch) in &mut self.watches {
-            watch.is_written |= watched == key;
+        for ((_, watched), is_written) in &mut self.watches {
+            *is_written |= watched == key;
         }
         match value.is_empty() {
             true => self.values.remove(key),
@@ -43,15 +37,13 @@ impl Redis {
     }
 
     pub(super) fn watch(&mut self, transaction: usize, key: &str) {
-        let watch = Watch { was_missing: !self.has(key), is_written: false };
-        self.watches.entry((transaction, key.to_owned())).or_insert(watch);
+        self.watches.entry((transaction, key.to_owned())).or_default();
     }
 
-    /// Ends the watches of a transaction, and returns whether it may run. Unlike in Redis, a key that had no value and has none
-    /// again counts as unchanged.
+    /// Ends the watches of a transaction, and returns whether it may run.
     pub(super) fn unwatch(&mut self, transaction: usize) -> bool {
         let ended: Vec<_> = self.watches.extract_if(.., |(owner, _), _| *owner == transaction).collect();
-        ended.iter().all(|((_, key), watch)| !watch.is_written || watch.was_missing && !self.has(key))
+        ended.iter().all(|(_, is_written)| !is_written)
     }
 
     fn call(&mut self, call: &Call) -> Reply {

@@ -92,7 +92,7 @@ fn a_watch_guards_the_next_transaction() {
     let after_write = |rest: &[&str]| accepts(&[&["0 1 2 WATCH a = +OK", "1 3 4 SET a x = +OK"], rest].concat());
     assert!(!after_write(&["0 5 6 MULTI INCR n = *1 :1"]));
     assert!(after_write(&["0 5 6 MULTI INCR n = _", "0 7 8 MULTI INCR n = *1 :1"]));
-    assert!(after_write(&["1 5 6 DEL a = :1", "0 7 8 MULTI INCR n = *1 :1"]));
+    assert!(!after_write(&["1 5 6 DEL a = :1", "0 7 8 MULTI INCR n = *1 :1"]));
     assert!(!after_write(&["0 5 6 MULTI INCR n = _", "0 7 8 MULTI INCR n = _"]));
 }
 

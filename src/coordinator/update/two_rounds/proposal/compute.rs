@@ -12,13 +12,13 @@ use tokio::time::Instant;
 use super::key::insert_keys;
 use super::proof::receipts;
 use super::{Effect, KeyState, Pace, Proposal, ProposalKey, StepContext};
-use crate::coordinator::Action;
 use crate::coordinator::update::compute::working_copy::WorkingCopy;
 use crate::coordinator::update::compute::workspace::{Stop, Workspace};
 use crate::coordinator::update::proposer::key_limit::has_open;
 use crate::coordinator::update::proposer::queued_update::Company;
 use crate::coordinator::update::request::result::{KILLED, refused_with, too_much_at_once};
 use crate::coordinator::update::two_rounds::prepare::PrepareFlags;
+use crate::coordinator::{Action, Seen, WatchedKey};
 use crate::handler::Interruption;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -115,6 +115,18 @@ impl Proposal {
         workspace
             .assumptions()
             .all(|(name, version)| shown(name) == Some(version) || is_on(Mutation::PredictionIsNotConfirmed))
+            && self.confirms_watches(workspace)
+    }
+
+    /// Whether that computation has known of each tombstone that is newer than what a WATCH has seen.
+    fn confirms_watches(&self, workspace: &Workspace) -> bool {
+        let is_known = |watched: &WatchedKey| {
+            let Seen::Tombstone { version, .. } = watched.seen() else { return true };
+            let shown = self.position_of(&watched.key).map(|position| self.keys[position].shown);
+            shown <= Some(version) || shown == workspace.first_version(&watched.key)
+        };
+        let members = self.updates.iter().flat_map(|update| update.command.members());
+        members.flat_map(|member| member.action.watched()).all(is_known)
     }
 
     /// Computes as many of the first updates as can be, and puts the others back. `None` if the first cannot be computed here.
