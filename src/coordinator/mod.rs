@@ -69,7 +69,7 @@ pub use update::{
     RunScope, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
     UpdateEngine, UpdateRef, WatchedKey, Word, WordList, Words,
 };
-pub(crate) use update::{KILLED, Registration, Seen};
+pub(crate) use update::{Guess, KILLED, Registration, Seen};
 
 pub use cluster::written_slots::WrittenSlots;
 pub(crate) use writes::further_copies::{check_reachable, ensure_copies};

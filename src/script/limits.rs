@@ -16,6 +16,7 @@ use mlua::state::{GcIncParams, GcMode};
 use mlua::{Error, FromLua, Lua};
 
 use super::c_api::{self, Builder};
+use super::current_host::HOST;
 use super::errors::{self, Raised};
 use super::{CommandHost, ScriptOutcome, TimeLimit};
 use crate::util::stopwatch::{Counted, Stopwatch};
@@ -36,6 +37,8 @@ const SHALLOW_STACK_LEVELS: i32 = 150;
 /// What Lua's values take at most for each byte of their input, before a step has looked at the memory: a table is made with
 /// room for all its elements, 16 bytes for 3 of a reply.
 const VALUE_BYTES_PER_INPUT_BYTE: usize = 8;
+/// How often the host is asked whether the time limit has changed.
+const REVISION_INTERVAL: Duration = Duration::from_millis(2);
 
 thread_local! {
     static MEMORY_BYTES: Cell<usize> = const { Cell::new(MEMORY_BYTES_DEFAULT) };
@@ -55,6 +58,8 @@ pub(super) struct Limits {
     /// What the host of the run counts. The text of a library has no host, and waits for nothing.
     counted: Cell<Counted>,
     time: Cell<Duration>,
+    /// The time of the run at which its host is asked next.
+    revise_at: Cell<Duration>,
     /// Once it is set, no time is left.
     kill_switch: RefCell<Option<Arc<AtomicBool>>>,
     /// Of the libraries; the VM counts its instructions itself.
@@ -77,6 +82,7 @@ impl Limits {
             stopwatch: RefCell::new(Stopwatch::start(Counted::Elapsed)),
             counted: Cell::new(Counted::Processor),
             time: Cell::new(Duration::MAX),
+            revise_at: Cell::new(REVISION_INTERVAL),
             kill_switch: RefCell::new(None),
             steps_left: Cell::new(0),
             has_coroutines: Cell::new(false),
@@ -90,6 +96,7 @@ impl Limits {
         self.outcome.set(None);
         self.stopwatch.replace(Stopwatch::start(self.counted.get()));
         self.time.set(limit.0);
+        self.revise_at.set(REVISION_INTERVAL);
         self.has_coroutines.set(false);
         self.adjust(lua);
     }
@@ -142,7 +149,22 @@ impl Limits {
         if self.kill_switch.borrow().as_ref().is_some_and(|switch| switch.load(Ordering::Relaxed)) {
             return Duration::ZERO;
         }
-        self.time.get().saturating_sub(self.stopwatch.borrow().time())
+        let used = self.stopwatch.borrow().time();
+        let revised = (used >= self.revise_at.get()).then(|| self.revise_time()).flatten();
+        revised.unwrap_or_else(|| self.time.get().saturating_sub(used))
+    }
+
+    /// Takes the time that is left from the host, if that has anything to say of it.
+    #[inline]
+    pub(super) fn revise_time(&self) -> Option<Duration> {
+        if self.counted.get() != Counted::Elapsed || !HOST.is_set() {
+            return None;
+        }
+        let left = HOST.with(|host| host.0.revised_time_left())?;
+        let used = self.stopwatch.borrow().time();
+        self.time.set(used.saturating_add(left));
+        self.revise_at.set(used + REVISION_INTERVAL);
+        Some(left)
     }
 
     /// Counts a turn of a loop whose length the script chooses.

@@ -16,6 +16,7 @@ mod buffer;
 mod c_api;
 mod cache;
 mod compiled;
+mod current_host;
 mod errors;
 mod from_reply;
 mod globals;
@@ -86,6 +87,11 @@ pub trait CommandHost {
     /// Which time counts towards the limit of the run.
     fn counted_time(&self) -> Counted {
         Counted::Elapsed
+    }
+
+    /// The time that a run has left, if that may differ from its limit. A run that counts elapsed time asks every few milliseconds.
+    fn revised_time_left(&mut self) -> Option<Duration> {
+        None
     }
 
     /// A switch that another thread may set. Then the script ends as if its time were over.

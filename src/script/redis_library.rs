@@ -8,8 +8,8 @@ use crate::codec::Protocol;
 
 use super::arguments::{Arguments, to_number};
 use super::c_api::{ArgumentsError, CommandArguments};
+use super::current_host::HOST;
 use super::run_state::RunState;
-use super::vm::HOST;
 use super::{ScriptDigest, ScriptOutcome, Stop, errors, from_reply, numbers};
 
 /// The version that scripts are told: the one that INFO shows.

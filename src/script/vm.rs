@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
-use scoped_tls_hkt::{ReborrowMut, scoped_thread_local};
 
 use crate::codec::{Protocol, reply};
 
 use super::c_api::{self, Callbacks};
 use super::compiled::{COMPILER_TIME_MIN, CompileError, CompiledScripts, LoadedLibraries, compile_library};
+use super::current_host::{CurrentHost, HOST};
 use super::library::{Library, LibraryFunction};
 use super::limits;
 use super::registration::{self, Registered};
@@ -21,7 +21,7 @@ use super::run_state::RunState;
 use super::to_reply::{self, FieldNames, ReplyWriter};
 use super::vm_memory::VmMemory;
 use super::{
-    CommandHost, Script, ScriptDigest, ScriptOutcome, Stop, TimeLimit, base_library, bit_library, errors, json_library,
+    CommandHost, Script, ScriptDigest, ScriptOutcome, TimeLimit, base_library, bit_library, errors, json_library,
     msgpack_library, os_library, random, redis_library, string_library, struct_library, table_library,
 };
 
@@ -32,26 +32,6 @@ const IDLE_MEMORY_BYTES_MAX: usize = 16 << 20;
 const LIBRARY_TIME_MAX: Duration = Duration::from_millis(500);
 const REGISTRATION_FAILED: &str = "ERR Error registering functions: ";
 
-/// The host of the run in progress on this thread. Functions of the VM outlive the run and cannot hold a reference to it.
-pub(super) struct CurrentHost<'a>(&'a mut (dyn CommandHost + 'a));
-
-impl<'short, 'long: 'short> ReborrowMut<'short> for CurrentHost<'long> {
-    type Result = CurrentHost<'short>;
-    fn reborrow_mut(&'short mut self) -> Self::Result {
-        CurrentHost(&mut *self.0)
-    }
-}
-
-impl CurrentHost<'_> {
-    pub(super) fn call(self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
-        self.0.call(args, protocol, out)
-    }
-
-    pub(super) fn may_call(self, args: &[&[u8]]) -> Option<bool> {
-        self.0.may_call(args)
-    }
-}
-
 /// What a run calls.
 #[derive(Clone, Copy)]
 pub(super) enum Code<'a> {
@@ -60,8 +40,6 @@ pub(super) enum Code<'a> {
     /// The function of a library with this name.
     Function(&'a Library, &'a str),
 }
-
-scoped_thread_local!(pub(super) static mut HOST: for<'a> CurrentHost<'a>);
 
 thread_local! {
     /// Taken out while it runs: if a host panics, the VM is dropped with all that the script has left in it.
@@ -212,7 +190,10 @@ impl Vm {
         let length = out.len();
         let runner = if matches!(called, Code::Function(..)) { &self.run_function } else { &self.run_script };
         let result = HOST.set(CurrentHost(host), || {
-            runner.call::<(bool, Value)>((code, self.strings(script.keys)?, self.strings(script.args)?))
+            let result = runner.call::<(bool, Value)>((code, self.strings(script.keys)?, self.strings(script.args)?));
+            // The reply is written without the host.
+            self.state.limits.revise_time();
+            result
         });
         let error = result.and_then(|(succeeded, value)| match succeeded {
             true => {

@@ -71,6 +71,7 @@ pub use updates::large_intents::{IntentPart, LARGE_RECORD_PREFIX, LargeIntents, 
 pub(crate) use many_keys::ManyKeys;
 pub use updates::ledger::Ledger;
 pub use updates::value_cache::ValueCache;
+pub(crate) use updates::value_cache::detached_record;
 
 use records::external::build_record;
 use records::max_hlc::MaxHlcs;

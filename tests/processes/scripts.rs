@@ -295,3 +295,25 @@ fn the_count_of_subscribers_is_right_after_restarts_and_broken_links() {
     links.heal();
     wait_until("the changes are counted", || receivers(&cluster) == Some((0, 1)));
 }
+
+/// Each loop would go on for ever if the key of its job were missing. The time limit is far beyond the patience of the client.
+#[test]
+fn a_script_does_not_loop_on_the_guess_that_a_key_is_missing() {
+    const LOOPS: [&str; 3] = [
+        "local job repeat job = redis.call('GET', ARGV[1] .. 40) until job return job",
+        "local job = redis.call('GET', ARGV[1] .. 40) while not job do end return job",
+        "for i = 1, math.huge do local job = redis.call('GET', ARGV[1] .. i) if job then return job end end",
+    ];
+    let cluster = start(5, 3);
+    for index in 0..5 {
+        assert_eq!(ask(&mut cluster.node(index).client(), "CONFIG SET script-time-limit-ms 600000"), Reply::ok());
+    }
+    let mut client = cluster.node(0).client();
+    for number in 0..30 {
+        let (prefix, script) = (format!("queue{number}:"), LOOPS[number % LOOPS.len()]);
+        assert_eq!(ask(&mut client, &format!("SET {prefix}40 job")), Reply::ok());
+        assert_eq!(ask(&mut client, "WAIT 2 0"), Reply::Integer(2));
+        let keys: &[&str] = if number % 2 == 0 { &["0"] } else { &["1", "ring"] };
+        assert_eq!(client.ask(&[&["EVAL", script], keys, &[&prefix]].concat()), Reply::bulk("job"), "{script}");
+    }
+}

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 use tokio::time::Instant;
@@ -234,6 +235,10 @@ impl CommandHost for ScriptHost<'_, '_> {
 
     fn counted_time(&self) -> Counted {
         self.context.counted_time()
+    }
+
+    fn revised_time_left(&mut self) -> Option<Duration> {
+        self.context.revised_time_left()
     }
 
     fn kill_switch(&mut self) -> Option<Arc<AtomicBool>> {

@@ -34,11 +34,10 @@ use crate::command::key::qualify::parse_database_below;
 use crate::command::key::read_query::{self, ReadQuery};
 use crate::command::updates::{self, Handler};
 use crate::config::EventClasses;
-use crate::coordinator::{GroupKeys, RunScope, Seen, WatchedKey};
+use crate::coordinator::{GroupKeys, Guess, RunScope, Seen, WatchedKey};
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
 use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::util::stopwatch::Stopwatch;
 use crate::value::limits::in_place_bytes_max;
@@ -234,23 +233,13 @@ impl<'a> TransactionContext<'a> {
     /// Its scripts have used up all the time that they can get, or were killed; or it does not fit into `maxmemory`; or too
     /// few replicas can log its changes.
     pub(in crate::command) fn finish(self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-        if self.interruption == Some(Interruption::TooSlow) && self.may_block() {
-            return Err(self.time_out_error());
+        if let Err(error) = self.check_limits() {
+            return Err(self.fail(error, update));
         }
         let is_stopped = self.is_stopped();
-        let is_too_large = |growth: &Growth<'_>| !is_stopped && !growth.fits(self.keys.all.len());
-        if self.is_out_of_memory || self.growth.as_deref().is_some_and(is_too_large) {
-            return Err(CommandError::text(OUT_OF_MEMORY));
-        }
-        if let Some(scope) = self.scope.filter(|_| !is_stopped) {
-            let changed = self.keys.all.iter().filter(|key| key.change.is_some()).map(|key| Slot::of_key(key.name()));
-            scope.node.persistence.check_logs_for_update(changed).map_err(CommandError::text)?;
-        }
         let Self { keys, given, missing, now, messages, interruption, .. } = self;
         let keys = keys.into_all();
-        let further = &keys[given..];
-        update.peeked = further.iter().map(|key| Some(key.before(now)?.version)).collect();
-        update.more_keys = names_of(further);
+        report_further_keys(&keys[given..], now, update);
         if !missing.is_empty() {
             update.more_keys.extend(missing);
         }
@@ -265,23 +254,51 @@ impl<'a> TransactionContext<'a> {
         Ok(())
     }
 
+    /// Ends the run with an error. Like a reply, that counts only if the replicas confirm the keys that it was not given.
+    #[cold]
+    pub(in crate::command) fn fail(self, error: CommandError, update: &mut UpdateContext<'_>) -> CommandError {
+        if let Some(scope) = self.scope.filter(|scope| !scope.replica.topology.is_unreplicated()) {
+            report_further_keys(&self.keys.all[self.given..], self.now, update);
+            if let Some(guesses) = scope.guesses {
+                guesses.note_limit();
+            }
+        }
+        error
+    }
+
+    #[inline]
+    fn check_limits(&self) -> Result<(), CommandError> {
+        if self.interruption == Some(Interruption::TooSlow) && self.may_block() {
+            return Err(self.time_out_error());
+        }
+        let is_stopped = self.is_stopped();
+        let is_too_large = |growth: &Growth<'_>| !is_stopped && !growth.fits(self.keys.all.len());
+        if self.is_out_of_memory || self.growth.as_deref().is_some_and(is_too_large) {
+            return Err(CommandError::text(OUT_OF_MEMORY));
+        }
+        if let Some(scope) = self.scope.filter(|_| !is_stopped) {
+            let changed = self.keys.all.iter().filter(|key| key.change.is_some()).map(|key| Slot::of_key(key.name()));
+            scope.node.persistence.check_logs_for_update(changed).map_err(CommandError::text)?;
+        }
+        Ok(())
+    }
+
     /// Adds a key that the update was not given, as its group or else this node has it, and returns its position; `None` if
     /// the run has to stop.
     fn peek(&mut self, key: &[u8]) -> Option<usize> {
         let scope = self.scope?;
         let source = match scope.group.and_then(|group| group.get(key)) {
             Some(key) => Source::Group(key),
-            None => self.own_copy(scope, key).ok()?.map_or_else(|| Source::Absent(key.into()), Source::Own),
+            None => match self.guess(scope, key).ok()? {
+                Guess::Likely(record) => record.map_or_else(|| Source::Absent(key.into()), Source::Own),
+                Guess::StandIn(record) => Source::StandIn(Box::new((key.into(), record))),
+            },
         };
         Some(self.keys.push(source))
     }
 
-    /// This node's own live record of a key, if the run can have it.
-    fn own_copy(
-        &self,
-        RunScope { replica, locks, .. }: RunScope<'_>,
-        key: &[u8],
-    ) -> Result<Option<StoredRecord>, MissingKeys> {
+    /// What this node takes a key to hold, if the run can have it.
+    fn guess(&self, RunScope { replica, locks, guesses, .. }: RunScope<'_>, key: &[u8]) -> Result<Guess, MissingKeys> {
         let slot = Slot::of_key(key);
         // A key that only others keep is taken from the value cache or for absent, unless no quorum is going to confirm that.
         if replica.topology.quorum.replicas == 1 && !replica.topology.replicas(slot).contains(replica.number) {
@@ -290,8 +307,9 @@ impl<'a> TransactionContext<'a> {
         match locks {
             // Once one lock has been refused, the run is over, and no other one is worth waiting for.
             Some(_) if !self.missing.is_empty() => Err(MissingKeys),
-            Some(locks) => locks.lock_and_read(slot, key).map_err(|_| MissingKeys),
-            None => Ok(replica.likely_record(slot, key, self.now)),
+            Some(locks) => locks.lock_and_read(slot, key).map(Guess::Likely).map_err(|_| MissingKeys),
+            None if let Some(guesses) = guesses => Ok(guesses.look_up(slot, key)),
+            None => Ok(Guess::Likely(replica.likely_record(slot, key, self.now))),
         }
     }
 
@@ -449,6 +467,12 @@ impl<'a> TransactionContext<'a> {
             live => read_query::write_reply(query, live, protocol, out),
         }
     }
+}
+
+#[inline]
+fn report_further_keys(further: &[WorkingCopy<'_>], now: UnixMs, update: &mut UpdateContext<'_>) {
+    update.peeked = further.iter().map(|key| Some(key.before(now)?.version)).collect();
+    update.more_keys = names_of(further);
 }
 
 /// The keys of a command, in order.

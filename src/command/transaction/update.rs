@@ -112,7 +112,7 @@ pub(in crate::command) fn apply(
         }
         if update.out.len() - reply_at > REPLY_BYTES_MAX {
             update.out.truncate(reply_at);
-            return Err(CommandError::RepliesTooLarge);
+            return Err(context.fail(CommandError::RepliesTooLarge, update));
         }
     }
     if context.lookups != [0; 2] && !matches!(reported_step(transaction), Some(StepRef::Command(_))) {

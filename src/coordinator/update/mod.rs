@@ -68,6 +68,7 @@ use recovery::{finish_returned, forward_first_to, forward_until_done};
 use request::RequestId;
 
 pub use compute::executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
+pub(crate) use compute::guesses::Guess;
 pub use compute::local::LocalResult;
 pub(crate) use request::result::KILLED;
 pub use request::watched::WatchedKey;

@@ -139,11 +139,10 @@ impl ValueCache {
     pub fn put(&self, record: Record<'_, Option<&Value>>, version: Version, now: UnixMs) {
         let entries = &mut *self.entries.lock();
         let before = entries.remove(record.key);
-        let Some(value) = record.value.filter(|value| value.as_ref().memory_len() <= self.bytes_max()) else { return };
-        let build = || {
-            let new = record.with_value(Some(NewValue::from(value)));
-            build_record(new, now, |content| StoredRecord::committed(content, version))
-        };
+        if record.value.is_none_or(|value| value.as_ref().memory_len() > self.bytes_max()) {
+            return;
+        }
+        let build = || detached_record(record, version, now);
         let (key, record, uses, announced_at) = match before {
             Some((key, Entry { record, uses, announced_at, .. })) => {
                 (key, if record.version() == version { record } else { build() }, uses, announced_at)
@@ -195,6 +194,12 @@ impl ValueCache {
             entries.by_key.shrink_to_fit();
         }
     }
+}
+
+/// A record that belongs to no slot of this node.
+pub(crate) fn detached_record(record: Record<'_, Option<&Value>>, version: Version, now: UnixMs) -> StoredRecord {
+    let new = record.with_value(record.value.map(NewValue::from));
+    build_record(new, now, |content| StoredRecord::committed(content, version))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 mod blocking;
 mod examples;
+mod guesses;
 mod messages;
 mod scripts;
 mod trial;

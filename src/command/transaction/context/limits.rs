@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
 use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
+use crate::coordinator::RunScope;
 use crate::database::Database;
 use crate::handler::Interruption;
 use crate::util::stopwatch::{Counted, Stopwatch};
@@ -24,14 +25,20 @@ impl TransactionContext<'_> {
             .map_or(Duration::from_millis(SCRIPT_TIME_LIMIT_MS_DEFAULT), |scope| scope.replica.limits.script_time())
     }
 
-    /// How long scripts may still run. The time begins with the first call.
+    /// How long scripts may still run. The time begins with the first call, and leaves out the waits for keys of other nodes.
     pub(in crate::command) fn time_left(&mut self) -> Duration {
         let limit = match self.scope {
             Some(scope) if !scope.may_block => scope.replica.fast_paths.quick_run_max,
+            Some(RunScope { guesses: Some(guesses), .. }) => self.script_time() + guesses.waited(),
             _ => self.script_time(),
         };
         let counted = self.counted_time();
         limit.saturating_sub(self.stopwatch.get_or_insert_with(|| Stopwatch::start(counted)).time())
+    }
+
+    /// The same for a run that has guesses, after a check of these if one is due. A wrong one leaves no time.
+    pub(in crate::command) fn revised_time_left(&mut self) -> Option<Duration> {
+        Some(if self.scope?.guesses?.may_go_on() { self.time_left() } else { Duration::ZERO })
     }
 
     /// A quick run whose thread was only preempted would gain nothing from being repeated on another one.

@@ -124,6 +124,8 @@ pub(super) enum Source<'a> {
     Own(StoredRecord),
     /// This node has no value for the key with this name.
     Absent(Box<[u8]>),
+    /// The name, and the record of another key that stands in for its own.
+    StandIn(Box<(Box<[u8]>, StoredRecord)>),
 }
 
 impl Source<'_> {
@@ -134,6 +136,7 @@ impl Source<'_> {
             Self::Group(key) => key.name(),
             Self::Own(record) => record.key(),
             Self::Absent(name) => name,
+            Self::StandIn(stand_in) => &stand_in.0,
         }
     }
 }
@@ -165,6 +168,7 @@ impl WorkingCopy<'_> {
             Source::Group(key) => key.current(now),
             Source::Own(record) => CurrentValue::of(record),
             Source::Absent(_) => None,
+            Source::StandIn(stand_in) => CurrentValue::of(&stand_in.1),
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::guesses::Guesses;
 use super::time_readings::TimeReadings;
 use crate::coordinator::update::request::{Action, Keys, Traits};
 use crate::coordinator::{QuorumError, ScanRange};
@@ -97,6 +98,8 @@ pub struct RunScope<'a> {
     pub listings: &'a KeyListings,
     /// Set where a run may have to get the same times as the one before.
     pub times: Option<&'a TimeReadings>,
+    /// Set for a slow script whose keys have replicas.
+    pub guesses: Option<&'a Guesses<'a>>,
 }
 
 impl<'a> RunScope<'a> {

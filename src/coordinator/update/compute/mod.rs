@@ -2,6 +2,7 @@
 
 pub(super) mod content;
 pub(super) mod executor;
+pub(super) mod guesses;
 pub(super) mod key_set;
 pub(super) mod local;
 mod run;

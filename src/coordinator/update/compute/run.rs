@@ -35,6 +35,7 @@ impl UpdateEngine {
             may_block,
             listings,
             times: None,
+            guesses: None,
         }
     }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::executor::KeyListings;
+use super::executor::{KeyListings, RunScope};
+use super::guesses::{Guesses, may_fail_on_guess};
 use super::run::RunResult;
 use crate::codec::reply;
 use crate::coordinator::UpdateEngine;
@@ -51,7 +52,12 @@ impl UpdateEngine {
     /// It needs these keys, as far as this node's own copies show. Nothing was done.
     pub async fn update_without_keys(self: &Arc<Self>, command: &Update) -> Result<Bytes, Vec<Bytes>> {
         let (mut result, mut out) = self.run_without_keys(command, false);
-        if result.is_too_slow() {
+        let needs_slow_run = match self.replica.topology.is_unreplicated() || result.more_keys.is_empty() {
+            true => result.is_too_slow(),
+            // The proposer of its first keys finds the others.
+            false => may_fail_on_guess(&self.coordinator, &[], &result.more_keys),
+        };
+        if needs_slow_run {
             let (engine, command) = (Arc::clone(self), command.clone());
             (result, out) = off_thread(move || engine.run_without_keys(&command, true)).await;
         }
@@ -81,8 +87,18 @@ impl UpdateEngine {
     }
 
     fn run_without_keys(&self, command: &Update, may_block: bool) -> (RunResult, Vec<u8>) {
-        let (listings, mut out) = (&KeyListings::default(), Vec::new());
-        let scope = self.scope(may_block, listings);
-        (command.with_ref(|update| self.run_on(update, &[], scope, self.replica.wall.now(), &mut out)), out)
+        let (listings, now) = (&KeyListings::default(), self.replica.wall.now());
+        let guesses = (may_block && command.is_open() && !self.replica.topology.is_unreplicated())
+            .then(|| Guesses::new(&self.coordinator, false, now));
+        let scope = RunScope { guesses: guesses.as_ref(), ..self.scope(may_block, listings) };
+        loop {
+            let mut out = Vec::new();
+            let mut result = command.with_ref(|update| self.run_on(update, &[], scope, now, &mut out));
+            if result.is_killed()
+                || scope.guesses.is_none_or(|guesses| guesses.end_run(&[], &mut result.more_keys, &mut result.peeked))
+            {
+                return (result, out);
+            }
+        }
     }
 }

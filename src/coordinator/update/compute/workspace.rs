@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::content::{SharedContent, pool_values};
 use super::executor::{GroupKey, GroupKeys, RunScope};
+use super::guesses::{Guesses, may_fail_on_guess};
 use super::run::RunResult;
 use super::time_readings::TimeReadings;
 use super::working_copy::WorkingCopy;
@@ -209,7 +210,9 @@ impl Workspace {
         }
         let mut replies = std::mem::take(&mut self.replies);
         let result = updates.iter().try_for_each(|update| {
-            let scope = RunScope { times, ..engine.scope(may_block, &update.listings) };
+            let guesses = (may_block && update.command.action.has_script())
+                .then(|| Box::new(Guesses::new(&engine.coordinator, update.reads_first, self.now)));
+            let scope = RunScope { times, guesses: guesses.as_deref(), ..engine.scope(may_block, &update.listings) };
             self.compute_update(engine, &update.command, scope, began, &mut replies)
         });
         self.replies = replies;
@@ -286,7 +289,7 @@ impl Workspace {
         let mut positions = SmallVec::<[usize; 4]>::with_capacity(update.keys.len());
         for key in &update.keys {
             // A group has all keys that its updates name.
-            positions.push(if self.sorted == 1 { 0 } else { self.find_or_add(engine, key) });
+            positions.push(if self.sorted == 1 { 0 } else { self.find_or_add(engine, key, None) });
         }
         let (reply_at, now) = (replies.len(), self.now);
         let mut result;
@@ -295,12 +298,21 @@ impl Workspace {
             if let Some(interruption) = result.interruption {
                 return Err(interruption);
             }
+            if let Some(guesses) = scope.guesses
+                && !guesses.end_run(&update.keys, &mut result.more_keys, &mut result.peeked)
+            {
+                replies.truncate(reply_at);
+                continue;
+            }
             if result.more_keys.is_empty() {
                 break;
             }
+            if !scope.may_block && may_fail_on_guess(&engine.coordinator, &update.keys, &result.more_keys) {
+                return Err(Interruption::TooSlow);
+            }
             let (has_ended, before) = (result.has_ended(), positions.len());
             self.keys.reserve((before + result.more_keys.len()).saturating_sub(self.keys.len()));
-            positions.extend(result.more_keys.iter().map(|key| self.find_or_add(engine, key)));
+            positions.extend(result.more_keys.iter().map(|key| self.find_or_add(engine, key, scope.guesses)));
             if output.further_keys.is_empty() {
                 output.further_keys = std::mem::take(&mut result.more_keys);
             } else {
@@ -393,10 +405,13 @@ impl Workspace {
             .or_else(|| self.further.find(name, |position| &self.keys[position].name))
     }
 
-    fn find_or_add(&mut self, engine: &UpdateEngine, name: &Bytes) -> usize {
+    fn find_or_add(&mut self, engine: &UpdateEngine, name: &Bytes, guesses: Option<&Guesses<'_>>) -> usize {
         self.find(name).unwrap_or_else(|| {
             let slot = Slot::of_key(name);
-            let copy = WorkingCopy::of_record(engine.replica.likely_record(slot, name, self.now));
+            let copy = WorkingCopy::of_record(match guesses {
+                Some(guesses) => guesses.likely_record(slot, name),
+                None => engine.replica.likely_record(slot, name, self.now),
+            });
             self.keys.push(WorkspaceKey::new(name.clone(), slot, copy, self.now));
             self.further.insert(self.keys.len() - 1, |position| &self.keys[position].name);
             self.keys.len() - 1

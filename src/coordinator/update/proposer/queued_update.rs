@@ -28,6 +28,10 @@ pub(in crate::coordinator::update) struct QueuedUpdate {
     pub(in crate::coordinator::update) starved_since: Option<Hlc>,
     pub(in crate::coordinator::update) company: Company,
     pub(in crate::coordinator::update) listings: KeyListings,
+    /// After how many prepares it has asked for further keys of other nodes.
+    pub(in crate::coordinator::update) discoveries: u8,
+    /// Whether these were so many that it reads its keys before the next prepare.
+    pub(in crate::coordinator::update) reads_first: bool,
     /// Orders the updates that have a key in common.
     pub(in crate::coordinator::update) ticket: i64,
 }
@@ -61,6 +65,8 @@ impl QueuedUpdate {
             starved_since: None,
             company: Company::Any,
             listings: KeyListings::default(),
+            discoveries: 0,
+            reads_first: false,
             ticket: 0,
         }
     }

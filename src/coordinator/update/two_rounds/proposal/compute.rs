@@ -30,6 +30,11 @@ use crate::version::Version;
 /// How often a slow update is computed again without promises. After that, it is computed under them.
 const SLOW_REREADS_MAX: u8 = 2;
 
+/// After so many prepares that have brought out further keys of other nodes, an update reads its keys first. One in a group or a
+/// series gets more, since it would no longer share its rounds.
+const DISCOVERIES_MAX: u8 = 3;
+const SHARED_DISCOVERIES_MAX: u8 = 16;
+
 /// The values on which a group is computed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Values {
@@ -41,8 +46,11 @@ impl Proposal {
     /// Before the first attempt of a group with open updates, and the first of a slow one: computes it on this node's own copies,
     /// and takes the keys that it needs according to these. So no promise runs out while it is computed. False: no attempt follows here, because it is slow or no update is left.
     pub(super) fn predict(&mut self, context: &mut StepContext<'_>) -> bool {
-        let has_copy =
-            |key: &ProposalKey| context.cluster.is_replica(key.slot) || context.cache.get(&key.name).is_some();
+        // A slow script could loop on a cached value that is out of date.
+        let trusts_cache = || !self.updates[0].command.action.has_script();
+        let has_copy = |key: &ProposalKey| {
+            context.cluster.is_replica(key.slot) || trusts_cache() && context.cache.get(&key.name).is_some()
+        };
         let has_copies = || self.keys.iter().all(has_copy);
         let is_wanted = match self.pace {
             Pace::Slow { rereads } => self.computation.latest.is_none() && (rereads > 0 || has_copies()),
@@ -88,6 +96,9 @@ impl Proposal {
         self.computation.repeated_time = None;
         let Some(workspace) = workspace else { return self.end_attempt() };
         if workspace.assumptions().any(|(name, _)| self.position_of(name).is_none()) {
+            if self.turns_to_reading(context, &workspace) {
+                return self.end_attempt();
+            }
             let has_all = self.take_further_keys(context, &workspace);
             // Keys that differ in each run may be named after the time.
             self.computation.repeated_time = (has_all && self.computation.extensions > 1).then_some(workspace.now);
@@ -105,6 +116,30 @@ impl Proposal {
             self.keys[position].has_receipt = true;
         }
         self.computation.latest = Some(workspace);
+        true
+    }
+
+    /// Has an update read its keys first if prepare after prepare brings out further ones, since each repeats all earlier keys.
+    fn turns_to_reading(&mut self, context: &mut StepContext<'_>, workspace: &Workspace) -> bool {
+        let is_guess =
+            |name: &Bytes| self.position_of(name).is_none() && !context.cluster.is_replica(Slot::of_key(name));
+        let Some(place) = workspace.outputs.iter().position(|output| output.further_keys.iter().any(is_guess)) else {
+            return false;
+        };
+        let is_alone = matches!(&self.updates[..], [only] if !matches!(only.command.action, Action::Series(_)));
+        let update = &mut self.updates[place];
+        update.discoveries = update.discoveries.saturating_add(1);
+        if update.discoveries < if is_alone { DISCOVERIES_MAX } else { SHARED_DISCOVERIES_MAX }
+            || update.reads_first && is_alone
+        {
+            return false;
+        }
+        update.reads_first = true;
+        self.leave_out(context, place, Stop::Interrupted(Interruption::TooSlow));
+        if is_alone {
+            self.pace = Pace::Slow { rereads: 1 };
+            self.keys.iter_mut().for_each(ProposalKey::keep_for_prediction);
+        }
         true
     }
 
