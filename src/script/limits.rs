@@ -101,12 +101,16 @@ impl Limits {
         self.adjust(lua);
     }
 
-    /// Takes what the host of the next run says of its time, its memory and its end. Without a host, the last run has ended.
-    pub(super) fn follow(&self, lua: &Lua, host: Option<&mut dyn CommandHost>) {
+    /// Takes what the host of the next run says of its time and its end. Without a host, the last run has ended.
+    pub(super) fn follow(&self, host: Option<&mut dyn CommandHost>) {
         self.counted.set(host.as_ref().map_or(Counted::Processor, |host| host.counted_time()));
         let Some(host) = host else { return drop(self.kill_switch.take()) };
         self.kill_switch.replace(host.kill_switch());
-        let bytes = host.memory_bytes_max();
+    }
+
+    /// Sets how much memory the VM may use, for its compiler too.
+    #[inline]
+    pub(super) fn set_memory_max(&self, lua: &Lua, bytes: usize) {
         if MEMORY_BYTES.replace(bytes) != bytes {
             self.collect_above.set(bytes / 2);
             lua.set_memory_limit(bytes).expect("the VM has had a limit from the start");

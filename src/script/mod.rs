@@ -173,6 +173,6 @@ pub fn flags(source: &[u8]) -> Result<ScriptFlags, String> {
 }
 
 /// Compiles a script without running it. The compiler gets this processor time, or the little that any thread can spare.
-pub(crate) fn check(source: &[u8], time: Duration) -> Result<(), CompileError> {
-    vm::with_vm(|vm| vm.check(source, time))
+pub(crate) fn check(source: &[u8], time: Duration, bytes_max: usize) -> Result<(), CompileError> {
+    vm::with_vm(|vm| vm.check(source, time, bytes_max))
 }

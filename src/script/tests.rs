@@ -134,7 +134,7 @@ fn loops_of_libraries_and_of_the_reply_end() {
 fn the_compiler_ends() {
     let source = format!("return {}a", "a and ".repeat(1_000_000));
     assert_eq!(run_for(&source, SHORT, &mut TestHost::default()), (ScriptOutcome::TimedOut, String::new()));
-    assert_eq!(check(source.as_bytes(), Duration::ZERO), Err(CompileError::TimedOut));
+    assert_eq!(check(source.as_bytes(), Duration::ZERO, 64 << 20), Err(CompileError::TimedOut));
 }
 
 #[test]
@@ -282,13 +282,20 @@ fn bytecode_is_refused() {
 
 #[test]
 fn scripts_are_checked_without_a_run() {
-    let check = |source: &[u8]| check(source, PATIENT.0).map(|()| flags(source).unwrap());
+    let check = |source: &[u8]| check(source, PATIENT.0, 64 << 20).map(|()| flags(source).unwrap());
     assert_eq!(check(b"return redis.call('a')"), Ok(ScriptFlags::default()));
     let flags = ScriptFlags { no_writes: true, allow_stale: true, ..ScriptFlags::default() };
     assert_eq!(check(b"#!lua flags=no-writes,allow-stale\nreturn 1"), Ok(flags));
     let error = "ERR Error compiling script (new function): user_script:1: '=' expected near 'x'";
     assert_eq!(check(b"#!lua\tflags=no-writes \"flags=allow-stale\"\r\nreturn 1"), Ok(flags));
     assert_eq!(check(b"x x"), Err(CompileError::Invalid(error.to_owned())));
+}
+
+#[test]
+fn the_compiler_does_not_inherit_the_memory_limit_of_an_earlier_request() {
+    let source = format!("return #'{}'", "x".repeat(3 << 20));
+    assert!(matches!(check(source.as_bytes(), PATIENT.0, 1 << 20), Err(CompileError::Invalid(_))));
+    assert_eq!(reply(&source), ":3145728\r\n");
 }
 
 #[test]

@@ -116,7 +116,8 @@ impl Vm {
         self.worn_out || self.lua.used_memory() > IDLE_MEMORY_BYTES_MAX
     }
 
-    pub(super) fn check(&mut self, source: &[u8], time: Duration) -> Result<(), CompileError> {
+    pub(super) fn check(&mut self, source: &[u8], time: Duration, bytes_max: usize) -> Result<(), CompileError> {
+        self.state.limits.set_memory_max(&self.lua, bytes_max);
         self.compiled.get(&self.lua, source, None, time).map(drop)
     }
 
@@ -173,6 +174,7 @@ impl Vm {
         host: &mut dyn CommandHost,
         out: &mut Vec<u8>,
     ) -> ScriptOutcome {
+        self.state.limits.set_memory_max(&self.lua, host.memory_bytes_max());
         let code = match called {
             Code::Text(digest) => self.compiled.get(&self.lua, script.source, digest, limit.0),
             Code::Function(library, name) => self.callback(library, name, limit.0),
@@ -185,7 +187,7 @@ impl Vm {
                 return ScriptOutcome::Replied;
             }
         };
-        self.state.limits.follow(&self.lua, Some(host));
+        self.state.limits.follow(Some(host));
         self.state.begin(&self.lua, limit, script.random_seed);
         let length = out.len();
         let runner = if matches!(called, Code::Function(..)) { &self.run_function } else { &self.run_script };
@@ -201,7 +203,7 @@ impl Vm {
             }
             false => Ok(Some(value)),
         });
-        self.state.limits.follow(&self.lua, None);
+        self.state.limits.follow(None);
         if let Some(outcome) = self.state.limits.outcome() {
             out.truncate(length);
             return outcome;

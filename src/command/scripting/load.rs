@@ -1,5 +1,6 @@
 //! Compiles the text of SCRIPT LOAD. Only a text that the compiler has read to its end gets a digest.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,8 +14,9 @@ use crate::util::task::off_thread;
 const QUICK_SOURCE_BYTES: usize = 64 << 10;
 
 /// Checks a text on a thread that serves clients. `None` if that takes too long.
-pub(super) fn check_quickly(source: &[u8]) -> Option<Result<(), CommandError>> {
-    match (source.len() <= QUICK_SOURCE_BYTES).then(|| script::check(source, Duration::ZERO))? {
+pub(super) fn check_quickly(server: &Server, source: &[u8]) -> Option<Result<(), CommandError>> {
+    let bytes_max = server.replica.limits.script_bytes.load(Ordering::Relaxed);
+    match (source.len() <= QUICK_SOURCE_BYTES).then(|| script::check(source, Duration::ZERO, bytes_max))? {
         Ok(()) => Some(Ok(())),
         Err(CompileError::Invalid(text)) => Some(Err(CommandError::Script(text))),
         Err(CompileError::TimedOut) => None,
@@ -24,7 +26,8 @@ pub(super) fn check_quickly(source: &[u8]) -> Option<Result<(), CommandError>> {
 /// Checks a text on another thread, for as long as a script may run.
 pub(super) async fn check_slowly(server: &Server, source: Bytes) -> Result<(), CommandError> {
     let time = server.replica.limits.script_time();
-    off_thread(move || script::check(&source, time)).await.map_err(|error| match error {
+    let bytes_max = server.replica.limits.script_bytes.load(Ordering::Relaxed);
+    off_thread(move || script::check(&source, time, bytes_max)).await.map_err(|error| match error {
         CompileError::Invalid(text) => CommandError::Script(text),
         CompileError::TimedOut => CommandError::text(format!(
             "ERR the script was not loaded, because compiling it has timed out after {} s; shorten it, or raise \
@@ -38,7 +41,7 @@ pub(super) async fn check_slowly(server: &Server, source: Bytes) -> Result<(), C
 pub(in crate::command) async fn valid_sources(server: &Server, sources: Vec<Bytes>) -> Vec<Bytes> {
     let mut valid = Vec::new();
     for source in sources {
-        let checked = match check_quickly(&source) {
+        let checked = match check_quickly(server, &source) {
             Some(checked) => checked,
             None => check_slowly(server, source.clone()).await,
         };

@@ -98,7 +98,7 @@ impl Context<'_> {
     /// SCRIPT LOAD. A long text is compiled on a thread that serves no clients.
     pub(super) fn script_load(&mut self) -> Result<Flow, CommandError> {
         let source = self.request.bytes(2);
-        if let Some(checked) = load::check_quickly(&source) {
+        if let Some(checked) = load::check_quickly(self.server, &source) {
             checked?;
             self.server.scripts.insert(&source);
             return Ok(defer_change(CacheChange::Add(source)));
