@@ -13,18 +13,22 @@
 //!
 //! It does not report its links (`node/pace/probe.rs`), and passes no messages on (`coordinator/cluster/publish.rs`).
 //!
+//! It knows of a watched key only that it was missing (`update/request/watched.rs`, `node/removals/watches.rs`).
+//!
+//! It cannot be asked for the policy before an eviction (`command/admin/eviction_policy.rs`).
+//!
 //! # How a release extends the protocol between nodes
 //!
 //! 1. No message that an earlier release knows changes its bytes: `tests/golden/` holds them.
 //! 2. The release gets a variant of [`Release`] and at least one name in `FEATURES`. New requests, and
 //!    new replies to old requests, go only to a peer for which [`Replica::peer_has`] is true.
 //! 3. Data that an earlier release cannot *store* must not reach it through hints, catch-up or repairs either. So
-//!    [`Replica::require`] refuses such data with an error that names the earlier nodes. After the first such value
+//!    such data have to be refused until [`Replica::all_have`] is true. After the first such value
 //!    the handshake has to refuse a node of an earlier release, because it would serve its slots without that value.
 //! 4. [`Release::PREVIOUS`] moves on, and the code that serves only the release before it is deleted.
 //!
 //! [`Replica::peer_has`]: crate::replica::Replica::peer_has
-//! [`Replica::require`]: crate::replica::Replica::require
+//! [`Replica::all_have`]: crate::replica::Replica::all_have
 
 /// The protocol version in [`Hello`](super::Hello). It never changes, because nodes refuse every other one.
 /// [`Capabilities`] say what a node supports beyond it.

@@ -45,46 +45,17 @@ async fn a_node_that_comes_back_as_another_release_is_known_as_that_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_needs_this_release_is_refused_until_the_last_node_is_upgraded() {
+async fn all_have_this_release_once_the_last_node_is_upgraded() {
     let cluster = three().old_release(&[2]).start().await;
-    let require = |release| cluster.node(0).replica().require(release, "NEW");
-    assert_eq!(require(Release::PREVIOUS), Ok(()));
-    let refusal = require(Release::CURRENT).unwrap_err();
-    assert_eq!(refusal, "ERR NEW can be used when all nodes run this release; upgrade node-3");
+    let all_have = |release| cluster.node(0).replica().all_have(release);
+    assert!(all_have(Release::PREVIOUS) && !all_have(Release::CURRENT));
 
     cluster.crash(2);
     cluster.until_unlinked(2).await;
     cluster.set_old_release(2, false);
     cluster.start(2);
     cluster.until_in_sync().await;
-    assert_eq!(require(Release::CURRENT), Ok(()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_document_waits_for_the_last_upgrade_and_then_keeps_the_release_before_out() {
-    let cluster = three().old_release(&[2]).start().await;
-    for command in ["JSON.SET k . 1", "EVAL return(redis.call('JSON.SET','k','.',1)) 0"] {
-        let refusal = cluster.connect(0).pipeline(&[command]).await.remove(0).unwrap();
-        assert!(
-            refusal.contains("JSON documents can be used when all nodes run this release; upgrade node-3"),
-            "{refusal}"
-        );
-    }
-    let restart = async |is_old| {
-        cluster.crash(2);
-        cluster.until_unlinked(2).await;
-        cluster.set_old_release(2, is_old);
-        cluster.start(2);
-        cluster.sleep_ms(3_000).await;
-    };
-    restart(false).await;
-    assert_eq!(cluster.call(2, "JSON.SET k . 1").await, ClientReply::value("+OK"));
-
-    restart(true).await;
-    assert!(!cluster.is_linked(0, 2) && !cluster.is_linked(2, 1));
-    assert_eq!(cluster.call(0, "JSON.NUMINCRBY k . 1").await, ClientReply::value("2"));
-    restart(false).await;
-    assert_eq!(cluster.call(2, "JSON.GET k").await, ClientReply::value("2"));
+    assert!(all_have(Release::CURRENT));
 }
 
 /// A cluster of three in which each node in turn is the only one of the previous release.

@@ -87,25 +87,9 @@ impl Replica {
     /// Whether every node of the cluster has `release` or a later one, as far as known here. An unreachable node counts
     /// by its last handshake, and not at all before the first one: a node that is down must not hold the others back.
     pub fn all_have(&self, release: Release) -> bool {
-        self.capabilities.release >= release && self.nodes_before(release).next().is_none()
-    }
-
-    /// The other nodes that are known to have an earlier release than `release`.
-    pub fn nodes_before(&self, release: Release) -> impl Iterator<Item = NodeNumber> {
-        let peers = self.topology.numbers().filter(|&node| node != self.number);
-        peers.filter(move |peer| self.peers[peer.as_usize()].capabilities.is_before(release))
-    }
-
-    /// Checks that all nodes have the `release` that has brought `what`.
-    ///
-    /// # Errors
-    /// The error for a client, which names the nodes to upgrade.
-    pub fn require(&self, release: Release, what: &str) -> Result<(), String> {
-        if self.all_have(release) {
-            return Ok(());
-        }
-        let names: Vec<&str> = self.nodes_before(release).map(|node| self.topology.name(node)).collect();
-        Err(format!("ERR {what} can be used when all nodes run this release; upgrade {}", names.join(", ")))
+        let mut peers = self.topology.numbers().filter(|&node| node != self.number);
+        self.capabilities.release >= release
+            && !peers.any(|peer| self.peers[peer.as_usize()].capabilities.is_before(release))
     }
 
     /// Whether requests in doubt are decided by the ledgers.

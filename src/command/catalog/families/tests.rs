@@ -54,10 +54,13 @@ fn every_write_names_its_events() {
 
 #[test]
 fn the_previous_release_can_carry_out_every_update() {
-    assert_none("a node of 0.4.0 cannot carry it out; refuse it with `Replica::require`, and exempt it here", |spec| {
-        let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
-        has_function(spec) && !spec.is_internal() && !is_known
-    });
+    assert_none(
+        "a node of 0.4.0 cannot carry it out; refuse it until `Replica::all_have`, and exempt it here",
+        |spec| {
+            let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
+            has_function(spec) && !spec.is_internal() && !is_known
+        },
+    );
 }
 
 #[test]

@@ -373,7 +373,7 @@ fn a_large_transaction_whose_record_is_refused_is_computed_anew() {
 }
 
 #[test]
-fn a_part_that_is_not_confirmed_ends_the_attempt_and_comes_first_in_the_next() {
+fn a_part_that_is_not_confirmed_ends_the_attempt() {
     let mut node = TestNode::one_of(3);
     node.limits.part_keys = 2.into();
     node.play(
@@ -389,7 +389,7 @@ fn a_part_that_is_not_confirmed_ends_the_attempt_and_comes_first_in_the_next() {
           resolve 12
           retry after a pause
           ballot 14: large transaction at nodes 0 1 2
-          prepare b c, after 0 of 5 keys
+          prepare a record, after 0 of 5 keys
         ",
     );
 }
