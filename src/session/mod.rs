@@ -321,16 +321,7 @@ impl Session {
         }
         let began = Instant::now();
         let now = self.server.replica.wall.now_at(began);
-        self.batch.out = buffers::acquire_output();
-        let (node, replica) = (&self.server.node, &self.server.replica);
-        self.batch.checks_writes = node.refuses_writes() | node.subscriptions.events.active().is_some();
-        self.batch.has_contended_slots = self.server.coordinator.contended_slots.has_any(now);
-        if replica.topology.has_changed() {
-            self.state.follow_quorum(replica.topology.quorum);
-        }
-        self.batch.is_strict = self.state.is_strict();
-        self.batch.is_ordered = replica.orders_pipelines();
-        self.batch.share_with(self.server.coordinator.throttle.waiting());
+        self.prepare_batch(now);
         let first = self.requests.position();
         let mut end = self.dispatch_batch(now);
         let has_pending = self.batch.has_pending();
@@ -403,6 +394,21 @@ impl Session {
         }
         buffers::release_output(out);
         sent.map(|()| end)
+    }
+
+    /// Looks up once what holds for all commands of the next batch.
+    #[inline]
+    fn prepare_batch(&mut self, now: UnixMs) {
+        self.batch.out = buffers::acquire_output();
+        let (node, replica) = (&self.server.node, &self.server.replica);
+        self.batch.checks_writes = node.refuses_writes() | node.subscriptions.events.active().is_some();
+        self.batch.has_contended_slots = self.server.coordinator.contended_slots.has_any(now);
+        if replica.topology.has_changed() {
+            self.state.follow_quorum(replica.topology.quorum);
+        }
+        self.batch.is_strict = self.state.is_strict();
+        self.batch.is_ordered = replica.orders_pipelines();
+        self.batch.share_with(self.server.coordinator.throttle.waiting());
     }
 
     /// Whether the next batch is served before those of the clients that wait for their turns.

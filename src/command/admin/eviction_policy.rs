@@ -90,7 +90,7 @@ async fn fetch_settings(server: &Server) -> usize {
             match table.merge(&json) {
                 Ok(()) => heard += 1,
                 Err(error) => {
-                    tracing::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer")
+                    tracing::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer");
                 }
             }
         }
