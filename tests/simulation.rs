@@ -187,7 +187,12 @@ fn waits_hold_under_random_rivals() {
 
 #[test]
 fn busy_keys_hold_under_random_distances() {
-    search_or_replay(Search::DistantNodes, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "busy_keys");
+    let avoids_broken_links = env_number("RINGKV_SIM_AVOIDS_BROKEN_LINKS") != Some(0);
+    search_or_replay(
+        Search::DistantNodes { avoids_broken_links },
+        share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED),
+        "busy_keys",
+    );
 }
 
 #[test]

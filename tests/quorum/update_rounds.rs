@@ -35,7 +35,7 @@ async fn a_contested_key_delays_no_other_key_and_goes_to_the_other_proposer() {
 
 #[tokio::test(start_paused = true)]
 async fn a_contested_key_is_given_up_if_the_other_proposer_cannot_be_reached() {
-    let cluster = three().start().await;
+    let cluster = three().ignoring_broken_links().start().await;
     cluster.network.cut(index(0), index(2));
     cluster.wait_until("the link is down", |cluster| !cluster.is_linked(0, 2)).await;
     let reply = update_contested_key(&cluster).await;

@@ -13,13 +13,15 @@ const DELAYS_MS: [u64; 4] = [10, 20, 30, 45];
 /// Long enough for a request that starves to pass its deadline.
 const LOAD_TIMEOUTS: u64 = 30;
 
-pub(crate) async fn run(seed: u64, history: &History) -> Result<(), Violation> {
+pub(crate) async fn run(seed: u64, avoids_broken_links: bool, history: &History) -> Result<(), Violation> {
     let mut random = fastrand::Rng::with_seed(seed);
     let (nodes, delay_ms) = ([3, 5][random.usize(..2)], DELAYS_MS[random.usize(..DELAYS_MS.len())]);
     let read_quorum = if seed % 5 == 4 { 1 } else { 2 };
     let last_key = if seed % 7 == 5 { 'b' } else { 'a' };
     history.log(format!("{nodes} nodes, R = {read_quorum}, keys up to {last_key}, {delay_ms} ms apart"));
-    let cluster = Setup::new(nodes, (3, 2, read_quorum)).start().await;
+    let mut setup = Setup::new(nodes, (3, 2, read_quorum));
+    setup.fast_paths.avoids_broken_links = avoids_broken_links;
+    let cluster = setup.start().await;
     cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), delay_ms));
     if seed % 2 == 1 {
         break_link(&cluster, &mut random);
@@ -40,10 +42,15 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     })
 }
 
-/// Each scenario has seeds that fail without its rule. If a change of timing outdates them, `RINGKV_MUTATION` finds new ones.
+/// Each scenario has seeds that fail without its rule. If a change of timing outdates them, `RINGKV_MUTATION` finds new ones
+/// with `RINGKV_SIM_AVOIDS_BROKEN_LINKS=0`. These rules matter while the nodes at a broken link go on proposing.
 fn assert_pass(seeds: &[u64]) {
     for &seed in seeds {
-        assert_eq!(runner::run(Search::DistantNodes, seed).verdict, Ok(()), "seed {seed}");
+        assert_eq!(
+            runner::run(Search::DistantNodes { avoids_broken_links: false }, seed).verdict,
+            Ok(()),
+            "seed {seed}"
+        );
     }
 }
 

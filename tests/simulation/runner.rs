@@ -37,7 +37,7 @@ pub(crate) enum Search {
     /// Clients that never stop, and how long they wait.
     Waits,
     /// Clients of the same keys at distant nodes.
-    DistantNodes,
+    DistantNodes { avoids_broken_links: bool },
     /// Many clients of two counters at distant nodes, one of which may fail.
     BusyCounters,
 }
@@ -68,7 +68,9 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
         match search {
             Search::Faults => runtime.block_on(Simulation::run(seed, Arc::clone(history))),
             Search::Waits => runtime.block_on(waits::run(seed, Arc::clone(history))),
-            Search::DistantNodes => runtime.block_on(crate::distant_nodes::run(seed, history)),
+            Search::DistantNodes { avoids_broken_links } => {
+                runtime.block_on(crate::distant_nodes::run(seed, avoids_broken_links, history))
+            }
             Search::BusyCounters => runtime.block_on(crate::busy_counters::run(seed, history)),
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }

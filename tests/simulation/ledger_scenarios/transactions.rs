@@ -66,7 +66,7 @@ pub(super) async fn each_subscriber_gets_the_message_of_a_dead_proposer_once() {
 #[tokio::test(start_paused = true)]
 pub(super) async fn a_transaction_whose_proposer_loses_its_quorum_goes_to_another() {
     const SCRIPT: &str = r#"EVAL "redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])" 2 k {k}a"#;
-    let (cluster, [proposer, second, third, origin]) = start(majorities(4, 3)).await;
+    let (cluster, [proposer, second, third, origin]) = start(majorities(4, 3).ignoring_broken_links()).await;
     for replica in [second, third] {
         cluster.network.block_link(index(proposer), index(replica));
     }

@@ -108,6 +108,12 @@ impl Setup {
         self
     }
 
+    /// The nodes at a broken link go on proposing, as they do until that is noticed, or if no replica is linked better.
+    pub(crate) fn ignoring_broken_links(mut self) -> Self {
+        self.fast_paths.avoids_broken_links = false;
+        self
+    }
+
     /// These nodes act as the release before this one.
     pub(crate) fn old_release(mut self, nodes: &[usize]) -> Self {
         self.old_release = nodes.iter().copied().collect();
