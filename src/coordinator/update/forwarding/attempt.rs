@@ -21,7 +21,7 @@ use crate::coordinator::update::{UpdateEngine, recovery};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
     Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason,
-    UpdateRequest, UpdateResult,
+    ServerRequest, UpdateRequest, UpdateResult, WaitQueueRequest,
 };
 use crate::replica::{PendingForward, TimedResult};
 use crate::ring::NodeNumber;
@@ -61,6 +61,8 @@ struct Proposer<'a> {
     /// The updates, until they are sent, and how many they are.
     message: PeerMessage,
     count: usize,
+    /// The places that some of them have in waves.
+    places: Vec<Place>,
     /// Whether it has accepted them; `None` if it has fallen silent before it said so.
     response: Option<PeerResponse>,
     /// When it was last known to be at work on them, and how much longer they may take because they run scripts.
@@ -201,6 +203,7 @@ async fn send<'a>(
             false => engine.coordinator.silence().wait_for(proposer.node, exchange).await,
         };
         proposer.active_at = Instant::now();
+        proposer.pass_unconfirmed_places();
     }
     (sent, proposers)
 }
@@ -240,6 +243,7 @@ impl<'a> Proposer<'a> {
             incarnation: engine.coordinator.peers.incarnation(node),
             message: PeerMessage::new(),
             count: 0,
+            places: Vec::new(),
             response: None,
             active_at: Instant::now(),
             script_time: Duration::ZERO,
@@ -272,6 +276,7 @@ impl<'a> Proposer<'a> {
         }
         if let Some(place) = place_in_wave {
             words::mark_place(words.to_mut(), place);
+            self.places.push(place);
         }
         if update.action.has_script() {
             self.script_time = replica.limits.script_time();
@@ -279,6 +284,20 @@ impl<'a> Proposer<'a> {
         push_update(&mut self.message, number, update.protocol, &words);
         self.count += 1;
         self.count - 1
+    }
+
+    /// Tells it not to hold a wave up for a pop that it has refused, or that may have been lost on the way.
+    fn pass_unconfirmed_places(&self) {
+        let is_confirmed = |response: &PeerResponse| {
+            response.fault.is_none() && response.replies.iter().all(|reply| *reply == PeerReply::Ok)
+        };
+        if self.places.is_empty() || self.response.as_ref().is_some_and(is_confirmed) {
+            return;
+        }
+        for &place in &self.places {
+            let message = PeerMessage::from(ServerRequest::WaitQueue(WaitQueueRequest::Pass(place)));
+            drop(self.engine.coordinator.peers.exchange(self.node, message.repeatable()));
+        }
     }
 
     /// Whether it has certainly not accepted the update at this place.

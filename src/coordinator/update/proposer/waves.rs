@@ -3,7 +3,7 @@
 //! Each pop comes from its client's node, so they arrive in any order. The proposer holds them until all of their *wave* are
 //! there. No rule of consistency depends on that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -17,7 +17,8 @@ pub(in crate::coordinator::update) struct Waves<U>(BTreeMap<Version, Wave<U>>);
 struct Wave<U> {
     /// Each with its rank. `None` once the wait for the missing ones is over.
     held: Option<Vec<(u32, U)>>,
-    missing: u32,
+    /// The ranks that are filled or passed. After a reset, one may be named twice.
+    arrived: BTreeSet<u32>,
     /// When that wait is over; after that, when the wave is forgotten.
     due_at: Instant,
 }
@@ -31,15 +32,18 @@ impl<U> Default for Waves<U> {
 impl<U> Waves<U> {
     /// Notes the pop for a place, or that none comes. Returns those that are to be queued now, in order.
     pub(in crate::coordinator::update) fn arrive(&mut self, place: Place, pop: Option<U>, due_at: Instant) -> Vec<U> {
-        let wave =
-            self.0.entry(place.wave).or_insert_with(|| Wave { held: Some(Vec::new()), missing: place.size, due_at });
-        wave.missing = wave.missing.saturating_sub(1);
+        let wave = self.0.entry(place.wave).or_insert_with(|| Wave {
+            held: Some(Vec::new()),
+            arrived: BTreeSet::new(),
+            due_at,
+        });
+        wave.arrived.insert(place.rank);
         let mut ready = Vec::new();
         match &mut wave.held {
             Some(held) => held.extend(pop.map(|pop| (place.rank, pop))),
             None => ready.extend(pop),
         }
-        if wave.missing == 0 {
+        if wave.arrived.len() >= place.size as usize {
             ready.extend(in_order(wave.held.take()));
             self.0.remove(&place.wave);
         }
@@ -90,6 +94,14 @@ mod tests {
             .map(|(rank, pops)| waves.arrive(place(rank), pops.then_some(rank), due_at));
         assert_eq!(ready, [vec![], vec![], vec![], vec![0, 2, 3]]);
         assert_eq!(waves.next_due(), None);
+    }
+
+    #[test]
+    fn a_place_that_is_passed_after_its_pop_counts_once() {
+        let (mut waves, due_at) = (Waves::default(), Instant::now());
+        let ready = [(0, true), (0, false), (1, true), (2, true), (3, true)]
+            .map(|(rank, pops)| waves.arrive(place(rank), pops.then_some(rank), due_at).len());
+        assert_eq!(ready, [0, 0, 0, 0, 4]);
     }
 
     #[test]
