@@ -1,6 +1,6 @@
 //! The one fault of a trial. It strikes where messages are held, so it can come between any two messages.
 
-use ringkv::peer::Channel;
+use ringkv::peer::{Channel, Health};
 
 use crate::support::cluster::{TestCluster, index};
 use crate::support::rng::SeededRng;
@@ -94,7 +94,11 @@ impl Faults {
         let nodes = cluster.indices();
         let counts_for = |node: usize, peer: usize| match node == peer {
             true => !cluster.is_syncing(node),
-            false => cluster.is_linked(node, peer) && !cluster.node(node).replica().is_peer_syncing(index(peer)),
+            // During a redial the link is up, but it may still go down.
+            false => {
+                cluster.node(node).coordinator.peers.health(index(peer)) == Health::Alive
+                    && !cluster.node(node).replica().is_peer_syncing(index(peer))
+            }
         };
         let is_whole = |_: &TestCluster| nodes.clone().all(|node| nodes.clone().all(|peer| counts_for(node, peer)));
         if !is_whole(cluster) {
