@@ -26,6 +26,9 @@ const ROUNDS: usize = 20;
 fn two_of_three() -> Cluster {
     let mut cluster = Cluster::start(&Layout::of(3));
     cluster.kill(2);
+    // Otherwise the fake might get a redial, which ends when it finds another process.
+    let has_noticed = |node| cluster.node(node).client().ask(&["INFO", "ring"]).text().contains("state=down");
+    wait_until("the links to the third node are down", || (0..2).all(has_noticed));
     cluster
 }
 

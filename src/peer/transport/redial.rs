@@ -10,7 +10,6 @@ use tokio::time::{Instant, timeout};
 
 use super::backoff::WAIT_MIN;
 use super::clock_probe::ClockSample;
-use super::dial::ConnectError;
 use super::link_status::LinkStatusCell;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{HelloReply, LinkFault};
@@ -47,11 +46,11 @@ impl ConnectionEnd {
 }
 
 /// Waits for `dial`, but not beyond the `limit`. Returns its connection if that leads to the process that the link had.
-pub(in crate::peer) async fn redial<C>(
+pub(in crate::peer) async fn redial<C, E>(
     link: &LinkStatusCell,
     fault: &LinkFault,
     limit: Duration,
-    dial: impl Future<Output = Result<(C, HelloReply, ClockSample), ConnectError>>,
+    dial: impl Future<Output = Result<(C, HelloReply, ClockSample), E>>,
 ) -> Option<C> {
     // The dials of the link that is down then report why they fail.
     let (connection, hello_reply, clock) = timeout(limit, dial).await.ok()?.ok()?;
