@@ -22,9 +22,8 @@ use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    BACKLOG, CHECKS, CLAIMS, CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS,
-    KEYED_DIGESTS, LEDGER, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, STEPS,
-    WATCHES, WAVES, bytes_of, lines,
+    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS, KEYED_DIGESTS, MEMBERSHIP,
+    ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SETTLING, WATCHES, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -523,32 +522,7 @@ fn what_this_release_adds_keeps_its_bytes() {
 
 #[test]
 fn every_command_is_in_a_golden_file() {
-    for name in super::wire::NAMES {
-        let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
-        assert!(
-            [
-                PROTOCOL_5,
-                PROTOCOL_6,
-                DISK,
-                PUBSUB,
-                MEMBERSHIP,
-                ONE_ROUND,
-                REMOVALS,
-                CONTENTION,
-                COLLECTIONS,
-                SERVER,
-                LEDGER,
-                BACKLOG,
-                CHECKS,
-                CLAIMS,
-                STEPS,
-                WAVES
-            ]
-            .into_iter()
-            .any(is_in),
-            "{name}"
-        );
-    }
+    assert_eq!(super::golden::missing(super::wire::NAMES.into_iter().map(str::to_owned)), [""; 0]);
 }
 
 fn database_marker() -> FlushMarker {
