@@ -259,6 +259,11 @@ impl<'a> TransactionContext<'a> {
     pub(in crate::command) fn fail(self, error: CommandError, update: &mut UpdateContext<'_>) -> CommandError {
         if let Some(scope) = self.scope.filter(|scope| !scope.replica.topology.is_unreplicated()) {
             report_further_keys(&self.keys.all[self.given..], self.now, update);
+            // Replicas that cannot log promise nothing. A run that has come to such a key fails whatever it holds.
+            let has_logs =
+                |key: &[u8]| scope.node.persistence.check_logs_for_update(std::iter::once(Slot::of_key(key))).is_ok();
+            let further = std::mem::take(&mut update.more_keys).into_iter().zip(std::mem::take(&mut update.peeked));
+            (update.more_keys, update.peeked) = further.filter(|(key, _)| has_logs(key)).unzip();
             if let Some(guesses) = scope.guesses {
                 guesses.note_limit();
             }
