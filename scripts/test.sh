@@ -43,7 +43,7 @@ SEEDS_TESTS=_hold_under_random_
 
 ALL_STAGES=(
     format lints script-lints docs unit-tests rdb-samples test-build tests node-tests doc-tests earlier-releases release-build
-    image smoke upgrade clients job-queue workers growth trouble dashboard budget simulated-tests seeds
+    image smoke upgrade clients job-queue workers growth trouble dashboard simulated-tests seeds budget
 )
 QUICK_STAGES=(format lints script-lints unit-tests rdb-samples test-build tests load-tests doc-tests simulated-tests)
 
@@ -233,9 +233,10 @@ run_all_stages() {
     stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage trouble "$ROOT/scripts/trouble_bench.sh" --size short
     stage dashboard "$ROOT/scripts/dashboard.sh"
-    stage budget "$ROOT/scripts/budget.sh"
     await_background_tests simulated-tests
     await_background_tests seeds
+    # Nothing may run beside it: a node samples its commands by the clock, so a busy machine raises the counts.
+    stage budget "$ROOT/scripts/budget.sh"
 }
 
 main() {
