@@ -3,7 +3,7 @@
 use crate::util::glob::{Case, Glob, LINEAR_RUN_MAX, PATTERN_BYTES_MAX};
 
 use super::errors::CommandError;
-use super::work::Work;
+use crate::command::request::work::Work;
 
 /// The most steps for one page of keys or elements: a few seconds, on a thread that serves no clients.
 const STEPS_MAX: usize = 1 << 31;

@@ -16,17 +16,17 @@ use crate::time::UnixMs;
 use crate::tls::Tls;
 use crate::util::script_digest::ScriptDigest;
 
-use super::acl::Users;
 use super::admin::report_exchange::ReportExchange;
-use super::admin::runtime_config::RuntimeConfig;
-use super::capture::OpenCaptures;
-use super::client::pause::Pause;
-use super::client::registry::Clients;
-use super::internal::rejected_peers::RejectedPeers;
-use super::metrics::{Metrics, Statistics};
-use super::scripting::barrier::Barriers;
-use super::scripting::functions::Libraries;
-use super::search::indexes::Indexes;
+use crate::command::admin::acl::Users;
+use crate::command::admin::client::pause::Pause;
+use crate::command::admin::client::registry::Clients;
+use crate::command::admin::config::runtime_config::RuntimeConfig;
+use crate::command::admin::metrics::{Metrics, Statistics};
+use crate::command::request::internal::rejected_peers::RejectedPeers;
+use crate::command::services::capture::OpenCaptures;
+use crate::command::services::scripting::barrier::Barriers;
+use crate::command::services::scripting::functions::Libraries;
+use crate::command::services::search::indexes::Indexes;
 
 /// One node, from a command's point of view.
 pub struct Server {

@@ -20,8 +20,9 @@ use crate::version::Incarnation;
 
 use super::{
     Client, DeferredCommand, DeferredContext, Flow, Invocation, KillToken, RequestBatch, RuntimeConfig, Server,
-    ServerOptions, SessionState, dispatch,
+    ServerOptions, SessionState,
 };
+use crate::command::request::dispatch::dispatch;
 
 /// The time of commands, unless a test sets another.
 pub(super) const NOW: UnixMs = UnixMs(1_700_000_000_123);

@@ -15,7 +15,7 @@
 //!
 //! It knows of a watched key only that it was missing (`update/request/watched.rs`, `node/removals/watches.rs`).
 //!
-//! It cannot be asked for the policy before an eviction (`command/admin/eviction_policy.rs`).
+//! It cannot be asked for the policy before an eviction (`command/admin/config/eviction_policy.rs`).
 //!
 //! # How a release extends the protocol between nodes
 //!

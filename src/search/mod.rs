@@ -1,7 +1,7 @@
 //! Search: schemas, indexes, queries and aggregations, as plain functions.
 //!
 //! Nothing here knows a clock, a thread, RESP or another node. An [`Index`] is given records, and holds on to them, so that a
-//! row has the fields of the version that has matched. `command/search` keeps it up to date, and asks the indexes of several nodes.
+//! row has the fields of the version that has matched. `command/services/search` keeps it up to date, and asks the indexes of several nodes.
 //!
 //! A request is parsed into a [`Plan`]. Each index finds the [`Rows`] of its shards, and the plan makes one [`Outcome`] of them.
 

@@ -2,10 +2,10 @@
 
 use crate::activity::text;
 use crate::codec::Request;
+use crate::command::admin::client::registry::Client;
+use crate::command::admin::metrics::redact_arg;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
-use crate::command::client::registry::Client;
 use crate::command::errors::SCRIPT_ENDED;
-use crate::command::metrics::redact_arg;
 use crate::command::server::Server;
 use crate::coordinator::KILLED;
 use crate::util::phases;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cluster_settings::sharing;
 use crate::codec::reply;
-use crate::command::context::Flow;
+use crate::command::admin::config::cluster_settings::sharing;
+use crate::command::request::context::Flow;
 use crate::command::server::Server;
 use crate::config::check_name;
 use crate::time::UnixMs;

@@ -21,9 +21,9 @@ use std::time::Duration;
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::request::context::{Context, Flow};
 use crate::config::ClientView;
 use crate::database::{Database, name_of};
 use crate::peer::{self, LinkStatus};

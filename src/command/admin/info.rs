@@ -30,11 +30,11 @@ use super::{activity, process};
 use crate::activity::ratio;
 use crate::activity::report::{ACTIVITY, HISTORY, encode};
 use crate::codec::reply;
-use crate::command::acl;
+use crate::command::admin::acl;
+use crate::command::admin::client::connection::{REDIS_VERSION, redis_mode, write_modules};
 use crate::command::catalog::spec::{CommandId, Module};
-use crate::command::client::connection::{REDIS_VERSION, redis_mode, write_modules};
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::config::ClientView;
 use crate::database::Database;
@@ -145,7 +145,9 @@ impl<'a> Report<'a> {
             }
             Section::History => self.field(HISTORY, encode(&self.server.replica.activity.history())),
             Section::Settings => {
-                for (name, value) in super::cluster_settings::info_fields(self.server, self.shows_settings) {
+                for (name, value) in
+                    crate::command::admin::config::cluster_settings::info_fields(self.server, self.shows_settings)
+                {
                     self.field(name, value);
                 }
             }

@@ -4,12 +4,12 @@
 //! command's time, so `command` is the only event.
 
 use crate::codec::reply;
+use crate::command::admin::metrics::{CommandStatistics, Histogram};
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::catalog::table;
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
-use crate::command::metrics::{CommandStatistics, Histogram};
+use crate::command::request::context::{Context, Flow};
 
 const EVENT: &[u8] = b"command";
 

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use subtle::ConstantTimeEq;
 
-use super::cluster_settings;
-use super::settings_trial::Trial;
 use crate::codec::reply;
-use crate::command::acl;
+use crate::command::admin::acl;
+use crate::command::admin::config::cluster_settings;
+use crate::command::admin::config::settings_trial::Trial;
 use crate::command::catalog::spec::CommandId;
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::request::context::{Context, Flow};
 use crate::config::{Assignment, SECRET_BYTES_MAX, check_announced, check_name};
 use crate::node::membership::Proposer;
 use crate::topology::{ChangeOptions, ChangeRequest, NewMember, Setting, TopologyFile, join_proof};

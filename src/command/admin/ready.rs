@@ -10,7 +10,7 @@
 //! quorums overlap (2 W > N).
 
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
+use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::health::verdict::UNSUPPORTED_RELEASE;
 use crate::node::SyncProgress;

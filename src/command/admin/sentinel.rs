@@ -3,8 +3,8 @@
 use std::sync::Weak;
 
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::request::context::{Context, Flow};
 use crate::ring::NodeNumber;
 
 /// ROLE: a master without replicas, as in INFO. Every node takes writes, whichever one the Sentinel ports name.

@@ -3,7 +3,7 @@
 //! Redis logs how long a call has kept the server busy. Here a call may wait for other nodes while the server serves
 //! other clients, so the log has the time from the start of a command to its reply. A command that was sent alone is
 //! logged with exactly that time, and so is a command that is timed individually within a pipeline (see
-//! [`crate::command::metrics`]). The other commands of a pipeline are served together: if they are slow, there is one entry for
+//! [`crate::command::admin::metrics`]). The other commands of a pipeline are served together: if they are slow, there is one entry for
 //! all of them, with their total time, the arguments of the longest one, and the number of the others. Commands of
 //! peers are not logged.
 //!
@@ -16,13 +16,13 @@ use bytes::Bytes;
 use crate::activity::report::{self, Phases};
 use crate::activity::{micros, text};
 use crate::codec::{Request, reply};
+use crate::command::admin::client::registry::Client;
+use crate::command::admin::client::state::SessionState;
+use crate::command::admin::metrics::SlowLog;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
-use crate::command::client::registry::Client;
-use crate::command::client::state::SessionState;
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::{parse_i64, saturating_i64};
-use crate::command::metrics::SlowLog;
+use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::database::Database;
 use crate::ring::NodeNumber;

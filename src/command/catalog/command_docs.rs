@@ -1,8 +1,8 @@
 //! COMMAND and the HELP subcommands, which need only the command table.
 
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::request::context::{Context, Flow};
 
 use super::spec::CommandId;
 use super::{help, introspect, table};

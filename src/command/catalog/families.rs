@@ -5,10 +5,11 @@
 //! replies for the whole cluster: DBSIZE summed over nodes would count each key several times. And unsupported options
 //! are not listed.
 
-use crate::command::{
-    acl, admin, blocking, client, collections, internal, key, notifications, pubsub, scripting, search, string,
-    transaction,
-};
+use crate::command::admin;
+use crate::command::admin::{acl, client};
+use crate::command::data::{collections, key, string};
+use crate::command::request::internal;
+use crate::command::services::{blocking, notifications, pubsub, scripting, search, transaction};
 
 use super::spec::CommandSpec;
 use super::specs;

@@ -16,8 +16,8 @@ use smallvec::SmallVec;
 
 use crate::activity::text;
 use crate::codec::Request;
-use crate::command::key::read_query::ParseRead;
-use crate::command::updates::Handler;
+use crate::command::data::key::read_query::ParseRead;
+use crate::command::request::updates::Handler;
 use crate::database::Database;
 
 pub use super::argument::{Argument, ArgumentKind};
@@ -71,7 +71,7 @@ pub struct CommandSpec {
     pub(crate) read: Option<ParseRead>,
     /// Its keyspace events. Every write on keys says what they are, if only [`Events::None`].
     pub(crate) events: Option<Events>,
-    /// Whether its handler keeps the [rules](crate::command::collections::in_place) for changing a value in place.
+    /// Whether its handler keeps the [rules](crate::command::data::collections::in_place) for changing a value in place.
     pub(crate) in_place: bool,
     /// How it waits, if it may.
     pub(crate) blocking: Option<&'static Blocking>,

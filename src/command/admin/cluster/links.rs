@@ -1,7 +1,7 @@
 //! CLUSTER LINKS: each node dials every other one, so every node that is up has a link to this node and one from it.
 
 use crate::codec::reply;
-use crate::command::context::Context;
+use crate::command::request::context::Context;
 use crate::peer::LinkState;
 use crate::ring::NodeNumber;
 

@@ -1,7 +1,7 @@
 //! MEMORY STATS. As in INFO, fields that this node does not count are left out.
 
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
+use crate::command::request::context::{Context, Flow};
 
 pub(crate) fn memory_stats(context: &mut Context<'_>) -> Flow {
     let store = &context.server.replica.store;

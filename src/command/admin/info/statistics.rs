@@ -1,9 +1,9 @@
 //! The sections of INFO on commands and errors, in Redis' formats.
 
 use crate::activity::errors::hide_other_words;
+use crate::command::admin::metrics::{CommandCounters, Metrics};
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::catalog::table;
-use crate::command::metrics::{CommandCounters, Metrics};
 
 use super::Report;
 

@@ -1,7 +1,7 @@
 //! The update by which keys are evicted.
 
 use crate::command::errors::CommandError;
-use crate::command::updates::UpdateContextExt;
+use crate::command::request::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
 use crate::version::Version;
 

@@ -1,10 +1,10 @@
 //! Refuses writes while memory is full or too many disks have failed.
 
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
-use crate::command::context::Context;
+use crate::command::data::key::expiry::parse_set_options;
 use crate::command::errors::CommandError;
-use crate::command::key::expiry::parse_set_options;
-use crate::command::updates::{Motive, WriteWay};
+use crate::command::request::context::Context;
+use crate::command::request::updates::{Motive, WriteWay};
 use crate::ring::Slot;
 
 /// The error for a command that may add data, as clients know it from Redis.

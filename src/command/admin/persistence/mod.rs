@@ -8,8 +8,8 @@ pub(crate) mod sync;
 use std::sync::Arc;
 
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::request::context::{Context, Flow};
 use crate::disk::Disk;
 
 pub(crate) use limits::check_write;

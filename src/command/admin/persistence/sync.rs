@@ -7,11 +7,11 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::command::client::state::SyncOptions;
-use crate::command::context::{Context, Flow};
+use crate::command::admin::client::state::SyncOptions;
 use crate::command::errors::CommandError;
-use crate::command::scripting::functions::replication;
+use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
+use crate::command::services::scripting::functions::replication;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange};
 use crate::database::{Database, name_of};
 use crate::peer::{ReadRecord, ReadValue};

@@ -11,17 +11,17 @@ const PREVIOUS_RELEASE: &str = include_str!("previous_release.txt");
 
 /// The files and folders of `src/command` that hold handlers and what they share.
 const HANDLERS: &[&str] = &[
-    "collections",
-    "string",
-    "key/updates",
-    "key/expiry.rs",
-    "key/qualify.rs",
-    "key/read_query.rs",
+    "data/collections",
+    "data/string",
+    "data/key/updates",
+    "data/key/expiry.rs",
+    "data/key/qualify.rs",
+    "data/key/read_query.rs",
     "integer.rs",
-    "work.rs",
+    "request/work.rs",
 ];
 /// The files among these that serve requests.
-const SERVING: &[&str] = &["string/serve.rs"];
+const SERVING: &[&str] = &["data/string/serve.rs"];
 /// The names of modules and types by which a handler would reach the cluster or a connection.
 const CLUSTER: &[&str] =
     &["coordinator", "replica", "peer", "node", "topology", "scope", "server", "Server", "Context"];

@@ -33,7 +33,7 @@ pub enum ServerRequest<'a> {
     Clients(ClientsRequest<'a>),
     /// About tracked keys: `RTRACK`.
     Tracking(TrackingRequest<'a>),
-    /// A step of a backup or an export, as in `command/capture/messages.rs`: `RCAPTURE request`.
+    /// A step of a backup or an export, as in `command/services/capture/messages.rs`: `RCAPTURE request`.
     Capture(&'a [u8]),
     /// How often clients use the receiver's copy: `RFREQ key`. The reply is its counter, or null.
     Frequency(&'a [u8]),
@@ -45,17 +45,17 @@ pub enum ServerRequest<'a> {
     Claim(ClaimRequest<'a>),
     /// About the numbers of a node's subscribers: `RFOLLOW`.
     Follow(FollowRequest),
-    /// Changes of users, as in `command/acl/change.rs`: `RUSERS lines`. The reply is `OK` once they are saved.
+    /// Changes of users, as in `command/admin/acl/change.rs`: `RUSERS lines`. The reply is `OK` once they are saved.
     Users(&'a [u8]),
-    /// The sender's libraries, as in `command/named_table/offer.rs`: `RFUNCTIONS offer`. The reply is the receiver's
+    /// The sender's libraries, as in `command/services/named_table/offer.rs`: `RFUNCTIONS offer`. The reply is the receiver's
     /// offer, once the libraries are saved.
     Functions(&'a [u8]),
     /// The same for the definitions of indexes: `RINDEXES offer`.
     Indexes(&'a [u8]),
-    /// A part of a search or of the upkeep of an index, as in `command/search/messages.rs`: `RSEARCH ONE request`. The request is not the
+    /// A part of a search or of the upkeep of an index, as in `command/services/search/messages.rs`: `RSEARCH ONE request`. The request is not the
     /// first argument, which a session hashes as a key.
     Search(&'a [u8]),
-    /// The settings of the cluster, as in `command/admin/settings_table.rs`: `RSETTINGS json`. The reply is `OK` once they are saved.
+    /// The settings of the cluster, as in `command/admin/config/settings_table.rs`: `RSETTINGS json`. The reply is `OK` once they are saved.
     Settings(&'a [u8]),
     /// Asks a node of 0.5.0 or later for that JSON: `RSETTINGS GET`.
     GetSettings,

@@ -47,7 +47,7 @@ impl<'a> ScriptRequest<'a> {
     }
 }
 
-/// A step of the barrier with this number (`command/scripting/barrier.rs`).
+/// A step of the barrier with this number (`command/services/scripting/barrier.rs`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BarrierRequest {
     /// Asks the receiver to make a round trip to all its peers: `RBARRIER BEGIN number`.
@@ -75,7 +75,7 @@ impl BarrierRequest {
     }
 }
 
-/// A request about the numbers of a node's subscribers (`command/scripting/subscribers.rs`).
+/// A request about the numbers of a node's subscribers (`command/services/scripting/subscribers.rs`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FollowRequest {
     /// Asks for all numbers, and for their changes from then on: `RFOLLOW START`.

@@ -1,0 +1,120 @@
+//! The users as a table that all nodes share (`node/shared_table`).
+//!
+//! A change is acknowledged once this node and all linked ones have saved it, however few these are. The reply to a handshake
+//! has all changes, too, so a link is never up before its node knows the users of the other end.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::codec::reply;
+use crate::command::errors::CommandError;
+use crate::command::request::context::Flow;
+use crate::command::server::Server;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::node::shared_table::{SharedTable, Sharing};
+use crate::peer::{LinkState, PeerMessage, ServerRequest, UserDirectory};
+use crate::util::task::{self, BoxedFuture};
+
+use super::users::Users;
+
+/// How often a starting node looks whether its links have been tried.
+const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+impl SharedTable for Arc<Users> {
+    fn name(&self) -> &'static str {
+        "users"
+    }
+
+    fn generations(&self) -> watch::Receiver<u64> {
+        self.shared_generation.subscribe()
+    }
+
+    fn request(&self, since: u64) -> PeerMessage {
+        ServerRequest::Users(&self.changes_since(since)).into()
+    }
+
+    fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
+        task::boxed(self.save())
+    }
+}
+
+fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, users: &'a Arc<Users>) -> Sharing<'a> {
+    Sharing { table: users, replica: &coordinator.replica, peers: &*coordinator.peers }
+}
+
+/// Replies with `success` once this node and all linked ones have stored the changes after `generation`.
+pub(super) fn publish(server: &Server, generation: u64, success: Vec<u8>) -> Flow {
+    let stored = until_stored(server, generation);
+    Flow::task(async move { stored.await.map_or(success.into(), |error| reply::encoded_error(&error)) })
+}
+
+/// The wait of [`publish`]. It ends with the error for the client, if there is one.
+pub(super) fn until_stored(server: &Server, generation: u64) -> impl Future<Output = Option<String>> + use<> {
+    let coordinator = Arc::clone(&server.coordinator);
+    let users = Arc::clone(server.users());
+    async move {
+        let sharing = sharing(&coordinator, &users);
+        sharing.error_of(sharing.publish(generation).await)
+    }
+}
+
+/// Replies `OK` once the changes are in the node's directory.
+pub(super) fn save(server: &Server) -> Flow {
+    let users = Arc::clone(server.users());
+    Flow::task(async move {
+        match users.save().await {
+            Ok(()) => Bytes::from_static(b"+OK\r\n"),
+            Err(error) => reply::encoded_error(&format!("ERR cannot save the users: {error}")),
+        }
+    })
+}
+
+/// RUSERS: merges the changes of a peer.
+pub(in crate::command) fn serve_peer(server: &Server, changes: &[u8]) -> Result<Flow, CommandError> {
+    server.users().merge(changes).map_err(|why| CommandError::text(format!("ERR {why}")))?;
+    Ok(save(server))
+}
+
+/// Ends the loading of the users, and then acts on their changes until it is dropped.
+pub(crate) async fn replicate_users(server: Arc<Server>) {
+    let (users, config) = (server.users(), &server.replica.config);
+    while !has_asked_peers(&server.coordinator) {
+        sleep(LOADING_POLL_INTERVAL).await;
+    }
+    users.finish_loading();
+    for user in config.users.iter().filter(|user| users.was_changed(user.name.as_bytes())) {
+        tracing::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
+    }
+    if server.settings.requirepass.is_some() && !users.default_account().user.uses_requirepass {
+        tracing::warn!(
+            "requirepass does not apply to clients, because rules have set the passwords of the user default"
+        );
+    }
+    tokio::join!(disconnect_deleted_users(&server), sharing(&server.coordinator, users).run());
+}
+
+/// Whether a peer that has been running has answered, or each peer has been dialled once.
+fn has_asked_peers(coordinator: &ConsistentHashingKvStore) -> bool {
+    let mut links = coordinator.replica.topology.numbers().filter_map(|node| coordinator.peers.status(node));
+    coordinator.linked_nodes().any(|node| !coordinator.replica.is_peer_syncing(node))
+        || links.all(|link| link.state == LinkState::Up || !link.last_error.is_empty())
+}
+
+/// After each change, closes the connections of deleted users.
+async fn disconnect_deleted_users(server: &Server) {
+    let users = server.users();
+    loop {
+        let generation = users.generation();
+        for client in server.clients.all() {
+            if client.info().user.is_some_and(|name| !users.contains(&name)) {
+                client.kill_token.kill();
+            }
+        }
+        users.changed_since(generation).await;
+    }
+}

@@ -1,0 +1,193 @@
+//! A change of several settings of a running node, which takes effect whole or not at all.
+//!
+//! All values go into a copy of the settings first. CONFIG SET and the settings of the cluster both change a node this way.
+
+use std::sync::Arc;
+
+use parking_lot::MutexGuard;
+
+use crate::command::server::Server;
+use crate::config::{ClientView, Effect, LoadedConfig, MaxmemoryPolicy, ServerConfig, Setting, Source, TlsConfig};
+use crate::node::Node;
+use crate::tls::Tls;
+use crate::util::task;
+
+use super::live_settings;
+
+pub(in crate::command::admin) const NO_DIRECTORY: &str =
+    "this node keeps its data in memory alone: restart it with a directory (dir, --dir)";
+const TOO_MANY_CLIENTS: &str = "The operating system is not able to handle the specified number of clients";
+const NO_TLS: &str = "this node has no TLS port: restart it with one (tls_port, --tls-port)";
+const NOT_MIXED: &str = "the client_view of this node decides that";
+
+/// A change of the memory settings may look at every key. With more keys than these it runs on a thread of its own.
+pub(in crate::command::admin) const QUICK_KEYS: usize = 10_000;
+
+/// The next settings of a node. Other changes wait until it is applied or dropped.
+pub(in crate::command::admin) struct SettingsChange<'a> {
+    server: &'a Server,
+    old: ServerConfig,
+    new: LoadedConfig,
+    effects: Vec<Effect>,
+    _only_change: MutexGuard<'a, ()>,
+}
+
+/// The rest of a change, which has to look at many keys.
+#[must_use]
+pub(in crate::command::admin) struct MemoryChange {
+    node: Arc<Node>,
+    limit: Option<u64>,
+    policy: Option<MaxmemoryPolicy>,
+}
+
+impl<'a> SettingsChange<'a> {
+    pub(in crate::command::admin) fn begin(server: &'a Server) -> Self {
+        let only_change = server.runtime_config.begin_change();
+        let mut new = live_settings::current(server);
+        // Rules that nobody has set go on following `appendonly`.
+        new.server.save = server.node.persistence.disk().and_then(|disk| disk.config().save);
+        Self { server, old: new.server.clone(), new, effects: Vec::new(), _only_change: only_change }
+    }
+
+    /// Gives `setting` a value. After an error, the change is as it was.
+    pub(in crate::command::admin) fn set(&mut self, setting: &Setting, value: &[u8]) -> Result<(), String> {
+        let mut next = self.new.clone();
+        setting.set(&mut next, value, Source::Command)?;
+        if let Some(obstacle) = obstacle(self.server, setting) {
+            return if setting.show(&next) == setting.show(&self.new) { Ok(()) } else { Err(obstacle.to_owned()) };
+        }
+        if setting.effect == Effect::OpenFiles {
+            let granted = self.reserve_files(next.server.max_clients);
+            if granted < next.server.max_clients {
+                return Err(format!("{TOO_MANY_CLIENTS}, try with {granted}"));
+            }
+        }
+        self.new = next;
+        self.effects.push(setting.effect);
+        Ok(())
+    }
+
+    /// Gives `setting` the value that the node's own configuration has.
+    pub(in crate::command::admin) fn reset(&mut self, setting: &Setting) {
+        let Server { replica, settings, .. } = self.server;
+        if obstacle(self.server, setting).is_some() {
+            return;
+        }
+        setting
+            .copy(&LoadedConfig { cluster: replica.config.first().clone(), server: settings.clone() }, &mut self.new);
+        if setting.effect == Effect::OpenFiles {
+            self.new.server.max_clients = self.reserve_files(settings.max_clients);
+        }
+        self.effects.push(setting.effect);
+    }
+
+    /// The settings as they will be.
+    pub(in crate::command::admin) fn settings(&self) -> &LoadedConfig {
+        &self.new
+    }
+
+    pub(in crate::command::admin) fn has(&self, effect: Effect) -> bool {
+        self.effects.contains(&effect)
+    }
+
+    /// The same, and leaves it to the caller to bring that effect about.
+    pub(in crate::command::admin) fn take(&mut self, effect: Effect) -> bool {
+        self.effects.extract_if(.., |other| *other == effect).count() > 0
+    }
+
+    /// Fails as [`Self::apply`] would, and changes nothing.
+    pub(in crate::command::admin) fn check(&self) -> Result<(), String> {
+        let Some((_, config)) = self.tls() else { return Ok(()) };
+        Tls::new(config).map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Puts the change in force, except for the classes of events, which need the time of their change. It fails only if
+    /// the files of TLS cannot be used.
+    pub(in crate::command::admin) fn apply(self) -> Result<Option<MemoryChange>, String> {
+        let Self { server, old, new, .. } = &self;
+        if let Some((tls, config)) = self.tls() {
+            tls.reconfigure(config).map_err(|error| error.to_string())?;
+        }
+        if self.has(Effect::Disk)
+            && let Some((disk, next)) = server.node.persistence.disk().zip(new.server.disk())
+        {
+            disk.configure(|config| {
+                config.appendonly = next.appendonly;
+                config.appendfsync = next.appendfsync;
+                config.save = next.save;
+            });
+        }
+        if self.has(Effect::Password) {
+            server.users().set_requirepass(new.server.requirepass.as_ref());
+        }
+        server.runtime_config.replace(new.server.clone());
+        // `maxmemory_clients` may be a share of the limit.
+        if self.has(Effect::Live) || self.has(Effect::MemoryLimit) {
+            server.users().set_pubsub_default(new.cluster.acl_pubsub_default);
+            server.replica.set_ordered_pipelines(new.cluster.ordered_pipelines);
+            live_settings::hand_out(server, old.clone(), new.server.clone());
+        }
+        Ok(self.apply_to_memory())
+    }
+
+    fn apply_to_memory(&self) -> Option<MemoryChange> {
+        let limit = self.has(Effect::MemoryLimit).then_some(self.new.server.maxmemory);
+        let mut policy = self.has(Effect::MemoryPolicy).then_some(self.new.cluster.maxmemory_policy);
+        if limit.is_none() && policy.is_none() {
+            return None;
+        }
+        // The old policy must not evict while the keys are looked at. But a new one must not evict by the old limit.
+        if let Some(policy) = policy.take_if(|policy| limit.is_none() || *policy == MaxmemoryPolicy::NoEviction) {
+            self.server.node.memory.set_policy(policy);
+        }
+        let change = MemoryChange { node: Arc::clone(&self.server.node), limit, policy };
+        if self.server.replica.store.counts().keys > QUICK_KEYS {
+            return Some(change);
+        }
+        change.run();
+        None
+    }
+
+    /// For how many of these `clients` the system grants the open files.
+    fn reserve_files(&self, clients: usize) -> usize {
+        let peers = self.server.replica.topology.members().len() - 1;
+        self.server.runtime_config.raise_file_limit(clients, peers).min(clients)
+    }
+
+    /// The settings of TLS, if any of them changes. They are applied together, since a certificate needs its key.
+    fn tls(&self) -> Option<(&Tls, TlsConfig)> {
+        let tls = self.server.tls.as_deref()?;
+        let new = &self.new.server;
+        let config = TlsConfig {
+            cert_file: new.tls_cert_file.clone().unwrap_or_default(),
+            key_file: new.tls_key_file.clone().unwrap_or_default(),
+            ca_cert_file: new.tls_ca_cert_file.clone(),
+            auth_clients: new.tls_auth_clients,
+            ..tls.config()
+        };
+        self.has(Effect::Tls).then_some((tls, config))
+    }
+}
+
+impl MemoryChange {
+    /// Blocks until it is done.
+    pub(in crate::command::admin) fn run(self) {
+        self.node.memory.configure(self.limit, self.policy);
+    }
+
+    /// Runs it on a thread of its own, and returns whether that went well.
+    pub(in crate::command::admin) async fn run_aside(self) -> bool {
+        task::spawn_blocking(move || self.run()).await.is_ok()
+    }
+}
+
+/// Why this node cannot change a setting that other nodes can.
+pub(in crate::command::admin) fn obstacle(server: &Server, setting: &Setting) -> Option<&'static str> {
+    [
+        (Effect::Disk, server.node.persistence.disk().is_some(), NO_DIRECTORY),
+        (Effect::Tls, server.tls.is_some(), NO_TLS),
+        (Effect::MixedView, server.settings.client_view == ClientView::Mixed, NOT_MIXED),
+    ]
+    .into_iter()
+    .find_map(|(effect, is_possible, reason)| (effect == setting.effect && !is_possible).then_some(reason))
+}

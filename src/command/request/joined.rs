@@ -1,0 +1,47 @@
+//! Serves the commands at the end of a batch that share their requests to other nodes (`batch/joined.rs`).
+
+use bytes::Bytes;
+
+use super::batch::RequestBatch;
+use super::batch::joined::JoinedCommand;
+use super::batch::quorum_errors::EncodedReply;
+use crate::command::admin::client::registry::Client;
+use crate::command::admin::client::state::SessionState;
+use crate::command::server::Server;
+use crate::command::services::pubsub::query::count_subscribers;
+use crate::command::services::scripting::subscribers;
+use crate::command::services::search::searching::search_all;
+use crate::command::services::transaction::watch::watch_all;
+use crate::util::phases::{self, Phase};
+
+/// Makes their replies, once the other commands of the batch have ended.
+pub(crate) async fn serve_joined(server: &Server, client: &Client, state: &mut SessionState, batch: &mut RequestBatch) {
+    let Some(joined) = batch.joined.take() else { return };
+    let (mut watches, mut counts, mut confirmations) = (Vec::new(), Vec::new(), Vec::new());
+    let mut searches = Vec::new();
+    // They have one name, so only one of these lists is filled.
+    for command in joined.commands {
+        match command {
+            JoinedCommand::Watch(keys) => watches.push(keys),
+            JoinedCommand::CountSubscribers(kind, names) => counts.push((kind, names)),
+            JoinedCommand::Confirm(at) => confirmations.push(at),
+            JoinedCommand::Search(request) => searches.push(*request),
+        }
+    }
+    batch.query_replies.extend(watch_all(&server.coordinator, state, watches).await);
+    batch.query_replies.extend(count_subscribers(server, state.view, &counts).await);
+    if !searches.is_empty() {
+        batch.query_replies.extend(Box::pin(search_all((server, client, state), searches)).await);
+    }
+    if !confirmations.is_empty() {
+        if let Some(reported) = subscribers::reported(&server.coordinator) {
+            reported.await;
+        }
+        if let Some(until) = confirmations.iter().flatten().max() {
+            tokio::time::sleep_until(*until).await;
+            phases::spent(Phase::Peer);
+        }
+        // The confirmations stand among the replies already.
+        batch.query_replies.extend(confirmations.iter().map(|_| EncodedReply::from(Bytes::new())));
+    }
+}

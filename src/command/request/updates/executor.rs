@@ -1,0 +1,150 @@
+//! What the update engine calls: the keys and the run of a command, a transaction or a script.
+
+use std::sync::Weak;
+
+use bytes::Bytes;
+
+use crate::codec::{Protocol, reply};
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::table;
+use crate::command::data::key::read_query;
+use crate::command::errors::CommandError;
+use crate::command::services::transaction::context::{NodeCommands, TransactionContext};
+use crate::command::services::{scripting, transaction};
+use crate::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
+use crate::database::Database;
+use crate::handler::{Change, Interruption, UpdateContext};
+use crate::ring::Slot;
+use crate::value::Value;
+use crate::value::limits::COLLECTION_BYTES_MAX;
+
+use super::call::call;
+
+/// The commands of the table, for the update engine.
+#[derive(Default)]
+pub struct Commands {
+    /// What serves a script's commands about its node. It owns the engine.
+    node: Option<Weak<dyn NodeCommands>>,
+}
+
+impl Commands {
+    /// The commands of this node.
+    pub(in crate::command) fn of(node: Weak<dyn NodeCommands>) -> Self {
+        Self { node: Some(node) }
+    }
+}
+
+impl Executor for Commands {
+    fn describe(&self, action: &Action) -> Result<(Keys, Traits), String> {
+        let words = match action {
+            Action::Command(words) => words,
+            Action::Query(query) => &query.words,
+            Action::Script(call) => return Ok((call.keys().into(), Traits::empty())),
+            Action::Transaction(transaction) => return Ok(transaction::describe(transaction)),
+            Action::Series(_) | Action::Repair | Action::Settle | Action::Decide(_) => {
+                return Err(CommandError::Syntax.to_string());
+            }
+        };
+        let spec = table::resolve(words.iter().map(|word| &**word)).map_err(|error| error.to_string())?;
+        let keys: Keys = spec.key_positions(words).iter().map(|&position| words[position].clone()).collect();
+        if spec.handler.is_none() && spec.read.is_none() || keys.is_empty() {
+            return Err(CommandError::unknown_command(&words[0], []).to_string());
+        }
+        let traits = traits_of(spec, &keys);
+        Ok((keys, traits))
+    }
+
+    fn run(&self, action: Option<&Action>, update: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
+        let reply_at = update.out.len();
+        let killable = match (&scope, action) {
+            (Some(scope), Some(action)) if scope.may_block && action.has_script() => {
+                Some(scope.replica.limits.begin_run())
+            }
+            _ => None,
+        };
+        let begin = || {
+            let mut context = TransactionContext::new(update, scope, self.node.as_ref());
+            if let Some(run) = &killable {
+                context.set_kill_switch(run.switch());
+            }
+            context
+        };
+        let result = match action {
+            Some(Action::Script(call)) => scripting::apply(call, begin(), update),
+            Some(Action::Transaction(steps)) => transaction::apply(steps, begin(), update),
+            _ => table::resolve(update.args.iter().copied()).and_then(|spec| match (spec.handler, spec.read) {
+                (Some(handler), _) => call(spec, handler, update),
+                (None, Some(parse)) => read_query::apply(parse(update.args, update.now)?, update),
+                (None, None) => Err(CommandError::unknown_command(update.args[0], [])),
+            }),
+        };
+        if let Err(error) = result.and_then(|()| check_changes(update, scope.as_ref())) {
+            update.out.truncate(reply_at);
+            update.changes.clear();
+            update.messages.clear();
+            if update.interruption.is_none() {
+                reply::error(update.out, &error.to_string());
+            }
+        }
+        if killable.is_some_and(|run| !run.finish()) {
+            update.interruption = Some(Interruption::Killed);
+        }
+    }
+}
+
+/// The traits of a command with these keys.
+#[inline]
+pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
+    let mut traits = Traits::empty();
+    traits.set(Traits::OPEN, spec.uses_unnamed_keys);
+    traits.set(Traits::IN_PLACE, spec.in_place);
+    traits.set(Traits::PUSH, spec.pushes());
+    match spec.id {
+        // Within one slot, these commands take more keys than a transaction can have.
+        CommandId::MSetNx | CommandId::BitOp => {
+            traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
+        }
+        CommandId::MSet | CommandId::Del | CommandId::Unlink | CommandId::Exists | CommandId::Touch => {
+            traits |= Traits::IGNORES_VALUES;
+        }
+        _ => {}
+    }
+    traits
+}
+
+/// Parses an update from the words in which it is forwarded, such as those of a single command.
+///
+/// # Errors
+/// The text of the error reply to the client.
+pub fn parse_update(words: Vec<Bytes>, protocol: Protocol) -> Result<Update, String> {
+    Update::parse(words, protocol, &Commands::default())
+}
+
+/// An update that deletes a key, and replies with the number of deleted values: 1 or 0. PEXPIREAT with a time in the
+/// past does that: nodes of every release know it, and neither its words nor its reply contain the value.
+pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
+    let action = Action::Command(vec![Bytes::from_static(b"PEXPIREAT"), key.clone(), Bytes::from_static(b"0")]);
+    Update { slot, keys: [key].into(), action, traits: Traits::PROPOSE_LOCALLY | Traits::IGNORES_VALUES, protocol }
+}
+
+/// Fails if an update leaves a collection that is too large to be sent to another replica, or anything that some node of
+/// the cluster cannot store.
+#[inline]
+fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Result<(), CommandError> {
+    for (position, change) in &update.changes {
+        if let Change::Put { value: value @ Value::Tree(_), .. } = change
+            && value.as_ref().as_string().is_none()
+            && value.as_ref().byte_len() > COLLECTION_BYTES_MAX
+        {
+            return Err(CommandError::text(
+                "ERR a collection can hold 500 MB at most: spread its elements over several keys",
+            ));
+        }
+        if let Some(scope) = scope {
+            let key =
+                scope.given_key(*position).map_or_else(|| update.key(position - scope.given.len()), |key| key.name());
+            scope.replica.use_database(Database::of(key));
+        }
+    }
+    Ok(())
+}

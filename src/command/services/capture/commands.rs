@@ -1,0 +1,151 @@
+//! The arguments and replies of CAPTURE, and the entry for `RCAPTURE`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::cluster::{CaptureError, Cluster};
+use super::follow::{self, Cursor};
+use super::messages::Request;
+use super::moment;
+use super::values::{self, Entry};
+use crate::codec::reply;
+use crate::command::admin::acl;
+use crate::command::admin::backup_state;
+use crate::command::catalog::table;
+use crate::command::errors::CommandError;
+use crate::command::integer::parse_i64;
+use crate::command::request::context::{Context, Flow};
+use crate::command::request::deferred::{DeferredContext, infallible};
+use crate::command::server::Server;
+use crate::store::Position;
+use crate::version::Version;
+
+/// The most keys of one READ, and the most bytes of a READ with several keys.
+const READ_KEYS_MAX: usize = 1024;
+const READ_BYTES_MAX: usize = 4 << 20;
+
+enum Action {
+    Snapshot(Duration),
+    Follow,
+    Page(Position),
+    Changes(Cursor),
+    Read(Vec<Bytes>),
+    Close,
+}
+
+/// CAPTURE SNAPSHOT milliseconds | FOLLOW | PAGE id position | CHANGES id cursor | READ id key \[key ...\] | CLOSE id | INDEXES | REPORT what.
+pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    // It shows all keys, so a user who is kept from SYNC must not get it by a category.
+    acl::check(context, table::resolve([&b"SYNC"[..]].into_iter())?)?;
+    if context.request.arg(1).eq_ignore_ascii_case(b"REPORT") {
+        let words: Vec<&[u8]> = context.request.args().skip(2).collect();
+        return backup_state::report(context.server, &words).ok_or(CommandError::Syntax);
+    }
+    if context.request.len() == 2 && context.request.arg(1).eq_ignore_ascii_case(b"INDEXES") {
+        let indexes = Arc::clone(&context.server.indexes);
+        return Ok(Flow::task(async move {
+            let (mut out, indexes) = (Vec::new(), indexes.export().await);
+            write_strings(indexes.iter().map(|index| index.encode().into()).collect::<Vec<Bytes>>().iter(), &mut out);
+            out
+        }));
+    }
+    let (id, action) = parse(context).ok_or(CommandError::Syntax)?;
+    context.client.update_info(|client_info| client_info.no_evict = true);
+    Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+        infallible(async move {
+            if let Err(error) = run(Cluster::new(server, id), action, &mut batch.out).await {
+                reply::error(&mut batch.out, &error.to_string());
+            }
+        })
+    }))
+}
+
+fn parse(context: &Context<'_>) -> Option<(Version, Action)> {
+    let request = context.request;
+    let args: Vec<&[u8]> = request.args().skip(2).collect();
+    let fits = |keys: usize| keys == 1 || (2..=READ_KEYS_MAX).contains(&keys) && request.frame_len() <= READ_BYTES_MAX;
+    let action = match (request.arg(1).to_ascii_uppercase().as_slice(), args.as_slice()) {
+        (b"SNAPSHOT", [pause]) => Action::Snapshot(Duration::from_millis(parse_i64(pause)?.try_into().ok()?)),
+        (b"FOLLOW", []) => Action::Follow,
+        (b"PAGE", [_, position]) => Action::Page(Position(parse_i64(position)?.try_into().ok()?)),
+        (b"CHANGES", [_, cursor]) => Action::Changes(Cursor::parse(cursor)?),
+        (b"READ", [_, keys @ ..]) if fits(keys.len()) => {
+            Action::Read(keys.iter().copied().map(Bytes::copy_from_slice).collect())
+        }
+        (b"CLOSE", [_]) => Action::Close,
+        _ => return None,
+    };
+    let is_new = matches!(action, Action::Snapshot(_) | Action::Follow);
+    let id = if is_new { context.server.replica.next_id() } else { Version::parse(args.first()?)? };
+    Some((id, action))
+}
+
+/// Appends the reply, or nothing if it fails.
+async fn run(cluster: Cluster<'_>, action: Action, out: &mut Vec<u8>) -> Result<(), CaptureError> {
+    match action {
+        Action::Snapshot(pause_max) => {
+            let libraries = moment::begin(cluster, pause_max).await?;
+            reply::array(out, 2);
+            reply::bulk(out, &cluster.id.to_text());
+            write_strings(libraries.iter(), out);
+        }
+        Action::Follow => {
+            let cursor = follow::begin(cluster).await?;
+            reply::array(out, 2);
+            reply::bulk(out, &cluster.id.to_text());
+            reply::bulk(out, cursor.to_string().as_bytes());
+        }
+        Action::Page(from) => {
+            let (entries, next) = values::page(cluster, from).await?;
+            reply::array(out, 2);
+            reply::count(out, if next < Position::END { next.0 } else { 0 });
+            write_entries(&entries, out);
+        }
+        Action::Changes(cursor) => {
+            let changes = follow::next(cluster, &cursor).await?;
+            reply::array(out, 4);
+            reply::bulk(out, changes.cursor.to_string().as_bytes());
+            reply::integer(out, changes.is_last.into());
+            reply::integer(out, changes.has_intents.into());
+            write_strings(changes.keys.iter(), out);
+        }
+        Action::Read(keys) => write_entries(&values::read(cluster, &keys).await?, out),
+        Action::Close => {
+            cluster.close().await;
+            reply::ok(out);
+        }
+    }
+    Ok(())
+}
+
+fn write_strings<'a>(strings: impl ExactSizeIterator<Item = &'a Bytes>, out: &mut Vec<u8>) {
+    reply::array(out, strings.len());
+    for string in strings {
+        reply::bulk(out, string);
+    }
+}
+
+fn write_entries(entries: &[Entry], out: &mut Vec<u8>) {
+    reply::array(out, entries.len());
+    for Entry { key, dumped, is_stable } in entries {
+        reply::array(out, 4);
+        reply::bulk(out, key);
+        reply::count(out, dumped.expires_at.map_or(0, |at| at.0));
+        reply::bulk(out, &dumped.payload);
+        reply::integer(out, (*is_stable).into());
+    }
+}
+
+/// RCAPTURE.
+pub(in crate::command) fn serve_peer(context: &mut Context<'_>, request: &[u8]) -> Result<Flow, CommandError> {
+    let Server { captures, replica, pause, .. } = context.server;
+    let request = Request::decode(request).ok_or(CommandError::Syntax)?;
+    Ok(context.bulk(captures.serve(replica, pause, &request).encode()))
+}
+
+/// Ends the pauses and captures whose readers have vanished, until it is dropped.
+pub(crate) async fn expire_captures(server: Arc<Server>) {
+    server.captures.expire(&server.replica).await;
+}

@@ -1,0 +1,20 @@
+//! CAPTURE: the keys of the whole cluster at one moment, or all keys and then their changes. `ringkv backup` and
+//! `ringkv export` use it. `docs/internals/captures.md` has the rules.
+//!
+//! Each node keeps a capture of its own store under a common id. The node that the client asks merges what they show and
+//! remembers nothing, so any other node can serve the next request.
+
+mod cluster;
+mod commands;
+mod follow;
+mod member;
+mod merge;
+mod messages;
+mod moment;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub(crate) use commands::expire_captures;
+pub(in crate::command) use commands::{capture, serve_peer};
+pub(in crate::command) use member::OpenCaptures;

@@ -1,0 +1,103 @@
+//! The subscriptions of a connection.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::admin::client::tracking_options::TrackingOptions;
+use crate::pubsub::{MessageFeed, SubscriptionKind};
+
+/// About what a subscription takes beside its name, here and in the node's table.
+const SUBSCRIPTION_BYTES: usize = 100;
+
+/// A client's subscriptions, and the messages for it. Kept until the connection ends or is reset.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Subscriber {
+    pub(crate) feed: Arc<MessageFeed>,
+    pub(super) channels: BTreeSet<Bytes>,
+    pub(super) patterns: BTreeSet<Bytes>,
+    pub(super) shard_channels: BTreeSet<Bytes>,
+    /// The memory of these subscriptions.
+    subscription_bytes: usize,
+    /// Set while it tracks keys.
+    pub(crate) tracking: Option<TrackingOptions>,
+}
+
+/// The number of a client's subscriptions of each kind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SubscriptionCounts {
+    /// Channels.
+    pub channels: usize,
+    /// Patterns.
+    pub patterns: usize,
+    /// Shard channels.
+    pub shard_channels: usize,
+}
+
+impl SubscriptionCounts {
+    /// Whether there is any subscription.
+    #[must_use]
+    pub fn any(self) -> bool {
+        self.channels + self.patterns + self.shard_channels > 0
+    }
+}
+
+impl Subscriber {
+    pub(crate) fn new(feed: Arc<MessageFeed>) -> Self {
+        Self {
+            feed,
+            channels: BTreeSet::new(),
+            patterns: BTreeSet::new(),
+            shard_channels: BTreeSet::new(),
+            subscription_bytes: 0,
+            tracking: None,
+        }
+    }
+
+    pub(super) fn names(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
+        match kind {
+            SubscriptionKind::Channel => &mut self.channels,
+            SubscriptionKind::Pattern => &mut self.patterns,
+            SubscriptionKind::ShardChannel => &mut self.shard_channels,
+        }
+    }
+
+    /// Adds a subscription. Returns whether it is new.
+    pub(super) fn insert(&mut self, kind: SubscriptionKind, name: Bytes) -> bool {
+        let bytes = SUBSCRIPTION_BYTES + name.len();
+        let is_new = self.names(kind).insert(name);
+        if is_new {
+            self.subscription_bytes += bytes;
+        }
+        is_new
+    }
+
+    /// Ends a subscription. Returns whether it existed.
+    pub(super) fn remove(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
+        let existed = self.names(kind).remove(name);
+        if existed {
+            self.subscription_bytes -= SUBSCRIPTION_BYTES + name.len();
+        }
+        existed
+    }
+
+    /// The memory of its subscriptions and of the prefixes that it tracks.
+    pub(crate) fn bytes(&self) -> usize {
+        self.subscription_bytes + self.tracking.as_ref().map_or(0, TrackingOptions::bytes)
+    }
+
+    /// Each name that it is subscribed to, and whether that is a pattern.
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = (&Bytes, bool)> {
+        let channels = self.channels.iter().chain(&self.shard_channels).map(|name| (name, false));
+        channels.chain(self.patterns.iter().map(|name| (name, true)))
+    }
+
+    pub(super) fn counts(&self) -> SubscriptionCounts {
+        SubscriptionCounts {
+            channels: self.channels.len(),
+            patterns: self.patterns.len(),
+            shard_channels: self.shard_channels.len(),
+        }
+    }
+}

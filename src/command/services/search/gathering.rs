@@ -1,0 +1,155 @@
+//! The client's node gives each shard to one searcher, and gathers their parts. The shards of one that fails go to others.
+
+use std::sync::Arc;
+
+use tokio::time::sleep;
+
+use super::definitions::Defined;
+use super::indexes::{Indexes, require_quorum};
+use super::messages::{Failure, Order, Part, Task};
+use super::{remote, searcher};
+use crate::command::errors::CommandError;
+use crate::command::request::batch::quorum_errors::EncodedReply;
+use crate::coordinator::{Deadline, QuorumError};
+use crate::mutation::{Mutation, is_on};
+use crate::ring::NodeNumber;
+use crate::search::{Plan, SearchError, Shard};
+use crate::topology::{Shards, Topology};
+use crate::util::task::{boxed, join_all};
+
+/// Why a request has no result.
+pub(super) enum Unserved {
+    /// This is its reply.
+    Error(EncodedReply),
+    /// The definition or the epoch has changed, so it has to begin again.
+    Outdated,
+}
+
+impl From<CommandError> for Unserved {
+    fn from(error: CommandError) -> Self {
+        Self::Error(error.into())
+    }
+}
+
+impl From<QuorumError> for Unserved {
+    fn from(error: QuorumError) -> Self {
+        Self::Error(error.into())
+    }
+}
+
+impl From<SearchError> for Unserved {
+    fn from(error: SearchError) -> Self {
+        CommandError::text(error.to_string()).into()
+    }
+}
+
+/// One attempt of a request on an index, in one epoch.
+pub(super) struct Gathering<'a> {
+    pub(super) indexes: &'a Indexes,
+    pub(super) index: Defined,
+    pub(super) topology: &'a Topology,
+    deadline: &'a mut Deadline,
+}
+
+impl<'a> Gathering<'a> {
+    pub(super) fn new(indexes: &'a Indexes, index: Defined, deadline: &'a mut Deadline) -> Self {
+        Self { indexes, index, topology: &indexes.coordinator.replica.topology, deadline }
+    }
+
+    /// Has a task carried out for each shard once. `plan` is that of its search.
+    pub(super) async fn gather(&mut self, task: &Task, plan: Option<&Arc<Plan>>) -> Result<Vec<Part>, Unserved> {
+        let (indexes, shards) = (self.indexes, self.topology.shards());
+        let mut left: Vec<Shard> = shards.iter().map(|(shard, _)| shard).collect();
+        let (mut parts, mut failed, mut building) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut waits, mut reason) = (self.topology.members().len() == 1, None);
+        while !left.is_empty() {
+            let mut nodes = self.able_nodes(reason.as_ref())?;
+            nodes.retain(|node| !failed.contains(node) && !building.contains(node));
+            let Some(assigned) = assign(shards, &left, &nodes) else {
+                if building.is_empty() {
+                    self.pause(reason.as_ref()).await?;
+                    failed.clear();
+                }
+                waits |= !std::mem::take(&mut building).is_empty();
+                continue;
+            };
+            let ask = |(node, shards): &(NodeNumber, Vec<Shard>)| {
+                let index = (self.index.name.clone(), self.index.version);
+                let order =
+                    Order { epoch: self.topology.epoch, index, shards: shards.clone(), waits, task: task.clone() };
+                match *node == indexes.coordinator.replica.number {
+                    true => boxed(searcher::serve(indexes, order, plan.cloned())),
+                    false => boxed(remote::ask(indexes, *node, order)),
+                }
+            };
+            let outcomes = join_all(assigned.iter().map(ask).collect()).await;
+            left.clear();
+            for ((node, shards), outcome) in assigned.into_iter().zip(outcomes) {
+                match outcome {
+                    Ok(part) => {
+                        parts.push(part);
+                        continue;
+                    }
+                    Err(Failure::Refused(error)) => return Err(CommandError::text(error).into()),
+                    Err(Failure::Building) => building.push(node),
+                    Err(Failure::Outdated) => {
+                        indexes.catch_up().await;
+                        reason = Some(format!("{} has other members or indexes", self.topology.name(node)));
+                        failed.push(node);
+                    }
+                    Err(Failure::Unavailable(_)) if is_on(Mutation::FailedSearcherIsLeftOut) && !parts.is_empty() => {
+                        continue;
+                    }
+                    Err(Failure::Unavailable(why)) => {
+                        reason = Some(why);
+                        failed.push(node);
+                    }
+                }
+                left.extend(shards);
+            }
+        }
+        Ok(parts)
+    }
+
+    /// The nodes that can be searchers, the preferred ones first. Fails if too few replicas of some shard can be reached.
+    fn able_nodes(&mut self, reason: Option<&String>) -> Result<Vec<NodeNumber>, Unserved> {
+        let (coordinator, replica) = (&self.indexes.coordinator, &self.indexes.coordinator.replica);
+        let version = self.indexes.definitions.read().get(&self.index.name).map(|(version, _)| version);
+        if replica.topology.epoch != self.topology.epoch || version != Some(self.index.version) {
+            return Err(if self.deadline.has_passed(replica) { self.no_quorum(reason) } else { Unserved::Outdated });
+        }
+        let mut nodes = coordinator.in_sync_nodes(&[]);
+        require_quorum(self.topology, &nodes)?;
+        // Each node prefers those behind it, so that all get a share of the searches.
+        let is_late = |node| coordinator.silence().may_give_up(node) || replica.slow_nodes.contains(node);
+        nodes.sort_unstable_by_key(|&node| {
+            (!coordinator.is_reached_by(node), is_late(node), node < replica.number, node)
+        });
+        Ok(nodes)
+    }
+
+    /// Waits a little before all searchers are tried again, unless the request has to give up.
+    async fn pause(&mut self, reason: Option<&String>) -> Result<(), Unserved> {
+        let coordinator = &self.indexes.coordinator;
+        if self.deadline.has_passed(&coordinator.replica) {
+            return Err(self.no_quorum(reason));
+        }
+        sleep(coordinator.silence().check_interval()).await;
+        Ok(())
+    }
+
+    fn no_quorum(&self, reason: Option<&String>) -> Unserved {
+        QuorumError::TooFewForRead { answers: 0, needed: self.topology.quorum.stale_limit(), reason: reason.cloned() }
+            .into()
+    }
+}
+
+/// Gives each of some shards to the first of these nodes that keeps it. `None` if none keeps one of them.
+fn assign(shards: &Shards, wanted: &[Shard], nodes: &[NodeNumber]) -> Option<Vec<(NodeNumber, Vec<Shard>)>> {
+    let mut assigned: Vec<_> = nodes.iter().map(|&node| (node, Vec::new())).collect();
+    for &shard in wanted {
+        assigned.iter_mut().find(|(node, _)| shards.replicas(shard).contains(node))?.1.push(shard);
+    }
+    assigned.retain(|(_, shards)| !shards.is_empty());
+    Some(assigned)
+}

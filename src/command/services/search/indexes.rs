@@ -1,0 +1,168 @@
+//! All that a node keeps for Search: the definitions, its own indexes, and its logs for those of others.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::sleep;
+
+use super::definitions::{Defined, Definitions, Entry};
+use super::followed::Followed;
+use super::logs::Logs;
+use super::messages::{Answer, Question};
+use super::results::Results;
+use crate::command::errors::CommandError;
+use crate::command::request::batch::quorum_errors::EncodedReply;
+use crate::command::services::named_table::{self, Edit, NamedTable, sharing};
+use crate::coordinator::{ConsistentHashingKvStore, Deadline, QuorumError};
+use crate::rdb::IndexDefinition;
+use crate::ring::NodeNumber;
+use crate::time::UnixMs;
+use crate::topology::Topology;
+
+pub(in crate::command) struct Indexes {
+    pub(super) coordinator: Arc<ConsistentHashingKvStore>,
+    pub(super) definitions: Arc<NamedTable<Entry>>,
+    /// The indexes by their names, and the generation of the definitions that they agree with.
+    followed: Mutex<(u64, BTreeMap<String, Arc<Followed>>)>,
+    pub(super) logs: Logs,
+    pub(super) results: Results,
+    started_at: UnixMs,
+}
+
+impl Indexes {
+    pub(in crate::command) fn new(coordinator: Arc<ConsistentHashingKvStore>) -> Self {
+        Self {
+            started_at: coordinator.replica.wall.now(),
+            coordinator,
+            definitions: Arc::default(),
+            followed: Mutex::default(),
+            logs: Logs::default(),
+            results: Results::default(),
+        }
+    }
+
+    /// Learns the definitions that this node has missed, from the peers that answer.
+    pub(in crate::command) async fn catch_up(&self) {
+        sharing(&self.definitions, &self.coordinator).catch_up().await;
+    }
+
+    /// The same, from as many nodes as a search needs. Only then may this node say that some index does not exist.
+    pub(super) async fn catch_up_with_quorum(&self) -> Result<(), QuorumError> {
+        let (coordinator, replica) = (&self.coordinator, &self.coordinator.replica);
+        let mut deadline = Deadline::default();
+        loop {
+            let heard = sharing(&self.definitions, coordinator).catch_up().await;
+            let mut nodes = coordinator.in_sync_nodes(&[]);
+            require_quorum(&replica.topology, &nodes)?;
+            nodes.retain(|node| *node == replica.number || heard.contains(node));
+            match require_quorum(&replica.topology, &nodes) {
+                Err(_) if !deadline.has_passed(replica) => sleep(coordinator.silence().check_interval()).await,
+                result => return result,
+            }
+        }
+    }
+
+    /// The index with this name or alias.
+    pub(super) async fn resolve(&self, name: &[u8]) -> Result<Option<Defined>, QuorumError> {
+        let known = || self.definitions.read().resolve(name);
+        let caught_up = if known().is_none() { self.catch_up_with_quorum().await } else { Ok(()) };
+        known().map_or(caught_up.map(|()| None), |index| Ok(Some(index)))
+    }
+
+    /// Carries out a change of the definitions, and returns once all nodes that can be reached have stored it.
+    pub(super) async fn change(
+        &self,
+        decide: impl FnOnce(&Definitions) -> Result<Edit<Entry>, CommandError>,
+    ) -> Result<(), EncodedReply> {
+        named_table::change(&self.definitions, &self.coordinator, decide).await
+    }
+
+    /// Drops all indexes, if there are any.
+    pub(in crate::command) async fn drop_all(&self) -> Result<(), EncodedReply> {
+        self.catch_up().await;
+        if self.definitions.read().iter().next().is_none() {
+            return Ok(());
+        }
+        self.change(|_| Ok(Edit { flushes: true, changes: Vec::new() })).await
+    }
+
+    /// The definitions of all indexes with their aliases, once this node has learned what it has missed.
+    pub(in crate::command) async fn export(&self) -> Vec<IndexDefinition> {
+        self.catch_up().await;
+        let definitions = self.definitions.read();
+        let export = |Defined { name, definition, .. }| IndexDefinition {
+            words: definition.words.iter().map(|word| word.to_vec()).collect(),
+            aliases: definitions
+                .aliases()
+                .filter(|(_, index)| **index == name)
+                .map(|(alias, _)| alias.clone().into())
+                .collect(),
+            name: name.into(),
+        };
+        definitions.indexes().map(export).collect()
+    }
+
+    /// This node's index with this name.
+    pub(super) fn followed(&self, name: &str) -> Option<Arc<Followed>> {
+        self.up_to_date().1.get(name).cloned()
+    }
+
+    pub(super) fn all_followed(&self) -> Vec<Arc<Followed>> {
+        self.up_to_date().1.values().cloned().collect()
+    }
+
+    /// How many indexes there are, and how far each of those is built that is not yet.
+    pub(in crate::command) fn progress(&self) -> (usize, Vec<u8>) {
+        let all = self.all_followed();
+        (all.len(), all.iter().filter_map(|followed| followed.percent()).collect())
+    }
+
+    /// How far the indexes are built that were defined when this node started, unless they all are, or cannot be at present.
+    pub(in crate::command) fn progress_after_start(&self) -> Option<u8> {
+        let is_awaited =
+            |followed: &Arc<Followed>| followed.defined_at < self.started_at && !followed.state.lock().has_failed;
+        self.all_followed().into_iter().filter(is_awaited).filter_map(|followed| followed.percent()).min()
+    }
+
+    /// Answers a follower at the node `from`.
+    pub(super) fn answer(&self, from: NodeNumber, question: &Question) -> Result<Answer, String> {
+        self.logs.answer(&self.coordinator.replica, from, question, self.digest())
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.definitions.read().lookup
+    }
+
+    /// The indexes, once they agree with the definitions. One whose words have stayed the same is not built again.
+    fn up_to_date(&self) -> MutexGuard<'_, (u64, BTreeMap<String, Arc<Followed>>)> {
+        let mut followed = self.followed.lock();
+        let (definitions, generation) = (self.definitions.read(), self.definitions.generation());
+        if std::mem::replace(&mut followed.0, generation) != generation {
+            let mut before = std::mem::take(&mut followed.1);
+            for index in definitions.indexes() {
+                let name = index.name.clone();
+                let is_same = before.get(&name).is_some_and(|old| old.definition.words == index.definition.words);
+                let kept = is_same.then(|| before.remove(&name)).flatten();
+                let epoch = self.coordinator.replica.topology.epoch;
+                followed.1.insert(name, kept.unwrap_or_else(|| Arc::new(Followed::new(index, epoch))));
+            }
+            for old in before.values() {
+                old.close();
+            }
+        }
+        followed
+    }
+}
+
+/// Fails unless so many replicas of every key are among these nodes that one of them has each acknowledged write.
+pub(super) fn require_quorum(topology: &Topology, nodes: &[NodeNumber]) -> Result<(), QuorumError> {
+    let counts = topology.shards().iter().map(|(_, replicas)| replicas.iter().filter(|it| nodes.contains(it)).count());
+    let answers = u16::try_from(counts.min().unwrap_or_default()).unwrap_or(u16::MAX);
+    let (needed, reason) = (topology.quorum.stale_limit(), "a search needs a quorum of every key");
+    if answers >= needed {
+        Ok(())
+    } else {
+        Err(QuorumError::TooFewForRead { answers, needed, reason: Some(reason.to_owned()) })
+    }
+}

@@ -1,0 +1,38 @@
+//! Search: the commands, and how each node keeps its indexes up to date. `docs/internals/search.md` has the rules.
+//!
+//! An index is a cache of strict reads. It is neither replicated nor saved; only its definition is.
+//!
+//! | file | what is in it |
+//! |---|---|
+//! | `definitions.rs`, `commands.rs` | the table of indexes and aliases, and the commands that change it |
+//! | `indexes.rs`, `followed.rs` | the indexes of a node, as its sessions share them |
+//! | `logs.rs` | a node as a *source*: it tells indexes which keys have changed |
+//! | `sources.rs`, `reads.rs`, `follower.rs` | the *follower* of an index asks its sources, reads these keys, and indexes them |
+//! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
+//! | `gathering.rs`, `remote.rs` | the client's node gives each shard to a searcher |
+//! | `searching.rs`, `replies.rs`, `info.rs` | FT.SEARCH, FT.AGGREGATE and FT.INFO |
+//! | `messages.rs`, `wire.rs` | `RSEARCH` |
+
+mod commands;
+mod definitions;
+mod followed;
+mod follower;
+mod gathering;
+pub(in crate::command) mod indexes;
+mod info;
+mod logs;
+mod messages;
+mod reads;
+mod remote;
+mod replies;
+mod results;
+mod searcher;
+pub(in crate::command) mod searching;
+mod sources;
+pub(in crate::command) mod specs;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+pub(in crate::command) use commands::{dispatch, serve_definitions, serve_peer};
+pub(crate) use commands::{load_indexes, maintain_indexes};

@@ -1,0 +1,140 @@
+//! FT.SEARCH and FT.AGGREGATE at the client's node.
+//!
+//! With one searcher a search is one order. With several, one more comes first if scores need the statistics of all shards, and one more
+//! if the page lies far behind: that one brings only ranks, so that the rows before the page are not loaded.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use super::gathering::{Gathering, Unserved};
+use super::messages::{Part, Search, Task};
+use super::replies;
+use super::searcher::{at_length, parse};
+use crate::codec::Protocol;
+use crate::command::admin::acl;
+use crate::command::admin::client::registry::Client;
+use crate::command::admin::client::state::SessionState;
+use crate::command::catalog::spec::{Access, CommandId};
+use crate::command::errors::{CommandError, sanitize};
+use crate::command::request::batch::joined::SearchRequest;
+use crate::command::request::batch::quorum_errors::EncodedReply;
+use crate::command::server::Server;
+use crate::coordinator::Deadline;
+use crate::search::{Outcome, Page, Plan, Row, Rows, SearchError, Statistics, Verb, Work};
+use crate::util::task::{boxed, join_all};
+
+/// From this offset on, the rows before a page are not loaded.
+const FAR_OFFSET: usize = 256;
+/// Rows of more bytes are put together on another thread.
+const QUICK_BYTES_MAX: usize = 128 << 10;
+
+/// The node, the client and the connection of a request.
+pub(in crate::command) type Caller<'a> = (&'a Server, &'a Client, &'a SessionState);
+
+/// The replies to the searches of a pipeline. They run side by side, and so share their refreshes and their messages.
+pub(in crate::command) async fn search_all(caller: Caller<'_>, requests: Vec<SearchRequest>) -> Vec<EncodedReply> {
+    let serve = async |SearchRequest { verb, words }| {
+        let id = if verb == Verb::Search { CommandId::FtSearch } else { CommandId::FtAggregate };
+        let (name, search) = (&words[0], (verb, words[1..].to_vec()));
+        let missing = || CommandError::text(format!("{}: no such index", sanitize(name)));
+        let mut attempts = Attempts::new(caller, (id, Access::READ), name);
+        loop {
+            match async { reply_to(attempts.next(missing).await?, &search, caller.2.protocol).await }.await {
+                Ok(reply) => break reply.into(),
+                Err(Unserved::Error(error)) => break error,
+                Err(Unserved::Outdated) => {}
+            }
+        }
+    };
+    join_all(requests.into_iter().map(|request| boxed(serve(request))).collect()).await
+}
+
+/// The attempts of a request on an index. A further one follows when the definition or the epoch has changed.
+pub(super) struct Attempts<'a> {
+    caller: Caller<'a>,
+    /// The command, and what it does with the keys.
+    permission: (CommandId, Access),
+    name: &'a [u8],
+    deadline: Deadline,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(caller: Caller<'a>, permission: (CommandId, Access), name: &'a [u8]) -> Self {
+        Self { caller, permission, name, deadline: Deadline::default() }
+    }
+
+    /// Looks up the index, and checks that the user may use its keys.
+    pub(super) async fn next(&mut self, missing: impl FnOnce() -> CommandError) -> Result<Gathering<'_>, Unserved> {
+        let indexes = &*self.caller.0.indexes;
+        let index = indexes.resolve(self.name).await?.ok_or_else(missing)?;
+        acl::check_index(self.caller, self.permission, self.name, &index.definition.prefixes)?;
+        Ok(Gathering::new(indexes, index, &mut self.deadline))
+    }
+}
+
+async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Protocol) -> Result<Bytes, Unserved> {
+    let (plan, verb) = (parse(&gathering.index.definition, search).await?, search.0);
+    let write = move |plan: &Plan, outcome| replies::write(verb, &plan.options, &outcome, protocol).into();
+    let found = find(&mut gathering, search, &plan, write);
+    match plan.options.timeout {
+        Some(limit) => timeout(limit, found).await.map_err(|_| SearchError::Interrupted)?,
+        None => found.await,
+    }
+}
+
+/// Carries out a search, and returns what `conclude` makes of its outcome.
+pub(super) async fn find<T: Send + 'static>(
+    gathering: &mut Gathering<'_>,
+    search: &Search,
+    plan: &Arc<Plan>,
+    conclude: impl FnOnce(&Plan, Outcome) -> T + Send + 'static,
+) -> Result<T, Unserved> {
+    let has_one_searcher = gathering.topology.shards().iter().len() == 1;
+    let mut statistics = None;
+    if plan.needs_statistics() && !has_one_searcher {
+        let sum: &mut Statistics = statistics.insert(Statistics::default());
+        for part in gathering.gather(&Task::Statistics(search.clone()), Some(plan)).await? {
+            let Part::Statistics(part) = part else { return Err(wrong_part()) };
+            sum.add(&part);
+        }
+    }
+    let task = |page| Task::Rows(search.clone(), page, statistics.clone());
+    let skipped = Some(plan.skippable_rows()).filter(|&rows| has_one_searcher || rows >= FAR_OFFSET).unwrap_or(0);
+    let mut page = plan.page_after(skipped);
+    if has_one_searcher {
+        page.skip = skipped;
+    } else if skipped > 0 {
+        let ranks = Page { from: None, skip: 0, count: skipped + 1, is_loaded: false };
+        page.from = with_rows(gathering, &task(ranks), plan, Plan::first_rank).await?;
+        page.count = if page.from.is_some() { page.count } else { 0 };
+    }
+    with_rows(gathering, &task(page), plan, move |plan, parts, work| {
+        Ok(conclude(plan, plan.finish(parts, skipped, work)?))
+    })
+    .await
+}
+
+/// Gathers the rows of all shards, and has `merge` put them together.
+async fn with_rows<T: Send + 'static>(
+    gathering: &mut Gathering<'_>,
+    task: &Task,
+    plan: &Arc<Plan>,
+    merge: impl FnOnce(&Plan, Vec<Rows>, &mut Work<'_>) -> Result<T, SearchError> + Send + 'static,
+) -> Result<T, Unserved> {
+    let rows_in = |part| if let Part::Rows(rows) = part { Ok(rows) } else { Err(wrong_part()) };
+    let parts: Vec<Rows> =
+        gathering.gather(task, Some(plan)).await?.into_iter().map(rows_in).collect::<Result<_, _>>()?;
+    let bytes: usize = parts.iter().flat_map(|part| &part.rows).map(Row::byte_len).sum();
+    let _charge = gathering.indexes.coordinator.replica.working_memory.charge(bytes);
+    if bytes.saturating_mul(plan.passes()) <= QUICK_BYTES_MAX {
+        return Ok(merge(plan, parts, &mut Work::new(&|| true))?);
+    }
+    let plan = Arc::clone(plan);
+    Ok(at_length(plan.options.timeout, move |work| merge(&plan, parts, work)).await?)
+}
+
+pub(super) fn wrong_part() -> Unserved {
+    CommandError::text("ERR another node has answered a search with something else").into()
+}

@@ -1,0 +1,94 @@
+//! The time, the memory and the databases that the commands and scripts of one update may use.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::command::errors::CommandError;
+use crate::command::request::work::Work;
+use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
+use crate::coordinator::RunScope;
+use crate::database::Database;
+use crate::handler::Interruption;
+use crate::util::stopwatch::{Counted, Stopwatch};
+
+use super::TransactionContext;
+
+impl TransactionContext<'_> {
+    pub(super) fn may_block(&self) -> bool {
+        self.scope.is_none_or(|scope| scope.may_block)
+    }
+
+    /// How long its scripts may run on a thread that serves no clients.
+    fn script_time(&self) -> Duration {
+        self.scope
+            .map_or(Duration::from_millis(SCRIPT_TIME_LIMIT_MS_DEFAULT), |scope| scope.replica.limits.script_time())
+    }
+
+    /// How long scripts may still run. The time begins with the first call, and leaves out the waits for keys of other nodes.
+    pub(in crate::command) fn time_left(&mut self) -> Duration {
+        let limit = match self.scope {
+            Some(scope) if !scope.may_block => scope.replica.fast_paths.quick_run_max,
+            Some(RunScope { guesses: Some(guesses), .. }) => self.script_time() + guesses.waited(),
+            _ => self.script_time(),
+        };
+        let counted = self.counted_time();
+        limit.saturating_sub(self.stopwatch.get_or_insert_with(|| Stopwatch::start(counted)).time())
+    }
+
+    /// The same for a run that has guesses, after a check of these if one is due. A wrong one leaves no time.
+    pub(in crate::command) fn revised_time_left(&mut self) -> Option<Duration> {
+        Some(if self.scope?.guesses?.may_go_on() { self.time_left() } else { Duration::ZERO })
+    }
+
+    /// A quick run whose thread was only preempted would gain nothing from being repeated on another one.
+    pub(in crate::command) fn counted_time(&self) -> Counted {
+        if self.may_block() { Counted::Elapsed } else { Counted::Processor }
+    }
+
+    /// Stops a transaction that has kept a thread from serving its clients for too long. On any other it has no limit.
+    pub(in crate::command::services::transaction) fn check_time(&mut self) {
+        if !self.may_block() && self.time_left().is_zero() {
+            self.time_out();
+        }
+    }
+
+    /// Stops the run, because no time is left.
+    pub(in crate::command) fn time_out(&mut self) {
+        self.interruption = Some(Interruption::TooSlow);
+    }
+
+    /// The error of a run that was stopped so on a thread that serves no clients.
+    pub(super) fn time_out_error(&self) -> CommandError {
+        CommandError::ScriptTimedOut(self.script_time().as_secs_f64().to_string())
+    }
+
+    /// Whether this thread may do so much work. If not, the run is stopped, to be repeated on another one.
+    pub(super) fn may_do(&mut self, work: Work) -> bool {
+        let is_allowed = work.is_quick() || self.may_block();
+        if !is_allowed {
+            self.time_out();
+        }
+        is_allowed
+    }
+
+    /// How much memory a script may use.
+    pub(in crate::command) fn memory_bytes_max(&self) -> usize {
+        self.scope
+            .map_or(SCRIPT_MEMORY_BYTES_DEFAULT, |scope| scope.replica.limits.script_bytes.load(Ordering::Relaxed))
+    }
+
+    /// How many databases its commands may name.
+    pub(in crate::command) fn databases(&self) -> u16 {
+        self.scope.map_or(Database::BASIC_COUNT, |scope| scope.replica.usable_databases())
+    }
+
+    /// The switch by which SCRIPT KILL ends its scripts. A quick run has none.
+    pub(in crate::command) fn kill_switch(&self) -> Option<Arc<AtomicBool>> {
+        self.kill_switch.clone()
+    }
+
+    pub(in crate::command) fn set_kill_switch(&mut self, switch: Arc<AtomicBool>) {
+        self.kill_switch = Some(switch);
+    }
+}
