@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests a cluster of three nodes with common client libraries: redis-py, ioredis, node-redis, and hiredis (in redis-cli). The Rust
-# crate `redis` is tested in tests/clients.rs. Each suite tests connections, connection pools, pipelines, binary and large values,
+# crate `redis` is tested in tests/nodes/clients/mod.rs. Each suite tests connections, connection pools, pipelines, binary and large values,
 # counters that many connections increment, RESP3 if the library supports it, and the errors of unsupported commands. Then it kills
 # the node that its clients are connected to and checks that they continue. The node is restarted before the next suite.
 #

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Changes clusters under load. Without options: three rounds of tests/life.rs (3 -> 5 -> 3 nodes, a replacement after kill -9, W from
+# Changes clusters under load. Without options: three rounds of tests/under_load/life.rs (3 -> 5 -> 3 nodes, a replacement after kill -9, W from
 # 2 to 3 and back), of which the gate runs one, and then all of the following. Fails if a request fails or a figure misses its goal.
 #
 # Usage: scripts/life.sh [--join] [--many] [--queues] [--simulated]

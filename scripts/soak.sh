@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the fault tests (tests/faults.rs) for longer than usual: kills, suspends and disconnects nodes of real clusters under load,
+# Runs the fault tests (tests/under_load/faults/mod.rs) for longer than usual: kills, suspends and disconnects nodes of real clusters under load,
 # one kind of fault after the other.
 #
 # Usage: scripts/soak.sh [SECONDS]

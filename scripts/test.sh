@@ -148,7 +148,7 @@ check_style() {
     stage script-lints "$ROOT/scripts/lint.sh"
 }
 
-# The examples are not built: the lints have checked them, and tests/examples.rs runs those for users.
+# The examples are not built: the lints have checked them, and tests/nodes/examples.rs runs those for users.
 test_units_and_build() {
     stage unit-tests "${UNIT_TESTS[@]}"
     test_rdb_samples

@@ -1,4 +1,4 @@
-//! The rules of one node's part, and of the merge. `tests/transfer/` has whole clusters.
+//! The rules of one node's part, and of the merge. `tests/nodes/transfer/` has whole clusters.
 
 use std::time::Duration;
 

@@ -1,0 +1,37 @@
+//! The tests of real nodes that need no steady load. They are one binary, so that the harness is compiled and linked once.
+//!
+//! `cargo test --test nodes server::` runs those of `tests/nodes/server/mod.rs`.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[allow(dead_code, unused_imports, reason = "each test binary uses its own share")]
+#[path = "../harness/mod.rs"]
+mod harness;
+#[allow(unused_imports, reason = "each test binary uses its own share")]
+#[path = "../support/mod.rs"]
+mod support;
+
+mod admission;
+mod clients;
+mod cluster_settings;
+mod conformance;
+mod examples;
+mod functions;
+mod http;
+mod message_order;
+mod monitoring;
+mod peers;
+mod persistence;
+mod pods;
+mod process_environment;
+mod quorum_errors;
+mod scan_and_wait;
+mod script_depth;
+mod script_kill;
+mod scripts;
+mod security;
+mod server;
+mod signals;
+mod status;
+mod top;
+mod transfer;

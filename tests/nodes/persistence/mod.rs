@@ -1,0 +1,17 @@
+//! Data that stay and memory that ends: files under faults, eviction in simulated clusters, and real processes.
+
+mod addresses;
+mod cluster_id;
+mod eviction;
+mod files;
+mod format_3;
+mod format_4;
+mod format_5;
+mod format_6;
+mod full_disks;
+mod long_commands;
+mod machine;
+mod members;
+mod processes;
+mod separate;
+mod small_files;

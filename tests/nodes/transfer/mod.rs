@@ -1,0 +1,16 @@
+//! Import, export and backup between real processes. Content is compared by redis-server's DEBUG DIGEST.
+
+mod access;
+mod bank;
+mod encodings;
+mod fields;
+mod files;
+mod follow;
+mod functions;
+mod indexes;
+mod live;
+mod moment;
+mod omissions;
+mod scheduled;
+mod setup;
+mod shards;
