@@ -12,9 +12,9 @@ use ringkv::database::Database;
 use ringkv::version::Version;
 use tokio::task::JoinSet;
 
-use crate::env_number;
 use crate::settling_scenarios::{ballots, begin, begin_large, until_settled};
 use crate::support::cluster::{Setup, TestCluster, index};
+use crate::{SEEDS, env_number};
 
 /// How long a message takes. The request timeout is 200 ms.
 #[derive(Clone, Copy, Debug)]
@@ -105,10 +105,10 @@ pub(crate) fn break_link(cluster: &TestCluster, random: &mut fastrand::Rng) {
     }
 }
 
-/// The seeds that the environment asks for, or else the first `count`.
+/// `count` seeds in an ordinary run. `RINGKV_SIM_SEEDS` changes that by the same factor as the seeds of the random faults.
 fn seeds(count: u64) -> Range<u64> {
     let first = env_number("RINGKV_SIM_FIRST").unwrap_or(0);
-    first..first + env_number("RINGKV_SIM_SEEDS").unwrap_or(count)
+    first..first + (count * env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS)).div_ceil(SEEDS)
 }
 
 /// Settles the sets of all seeds in four clusters. `plan` gives the delays of a seed, and whether it has clients.
