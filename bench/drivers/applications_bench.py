@@ -227,16 +227,20 @@ class Bench:
                 counts = (count_round_trips(title, self.servers.get(kind).ports) for kind in SLOW_CLUSTERS.values())
                 yield [title, *(f"{mean:.1f} ({most:.1f})" for mean, most in counts)]
 
+    def setting(self) -> str:
+        """The sentence that names the machine, the day and the versions."""
+        version = subprocess.run([os.environ["RINGKV_BIN"], "--version"], capture_output=True, text=True, check=True).stdout.strip()
+        allocator = info(self.servers.get(VALKEY_INSTALLED).ports[0], "memory")["mem_allocator"]
+        valkey = f"Valkey {redis_version(str(self.servers.valkey))} with {allocator}"
+        return f"Measured on {machine()}, on {datetime.date.today()}: {version} and {valkey}."
+
     def report(self) -> Iterator[str]:
         """The paragraphs of the file."""
         yield "# Loads of applications"
         bullmq = json.loads((self.bullmq / "package.json").read_text())["dependencies"]["bullmq"]
         wanted = (DRIVERS / "requirements-celery.txt").read_text().rpartition("==")[2].strip()
         celery = f" and Celery {wanted}" if self.celery else ". Celery is not measured, as it could not be installed"
-        version = subprocess.run([os.environ["RINGKV_BIN"], "--version"], capture_output=True, text=True, check=True).stdout.strip()
-        allocator = info(self.servers.get(VALKEY_INSTALLED).ports[0], "memory")["mem_allocator"]
-        valkey = f"Valkey {redis_version(str(self.servers.valkey))} with {allocator}"
-        yield f"Measured on {machine()}, on {datetime.date.today()}: {version} and {valkey}."
+        yield self.setting()
         yield (
             f"Written by `scripts/applications_bench.sh`, with BullMQ {bullmq}{celery}.\n"
             "Unless a column says otherwise, all servers have their default settings and no disk. They share the cores with the clients.\n"

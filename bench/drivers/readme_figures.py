@@ -1,107 +1,80 @@
-"""Copies a few figures from bench/applications.md and bench/failover.md into the README, for scripts/figures.sh.
+"""Measures the few figures of the README, with their range, and writes them there. For scripts/figures.sh."""
 
-Arguments: the README, and the directory of those two files.
-"""
-
+import argparse
 import re
+import signal
+import statistics
 import sys
+from dataclasses import replace
 from pathlib import Path
 
+from applications_bench import CLUSTERS, Bench, ratio_text
+from measure.pages import replace_figures, table_below
 from measure.results import markdown_table
+from measure.rows import VALKEY_INSTALLED
+from measure.servers import Servers
 
-BEGIN, END = "<!-- Written by scripts/figures.sh. -->", "<!-- End of the figures. -->"
-CLUSTERS = ("one node", "three nodes", "three, R = 2", "five nodes", "three, 1 ms apart", "zones")
-# The README shows these loads, and for each cluster the one with its lowest ratio.
-LOADS = ("GET", "SET", "SET, 16 per pipeline", "session: HSET, EXPIRE, HGETALL", "BullMQ: add, 20 callers", "BullMQ: workers")
-PEERS = {
-    "no disk": "without a disk",
-    "1 ms apart": "with 1 ms between the servers",
-    "zones": "with 1 ms between the servers, and clients beside each",
-    "always": "with `appendfsync always`",
-}
-
-# The cells by the first cell of their row, and by the heading of their column.
-Table = dict[str, dict[str, str]]
-
-
-def table_below(heading: str, document: str) -> Table:
-    """The first table after a heading."""
-    found = re.search(rf"^#+ {re.escape(heading)}$.*?^((?:\|[^\n]*\n)+)", document, re.MULTILINE | re.DOTALL)
-    if not found:
-        sys.exit(f"there is no table below the heading '{heading}'")
-    headings, _, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in found[1].splitlines())
-    return {row[0]: dict(zip(headings, row, strict=True)) for row in rows}
+ROOT = Path(__file__).resolve().parents[2]
+# The load and the cluster of each row, as applications_bench.py names them. The README calls the last row the worst case.
+ROWS = (
+    ("plain: SET", "one node"),
+    ("plain: GET", "three nodes"),
+    ("plain: SET", "three nodes"),
+    ("BullMQ: workers", "three nodes"),
+    ("pattern: three consumers, one job at a time", "three, 1 ms apart"),
+)
+HEADINGS = ["load", "ringkv", "ratio to Valkey", "range", "Valkey, per second"]
 
 
-def rates(table: Table) -> str:
-    """The chosen loads and the worst ones, in the order of the full table."""
-    worst = {min(table, key=lambda load: float(table[load][cluster])) for cluster in CLUSTERS}
-    headings = ["load", "Valkey, per second", *CLUSTERS]
-    chosen = (row for load, row in table.items() if load in LOADS or load in worst)
-    return markdown_table(headings, [[row[heading] for heading in headings] for row in chosen])
+def title_of(name: str) -> str:
+    """What tables call a load."""
+    return name.removeprefix("plain: ").removeprefix("pattern: ")
 
 
-def replicated(table: Table) -> str:
-    """The comparison with a Valkey that keeps three copies, too."""
-    lines = ["* **Compared with Valkey with two replicas and `WAIT 1`**, three nodes reach, depending on the load:"]
-    for name, text in PEERS.items():
-        ratios = sorted((row[f"ringkv, {name}"] for row in table.values()), key=float)
-        lines.append(f"  * {ratios[0]} to {ratios[-1]} times its rate {text} (SET: {table['SET'][f'ringkv, {name}']})")
-    return "\n".join(lines)
+def require_worst_case() -> None:
+    """Exits unless the last row has the lowest ratio of the full benchmark."""
+    table = table_below("Operations per second", (ROOT / "bench/applications.md").read_text())
+    lowest, title, column = min((float(row[column]), title, column) for title, row in table.items() for column in (*CLUSTERS, "zones"))
+    name, cluster = ROWS[-1]
+    if float(table[title_of(name)][cluster]) > lowest:
+        sys.exit(f"the worst case of bench/applications.md is now '{title}' at '{column}': make it the last of ROWS in {__file__}")
 
 
-def largest(cell: str) -> str:
-    """The largest figure of a cell that has a median and perhaps a range."""
-    figures: list[str] = re.findall(r"\d+\.\d+", cell)
-    return max(figures, key=float)
-
-
-def failover(table: Table) -> str:
-    """The gap of SET after a kill."""
-    ringkv, valkey = (
-        next(largest(row["after it"]) for system, row in table.items() if wanted in system) for wanted in ("ringkv", "(default)")
-    )
-    return (
-        f"* **When a node is killed at full load**, SET cannot write a key for up to {ringkv} s. In a Valkey Cluster with its default\n"
-        f"  timeout, that time is {valkey} s."
-    )
-
-
-def transactions(table: Table) -> str:
-    """The longest wait of any request, transactions included, at the nodes that stay up."""
-    waits = {title: largest(row["longest wait, s"]) for title, row in table.items()}
-    return (
-        f"* **Transactions and scripts** at the other nodes wait for at most {waits['3 nodes, kill']} s when one of three nodes is killed,\n"
-        f"  and {waits['5 nodes, kill']} s with five. If it hangs instead, they wait for at most {waits['3 nodes, hang']} s and "
-        f"{waits['5 nodes, hang']} s. These nodes have disks and are 1 ms apart."
-    )
-
-
-def memory(table: Table) -> str:
-    """The memory per key."""
-    row = table["bytes per key"]
-    return f"* **A key** of 16 bytes with a value of 64 takes {row['one node']} bytes on each node that keeps it, and {row['Valkey']} in Valkey."
+def measure_row(bench: Bench, name: str, cluster: str) -> list[str]:
+    """Runs a load at Valkey and at a cluster in turns, while no other server runs."""
+    (load,) = replace(bench, only=re.compile(f"^{re.escape(name)}$")).loads()
+    kinds = (VALKEY_INSTALLED, CLUSTERS[cluster])
+    bench.servers.stop_all_except(*kinds)
+    turns = [[bench.run_at(kind, load)[name] for kind in kinds] for _ in range(bench.runs)]
+    ratios = [ringkv / valkey for valkey, ringkv in turns]
+    row = [
+        title_of(name),
+        cluster,
+        f"**{ratio_text(statistics.median(ratios))}**",
+        f"{ratio_text(min(ratios))} to {ratio_text(max(ratios))}",
+        f"{statistics.median(valkey for valkey, _ in turns):,.0f}",
+    ]
+    print(" | ".join(row), flush=True)
+    return row
 
 
 def main() -> None:
-    """Replaces what stands between the markers."""
-    readme, results = map(Path, sys.argv[1:])
-    before, begin, rest = readme.read_text().partition(BEGIN)
-    _, end, after = rest.partition(END)
-    if not (begin and end):
-        sys.exit(f"{readme} needs the lines {BEGIN} and {END}")
-    loads = (results / "applications.md").read_text()
-    faults = (results / "failover.md").read_text()
-    facts = [
-        replicated(table_below("Three copies in both systems", loads)),
-        failover(table_below("A node is killed at full load", faults)),
-        transactions(table_below("What the clients of the other nodes notice", faults)),
-        memory(table_below("Memory", loads)),
-    ]
-    setting = next(line for line in loads.splitlines() if line.startswith("Measured on"))
-    figures = "\n\n".join([BEGIN, rates(table_below("Operations per second", loads)), "\n".join(facts), setting, END])
-    readme.write_text(before + figures + after)
-    print(f"written to {readme}")
+    """Leaves the README as it is if an operation fails."""
+    parser = argparse.ArgumentParser()
+    for name in ("--directory", "--valkey", "--proxy", "--load", "--bullmq"):
+        parser.add_argument(name, type=Path, required=True)
+    parser.add_argument("--runs", type=int, required=True)
+    parser.add_argument("--seconds", type=float, required=True)
+    arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    require_worst_case()
+    with Servers(arguments.directory, core=0, threads=None, valkey=arguments.valkey, proxy=arguments.proxy) as servers:
+        bench = Bench(servers, re.compile(""), arguments.runs, arguments.seconds, arguments.load, arguments.bullmq, celery=None)
+        rows = [measure_row(bench, *row) for row in ROWS]
+        if bench.errors:
+            sys.exit(f"The README is not changed. {bench.errors_text()}")
+        method = f"Median and range of {bench.runs} turns of {bench.seconds:g} s. {bench.setting()}"
+        replace_figures(ROOT / "README.md", markdown_table(HEADINGS, rows), method)
 
 
 if __name__ == "__main__":
