@@ -172,7 +172,8 @@ same_as_redis() {
 
 check_errors() {
     expect "unknown command" "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' " "$(cli "${PORTS[0]}" NOSUCH a b)"
-    same_as_redis NOSUCH
+    # This is the text of Redis 7.0. That of Redis 8.8 ends after the name, so the reference server is not asked.
+    expect "unknown command without arguments" "ERR unknown command 'NOSUCH', with args beginning with: " "$(cli "${PORTS[0]}" NOSUCH)"
     same_as_redis nosuch "$(printf 'x%.0s' {1..200})"
     same_as_redis GET
     same_as_redis SET k
