@@ -4,7 +4,9 @@
 # restarts it. Compares error texts with those of a redis-server, the reference server. Prints for each failed check what was
 # expected and what was received.
 #
-# Usage: scripts/smoke.sh [--help]
+# Usage: scripts/smoke.sh [--emulator PROGRAM] [--help]
+#
+#   --emulator PROGRAM  runs the binary with PROGRAM, such as qemu-aarch64, and has redis-benchmark send a tenth of the requests
 #
 # Environment: RINGKV_BIN names the binary to test (default: the release build). Missing tools are installed or, where that is not
 # possible, named. On exit the script stops all servers that it started and removes its files.
@@ -16,6 +18,8 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 EVENTUALLY_SECONDS_MAX=60
 BENCHMARK_REQUESTS=20000
 
+# With --emulator: that program, and the binary that it runs.
+EMULATOR='' EMULATED_BIN=''
 PASSED=0 FAILED=0
 # The current cluster: its state directory, its name in messages, and its ports.
 DIR='' CLUSTER='' PORTS=()
@@ -51,6 +55,16 @@ eventually() {
 }
 
 # ---- clusters ----
+
+# Sets BIN to a script that runs the binary with the emulator. Unlike binfmt_misc, this does not need root.
+use_emulator() {
+    command -v "$EMULATOR" >/dev/null || usage_error "--emulator: '$EMULATOR' is no program; install it or give its full path"
+    EMULATED_BIN=$BIN
+    BIN=$TEMP/emulated-ringkv
+    printf '#!/usr/bin/env bash\nexec %q %q "$@"\n' "$EMULATOR" "$EMULATED_BIN" >"$BIN"
+    chmod +x "$BIN"
+    BENCHMARK_REQUESTS=$((BENCHMARK_REQUESTS / 10))
+}
 
 # start_cluster COUNT: starts a cluster on free ports with its own state directory.
 start_cluster() {
@@ -222,8 +236,15 @@ python_checks() {
 }
 
 check_kill() {
+    local checks=(kill --victim node-2 --dir "$DIR" --restart "$ROOT/scripts/start_cluster.sh")
+    if [[ -n $EMULATOR ]]; then
+        # /proc/PID/exe is the emulator, so the restart needs RINGKV_BIN. The binary is the emulator's first argument.
+        python_checks 300 "${checks[@]}"
+        expect "the binary of a node that was restarted" "$EMULATED_BIN" "$(cut -d '' -f 2 "/proc/$(pid_of node-2 "$DIR")/cmdline")"
+        return
+    fi
     # Without RINGKV_BIN, start_cluster.sh --restart has to use the binary of the running nodes.
-    RINGKV_BIN='' python_checks 300 kill --victim node-2 --dir "$DIR" --restart "$ROOT/scripts/start_cluster.sh"
+    RINGKV_BIN='' python_checks 300 "${checks[@]}"
     expect "the binary of a node that was restarted" "$(realpath "$BIN")" "$(realpath "/proc/$(pid_of node-2 "$DIR")/exe")"
 }
 
@@ -274,14 +295,15 @@ print_logs() {
 }
 
 main() {
-    read_options -- "$@"
+    read_options --emulator=EMULATOR -- "$@"
     clean_up_at_exit
     require_redis
     require_redis_py
     find_or_build_binary
+    TEMP=$(mktemp -d)
+    if [[ -n $EMULATOR ]]; then use_emulator; fi
     export RINGKV_BIN=$BIN
     unset REDISCLI_AUTH
-    TEMP=$(mktemp -d)
     # The reference server for error texts.
     start_redis ''
     check_three
