@@ -1,0 +1,226 @@
+#!/usr/bin/env bash
+# Builds and checks the files of a release, and puts them into target/dist: a stripped binary and a wheel each for x86-64 and ARM64,
+# the Debian package for x86-64, and SHA256SUMS. The binaries need glibc 2.28 or later, and that for ARM64 works with pages of up to
+# 64 KiB. Runs smoke.sh on both, for ARM64 under qemu. Uploads nothing, and leaves no target/dist if a build or a check fails.
+#
+# Usage: scripts/release.sh [--tag TAG] [--help]
+#
+#   --tag TAG  stops before the build unless TAG is "v" and the version in Cargo.toml
+#
+# Needs Debian or Ubuntu on x86-64, and cargo-deb. Installs maturin and zig from PyPI into target/release-tools, and a missing Rust
+# target with rustup. Other missing tools are installed or, where that is not possible, named.
+# Environment: QEMU_LD_PREFIX names the directory with the C library for ARM64 (default: that of the package libc6-arm64-cross).
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+ARCHITECTURES=(x86_64 aarch64)
+# The oldest glibc that the binaries start with.
+GLIBC=2.28
+MANYLINUX=manylinux_${GLIBC/./_}
+# The base 2 logarithm of the largest page size of each architecture's kernels. jemalloc refuses to start with pages that are larger
+# than those it was built for.
+declare -A PAGE_BITS=([x86_64]=12 [aarch64]=16)
+ARM_EMULATOR='qemu-aarch64'
+
+TAG=''
+VERSION=''
+# The files stay in this directory until all checks have passed.
+STAGE=''
+
+# ---- tools ----
+
+# require_rust_target TARGET
+require_rust_target() {
+    if [[ -d $(rustc --print target-libdir --target "$1") ]]; then return; fi
+    command -v rustup >/dev/null || die "Rust's standard library for $1 is missing: install it, or install Rust with rustup"
+    rustup target add "$1" </dev/null || die "rustup could not add the target $1, see above"
+}
+
+# Sets QEMU_LD_PREFIX to a directory with the C library for ARM64.
+require_arm_libc() {
+    local loader=lib/ld-linux-aarch64.so.1
+    if [[ -n ${QEMU_LD_PREFIX:-} ]]; then
+        [[ -f $QEMU_LD_PREFIX/$loader ]] || die "QEMU_LD_PREFIX is '$QEMU_LD_PREFIX', which has no $loader: correct or unset it"
+        return
+    fi
+    export QEMU_LD_PREFIX=/usr/aarch64-linux-gnu
+    if [[ -f $QEMU_LD_PREFIX/$loader ]]; then return; fi
+    can_apt_install || die "the C library for ARM64 is missing: install it (on Debian: apt-get install libc6-arm64-cross)"
+    apt_install libc6-arm64-cross
+}
+
+# Puts maturin and zig on the PATH. They are installed once, and again when the requirements change.
+require_maturin() {
+    local venv=$ROOT/target/release-tools
+    local requirements=scripts/release-requirements.txt
+    if ! cmp -s "$requirements" "$venv/installed.txt"; then
+        say "installing the packages of $requirements from PyPI into target/release-tools"
+        make_venv "$venv" "$requirements"
+    fi
+    PATH=$venv/bin:$PATH
+}
+
+# Requires the tools of the checks too, so that none is found missing after the builds.
+require_tools() {
+    local arch
+    require_to_build
+    cargo deb --version &>/dev/null || die "cargo-deb is missing; install it with: cargo install cargo-deb"
+    require_tool readelf binutils
+    require_tool dpkg-shlibdeps dpkg-dev
+    require_tool "$ARM_EMULATOR" qemu-user
+    require_arm_libc
+    require_redis
+    require_redis_py
+    for arch in "${ARCHITECTURES[@]}"; do
+        require_rust_target "$arch-unknown-linux-gnu"
+    done
+    require_maturin
+}
+
+# ---- building ----
+
+# binary_of ARCH: prints the path of the binary for ARCH.
+binary_of() {
+    printf '%s/ringkv-%s-linux-%s' "$STAGE" "$VERSION" "$1"
+}
+
+# install_wheel PYTHON OPTION...: installs the wheel that pip chooses among those of this release.
+install_wheel() {
+    "$1" -m pip install --quiet --disable-pip-version-check --no-index --find-links "$STAGE" "${@:2}" ringkv </dev/null \
+        || die "pip could not install the wheel, see above"
+}
+
+# build_wheel_and_binary ARCH: the binary is taken from the wheel, so that each architecture is compiled only once.
+build_wheel_and_binary() {
+    say "Building ringkv $VERSION for $1."
+    run_interruptible env -C deploy/wheel JEMALLOC_SYS_WITH_LG_PAGE="${PAGE_BITS[$1]}" \
+        maturin build --release --locked --strip --zig --target "$1-unknown-linux-gnu" \
+        --compatibility "$MANYLINUX" --auditwheel check --out "$STAGE" || die "the build for $1 failed, see above"
+    install_wheel python3 --platform "${MANYLINUX}_$1" --only-binary :all: --target "$TEMP/wheel-$1"
+    install "$TEMP/wheel-$1/bin/ringkv" "$(binary_of "$1")"
+}
+
+build_debian_package() {
+    say "Building the Debian package."
+    # In the usual target directory, deb.sh would replace the binary of `cargo build --release`.
+    run_interruptible env CARGO_TARGET_DIR="$TEMP/deb" RINGKV_BIN="$(binary_of x86_64)" scripts/deb.sh \
+        || die "deb.sh failed, see above"
+    # The dependency is computed from this machine's glibc. Since 2.34 that has the thread functions in another library, and the
+    # package would ask for 2.34, which the binary does not need.
+    dpkg-deb --raw-extract "$TEMP"/deb/debian/ringkv_*.deb "$TEMP/deb/files"
+    sed -i "/^Depends:/s/libc6 ([^)]*)/libc6 (>= $GLIBC)/" "$TEMP/deb/files/DEBIAN/control"
+    # Ubuntu's default is zstd, which Debian cannot read before version 12.
+    dpkg-deb --root-owner-group -Zxz --build "$TEMP/deb/files" "$STAGE"
+}
+
+# ---- checking ----
+
+# check_glibc FILE: no symbol is newer than GLIBC.
+check_glibc() {
+    local newest
+    newest=$(readelf --wide --version-info "$1" | sed -n 's/.*Name: GLIBC_\([^ ]*\).*/\1/p' | sort --version-sort | tail -n 1)
+    [[ -n $newest ]] || die "${1##*/} is not linked with glibc: check RUSTFLAGS and cargo's configuration"
+    printf '%s\n' "$newest" "$GLIBC" | sort --version-sort --check=quiet \
+        || die "${1##*/} needs glibc $newest instead of $GLIBC: check that no setting replaces zig as the linker"
+}
+
+# check_stripped FILE
+check_stripped() {
+    local sections
+    sections=$(readelf --wide --section-headers "$1")
+    [[ $sections != *.symtab* && $sections != *.debug_info* ]] \
+        || die "${1##*/} is not stripped: check RUSTFLAGS and cargo's configuration"
+}
+
+# check_alignment FILE PAGE_BYTES: a kernel with such pages can map each segment.
+check_alignment() {
+    local alignments alignment
+    alignments=$(readelf --wide --program-headers "$1" | awk '$1 == "LOAD" { print $NF }')
+    [[ -n $alignments ]] || die "readelf shows no loadable segment in ${1##*/}"
+    for alignment in $alignments; do
+        ((alignment >= $2)) || die "${1##*/} has a segment aligned to $((alignment)) bytes: link it with -z max-page-size=$2"
+    done
+}
+
+# check_allocator PAGE_BYTES COMMAND...: the binary that COMMAND runs starts, and its jemalloc reports this page size.
+check_allocator() {
+    local wanted=$1 report found
+    shift
+    report=$(_RJEM_MALLOC_CONF=stats_print:true timeout 60 "$@" --version 2>&1 </dev/null) || die "'$* --version' failed: $report"
+    found=$(sed -n 's/^Page size: //p' <<<"$report")
+    [[ $found == "$wanted" ]] || die "jemalloc in '$*' reports the page size '$found' instead of $wanted:" \
+        "check that nothing overrides JEMALLOC_SYS_WITH_LG_PAGE"
+}
+
+# check_binary FILE ARCH [EMULATOR]
+check_binary() {
+    local page_bytes=$((1 << ${PAGE_BITS[$2]}))
+    check_glibc "$1"
+    check_stripped "$1"
+    check_alignment "$1" "$page_bytes"
+    check_allocator "$page_bytes" "${@:3}" "$1"
+    say "${1##*/} is stripped, and is built for glibc $GLIBC and for pages of up to $((page_bytes / 1024)) KiB."
+}
+
+check_debian_package() {
+    local depends
+    depends=$(dpkg-deb --field "$STAGE"/*.deb Depends)
+    [[ $depends == *"libc6 (>= $GLIBC)"* ]] \
+        || die "the Debian package depends on '$depends', not on libc6 $GLIBC: see the warnings of cargo-deb above"
+    say "The Debian package depends on $depends."
+    dpkg-deb --extract "$STAGE"/*.deb "$TEMP/package"
+    check_binary "$TEMP/package/usr/bin/ringkv" x86_64
+}
+
+# smoke_test FILE OPTION...
+smoke_test() {
+    run_interruptible env RINGKV_BIN="$1" scripts/smoke.sh "${@:2}" || die "the smoke test of ${1##*/} failed, see above"
+}
+
+# ---- the run ----
+
+release_x86_64() {
+    build_wheel_and_binary x86_64
+    check_binary "$(binary_of x86_64)" x86_64
+    build_debian_package
+    check_debian_package
+    say "Installing the wheel into a new virtual environment, and running the smoke test on its server."
+    python3 -m venv "$TEMP/venv" </dev/null || die "python3 -m venv failed, see above"
+    install_wheel "$TEMP/venv/bin/python"
+    smoke_test "$TEMP/venv/bin/ringkv"
+}
+
+release_aarch64() {
+    build_wheel_and_binary aarch64
+    check_binary "$(binary_of aarch64)" aarch64 "$ARM_EMULATOR"
+    say "Running the smoke test under $ARM_EMULATOR."
+    smoke_test "$(binary_of aarch64)" --emulator "$ARM_EMULATOR"
+}
+
+main() {
+    local dist=$ROOT/target/dist
+    read_options --tag=TAG -- "$@"
+    cd "$ROOT"
+    # The checks read the English output of readelf.
+    export LC_ALL=C.UTF-8
+    # dpkg-deb refuses directories that only their owner can read.
+    umask 022
+    [[ $(uname -sm) == 'Linux x86_64' ]] || die "run this script on Linux for x86-64, not on $(uname -sm)"
+    VERSION=$(sed -n '/^\[package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
+    [[ -z $TAG || $TAG == "v$VERSION" ]] || die "the tag is $TAG, but Cargo.toml has version $VERSION: change that, or tag v$VERSION"
+    clean_up_at_exit
+    require_tools
+    rm -rf "$dist"
+    TEMP=$(mktemp -d)
+    STAGE=$TEMP/dist
+    mkdir "$STAGE"
+    release_x86_64
+    release_aarch64
+    (cd "$STAGE" && sha256sum ringkv* >SHA256SUMS)
+    mv "$STAGE" "$dist"
+    say "All checks have passed. The files are in $dist:"
+    ls -1 "$dist"
+}
+
+main "$@"
