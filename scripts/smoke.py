@@ -300,7 +300,7 @@ class Worker:
         try:
             action(*arguments)
         except (redis.RedisError, OSError, Failure) as error:
-            self.failures.append((began, f"{action.__name__} {arguments[1]} at {self.port}: {error!r}"))
+            self.failures.append((began, f"{action.__name__} {arguments[1]} at {self.port}: {type(error).__name__}: {error}"))
 
     def write(self, client: redis.Redis, key: str, value: bytes) -> None:
         """Sends SET and records the value when it is acknowledged."""
