@@ -1,6 +1,6 @@
 //! What a script cannot do to its thread, and what it cannot leave to the next one.
 //!
-//! That replies and errors are those of Redis is tested by `tests/nodes/scripts.rs`, beside a real one.
+//! That replies and errors are those of Redis is tested by `tests/nodes/conformance/scripts.rs`, beside a real one.
 
 use std::time::Duration;
 

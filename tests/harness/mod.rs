@@ -11,6 +11,7 @@ mod ports;
 mod program;
 mod proxy;
 mod raw;
+mod requirement;
 mod wait;
 
 pub(crate) use fake_peer::FakePeer;
@@ -21,4 +22,5 @@ pub(crate) use pipeline::{assert_long_pipelines, assert_pipeline};
 pub(crate) use ports::Ports;
 pub(crate) use program::Program;
 pub(crate) use raw::{RawClient, Reply, command};
+pub(crate) use requirement::{Requirement, outer_address, require};
 pub(crate) use wait::{TIMEOUT, poll, poll_for, wait_until};

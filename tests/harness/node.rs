@@ -88,16 +88,24 @@ pub(crate) enum Signal {
     Interrupt,
     Stop,
     Continue,
+    Hangup,
+    Alarm,
+    Pipe,
 }
 
 impl Signal {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Terminate => "-TERM",
-            Self::Interrupt => "-INT",
-            Self::Stop => "-STOP",
-            Self::Continue => "-CONT",
-        }
+    pub(crate) fn send_to(self, child: &Child) {
+        use rustix::process::{Pid, Signal as Number, kill_process};
+        let number = match self {
+            Self::Terminate => Number::TERM,
+            Self::Interrupt => Number::INT,
+            Self::Stop => Number::STOP,
+            Self::Continue => Number::CONT,
+            Self::Hangup => Number::HUP,
+            Self::Alarm => Number::ALARM,
+            Self::Pipe => Number::PIPE,
+        };
+        kill_process(Pid::from_child(child), number).expect("it is our child");
     }
 }
 
@@ -193,8 +201,7 @@ impl NodeProcess {
 
     pub(crate) fn signal(&self, signal: Signal) {
         assert!(!self.is_gone.get(), "{} has ended", self.id);
-        let status = Command::new("kill").args([signal.name(), &self.child.id().to_string()]).status();
-        assert!(status.expect("there is a kill command").success());
+        signal.send_to(&self.child);
         if matches!(signal, Signal::Stop) {
             // Each of its threads may answer for a moment longer.
             poll("the node to stand still", TIMEOUT, || self.is_stopped().then_some(()));

@@ -16,16 +16,14 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// Starts the program `name`, and waits until it listens on `port`. `prepare` gets its command and its directory.
-    pub(crate) fn start(name: &str, port: u16, prepare: impl FnOnce(&mut Command, &Path)) -> Self {
+    /// Starts the program, and waits until it listens on `port`. `prepare` gets its command and its directory.
+    pub(crate) fn start(mut command: Command, port: u16, prepare: impl FnOnce(&mut Command, &Path)) -> Self {
         let directory = tempfile::tempdir().expect("a directory for temporary files");
         let log = File::create(directory.path().join("log")).expect("the directory is ours");
-        let mut command = Command::new(name);
+        let name = command.get_program().display().to_string();
         command.current_dir(&directory).stdin(Stdio::null()).stderr(log.try_clone().expect("a file")).stdout(log);
         prepare(&mut command, directory.path());
-        let child = command.spawn().unwrap_or_else(|error| {
-            panic!("cannot start {name}: {error}; install it (on Debian: apt-get install {name})");
-        });
+        let child = command.spawn().unwrap_or_else(|error| panic!("cannot start {name}: {error}"));
         let mut program = Self { child, directory };
         wait_until(&format!("{name} listens"), || {
             if let Some(status) = program.child.try_wait().expect("it is our child") {

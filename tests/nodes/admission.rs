@@ -1,11 +1,12 @@
 //! Connections to real nodes: authentication, limits, timeouts, CLIENT PAUSE, CLIENT REPLY, SHUTDOWN and QUORUM.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::harness::{
-    Cluster, Layout, NodeProcess, Ports, RawClient, Reply, TIMEOUT, command, poll, poll_for, wait_until,
+    Cluster, Layout, NodeProcess, Ports, RawClient, Reply, TIMEOUT, command, outer_address, poll, poll_for, require,
+    wait_until,
 };
 
 const PASSWORD: &str = "open sesame";
@@ -128,14 +129,6 @@ fn a_password_set_at_run_time_is_required_of_new_connections() {
     assert!(!cluster.node(0).log().contains(PASSWORD));
 }
 
-/// An address of this machine that is not loopback, if it has one. This sends nothing.
-fn outer_address() -> Option<IpAddr> {
-    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    socket.connect("192.0.2.1:9").ok()?;
-    let address = socket.local_addr().ok()?.ip();
-    (!address.is_loopback() && !address.is_unspecified()).then_some(address)
-}
-
 /// Two nodes that listen on all interfaces and reach each other at `address`.
 fn exposed(address: IpAddr, cluster: &str, ports: &[u16], directory: &std::path::Path) -> [NodeProcess; 2] {
     let mut text = format!("[cluster]\n{cluster}\n[server]\nworker_threads = 1\n");
@@ -155,7 +148,8 @@ fn peers_up(node: &NodeProcess) -> Option<String> {
 
 #[test]
 fn a_node_without_a_password_serves_only_local_clients_and_nodes_with_the_secret() {
-    let Some(address) = outer_address() else { return };
+    require!(Network);
+    let address = outer_address().unwrap();
     let (directory, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2));
     let nodes = exposed(address, "secret = \"between us\"", &ports.numbers, directory.path());
     for node in &nodes {
@@ -187,7 +181,8 @@ fn a_node_without_a_password_serves_only_local_clients_and_nodes_with_the_secret
 
 #[test]
 fn a_protected_node_without_a_secret_refuses_remote_nodes() {
-    let Some(address) = outer_address() else { return };
+    require!(Network);
+    let address = outer_address().unwrap();
     let (directory, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2));
     let nodes = exposed(address, "", &ports.numbers, directory.path());
     wait_until("the node to be up", || peers_up(&nodes[0]).is_some());

@@ -28,7 +28,6 @@ mod quorum_errors;
 mod scan_and_wait;
 mod script_depth;
 mod script_kill;
-mod scripts;
 mod security;
 mod server;
 mod signals;

@@ -8,7 +8,9 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::harness::members::run;
-use crate::harness::{Layout, NodeProcess, Ports, Program, Reply, Signal, TIMEOUT, ringkv_command, wait_until};
+use crate::harness::{
+    Layout, NodeProcess, Ports, Program, Reply, Requirement, Signal, TIMEOUT, require, ringkv_command, wait_until,
+};
 
 const FOUNDERS: usize = 3;
 const PODS: usize = 4;
@@ -34,10 +36,10 @@ impl StatefulSet {
         fs::create_dir_all(directory.path().join(SETS)).unwrap();
         let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api -keyout key -out ca.crt \
                        -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1";
-        let made = Command::new("openssl").args(request.split(' ')).current_dir(&directory).output().unwrap();
+        let made = Requirement::Openssl.command().args(request.split(' ')).current_dir(&directory).output().unwrap();
         assert!(made.status.success(), "{made:?}");
         let line = format!("s_server -WWW -cert ca.crt -key key -accept 127.0.0.1:{}", ports.numbers[PODS]);
-        let api = Program::start("openssl", ports.numbers[PODS], |command, _| {
+        let api = Program::start(Requirement::Openssl.command(), ports.numbers[PODS], |command, _| {
             command.args(line.split(' ')).current_dir(&directory);
         });
         Self { _api: api, ports, directory }
@@ -76,6 +78,7 @@ impl StatefulSet {
 
 #[test]
 fn the_members_follow_the_number_of_pods() {
+    require!(Openssl);
     let set = StatefulSet::new();
     set.scale(4);
     let mut pods = [0, 1, 2, 3].map(|pod| set.spawn("run", pod));
@@ -118,6 +121,7 @@ fn the_members_follow_the_number_of_pods() {
 
 #[test]
 fn pods_with_empty_volumes_wait_for_the_one_with_the_data() {
+    require!(Openssl);
     let set = StatefulSet::new();
     let config = fs::read_to_string(set.path("cluster.toml")).unwrap();
     fs::write(set.path("cluster.toml"), config.replace("[cluster]", "[cluster]\nsync_timeout_ms = 200")).unwrap();
@@ -140,6 +144,7 @@ fn pods_with_empty_volumes_wait_for_the_one_with_the_data() {
 
 #[test]
 fn copies_of_the_volumes_make_a_cluster_of_their_own() {
+    require!(Openssl);
     let [original, copy] = [StatefulSet::new(), StatefulSet::new()];
     original.scale(4);
     copy.scale(4);
@@ -172,6 +177,7 @@ fn copies_of_the_volumes_make_a_cluster_of_their_own() {
 
 #[test]
 fn a_pod_that_waits_for_the_founders_can_be_stopped() {
+    require!(Openssl);
     let set = StatefulSet::new();
     let mut pod = set.spawn("run", 3);
     wait_until("the pod waits", || pod.log().contains("waits for the first pods"));

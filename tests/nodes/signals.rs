@@ -1,7 +1,5 @@
 //! Signals that must not stop a node, because its data is only in memory.
 
-use std::process::Command;
-
 use crate::harness::{Cluster, Layout, Reply, Signal, TIMEOUT, wait_until};
 
 #[test]
@@ -10,9 +8,8 @@ fn signals_that_redis_ignores_stop_no_node() {
     let node = cluster.node(0);
     let mut client = node.client();
     assert_eq!(client.ask(&["SET", "key", "value"]), Reply::ok());
-    let pid = node.info("process_id").expect("INFO tells it");
-    for signal in ["HUP", "ALRM", "PIPE"] {
-        assert!(Command::new("kill").args(["-s", signal, &pid]).status().is_ok_and(|status| status.success()));
+    for signal in [Signal::Hangup, Signal::Alarm, Signal::Pipe] {
+        node.signal(signal);
     }
     wait_until("the log tells what it ignored", || ["SIGHUP", "SIGALRM"].iter().all(|name| node.log().contains(name)));
     assert_eq!(client.ask(&["GET", "key"]).text(), "value");

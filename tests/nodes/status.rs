@@ -197,8 +197,7 @@ fn watching_repeats_the_output_until_interrupted_and_exits_with_zero() {
         let verdict = lines.find(|line| line.starts_with("converged")).expect("it is shown again");
         assert_eq!(verdict, "converged: 1 node alive");
     }
-    let pid = child.id().to_string();
-    assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
+    Signal::Interrupt.send_to(&child);
 
     let status = poll("its end", TIMEOUT, || child.try_wait().unwrap());
     assert_eq!(status.code(), Some(0));

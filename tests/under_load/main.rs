@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[allow(dead_code, unused_imports, reason = "each test binary uses its own share")]
+#[allow(dead_code, unused_imports, unused_macros, reason = "each test binary uses its own share")]
 #[path = "../harness/mod.rs"]
 mod harness;
 

@@ -8,7 +8,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use super::sentinel::{ask, wait_for_sentinels};
-use crate::harness::{Cluster, Layout, Ports, Program, RawClient, Reply, TIMEOUT, wait_until};
+use crate::conformance::reference::{Mode, Reference};
+use crate::harness::{Cluster, Layout, Ports, Program, RawClient, Reply, Requirement, TIMEOUT, wait_until};
 
 /// Fields whose numbers differ from one run to the next.
 const VARYING: [&str; 9] = [
@@ -82,6 +83,15 @@ impl Side {
         }
     }
 
+    /// The lines of INFO, without their values but for the mode.
+    fn info_fields(&self) -> Vec<String> {
+        let field = |line: &str| match line.split_once(':') {
+            Some((field, _)) if field != "redis_mode" => field.to_owned(),
+            _ => line.to_owned(),
+        };
+        ask(&mut self.client(), "INFO").text().lines().map(field).collect()
+    }
+
     fn client(&self) -> RawClient {
         let mut client = RawClient::connect(self.sentinel);
         assert_eq!(ask(&mut client, "AUTH sesame"), Reply::ok());
@@ -93,7 +103,7 @@ impl Side {
 fn start_redis(ports: &[u16]) -> (Side, Vec<Program>) {
     let side = Side { master: ports[0], sentinel: ports[1], other_sentinel: ports[2] };
     let start = |port: u16, settings: &str, flags: &[&str]| {
-        Program::start("redis-server", port, |command, directory| {
+        Program::start(Requirement::Redis7.command(), port, |command, directory| {
             let text = format!("bind 127.0.0.1\nport {port}\n{settings}");
             fs::write(directory.join("redis.conf"), text).unwrap();
             command.arg("redis.conf").args(flags);
@@ -116,7 +126,8 @@ fn start_redis(ports: &[u16]) -> (Side, Vec<Program>) {
 #[test]
 fn the_replies_are_those_of_redis_sentinel() {
     let ports = Ports::reserve(3);
-    let (redis, _programs) = start_redis(&ports.numbers);
+    let mut redis =
+        Reference::open("sentinel", Mode::from_environment(), Requirement::Redis7, || start_redis(&ports.numbers));
     let server = "sentinel_master_name = 'cache'\nsentinel_requirepass = 'sesame'".to_owned();
     let cluster = Cluster::start(&Layout { sentinels: 2, server, request_timeout_ms: 20_000, ..Layout::of(2) });
     let mut ringkv = Side { sentinel: cluster.sentinel_ports[0], other_sentinel: cluster.sentinel_ports[1], master: 0 };
@@ -128,15 +139,14 @@ fn the_replies_are_those_of_redis_sentinel() {
     for (script, first) in [(LOGINS, "PING"), (REQUESTS, "AUTH sesame"), (REQUESTS, "HELLO 3 AUTH default sesame")] {
         for line in script.lines() {
             let requests: Vec<&str> = [first].into_iter().chain(line.trim().split(" | ")).collect();
-            assert_eq!(ringkv.replies(&requests), redis.replies(&requests), "{requests:?}");
+            let expected = redis.text(&requests.join(" | "), |(redis, _)| redis.replies(&requests).join("\n"));
+            assert_eq!(ringkv.replies(&requests).join("\n"), expected, "{requests:?}");
         }
     }
 
-    let theirs = ask(&mut redis.client(), "INFO").text();
-    for line in ask(&mut client, "INFO").text().lines() {
-        let (field, value) = line.split_once(':').unwrap_or((line, ""));
-        let start = if field.starts_with("redis_mode") { format!("{field}:{value}") } else { field.to_owned() };
-        assert!(theirs.lines().any(|theirs| theirs.starts_with(&start)), "{line}");
+    let theirs = redis.text("INFO", |(redis, _)| redis.info_fields().join("\n"));
+    for field in ringkv.info_fields() {
+        assert!(theirs.lines().any(|theirs| theirs.starts_with(&field)), "{field}");
     }
 }
 

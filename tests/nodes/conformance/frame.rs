@@ -48,12 +48,14 @@ impl Frame {
     }
 
     /// Whether both have the same structure, equal texts and nearly equal numbers.
-    pub(crate) fn is_near(&self, other: &Self) -> bool {
+    ///
+    /// `other` was given `age_seconds` ago. Since then the time until a fixed date has shrunk, and a date counted from now has grown.
+    pub(crate) fn is_near(&self, other: &Self, age_seconds: i64) -> bool {
         if self.kind != other.kind || self.children.len() != other.children.len() {
             return false;
         }
-        let contents = self.content == other.content || (self.kind == b':' && numbers_near(self, other));
-        contents && self.children.iter().zip(&other.children).all(|(one, other)| one.is_near(other))
+        let contents = self.content == other.content || (self.kind == b':' && numbers_near(self, other, age_seconds));
+        contents && self.children.iter().zip(&other.children).all(|(one, other)| one.is_near(other, age_seconds))
     }
 
     pub(crate) fn number(&self) -> Option<i64> {
@@ -61,10 +63,12 @@ impl Frame {
     }
 }
 
-fn numbers_near(one: &Frame, other: &Frame) -> bool {
+fn numbers_near(one: &Frame, other: &Frame, age_seconds: i64) -> bool {
     let (Some(one), Some(other)) = (one.number(), other.number()) else { return false };
+    let tolerance = (one / 100 * NEAR_PERCENT).max(NEAR_MIN).unsigned_abs();
+    let is_near = |per_second: i64| one.abs_diff(other.saturating_add(per_second * age_seconds)) <= tolerance;
     // Negative numbers have a meaning of their own, so they must be equal.
-    one >= 0 && other >= 0 && one.abs_diff(other) <= (one / 100 * NEAR_PERCENT).max(NEAR_MIN).unsigned_abs()
+    one >= 0 && other >= 0 && [0, 1, -1, 1000, -1000].into_iter().any(is_near)
 }
 
 /// A reply: its bytes and its value.
@@ -75,6 +79,11 @@ pub(crate) struct RawReply {
 }
 
 impl RawReply {
+    /// Bytes that need not be one reply.
+    pub(crate) fn unparsed(bytes: Vec<u8>) -> Self {
+        Self { bytes, frame: Frame { kind: b'$', content: Vec::new(), children: Vec::new() } }
+    }
+
     pub(crate) fn read(reader: &mut impl BufRead) -> io::Result<Self> {
         let mut bytes = Vec::new();
         let frame = read_frame(reader, &mut bytes)?;

@@ -1,4 +1,4 @@
-//! Compares ringkv with a real redis-server 7.0: both get the same commands in the same run, and the replies are compared byte
+//! Compares ringkv with redis-server 7.0 or its recording (`reference.rs`): both get the same commands, and the replies are compared byte
 //! for byte, in RESP2 and in RESP3, for a single node and for clusters of three and five nodes, which take turns.
 //!
 //! The cases are in `conformance/*.txt` (`conformance/case.rs` describes their format), together with each reply in which ringkv
@@ -10,22 +10,23 @@ mod newer;
 mod random;
 mod random_collections;
 mod random_strings;
-pub(crate) mod reference_server;
+pub(crate) mod reference;
+mod reference_server;
 mod runner;
+mod scripts;
 mod trimming;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::harness::Reply;
+use crate::harness::{Cluster, Layout, Reply, Requirement};
 use case::TestCase;
+use reference::{Mode, Reference};
 use reference_server::ReferenceServer;
 use runner::Comparison;
 
 /// Fewer cases would mean that a file was not found.
 const CASES_MIN: usize = 1300;
-/// Failures that are shown.
-const FAILURES_SHOWN: usize = 60;
 
 /// All cases, file by file. `RINGKV_CASES` limits them to those whose file name or text contains its value.
 fn cases() -> Vec<TestCase> {
@@ -52,25 +53,8 @@ fn assert_replies_match(nodes: usize, protocol: u8) {
     cases.retain(|case| {
         nodes <= 3 || !["CLIENT TRACKING ON", "!next"].iter().all(|part| case.to_string().contains(part))
     });
-    let score = Comparison::start(nodes, protocol).run(&cases);
-    let differences = score.differences;
-    show(&format!(
-        "{} cases with {} replies in RESP{protocol}, {nodes} node(s): {differences} replies differ on purpose",
-        score.cases, score.replies,
-    ));
-    assert!(
-        score.skipped.is_empty(),
-        "ringkv lacks commands, and the cases do not say so:\n{}",
-        score.skipped.join("\n")
-    );
-    let failures = &score.failures;
-    let first = &failures[..failures.len().min(FAILURES_SHOWN)];
-    assert!(failures.is_empty(), "{} of {} cases fail:\n{}", failures.len(), score.cases, first.join("\n"));
-}
-
-#[allow(clippy::print_stdout, reason = "shown by the test runner where a test fails or all output is asked for")]
-fn show(text: &str) {
-    println!("{text}");
+    Comparison::start("cases", Mode::from_environment(), Requirement::Redis7, nodes, protocol)
+        .assert_replies_match(&cases);
 }
 
 #[test]
@@ -100,41 +84,41 @@ fn more_nodes_than_replicas_answer_as_redis() {
 
 #[test]
 fn a_single_node_answers_random_sequences_as_redis() {
-    random::assert_random_replies_match(1, random_strings::THEMES);
+    random::assert_random_replies_match("random-strings", 1, random_strings::THEMES);
 }
 
 #[test]
 fn a_cluster_answers_random_sequences_as_redis() {
-    random::assert_random_replies_match(3, random_strings::THEMES);
+    random::assert_random_replies_match("random-strings", 3, random_strings::THEMES);
 }
 
 #[test]
 fn a_single_node_answers_random_sequences_on_collections_as_redis() {
-    random::assert_random_replies_match(1, random_collections::THEMES);
+    random::assert_random_replies_match("random-collections", 1, random_collections::THEMES);
 }
 
 #[test]
 fn a_cluster_answers_random_sequences_on_collections_as_redis() {
-    random::assert_random_replies_match(3, random_collections::THEMES);
+    random::assert_random_replies_match("random-collections", 3, random_collections::THEMES);
 }
 
 /// Every command that redis-server lists is served or refused with a reason.
 #[test]
 fn every_command_of_redis_is_offered_or_has_a_reason() {
-    let reference_server = ReferenceServer::start();
-    let cluster = crate::harness::Cluster::start(&crate::harness::Layout::of(1));
-    let mut redis = crate::harness::RawClient::try_connect(reference_server.port).unwrap();
+    let program = Requirement::Redis7;
+    let mut redis = Reference::open("commands", Mode::from_environment(), program, || ReferenceServer::start(program));
+    let names = redis.text("COMMAND LIST", |server| runner::commands(server.port)).to_ascii_lowercase();
+    assert!(names.split(' ').count() > 300, "{names}");
+    let cluster = Cluster::start(&Layout::of(1));
     let mut client = cluster.node(0).client();
-    let Reply::Array(names) = redis.ask(&["COMMAND", "LIST"]) else { panic!("no list") };
-    assert!(names.len() > 300, "{}", names.len());
     let mut unexplained = Vec::new();
-    for name in names.iter().map(Reply::text) {
-        let Reply::Array(known) = client.ask(&["COMMAND", "INFO", &name]) else { panic!("no answer about {name}") };
+    for name in names.split(' ') {
+        let Reply::Array(known) = client.ask(&["COMMAND", "INFO", name]) else { panic!("no answer about {name}") };
         let words: Vec<&str> = name.split('|').collect();
         if known == [Reply::Null] {
             let reply = client.ask(&words);
             // These commands of transactions reply as redis-server does outside of a transaction.
-            let is_explained = reply.text().contains(": ringkv ") || ["exec", "discard", "unwatch"].contains(&&*name);
+            let is_explained = reply.text().contains(": ringkv ") || ["exec", "discard", "unwatch"].contains(&name);
             if !is_explained {
                 unexplained.push(format!("{name}: {}", reply.text()));
             }

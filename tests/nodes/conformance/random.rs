@@ -3,14 +3,18 @@
 //!
 //! A seed gives a sequence, which runs once as a case and once as one pipeline. A failing sequence is shortened: each command
 //! that it does not need to fail is left out. The rest can be copied to a file of cases as it is. `RINGKV_CONFORMANCE_SEED=n`
-//! runs seed n only, and `RINGKV_CONFORMANCE_SEEDS=n` the first n.
+//! runs seed n only, and `RINGKV_CONFORMANCE_SEEDS=n` the first n. Both need redis-server, as does the shortening.
 
 use super::case::{self, TestCase};
+use super::reference::Mode;
 use super::runner::Comparison;
+use crate::harness::Requirement;
 use crate::support::rng::SeededRng;
 
 /// How many seeds run if none is named.
 const SEEDS: u64 = 300;
+/// How many of them are recorded.
+const RECORDED_SEEDS: u64 = 30;
 /// A sequence has fewer commands than this.
 const LENGTH_MAX: u64 = 14;
 
@@ -28,13 +32,17 @@ pub(crate) struct Theme {
 const TRANSACTION_SHARE: u64 = 3;
 
 /// Runs sequences until one fails.
-pub(crate) fn assert_random_replies_match(nodes: usize, themes: &[Theme]) {
-    let named = std::env::var("RINGKV_CONFORMANCE_SEED").ok();
-    let seeds = match named.map(|seed| seed.parse().expect("a seed is a number")) {
-        Some(seed) => seed..seed + 1,
-        None => 0..std::env::var("RINGKV_CONFORMANCE_SEEDS").map_or(SEEDS, |count| count.parse().expect("a number")),
-    };
-    let mut comparisons = [Comparison::start(nodes, 2), Comparison::start(nodes, 3)];
+pub(crate) fn assert_random_replies_match(recording: &str, nodes: usize, themes: &[Theme]) {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let (seeds, mode) =
+        match (number("RINGKV_CONFORMANCE_SEED"), number("RINGKV_CONFORMANCE_SEEDS"), Mode::from_environment()) {
+            (Some(seed), ..) => (seed..seed + 1, Mode::Live),
+            (None, Some(count), _) => (0..count, Mode::Live),
+            (None, None, Mode::Live) => (0..SEEDS, Mode::Live),
+            (None, None, mode) => (0..RECORDED_SEEDS, mode),
+        };
+    let mut comparisons =
+        [2, 3].map(|protocol| Comparison::start(recording, mode, Requirement::Redis7, nodes, protocol));
     for seed in seeds {
         let mut rng = SeededRng::new(seed);
         let comparison = &mut comparisons[rng.index(2)];
@@ -45,7 +53,8 @@ pub(crate) fn assert_random_replies_match(nodes: usize, themes: &[Theme]) {
             commands.extend(transaction(theme, &mut rng));
         }
         if let Some(failure) = failure(comparison, &commands) {
-            let (commands, failure) = shrunk(comparison, commands, failure);
+            let (commands, failure) =
+                if mode == Mode::Replay { (commands, failure) } else { shrunk(comparison, commands, failure) };
             panic!("seed {seed}, {nodes} node(s), left of it: {}\n    {failure}", commands.join(" | "));
         }
     }

@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::case::{CaseStep, Difference, ReplyMatch, TestCase};
-use super::frame::{Frame, RawConnection, RawReply};
+use super::case::{CaseStep, ReplyMatch, TestCase};
+use super::frame::{RawConnection, RawReply};
+use super::reference::{Mode, Reference};
 use super::reference_server::ReferenceServer;
-use crate::harness::{Cluster, Layout, RawClient, TIMEOUT, command, poll, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Requirement, TIMEOUT, command, poll, wait_until};
 
+/// Failures that are shown.
+const FAILURES_SHOWN: usize = 60;
 /// Sent after raw bytes: a command with an unmistakable reply.
 const END: &[u8] = b"*2\r\n$4\r\nECHO\r\n$14\r\nthe-end-of-raw\r\n";
 const END_REPLY: &[u8] = b"$14\r\nthe-end-of-raw\r\n";
@@ -45,7 +48,7 @@ const PER_NODE_COMMANDS: &[&str] = &[
 const CLUSTER_WIDE_COMMANDS: &[&str] = &["DBSIZE", "KEYS", "RANDOMKEY", "SCAN"];
 
 /// A server, or the nodes of a cluster, and connections to each.
-pub(crate) struct ServerUnderTest {
+struct ServerUnderTest {
     ports: Vec<u16>,
     protocol: u8,
     connections: Vec<RawConnection>,
@@ -56,7 +59,7 @@ pub(crate) struct ServerUnderTest {
 }
 
 impl ServerUnderTest {
-    pub(crate) fn connect(ports: &[u16], protocol: u8, is_strict: bool) -> Self {
+    fn connect(ports: &[u16], protocol: u8, is_strict: bool) -> Self {
         let mut server = Self { ports: ports.to_vec(), protocol, connections: Vec::new(), second: None, is_strict };
         server.reconnect();
         server
@@ -82,11 +85,11 @@ impl ServerUnderTest {
     }
 
     /// The reply of the node whose turn it is.
-    pub(crate) fn ask(&mut self, turn: usize, words: &[Vec<u8>]) -> io::Result<RawReply> {
+    fn ask(&mut self, turn: usize, words: &[Vec<u8>]) -> io::Result<RawReply> {
         self.connection(turn).ask(words)
     }
 
-    pub(crate) fn flush(&mut self, turn: usize) {
+    fn flush(&mut self, turn: usize) {
         let reply = self.connection(turn).ask(&["FLUSHALL"]).expect("an answer to FLUSHALL");
         assert_eq!(reply.bytes, b"+OK\r\n", "FLUSHALL failed: {}", shown(&reply.bytes));
     }
@@ -103,7 +106,7 @@ impl ServerUnderTest {
             }
             keys.extend(reply.frame.children[1].children.chunks(entry_len).map(|entry| {
                 let parts: Vec<&[u8]> = entry.iter().map(|part| &part.content[..]).collect();
-                Frame { content: parts.join(&b'='), ..entry[0].clone() }
+                (parts.join(&b'='), entry[0].kind)
             }));
             words[cursor_at].clone_from(&reply.frame.children[0].content);
             if words[cursor_at] == b"0" {
@@ -114,17 +117,16 @@ impl ServerUnderTest {
         if !self.is_strict {
             keys.dedup();
         }
-        let content = keys.len().to_string().into_bytes();
-        let bytes = keys.iter().flat_map(|key| [&key.content[..], b" "].concat()).collect();
-        Ok(RawReply { bytes, frame: Frame { kind: b'*', content, children: keys } })
+        assert!(keys.iter().all(|(_, kind)| *kind == b'$'), "the entries are bulk strings: {keys:?}");
+        let entries: Vec<_> = keys.into_iter().map(|(entry, _)| entry).collect();
+        RawReply::read(&mut command(&entries).as_slice())
     }
 
     fn raw(&mut self, turn: usize, bytes: &[u8]) -> io::Result<RawReply> {
         let connection = self.connection(turn);
         // The server may close the connection before it has read everything.
         let _ = connection.send(&[bytes, END].concat());
-        let bytes = connection.bytes_until(END_REPLY)?;
-        Ok(RawReply { bytes, frame: Frame { kind: b'$', content: Vec::new(), children: Vec::new() } })
+        connection.bytes_until(END_REPLY).map(RawReply::unparsed)
     }
 
     fn wait_until_gone(&mut self, turn: usize, key: &[u8]) {
@@ -163,18 +165,6 @@ impl ServerUnderTest {
             }
         }
     }
-
-    /// Runs a case on an empty database, and returns the reply to each step that has one.
-    pub(crate) fn run_whole(&mut self, number: usize, case: &TestCase) -> io::Result<Vec<Option<RawReply>>> {
-        self.reconnect();
-        self.flush(number);
-        let is_bound = case.steps.iter().any(is_per_node);
-        case.steps
-            .iter()
-            .enumerate()
-            .map(|(at, step)| self.run(if is_bound { number } else { number + at }, step))
-            .collect()
-    }
 }
 
 #[derive(Default, Debug)]
@@ -189,25 +179,67 @@ pub(crate) struct RunSummary {
 
 /// redis-server and ringkv side by side, in one version of the protocol.
 pub(crate) struct Comparison {
-    pub(crate) redis: ServerUnderTest,
-    pub(crate) ringkv: ServerUnderTest,
+    redis: Reference<(ServerUnderTest, ReferenceServer)>,
+    ringkv: ServerUnderTest,
     circumstances: [&'static str; 2],
     /// Commands that redis-server has and ringkv has not, in upper case.
     missing: BTreeSet<String>,
-    _reference: ReferenceServer,
     _cluster: Cluster,
 }
 
 impl Comparison {
-    /// Starts both.
-    pub(crate) fn start(nodes: usize, protocol: u8) -> Self {
-        let reference_server = ReferenceServer::start();
+    /// Starts ringkv, and `program` unless its `recording` is replayed.
+    pub(crate) fn start(recording: &str, mode: Mode, program: Requirement, nodes: usize, protocol: u8) -> Self {
+        // Clusters share the recording of the single node.
+        let mode = if mode == Mode::Record && nodes > 1 { Mode::Live } else { mode };
+        let mut redis = Reference::open(&format!("{recording}-resp{protocol}"), mode, program, || {
+            let server = ReferenceServer::start(program);
+            (ServerUnderTest::connect(&[server.port], protocol, false), server)
+        });
         let cluster = start_cluster(nodes);
-        let mut redis = ServerUnderTest::connect(&[reference_server.port], protocol, false);
-        let mut ringkv = ServerUnderTest::connect(&cluster.ports, protocol, true);
-        let missing = &commands(&mut redis) - &commands(&mut ringkv);
+        let ringkv = ServerUnderTest::connect(&cluster.ports, protocol, true);
+        let lists = [redis.text("the commands", |(_, server)| commands(server.port)), commands(cluster.ports[0])];
+        let [theirs, ours] = lists.map(|names| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>());
         let circumstances = circumstances(nodes, protocol);
-        Self { redis, ringkv, circumstances, missing, _reference: reference_server, _cluster: cluster }
+        Self { redis, ringkv, circumstances, missing: &theirs - &ours, _cluster: cluster }
+    }
+
+    #[allow(clippy::print_stdout, reason = "shown by the test runner where a test fails or all output is asked for")]
+    pub(crate) fn assert_replies_match(&mut self, cases: &[TestCase]) {
+        let RunSummary { cases, replies, differences, skipped, failures } = self.run(cases);
+        let (protocol, nodes) = (self.ringkv.protocol, self.ringkv.ports.len());
+        println!(
+            "{cases} cases with {replies} replies in RESP{protocol}, {nodes} node(s): {differences} differ on purpose"
+        );
+        assert!(skipped.is_empty(), "ringkv lacks commands, and the cases do not say so:\n{}", skipped.join("\n"));
+        let first = &failures[..failures.len().min(FAILURES_SHOWN)];
+        assert!(failures.is_empty(), "{} of {cases} cases fail:\n{}", failures.len(), first.join("\n"));
+    }
+
+    fn reconnect(&mut self) {
+        self.redis.prepare(|(redis, _)| redis.reconnect());
+        self.ringkv.reconnect();
+    }
+
+    /// Begins a case on empty databases.
+    fn begin(&mut self, number: usize, text: &str) {
+        self.redis.begin(text);
+        self.redis.prepare(|(redis, _)| redis.flush(0));
+        self.ringkv.flush(number);
+    }
+
+    /// The reply of the reference to a step, if the step has one.
+    fn expected(&mut self, step: &CaseStep) -> io::Result<Option<RawReply>> {
+        let bytes = self
+            .redis
+            .reply(|(redis, _)| Ok(redis.run(0, step)?.map(|reply| compared_part(step, reply)).unwrap_or_default()))?;
+        match step {
+            CaseStep::Block(_) | CaseStep::Gone(_) => Ok(None),
+            CaseStep::Raw(_) => Ok(Some(RawReply::unparsed(bytes))),
+            CaseStep::Command { .. } | CaseStep::Next | CaseStep::Second(_) => {
+                RawReply::read(&mut bytes.as_slice()).map(Some)
+            }
+        }
     }
 
     /// Runs all cases, each on an empty database.
@@ -221,8 +253,7 @@ impl Comparison {
             score.cases += 1;
             if let Err(failure) = self.run_case(number, case, &mut score) {
                 score.failures.push(format!("{case}\n    {failure}"));
-                self.redis.reconnect();
-                self.ringkv.reconnect();
+                self.reconnect();
             }
         }
         score
@@ -247,19 +278,16 @@ impl Comparison {
         // A command that ringkv refuses may change the mode of redis-server's connection.
         let is_bound = case.has_differences() || case.steps.iter().any(is_per_node);
         if is_bound {
-            self.redis.reconnect();
-            self.ringkv.reconnect();
+            self.reconnect();
         }
-        self.redis.flush(0);
-        self.ringkv.flush(number);
+        self.begin(number, &case.text);
         for (at, step) in case.steps.iter().enumerate() {
             let turn = if is_bound { number } else { number + at };
             self.run_step(turn, at, case, score).map_err(|what| format!("command {}, {what}", at + 1))?;
             score.replies += usize::from(!matches!(step, CaseStep::Gone(_)));
         }
         if is_bound {
-            self.redis.reconnect();
-            self.ringkv.reconnect();
+            self.reconnect();
         }
         Ok(())
     }
@@ -267,41 +295,42 @@ impl Comparison {
     /// Sends the commands of a case as one pipeline, except for those that ask all nodes, which may differ for a moment.
     pub(crate) fn run_pipelined(&mut self, number: usize, case: &TestCase) -> Result<(), String> {
         if case.steps.iter().any(is_per_node) {
-            self.redis.reconnect();
-            self.ringkv.reconnect();
+            self.reconnect();
         }
-        self.redis.flush(0);
-        self.ringkv.flush(number);
+        self.begin(number, &format!("pipeline: {}", case.text));
         let commands = case.steps.iter().filter(|step| !is_cluster_wide(step)).filter_map(|step| match step {
             CaseStep::Command { words, .. } => Some((step, command(words))),
             CaseStep::Raw(_) | CaseStep::Gone(_) | CaseStep::Block(_) | CaseStep::Next | CaseStep::Second(_) => None,
         });
         let (steps, commands): (Vec<&CaseStep>, Vec<Vec<u8>>) = commands.unzip();
         let pipeline = commands.concat();
-        let (redis, ringkv) = (self.redis.connection(0), self.ringkv.connection(number));
-        let sent = redis.send(&pipeline).and_then(|()| ringkv.send(&pipeline));
+        let (redis, ringkv) = (&mut self.redis, self.ringkv.connection(number));
+        redis.prepare(|(redis, _)| redis.connection(0).send(&pipeline).expect("redis-server takes a pipeline"));
+        let sent = ringkv.send(&pipeline);
         let compare = |(at, step): (usize, &CaseStep)| {
             let place = |what: String| format!("command {} of a pipeline, {what}", at + 1);
-            let expected = redis.read_reply().map_err(|error| place(format!("redis-server: {error}")))?;
+            let bytes = redis.reply(|(redis, _)| Ok(compared_part(step, redis.connection(0).read_reply()?)));
+            let expected = bytes.and_then(|bytes| RawReply::read(&mut bytes.as_slice()));
+            let expected = expected.map_err(|error| place(format!("redis-server: {error}")))?;
             let got = ringkv.read_reply().map_err(|error| place(format!("ringkv: {error}")))?;
-            check_reply(step, &expected, &got).map_err(place)
+            check_reply(step, &expected, &got, redis.age_seconds).map_err(place)
         };
         let result = sent.map_err(|error| error.to_string());
         let result = result.and_then(|()| steps.into_iter().enumerate().try_for_each(compare));
         if result.is_err() {
-            self.redis.reconnect();
-            self.ringkv.reconnect();
+            self.reconnect();
         }
         result
     }
 
     fn run_step(&mut self, turn: usize, at: usize, case: &TestCase, score: &mut RunSummary) -> Result<(), String> {
         let step = &case.steps[at];
-        let expected = self.redis.run(0, step).map_err(|error| format!("redis-server: {error}"))?;
+        let expected = self.expected(step).map_err(|error| format!("redis-server: {error}"))?;
         let difference = case.difference(at, &self.circumstances);
         score.differences += usize::from(difference.is_some());
-        let check = |got: Option<RawReply>| match (&expected, got) {
-            (Some(expected), Some(got)) => check_step(step, expected, difference, &got),
+        let check = |got: Option<RawReply>| match (&expected, got, difference) {
+            (Some(expected), Some(got), Some(difference)) => check_difference(step, expected, &difference.reply, &got),
+            (Some(expected), Some(got), None) => check_reply(step, expected, &got, self.redis.age_seconds),
             _ => Ok(()),
         };
         let mut ask = || self.ringkv.run(turn, step).map_err(|error| format!("ringkv: {error}")).and_then(check);
@@ -314,31 +343,25 @@ impl Comparison {
 }
 
 /// A cluster with R + W > N: a read at any node returns what was written last at any other.
-pub(crate) fn start_cluster(nodes: usize) -> Cluster {
+fn start_cluster(nodes: usize) -> Cluster {
     Cluster::start(&Layout { read_quorum: nodes.min(2), request_timeout_ms: 5000, ..Layout::of(nodes) })
 }
 
 /// The words by which a case limits a difference to such a run.
-pub(crate) fn circumstances(nodes: usize, protocol: u8) -> [&'static str; 2] {
+fn circumstances(nodes: usize, protocol: u8) -> [&'static str; 2] {
     [if protocol == 3 { "resp3" } else { "resp2" }, if nodes == 1 { "alone" } else { "cluster" }]
 }
 
-/// Checks ringkv's reply against the `expected` one of the reference, or against the difference that its case declares.
-pub(crate) fn check_step(
-    step: &CaseStep,
-    expected: &RawReply,
-    difference: Option<&Difference>,
-    got: &RawReply,
-) -> Result<(), String> {
-    match difference {
-        Some(difference) => check_difference(step, expected, &difference.reply, got),
-        None => check_reply(step, expected, got),
-    }
+/// The bytes of a reply. If only its type is compared, the content is left out, since it may describe the machine.
+fn compared_part(step: &CaseStep, reply: RawReply) -> Vec<u8> {
+    let CaseStep::Command { matching: ReplyMatch::Kind, .. } = command_of(step) else { return reply.bytes };
+    let empty = if matches!(reply.frame.kind, b'$' | b'=' | b'!') { "0\r\n\r\n" } else { "0\r\n" };
+    [&[reply.frame.kind], empty.as_bytes()].concat()
 }
 
-fn check_reply(step: &CaseStep, expected: &RawReply, got: &RawReply) -> Result<(), String> {
+fn check_reply(step: &CaseStep, expected: &RawReply, got: &RawReply, age_seconds: i64) -> Result<(), String> {
     let alike = match command_of(step) {
-        CaseStep::Command { matching: ReplyMatch::Near, .. } => got.frame.is_near(&expected.frame),
+        CaseStep::Command { matching: ReplyMatch::Near, .. } => got.frame.is_near(&expected.frame, age_seconds),
         CaseStep::Command { matching: ReplyMatch::Kind, .. } => got.frame.kind == expected.frame.kind,
         CaseStep::Command { matching: ReplyMatch::AnyOrder, .. } => got.frame.sorted() == expected.frame.sorted(),
         CaseStep::Command { matching: ReplyMatch::PairsInAnyOrder, .. } => {
@@ -380,11 +403,13 @@ fn is_cluster_wide(step: &CaseStep) -> bool {
     first_word(step).is_some_and(|word| CLUSTER_WIDE_COMMANDS.contains(&word.as_str()))
 }
 
-/// The names of all commands and subcommands, in upper case.
-fn commands(server: &mut ServerUnderTest) -> BTreeSet<String> {
-    let reply = server.connection(0).ask(&["COMMAND", "LIST"]).expect("an answer");
+/// The names of all commands and subcommands, in upper case and separated by spaces.
+pub(crate) fn commands(port: u16) -> String {
+    let reply = RawConnection::connect(port, 2).unwrap().ask(&["COMMAND", "LIST"]).expect("an answer");
     let names = reply.frame.children.iter().map(|name| String::from_utf8_lossy(&name.content).to_ascii_uppercase());
-    names.collect()
+    let mut names: Vec<_> = names.collect();
+    names.sort();
+    names.join(" ")
 }
 
 /// Bytes as a line of text, shortened.

@@ -1,35 +1,43 @@
 //! Approximate trimming beside Redis, with entries of many shapes.
 
+use super::reference::{Mode, Reference};
 use super::reference_server::ReferenceServer;
-use crate::harness::{Cluster, Layout, RawClient, Reply, command};
+use crate::harness::{Cluster, Layout, RawClient, Reply, Requirement, command};
 use crate::support::rng::SeededRng;
 
 /// A node and a Redis that get the same commands for the stream `s`.
 struct Pair {
     node: Cluster,
-    redis: ReferenceServer,
+    redis: Reference<ReferenceServer>,
 }
 
 impl Pair {
-    fn start() -> Self {
-        Self { node: Cluster::start(&Layout::of(1)), redis: ReferenceServer::start() }
+    fn start(recording: &str) -> Self {
+        let program = Requirement::Redis7;
+        let redis = Reference::open(recording, Mode::from_environment(), program, || ReferenceServer::start(program));
+        Self { node: Cluster::start(&Layout::of(1)), redis }
     }
 
-    /// The lengths of a new stream after each command, at the node and in Redis.
-    fn lengths(&self, lines: &[String]) -> [Vec<i64>; 2] {
-        [self.node.ports[0], self.redis.port].map(|port| {
-            let mut client = RawClient::connect(port);
-            client.ask(&["DEL", "s"]);
-            for line in lines {
-                client.send([command(&line.split(' ').collect::<Vec<_>>()), command(&["XLEN", "s"])].concat());
-            }
-            let length = |line| match [client.reply(), client.reply()] {
-                [Reply::Bulk(_) | Reply::Integer(_), Reply::Integer(length)] => length,
-                replies => panic!("{line}: {replies:?}"),
-            };
-            lines.iter().map(length).collect()
-        })
+    /// The lengths at the node and in Redis.
+    fn lengths(&mut self, lines: &[String]) -> [Vec<i64>; 2] {
+        let theirs =
+            self.redis.text(&lines.join(" | "), |redis| serde_json::to_string(&lengths(redis.port, lines)).unwrap());
+        [lengths(self.node.ports[0], lines), serde_json::from_str(&theirs).unwrap()]
     }
+}
+
+/// The lengths of a new stream after each command.
+fn lengths(port: u16, lines: &[String]) -> Vec<i64> {
+    let mut client = RawClient::connect(port);
+    client.ask(&["DEL", "s"]);
+    for line in lines {
+        client.send([command(&line.split(' ').collect::<Vec<_>>()), command(&["XLEN", "s"])].concat());
+    }
+    let length = |line| match [client.reply(), client.reply()] {
+        [Reply::Bulk(_) | Reply::Integer(_), Reply::Integer(length)] => length,
+        replies => panic!("{line}: {replies:?}"),
+    };
+    lines.iter().map(length).collect()
 }
 
 /// The IDs and the fields of 400 entries. The seed decides how many of them are not tiny.
@@ -50,7 +58,7 @@ fn entries(rng: &mut SeededRng) -> Vec<(String, String)> {
 
 #[test]
 fn the_first_trimming_removes_the_blocks_that_redis_removes() {
-    let pair = Pair::start();
+    let mut pair = Pair::start("first-trimming");
     for seed in 0..20 {
         let rng = &mut SeededRng::new(seed);
         let mut lines: Vec<_> = entries(rng).iter().map(|(id, fields)| format!("XADD s {id} {fields}")).collect();
@@ -62,7 +70,7 @@ fn the_first_trimming_removes_the_blocks_that_redis_removes() {
 
 #[test]
 fn trimming_keeps_what_was_asked_for_and_no_more_than_redis() {
-    let pair = Pair::start();
+    let mut pair = Pair::start("trimming");
     for seed in 0..30 {
         let rng = &mut SeededRng::new(seed);
         let entries = entries(rng);

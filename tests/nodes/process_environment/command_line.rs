@@ -41,7 +41,7 @@ fn connect_to_socket(path: &Path) -> RawClient {
 fn the_flags_of_a_compose_file_are_taken() {
     let (ports, mut data) = (Ports::reserve(1), None);
     let port = ports.numbers[0];
-    let _node = Program::start(env!("CARGO_BIN_EXE_ringkv"), port, |command, directory| {
+    let _node = Program::start(ringkv_command(None), port, |command, directory| {
         let flags = "redis-server --save 60 1 --loglevel warning --MaxClients 50 --timeout 300 --io-threads 2 --daemonize no \
                      --bind localhost --appendonly YES --user app on >sesame ~* alldbs -@all +ping +hexpire";
         command.args(flags.split(' ')).args([&format!("--port {port}"), "--hash-max-listpack-entries", "7"]);

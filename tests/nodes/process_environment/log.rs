@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::harness::{Ports, RawClient, Reply, TIMEOUT, poll, ringkv_command};
+use crate::harness::{Ports, RawClient, Reply, Signal, TIMEOUT, poll, ringkv_command};
 
 /// What a pipe holds at most if it is not read.
 const PIPE_BYTES: usize = 64 << 10;
@@ -42,8 +42,7 @@ impl LoggingNode {
 
     /// Ends it by SIGTERM.
     fn stop(&mut self) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        Signal::Terminate.send_to(&self.child);
         let status = poll("the node's end", TIMEOUT, || self.child.try_wait().unwrap());
         assert_eq!(status.code(), Some(0));
     }

@@ -9,7 +9,7 @@ use ringkv::config::{LoadedConfig, Section, Setting};
 use tempfile::TempDir;
 
 use super::command_line::setting as shown;
-use crate::harness::{Ports, Program, RawClient, Reply};
+use crate::harness::{Ports, Program, RawClient, Reply, Requirement, require, ringkv_command};
 
 const PASSWORD: &str = "sesame";
 
@@ -33,7 +33,7 @@ impl Machine {
         let directory = tempfile::tempdir().unwrap();
         let request =
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node -keyout key -out crt";
-        let made = Command::new("openssl").args(request.split(' ')).current_dir(&directory).output().unwrap();
+        let made = Requirement::Openssl.command().args(request.split(' ')).current_dir(&directory).output().unwrap();
         assert!(made.status.success(), "{made:?}");
         Self { ports: Ports::reserve(4), directory }
     }
@@ -119,7 +119,7 @@ impl Machine {
 
     fn start(&self, prepare: impl FnOnce(&mut Command, &Path)) -> (Program, RawClient) {
         let port = self.ports.numbers[0];
-        let node = Program::start(env!("CARGO_BIN_EXE_ringkv"), port, |command, directory| {
+        let node = Program::start(ringkv_command(None), port, |command, directory| {
             prepare(command.env_remove("NOTIFY_SOCKET"), directory);
         });
         let mut client = RawClient::connect(port);
@@ -135,6 +135,7 @@ impl Machine {
 
 #[test]
 fn every_setting_of_a_node_is_read_from_every_source() {
+    require!(Openssl);
     // The sample of `client_view` excludes that of `cluster_enabled`.
     let of_node = Setting::all().filter(|setting| setting.is_of_node());
     let (view, others): (Vec<_>, Vec<_>) = of_node.partition(|setting| setting.key == "client_view");
@@ -154,6 +155,7 @@ fn every_setting_of_a_node_is_read_from_every_source() {
 
 #[test]
 fn config_set_changes_the_settings_whose_rows_say_so_and_no_other() {
+    require!(Openssl);
     let first = Machine::new();
     let second = Machine::new();
     let needed = ["dir", "tls_port", "tls_cert_file", "tls_key_file", "tls_ca_cert_file"];
@@ -178,6 +180,7 @@ fn config_set_changes_the_settings_whose_rows_say_so_and_no_other() {
 
 #[test]
 fn cluster_set_keeps_every_setting_of_config_set_over_a_restart_and_resets_it() {
+    require!(Openssl);
     let first = Machine::new();
     let second = Machine::new();
     let needed = ["dir", "tls_port", "tls_cert_file", "tls_key_file", "tls_ca_cert_file"];
@@ -203,6 +206,7 @@ fn cluster_set_keeps_every_setting_of_config_set_over_a_restart_and_resets_it() 
 
 #[test]
 fn a_flag_outranks_a_variable_and_that_outranks_the_file() {
+    require!(Openssl);
     let machine = Machine::new();
     let (_node, mut client) = machine.start(|command, directory| {
         fs::write(directory.join("redis.conf"), "timeout 11\ntcp-keepalive 11\nmaxclients 11\ndatabases 11").unwrap();

@@ -11,7 +11,9 @@ use ringkv::tls::{BlockingStream, ClientOptions, Connector};
 use tempfile::TempDir;
 
 use super::{edit_config, failed_start, layout};
-use crate::harness::{Cluster, Layout, Ports, RawClient, Reply, TIMEOUT, command, ringkv_command, wait_until};
+use crate::harness::{
+    Cluster, Layout, Ports, RawClient, Reply, Requirement, TIMEOUT, command, require, ringkv_command, wait_until,
+};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext subjectAltName=IP:127.0.0.1";
 const SIGN_REQUEST: &str = "x509 -req -in node.csr -copy_extensions copy -CA ca.crt -CAkey ca.key";
@@ -29,7 +31,7 @@ impl Certificates {
     }
 
     fn openssl(&self, arguments: &str) {
-        let output = Command::new("openssl").args(arguments.split(' ')).current_dir(&self.0).output();
+        let output = Requirement::Openssl.command().args(arguments.split(' ')).current_dir(&self.0).output();
         let output = output.expect("the program openssl is installed");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
@@ -48,7 +50,8 @@ impl Certificates {
     /// What redis-cli prints when it trusts the authority and presents the certificate `identity`.
     fn cli(&self, port: u16, identity: Option<&str>, request: &str) -> String {
         let mut cli = Command::new("timeout");
-        cli.args(["60", "redis-cli", "--tls", "--cacert", "ca.crt", "-p", &port.to_string()]).current_dir(&self.0);
+        cli.arg("60").arg(Requirement::RedisCliWithTls.command().get_program());
+        cli.args(["--tls", "--cacert", "ca.crt", "-p", &port.to_string()]).current_dir(&self.0);
         if let Some(name) = identity {
             cli.args(["--cert", &format!("{name}.crt"), "--key", &format!("{name}.key")]);
         }
@@ -93,6 +96,7 @@ fn ask(client: &mut BufReader<BlockingStream>, words: &[&[u8]]) -> String {
 
 #[test]
 fn long_pipelines_end_over_tls() {
+    require!(Openssl);
     let files = Certificates::new();
     let (_cluster, ports) = start(files.configure(1, ""));
     crate::harness::assert_long_pipelines(files.connect(ports.numbers[0], "127.0.0.1").unwrap().get_mut());
@@ -100,6 +104,7 @@ fn long_pipelines_end_over_tls() {
 
 #[test]
 fn nodes_without_a_plain_port_replicate_values_larger_than_any_buffer() {
+    require!(Openssl, RedisCliWithTls);
     let files = Certificates::new();
     let mut cluster = files.configure(2, "tls_replication = true");
     set_tls_ports(&cluster, &cluster.ports);
@@ -121,6 +126,7 @@ fn nodes_without_a_plain_port_replicate_values_larger_than_any_buffer() {
 
 #[test]
 fn clients_need_a_valid_certificate_as_far_as_the_setting_says() {
+    require!(Openssl, RedisCliWithTls);
     let (files, foreign) = (Certificates::new(), Certificates::new());
     files.openssl("x509 -req -in node.csr -copy_extensions copy -CA ca.crt -CAkey ca.key -days 0 -out expired.crt");
     fs::copy(files.path("node.key"), files.path("expired.key")).unwrap();
@@ -140,6 +146,7 @@ fn clients_need_a_valid_certificate_as_far_as_the_setting_says() {
 
 #[test]
 fn files_may_have_byte_order_marks() {
+    require!(Openssl);
     let (files, foreign) = (Certificates::new(), Certificates::new());
     let marked = |files: &Certificates, name| format!("\u{feff}{}", fs::read_to_string(files.path(name)).unwrap());
     for name in ["node.crt", "node.key"] {
@@ -152,6 +159,7 @@ fn files_may_have_byte_order_marks() {
 
 #[test]
 fn a_self_signed_certificate_is_trusted_only_until_it_expires() {
+    require!(Openssl);
     let files = Certificates::new();
     let (cluster, ports) = start(files.configure(1, "tls_auth_clients = \"no\""));
     for (days, is_trusted) in [(1, true), (0, false)] {
@@ -165,6 +173,7 @@ fn a_self_signed_certificate_is_trusted_only_until_it_expires() {
 
 #[test]
 fn changed_files_are_used_once_they_fit_together() {
+    require!(Openssl, RedisCliWithTls);
     let (files, renewed) = (Certificates::new(), Certificates::new());
     let (cluster, ports) = start(files.configure(1, "tls_auth_clients = \"no\""));
     let port = ports.numbers[0];
@@ -182,6 +191,7 @@ fn changed_files_are_used_once_they_fit_together() {
 
 #[test]
 fn a_full_node_tells_clients_so_and_admits_peers() {
+    require!(Openssl, RedisCliWithTls);
     let files = Certificates::new();
     let (mut cluster, ports) = start(files.configure(2, "tls_replication = true"));
     let (port, mut only) = (ports.numbers[0], cluster.node(0).client());
@@ -196,6 +206,7 @@ fn a_full_node_tells_clients_so_and_admits_peers() {
 
 #[test]
 fn a_node_does_not_start_with_a_file_that_it_cannot_use() {
+    require!(Openssl);
     let files = Certificates::new();
     let mut cluster = files.configure(1, "");
     set_tls_ports(&cluster, &cluster.ports);
@@ -218,6 +229,7 @@ fn plain_http(port: u16, target: &str, credentials: Option<&str>) -> Option<u16>
 
 #[test]
 fn plain_http_is_no_way_around_client_certificates() {
+    require!(Openssl, RedisCliWithTls);
     let (files, http) = (Certificates::new(), Ports::reserve(1));
     let mut cluster = files.configure(1, &format!("http = '127.0.0.1:{}'", http.numbers[0]));
     set_tls_ports(&cluster, &cluster.ports);
@@ -242,6 +254,7 @@ fn plain_http_is_no_way_around_client_certificates() {
 
 #[test]
 fn a_node_does_not_start_with_an_authority_whose_signatures_it_cannot_verify() {
+    require!(Openssl);
     for (key, digest, named) in [
         ("ec -pkeyopt ec_paramgen_curve:P-256", " -sha512", "node.crt: a certificate is signed by ECDSA with SHA-512"),
         ("rsa:2048", " -sha1", "node.crt: a certificate is signed by RSA with SHA-1"),
@@ -261,6 +274,7 @@ fn a_node_does_not_start_with_an_authority_whose_signatures_it_cannot_verify() {
 
 #[test]
 fn an_unsupported_signature_matters_only_where_it_is_verified_and_is_then_named() {
+    require!(Openssl, RedisCliWithTls);
     let files = Certificates::new();
     files.openssl("x509 -in ca.crt -key ca.key -sha512 -out signed.crt");
     fs::copy(files.path("signed.crt"), files.path("ca.crt")).unwrap();
@@ -281,6 +295,7 @@ fn an_unsupported_signature_matters_only_where_it_is_verified_and_is_then_named(
 
 #[test]
 fn a_subcommand_says_which_argument_for_tls_is_missing() {
+    require!(Openssl);
     let (files, foreign) = (Certificates::new(), Certificates::new());
     let (cluster, ports) = start(files.configure(1, ""));
     let (plain, secure, [other_ca, other_node]) =

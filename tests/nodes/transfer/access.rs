@@ -2,21 +2,21 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use super::setup::{Redis, Transfer, ask};
-use crate::harness::{Cluster, Layout, Reply, wait_until};
+use crate::harness::{Cluster, Layout, Reply, Requirement, require, wait_until};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
 fn openssl(directory: &Path, arguments: &str) {
-    let output = Command::new("openssl").args(arguments.split(' ')).current_dir(directory).output();
+    let output = Requirement::Openssl.command().args(arguments.split(' ')).current_dir(directory).output();
     let output = output.expect("the program openssl is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
 fn the_address_and_the_password_come_from_the_file_or_the_environment() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     ask(redis.port, "SET key value");
     let (port, file, directory) = (cluster.ports[0], redis.save(), tempfile::tempdir().unwrap());
@@ -38,6 +38,7 @@ fn the_address_and_the_password_come_from_the_file_or_the_environment() {
 
 #[test]
 fn a_source_whose_certificate_has_another_name_or_none_is_trusted_on_request() {
+    require!(Redis7, Openssl);
     let (cluster, directory) = (Cluster::start(&Layout::of(1)), tempfile::tempdir().unwrap());
     let (directory, at) = (directory.path(), directory.path().display());
     // The two authorities have the same name.

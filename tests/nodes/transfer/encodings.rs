@@ -1,6 +1,6 @@
 //! Values at every boundary of the encodings go from real servers into a node, and back by each way out.
 //!
-//! The server on the PATH is always tried, and so are those whose paths are in `RINGKV_REDIS_8` and `RINGKV_VALKEY_9`.
+//! They go through Redis 7.0, Redis 8 and Valkey 9, whose streams differ.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use ringkv::rdb::{Payload, StreamFormat};
 use super::files::import;
 use super::follow::{follow, switch_over};
 use super::setup::{Redis, Transfer, ask, export, run};
-use crate::harness::{Cluster, Layout, Reply};
+use crate::harness::{Cluster, Layout, Reply, Requirement, require};
 
 /// Strings around the lengths at which a length or a size takes another byte, and integers around each width.
 fn elements() -> Vec<String> {
@@ -61,7 +61,7 @@ fn stream_format(server: &Redis) -> &'static str {
     }
 }
 
-fn assert_round_trips(program: &str, rdb_version: u8) {
+fn assert_round_trips(program: Requirement, rdb_version: u8) {
     // With these limits the server packs the long strings of hashes and sorted sets too.
     let source = Redis::start_program(program, None, "--hash-max-listpack-value 20000 --zset-max-listpack-value 20000");
     fill(source.port);
@@ -71,26 +71,35 @@ fn assert_round_trips(program: &str, rdb_version: u8) {
 
     let options = format!("--rdb-version {rdb_version} --stream-format {}", stream_format(&source));
     let target = Redis::start_program(program, Some(&export(&options, cluster.ports[0])), "");
-    assert!(content(&target) == expected, "{program} differs after loading a file");
+    assert!(content(&target) == expected, "{program:?} differs after loading a file");
     for rights in ["+@all", "-xadd -dump"] {
         run(target.port, &["FLUSHALL", &format!("ACL SETUSER default {rights}")]);
         switch_over(follow(target.port, "", &cluster));
-        assert!(content(&target) == expected, "{program} differs after following with {rights}");
+        assert!(content(&target) == expected, "{program:?} differs after following with {rights}");
     }
 }
 
 #[test]
-fn real_servers_and_ringkv_read_each_other_at_every_boundary() {
-    assert_round_trips("redis-server", 10);
-    for (variable, rdb_version) in [("RINGKV_REDIS_8", 12), ("RINGKV_VALKEY_9", 80)] {
-        if let Ok(program) = std::env::var(variable) {
-            assert_round_trips(&program, rdb_version);
-        }
-    }
+fn redis_7_and_ringkv_read_each_other_at_every_boundary() {
+    require!(Redis7);
+    assert_round_trips(Requirement::Redis7, 10);
+}
+
+#[test]
+fn redis_8_and_ringkv_read_each_other_at_every_boundary() {
+    require!(Redis8);
+    assert_round_trips(Requirement::Redis8, 12);
+}
+
+#[test]
+fn valkey_9_and_ringkv_read_each_other_at_every_boundary() {
+    require!(Valkey9);
+    assert_round_trips(Requirement::Valkey9, 80);
 }
 
 #[test]
 fn a_file_gets_a_stream_on_which_servers_disagree_in_a_named_format_or_with_a_warning() {
+    require!(Redis7);
     let cluster = Cluster::start(&Layout::of(1));
     let port = cluster.ports[0];
     let directory = tempfile::tempdir().unwrap();

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::files::import;
 use super::setup::{Redis, Transfer, ask, export, run};
-use crate::harness::{Cluster, Layout, Reply};
+use crate::harness::{Cluster, Layout, Reply, require};
 
 /// A cluster whose hash `h` has an expiry of its own, two fields that expire and one that does not.
 fn with_expiring_fields() -> Cluster {
@@ -50,6 +50,7 @@ fn expiring_fields_go_through_a_backup_and_the_files_of_redis_8_and_valkey_9() {
 
 #[test]
 fn an_export_drops_the_expiries_of_fields_only_if_it_is_told_to() {
+    require!(Redis7);
     let cluster = with_expiring_fields();
     let port = cluster.ports[0];
     Transfer::start("export", port).expect(1, "Add --rdb-version 12 for Redis 7.4 and later, 80 for Valkey 9, or 10");

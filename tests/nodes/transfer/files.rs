@@ -3,10 +3,10 @@
 use std::fs;
 use std::io::Read;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use super::setup::{Redis, Transfer, ask, export, run};
-use crate::harness::{Cluster, Layout, Reply, Signal, ringkv_command};
+use crate::harness::{Cluster, Layout, Reply, Requirement, Signal, require, ringkv_command};
 
 pub(crate) fn import(path: &Path, options: &str, cluster: &Cluster) -> Transfer {
     Transfer::start(&format!("import {} {options}", path.display()), cluster.ports[0])
@@ -14,6 +14,7 @@ pub(crate) fn import(path: &Path, options: &str, cluster: &Cluster) -> Transfer 
 
 #[test]
 fn all_types_go_from_redis_through_a_backup_into_another_cluster_and_back() {
+    require!(Redis7);
     let (redis, three, one) = (Redis::with_all_types(), Cluster::start(&Layout::of(3)), Cluster::start(&Layout::of(1)));
     import(&redis.save(), "", &three).expect(0, "  stream          5\n");
     let directory = tempfile::tempdir().unwrap();
@@ -39,6 +40,7 @@ fn all_types_go_from_redis_through_a_backup_into_another_cluster_and_back() {
 
 #[test]
 fn numbers_in_a_stream_come_back_with_the_bytes_of_redis() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     let values =
         ["7", "-7", "4096", "-32769", "8388608", "9223372036854775807", "9223372036854775808", "07", "+7", "-0"];
@@ -49,6 +51,7 @@ fn numbers_in_a_stream_come_back_with_the_bytes_of_redis() {
 
 #[test]
 fn an_export_for_redis_5_has_all_but_the_counters_of_streams() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(1)));
     import(&redis.save(), "", &cluster).expect(0, "Imported");
     let file = export("--rdb-version 9 --stream-format old", cluster.ports[0]);
@@ -66,6 +69,7 @@ fn an_export_for_redis_5_has_all_but_the_counters_of_streams() {
 
 #[test]
 fn existing_keys_are_overwritten_only_on_request() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(redis.port, &["DEBUG SET-ACTIVE-EXPIRE 0", "SET a old", "RPUSH b old", "SET c old", "SET d old PXAT 1"]);
     ask(cluster.ports[0], "MSET a new b new");
@@ -79,6 +83,7 @@ fn existing_keys_are_overwritten_only_on_request() {
 
 #[test]
 fn nothing_is_imported_from_a_damaged_or_unsupported_file() {
+    require!(Redis7);
     let redis = Redis::start(None);
     let cluster = Cluster::start(&Layout::of(1));
     ask(redis.port, "DEBUG POPULATE 2000");
@@ -98,6 +103,7 @@ fn nothing_is_imported_from_a_damaged_or_unsupported_file() {
 
 #[test]
 fn an_import_that_has_stopped_says_where_to_resume() {
+    require!(Redis7);
     let redis = Redis::start(None);
     let cluster = Cluster::start(&Layout { server: "max_value_bytes = 1048576".to_owned(), ..Layout::of(1) });
     run(redis.port, &["DEBUG POPULATE 600", "SELECT 1", "SETRANGE large 2000000 x", "SELECT 2", "SET small x"]);
@@ -110,6 +116,7 @@ fn an_import_that_has_stopped_says_where_to_resume() {
 
 #[test]
 fn an_import_fails_if_the_cluster_evicts_meanwhile() {
+    require!(Redis7);
     let redis = Redis::start(None);
     let (settings, server) = ("maxmemory_policy = \"allkeys-lru\"".to_owned(), "maxmemory = \"1mb\"".to_owned());
     let cluster = Cluster::start(&Layout { settings, server, ..Layout::of(1) });
@@ -119,6 +126,7 @@ fn an_import_fails_if_the_cluster_evicts_meanwhile() {
 
 #[test]
 fn with_fewer_databases_neither_an_import_nor_a_backup_leaves_keys_out_silently() {
+    require!(Redis7);
     let (redis, directory) = (Redis::start(None), tempfile::tempdir().unwrap());
     let layout = |databases| Layout {
         server: format!("databases = {databases}\ndir = \"{}\"", directory.path().display()),
@@ -137,6 +145,7 @@ fn with_fewer_databases_neither_an_import_nor_a_backup_leaves_keys_out_silently(
 
 #[test]
 fn without_a_quorum_an_import_waits_and_a_backup_leaves_no_file() {
+    require!(Redis7);
     let redis = Redis::with_all_types();
     // The tools get their errors even from such nodes.
     let cluster = Cluster::start(&Layout { server: "quorum_errors = 'close'".to_owned(), ..Layout::of(3) });
@@ -155,6 +164,7 @@ fn without_a_quorum_an_import_waits_and_a_backup_leaves_no_file() {
 
 #[test]
 fn an_export_has_the_writes_that_its_node_has_missed() {
+    require!(Redis7);
     let server = "anti_entropy_interval_ms = 3600000".to_owned();
     let cluster = Cluster::start(&Layout { has_proxies: true, read_quorum: 1, server, ..Layout::of(3) });
     let redis = Redis::start(None);
@@ -167,12 +177,14 @@ fn an_export_has_the_writes_that_its_node_has_missed() {
 
 #[test]
 fn redis_cli_gets_the_whole_cluster_from_one_node_or_fails() {
+    require!(Redis7, RedisCli);
     let (redis, mut cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(4)));
     ask(redis.port, "DEBUG POPULATE 3000");
     let (file, port) = (redis.save(), cluster.ports[3]);
     import(&file, "", &cluster).expect(0, "Imported");
     fs::remove_file(&file).unwrap();
-    let fetch = || Command::new("redis-cli").args(["-p", &port.to_string(), "--rdb"]).arg(&file).output().unwrap();
+    let fetch =
+        || Requirement::RedisCli.command().args(["-p", &port.to_string(), "--rdb"]).arg(&file).output().unwrap();
     assert!(fetch().status.success());
     let copy = Redis::start(Some(&fs::read(&file).unwrap()));
     let questions = ["DEBUG DIGEST", "SELECT 15", "PEXPIRETIME hash:small"];
@@ -194,6 +206,7 @@ fn calls(port: u16, command: &str) -> u64 {
 
 #[test]
 fn an_export_takes_one_pass_and_goes_by_scan_only_for_a_user_without_sync() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(4)));
     run(redis.port, &["DEBUG POPULATE 5000", "SETRANGE large 2000000 x"]);
     let port = cluster.ports[0];
@@ -211,6 +224,7 @@ fn an_export_takes_one_pass_and_goes_by_scan_only_for_a_user_without_sync() {
 
 #[test]
 fn an_export_without_a_pause_whose_node_dies_goes_on_at_the_next_and_has_each_key_once() {
+    require!(Redis7);
     let (redis, mut cluster) = (Redis::start(None), Cluster::start(&Layout::of(3)));
     // This is more than the pipe and the sockets hold.
     ask(redis.port, "DEBUG POPULATE 160 key 100000");

@@ -2,7 +2,7 @@
 
 use super::bank::Bank;
 use super::setup::{Redis, Transfer, ask, run};
-use crate::harness::{Cluster, Layout, RawClient, Reply, members, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, members, require, wait_until};
 
 pub(crate) fn follow(target: u16, options: &str, cluster: &Cluster) -> Transfer {
     let addresses: Vec<_> = cluster.ports.iter().map(|port| format!("--addr 127.0.0.1:{port}")).collect();
@@ -28,6 +28,7 @@ fn pass_through(port: u16, target: &Redis, key: &str) {
 
 #[test]
 fn the_target_gets_deletions_expiries_databases_and_functions() {
+    require!(Redis7);
     for nodes in [1, 4] {
         let (model, target, cluster) =
             (Redis::with_all_types(), Redis::start(None), Cluster::start(&Layout::of(nodes)));
@@ -51,6 +52,7 @@ fn the_target_gets_deletions_expiries_databases_and_functions() {
 
 #[test]
 fn following_outlives_nodes_that_die_in_turn_and_lost_connections() {
+    require!(Redis7);
     let (target, mut cluster) = (Redis::start(None), Cluster::start(&Layout::of(3)));
     let port = cluster.ports[2];
     let bank = Bank::open(&[port]);
@@ -74,6 +76,7 @@ fn following_outlives_nodes_that_die_in_turn_and_lost_connections() {
 
 #[test]
 fn a_second_signal_aborts_with_a_warning() {
+    require!(Redis7);
     let (target, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     let mut export = follow(target.port, "", &cluster);
     export.wait_for("Following the cluster");
@@ -87,6 +90,7 @@ fn a_second_signal_aborts_with_a_warning() {
 
 #[test]
 fn a_target_is_emptied_only_on_request_and_never_if_it_is_ringkv() {
+    require!(Redis7);
     let (target, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     ask(cluster.ports[0], "SET key value");
     run(target.port, &["SELECT 5", "SET foreign v"]);
@@ -103,6 +107,7 @@ fn a_target_is_emptied_only_on_request_and_never_if_it_is_ringkv() {
 
 #[test]
 fn after_lost_changes_the_copy_begins_anew_only_on_request() {
+    require!(Redis7);
     let (kept, flushed, cluster) = (Redis::start(None), Redis::start(None), Cluster::start(&Layout::of(3)));
     let mut stopping = follow(kept.port, "", &cluster);
     let mut going_on = follow(flushed.port, "--flush-target", &cluster);
@@ -119,6 +124,7 @@ fn after_lost_changes_the_copy_begins_anew_only_on_request() {
 
 #[test]
 fn what_the_target_cannot_keep_ends_the_export() {
+    require!(Redis7);
     let (target, cluster) = (Redis::start_with(None, "--databases 2"), Cluster::start(&Layout::of(1)));
     run(cluster.ports[0], &["HSET session token t", "HEXPIRE session 1000 FIELDS 1 token"]);
     follow(target.port, "", &cluster).expect(1, "add --rdb-version 10");
@@ -142,6 +148,7 @@ fn a_url_in_the_wrong_place_is_shown_without_its_password() {
 
 #[test]
 fn a_target_that_has_lost_keys_or_is_a_replica_is_not_said_to_have_every_write() {
+    require!(Redis7);
     let (target, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(cluster.ports[0], &["SET a v", "SET b v EX 9000"]);
     for (command, error) in
@@ -158,6 +165,7 @@ fn a_target_that_has_lost_keys_or_is_a_replica_is_not_said_to_have_every_write()
 
 #[test]
 fn a_target_that_refuses_writes_for_a_moment_is_waited_for() {
+    require!(Redis7);
     let cluster = Cluster::start(&Layout::of(1));
     for (begin, end) in [
         ("REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE"),
@@ -177,6 +185,7 @@ fn a_target_that_refuses_writes_for_a_moment_is_waited_for() {
 
 #[test]
 fn a_key_that_is_too_large_for_the_target_is_named_and_so_is_a_library_that_it_cannot_run() {
+    require!(Redis7);
     let (target, cluster) =
         (Redis::start_with(None, "--client-query-buffer-limit 1mb"), Cluster::start(&Layout::of(1)));
     let source = "#!lua name=modern\nredis.register_function('f', function() return server.call('PING') end)";

@@ -3,7 +3,7 @@
 use super::files::import;
 use super::live::{follow, switch_over};
 use super::setup::{Redis, Transfer, ask, export, run};
-use crate::harness::{Cluster, Layout, RawClient, Reply};
+use crate::harness::{Cluster, Layout, RawClient, Reply, require};
 
 /// The command that loads a library with one function, without a space in its text.
 fn load(library: &str, function: &str, result: i64) -> String {
@@ -18,6 +18,7 @@ fn call(port: u16, function: &str) -> Reply {
 
 #[test]
 fn libraries_go_into_a_cluster_and_back_by_file() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(3)));
     let port = cluster.ports[0];
     run(redis.port, &[load("a", "f", 1), load("b", "g", 2)]);
@@ -43,6 +44,7 @@ fn libraries_go_into_a_cluster_and_back_by_file() {
 
 #[test]
 fn libraries_are_copied_without_replication_or_get_a_warning() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(redis.port, &[&load("a", "f", 1), "ACL SETUSER reader on >secret ~* +@all -function"]);
     let import = format!("import --scan --from redis://reader:secret@127.0.0.1:{}", redis.port);
@@ -53,6 +55,7 @@ fn libraries_are_copied_without_replication_or_get_a_warning() {
 
 #[test]
 fn changes_of_libraries_are_followed_and_those_of_the_cluster_stay() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     let port = cluster.ports[0];
     run(redis.port, &[load("a", "moved", 1), load("flushed", "h", 1)]);

@@ -2,7 +2,7 @@
 
 use super::files::import;
 use super::setup::{Redis, Transfer, ask, export, run};
-use crate::harness::{Cluster, Layout, RawClient, Reply};
+use crate::harness::{Cluster, Layout, RawClient, Reply, require};
 
 const SEARCH: &str = "FT.SEARCH stock @price:[2] NOCONTENT";
 
@@ -37,6 +37,7 @@ fn indexes_go_through_a_backup_into_another_cluster() {
 
 #[test]
 fn redis_reads_an_export_that_has_indexes() {
+    require!(Redis7);
     let (source, directory) = (with_index(1), tempfile::tempdir().unwrap());
     ask(source.ports[0], "ACL SETUSER scanning on >secret ~* +@all -sync");
     // A user without SYNC gets the definitions from FT.INFO, which has no aliases.
@@ -51,6 +52,7 @@ fn redis_reads_an_export_that_has_indexes() {
 
 #[test]
 fn an_export_that_follows_warns_if_its_target_has_no_search() {
+    require!(Redis7);
     let (source, target) = (with_index(1), Redis::start(None));
     let mut export = super::follow::follow(target.port, "", &source);
     export.wait_for("Following the cluster");

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::setup::{DATABASES, Redis, Transfer, ask, run};
-use crate::harness::{Cluster, Layout, LinkProxies, RawClient, Reply, wait_until};
+use crate::harness::{Cluster, Layout, LinkProxies, RawClient, Reply, require, wait_until};
 
 pub(crate) fn follow(redis: &Redis, options: &str, port: u16) -> Transfer {
     Transfer::start(&format!("import --from redis://127.0.0.1:{} {options}", redis.port), port)
@@ -34,6 +34,7 @@ fn write(redis: &Redis, rounds: Range<usize>) {
 
 #[test]
 fn writes_are_followed_while_the_link_breaks_and_a_node_dies() {
+    require!(Redis7);
     let (redis, mut cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(4)));
     let mut import = follow(&redis, &format!("--addr 127.0.0.1:{}", cluster.ports[0]), cluster.ports[1]);
     import.wait_for("for a snapshot");
@@ -52,6 +53,7 @@ fn writes_are_followed_while_the_link_breaks_and_a_node_dies() {
 
 #[test]
 fn a_consumer_group_has_its_lag_after_the_switch_over() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(
         redis.port,
@@ -66,6 +68,7 @@ fn a_consumer_group_has_its_lag_after_the_switch_over() {
 
 #[test]
 fn an_increment_whose_reply_is_lost_counts_once() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     let port = cluster.ports[0];
     // The import stands in for node 0.
@@ -88,6 +91,7 @@ fn an_increment_whose_reply_is_lost_counts_once() {
 
 #[test]
 fn a_key_that_expires_in_the_cluster_before_it_is_prolonged_comes_back_whole() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(redis.port, &["HSET session user ann", "EXPIRE session 1000"]);
     let mut import = follow(&redis, "", cluster.ports[0]);
@@ -99,6 +103,7 @@ fn a_key_that_expires_in_the_cluster_before_it_is_prolonged_comes_back_whole() {
 
 #[test]
 fn the_keys_of_a_cluster_are_neither_overwritten_unasked_nor_flushed() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     ask(cluster.ports[0], "SET own key");
     follow(&redis, "", cluster.ports[0]).expect(1, "the cluster holds 1 key");
@@ -111,6 +116,7 @@ fn the_keys_of_a_cluster_are_neither_overwritten_unasked_nor_flushed() {
 
 #[test]
 fn servers_that_refuse_replication_are_scanned() {
+    require!(Redis7);
     let redis = Redis::with_all_types();
     let first = Cluster::start(&Layout::of(1));
     ask(first.ports[0], "CONFIG SET requirepass secret");
@@ -126,6 +132,7 @@ fn servers_that_refuse_replication_are_scanned() {
 
 #[test]
 fn a_source_at_its_maxmemory_is_followed() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(
         redis.port,
@@ -139,6 +146,7 @@ fn a_source_at_its_maxmemory_is_followed() {
 
 #[test]
 fn a_source_that_cannot_save_is_followed_or_else_scanned() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(redis.port, &["SET key value"]);
     // A file cannot be renamed to a directory.

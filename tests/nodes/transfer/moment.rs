@@ -8,7 +8,7 @@ use std::{fs, io, thread};
 
 use super::bank::Bank;
 use super::setup::{Redis, Transfer, ask, run};
-use crate::harness::{Cluster, Layout, RawClient, Reply, members, ringkv_command, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, members, require, ringkv_command, wait_until};
 
 fn assert_backup_is_of_one_moment(bank: &Bank, port: u16) {
     let transfers = bank.work();
@@ -23,6 +23,7 @@ fn assert_backup_is_of_one_moment(bank: &Bank, port: u16) {
 
 #[test]
 fn a_backup_under_transfers_has_the_right_total_also_with_a_node_down() {
+    require!(Redis7);
     for nodes in [3, 5] {
         let mut cluster = Cluster::start(&Layout::of(nodes));
         let bank = Bank::open(&cluster.ports[1..]);
@@ -35,6 +36,7 @@ fn a_backup_under_transfers_has_the_right_total_also_with_a_node_down() {
 
 #[test]
 fn a_backup_of_keys_with_one_copy_has_the_right_total() {
+    require!(Redis7);
     let cluster = Cluster::start(&Layout::of(1));
     let bank = Bank::open(&[cluster.ports[0]; 2]);
     assert_backup_is_of_one_moment(&bank, cluster.ports[0]);
@@ -71,6 +73,7 @@ fn back_up_without_a_moment(options: &str, exit_code: i32, port: u16) -> String 
 
 #[test]
 fn a_backup_whose_pause_is_never_long_enough_keeps_its_file_and_fails() {
+    require!(Redis7);
     let cluster = Cluster::start(&Layout { has_proxies: true, ..Layout::of(2) });
     ask(cluster.ports[0], "SET key value");
     cluster.links.as_ref().unwrap().delay_one_way(0, 1, Duration::from_millis(30));
@@ -113,6 +116,7 @@ fn relay_without_pages(mut client: TcpStream, port: u16) -> io::Result<()> {
 
 #[test]
 fn a_backup_that_keeps_losing_its_snapshot_begins_again_twice_and_then_warns() {
+    require!(Redis7);
     let cluster = Cluster::start(&Layout::of(1));
     let port = cluster.ports[0];
     ask(port, "SET key value");
@@ -157,6 +161,7 @@ fn change_and_flush(port: u16) {
 
 #[test]
 fn a_snapshot_outlasts_a_flush_and_the_node_that_began_it() {
+    require!(Redis7);
     let text = export_around(&Layout::of(4), |cluster| {
         change_and_flush(cluster.ports[1]);
         cluster.kill(0);
@@ -166,6 +171,7 @@ fn a_snapshot_outlasts_a_flush_and_the_node_that_began_it() {
 
 #[test]
 fn a_snapshot_keeps_values_that_their_only_replica_would_change_in_place() {
+    require!(Redis7);
     let layout = Layout { replication_factor: 1, write_quorum: 1, read_quorum: 1, ..Layout::of(2) };
     let text = export_around(&layout, |cluster| change_and_flush(cluster.ports[1]));
     assert!(!text.contains("Warning"), "{text}");
@@ -173,6 +179,7 @@ fn a_snapshot_keeps_values_that_their_only_replica_would_change_in_place() {
 
 #[test]
 fn an_export_that_loses_its_snapshot_reads_the_rest_and_fails() {
+    require!(Redis7);
     let text = export_around(&Layout::of(3), |cluster| {
         members::run(cluster.ports[0], "set write_quorum=3").unwrap();
     });

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::files::import;
 use super::live::follow;
 use super::setup::{Redis, Transfer, ask, run};
-use crate::harness::{Cluster, Layout, Reply, wait_until};
+use crate::harness::{Cluster, Layout, Reply, require, wait_until};
 
 /// Rewrites the append-only file, and returns its base.
 fn rewrite(redis: &Redis) -> PathBuf {
@@ -17,6 +17,7 @@ fn rewrite(redis: &Redis) -> PathBuf {
 
 #[test]
 fn the_base_of_an_append_only_directory_is_not_taken_for_all_of_it() {
+    require!(Redis7);
     let redis = Redis::start_with(None, "--appendonly yes --appendfsync always");
     let (cluster, elsewhere) = (Cluster::start(&Layout::of(1)), tempfile::tempdir().unwrap());
     ask(redis.port, "SET key old");
@@ -34,6 +35,7 @@ fn the_base_of_an_append_only_directory_is_not_taken_for_all_of_it() {
 
 #[test]
 fn what_follows_a_file_is_not_passed_over() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     ask(redis.port, "SET key value");
     let (path, bytes) = (redis.save(), fs::read(redis.save()).unwrap());
@@ -49,6 +51,7 @@ fn what_follows_a_file_is_not_passed_over() {
 
 #[test]
 fn files_with_keys_in_common_get_a_warning() {
+    require!(Redis7);
     let (redis, cluster, directory) =
         (Redis::start(None), Cluster::start(&Layout::of(1)), tempfile::tempdir().unwrap());
     for (name, command) in [("a.rdb", "SET key old"), ("b.rdb", "SET key new")] {
@@ -60,6 +63,7 @@ fn files_with_keys_in_common_get_a_warning() {
 
 #[test]
 fn a_dry_run_names_all_that_cannot_be_kept_and_writes_nothing() {
+    require!(Redis7);
     let redis = Redis::start(None);
     let server = "max_value_bytes = 1048576\ndatabases = 2".to_owned();
     let cluster = Cluster::start(&Layout { server, ..Layout::of(1) });
@@ -78,6 +82,7 @@ fn a_dry_run_names_all_that_cannot_be_kept_and_writes_nothing() {
 
 #[test]
 fn a_replica_without_its_master_is_imported_with_a_warning() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     // Nothing listens on that port.
     run(redis.port, &["SET key value", &format!("REPLICAOF 127.0.0.1 {}", redis.second_port)]);
@@ -87,6 +92,7 @@ fn a_replica_without_its_master_is_imported_with_a_warning() {
 
 #[test]
 fn an_import_that_cannot_ask_for_evictions_says_so() {
+    require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     ask(cluster.ports[0], "ACL SETUSER writer on >secret ~* +@all -info");
     import(&redis.save(), "--user writer --password secret", &cluster).expect(0, "unknown whether keys were evicted");

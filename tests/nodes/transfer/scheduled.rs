@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use super::setup::{Transfer, ask, run};
-use crate::harness::{Cluster, Layout, Reply, TIMEOUT, poll, wait_until};
+use crate::harness::{Cluster, Layout, Reply, TIMEOUT, poll, require, wait_until};
 
 fn filled(nodes: usize, keys: usize) -> Cluster {
     let cluster = Cluster::start(&Layout::of(nodes));
@@ -65,6 +65,7 @@ fn a_directory_keeps_the_newest_good_backups() {
 
 #[test]
 fn a_remote_keeps_the_newest_good_backups() {
+    require!(Rclone);
     let directory = tempfile::tempdir().unwrap();
     let remote = format!("--remote :local:{}", directory.path().display());
     keeps_the_newest_and_restores_once(directory.path(), &remote, &remote);
@@ -107,6 +108,7 @@ fn a_directory_holds_the_last_backup_before_a_drop() {
 
 #[test]
 fn a_remote_holds_the_last_backup_before_a_drop() {
+    require!(Rclone);
     let directory = tempfile::tempdir().unwrap();
     let remote = format!("--remote :local:{}", directory.path().display());
     holds_the_last_backup_before_a_drop(directory.path(), &remote, &remote);
@@ -132,6 +134,7 @@ fn first_write_to_bucket(listener: &TcpListener) -> String {
 
 #[test]
 fn a_backup_does_not_try_to_create_its_bucket() {
+    require!(Rclone);
     let (cluster, listener) = (filled(1, 1), TcpListener::bind("127.0.0.1:0").unwrap());
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let variables = [
@@ -155,6 +158,7 @@ fn a_backup_does_not_try_to_create_its_bucket() {
 
 #[test]
 fn a_failed_backup_shows_until_a_good_one_follows() {
+    require!(Rclone);
     let (cluster, directory) = (filled(3, 1), tempfile::tempdir().unwrap());
     let (port, path) = (cluster.ports[0], directory.path().display());
     let status = || cluster.node(2).info("last_backup_status");

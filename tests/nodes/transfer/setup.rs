@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::harness::{Ports, RawClient, Reply, TIMEOUT, command, poll, ringkv_command, wait_until};
+use crate::harness::{Ports, RawClient, Reply, Requirement, TIMEOUT, command, poll, ringkv_command, wait_until};
 
 /// The databases that tests use.
 pub(crate) const DATABASES: [u8; 2] = [0, 15];
@@ -37,17 +37,17 @@ impl Redis {
 
     /// The same with further arguments, in which `PORT` stands for [`Self::second_port`].
     pub(crate) fn start_with(file: Option<&[u8]>, arguments: &str) -> Self {
-        Self::start_program("redis-server", file, arguments)
+        Self::start_program(Requirement::Redis7, file, arguments)
     }
 
     /// The same for any release of Redis or Valkey.
-    pub(crate) fn start_program(program: &str, file: Option<&[u8]>, arguments: &str) -> Self {
+    pub(crate) fn start_program(program: Requirement, file: Option<&[u8]>, arguments: &str) -> Self {
         let (directory, reserved) = (tempfile::tempdir().unwrap(), Ports::reserve(2));
         let (port, second_port) = (reserved.numbers[0], reserved.numbers[1]);
         if let Some(file) = file {
             fs::write(directory.path().join("dump.rdb"), file).unwrap();
         }
-        let mut server = Command::new(program);
+        let mut server = program.command();
         server.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--logfile", "log"]);
         server.args(["--enable-debug-command", "yes", "--sanitize-dump-payload", "yes"]);
         server.args(["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "64mb"]);

@@ -2,7 +2,7 @@
 
 use super::live::follow;
 use super::setup::{Redis, Transfer, ask, run};
-use crate::harness::{Cluster, Layout, RawClient, Reply, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, require, wait_until};
 
 /// The keys of each shard have one of these hash tags, which are in the slots 3300 and 15495.
 const TAGS: [&str; 2] = ["{b}", "{a}"];
@@ -44,6 +44,7 @@ fn assert_keys(port: u16, count: i64) {
 
 #[test]
 fn all_shards_are_taken_on_request_and_else_the_others_are_named() {
+    require!(Redis7);
     let (masters, cluster) = (masters(), Cluster::start(&Layout::of(1)));
     let port = cluster.ports[0];
     let warning = format!("other masters (127.0.0.1:{}) are not imported; add --all-shards", masters[1].port);
@@ -81,6 +82,7 @@ fn all_shards_are_taken_on_request_and_else_the_others_are_named() {
 
 #[test]
 fn a_replica_stands_for_its_shard() {
+    require!(Redis7);
     let (masters, replica, cluster) = (masters(), node(), Cluster::start(&Layout::of(1)));
     let (port, master_id) = (cluster.ports[0], id(&masters[0]));
     for master in &masters {
@@ -104,6 +106,7 @@ fn a_replica_stands_for_its_shard() {
 
 #[test]
 fn slots_that_move_fail_the_import() {
+    require!(Redis7);
     let (masters, cluster) = (masters(), Cluster::start(&Layout::of(1)));
     let mut import = follow(&masters[0], "--all-shards", cluster.ports[0]);
     import.wait_for("Following");

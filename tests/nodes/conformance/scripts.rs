@@ -1,4 +1,4 @@
-//! Compares the script engine with a real redis-server 7.0: both run the same scripts, and the replies are compared byte for byte,
+//! Compares the script engine with redis-server 7.0 or its recording: both run the same scripts, and the replies are compared byte for byte,
 //! in RESP2 and in RESP3, and once more with each script as the body of a function.
 //!
 //! The commands of a script are executed by that redis-server in both cases, so that only the engine can differ. The scripts are in
@@ -9,10 +9,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::conformance::frame::RawConnection;
-use crate::conformance::reference_server::ReferenceServer;
 use ringkv::codec::Protocol;
 use ringkv::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
+
+use super::frame::RawConnection;
+use super::reference::{Mode, Reference};
+use super::reference_server::ReferenceServer;
+use crate::harness::{Requirement, command};
 
 /// What every script is given.
 const KEYS: [&[u8]; 2] = [b"key:1", b"key:2"];
@@ -28,7 +31,7 @@ struct Case {
 }
 
 fn cases() -> Vec<Case> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/scripts");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/conformance/scripts");
     let mut cases = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -52,15 +55,35 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// Executes commands on redis-server, and words their errors as Redis does for a script.
-struct RedisHost {
+/// A running redis-server.
+struct Redis {
+    /// The connection that sends scripts.
+    client: RawConnection,
+    /// The connections for the commands of the engine, in RESP2 and in RESP3.
     connections: [RawConnection; 2],
+    _server: ReferenceServer,
+}
+
+/// Executes commands on redis-server, and words their errors as Redis does for a script.
+struct RedisHost(Reference<Redis>);
+
+impl RedisHost {
+    fn ask(&mut self, args: &[&[u8]], protocol: Protocol) -> Vec<u8> {
+        // A recorded reply holds only for the request that it was given to.
+        let checksum = format!("{protocol:?} #{:08x}", crc32c::crc32c(&command(args))).into_bytes();
+        let recorded = self.0.reply(|_| Ok(checksum.clone())).unwrap();
+        assert!(recorded == checksum, "this request is not the recorded one: {}", command(args).escape_ascii());
+        self.0.reply(|redis| Ok(redis.connections[usize::from(protocol == Protocol::Resp3)].ask(args)?.bytes)).unwrap()
+    }
+
+    fn flush(&mut self) {
+        self.0.prepare(|redis| assert_eq!(redis.client.ask(&["FLUSHALL"]).unwrap().bytes, b"+OK\r\n"));
+    }
 }
 
 impl CommandHost for RedisHost {
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
-        let connection = &mut self.connections[usize::from(protocol == Protocol::Resp3)];
-        let reply = connection.ask(args).unwrap().bytes;
+        let reply = self.ask(args, protocol);
         let text: &[u8] = match () {
             () if reply.starts_with(b"-ERR unknown command") => b"-ERR Unknown Redis command called from script\r\n",
             () if reply.starts_with(b"-ERR wrong number of arguments") => {
@@ -74,7 +97,7 @@ impl CommandHost for RedisHost {
 
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
         let request = [b"ACL" as &[u8], b"DRYRUN", b"default"].into_iter().chain(args.iter().copied());
-        let reply = self.connections[0].ask(&request.collect::<Vec<_>>()).unwrap().bytes;
+        let reply = self.ask(&request.collect::<Vec<_>>(), Protocol::Resp2);
         (!reply.ends_with(b"not found\r\n")).then(|| reply == b"+OK\r\n")
     }
 }
@@ -121,16 +144,18 @@ impl Form {
     }
 }
 
-fn compare(version: u8, protocol: Protocol, form: Form) {
-    let server = ReferenceServer::start();
-    let mut redis = RawConnection::connect(server.port, version).unwrap();
-    let connections = [2, 3].map(|version| RawConnection::connect(server.port, version).unwrap());
-    let mut host = RedisHost { connections };
+fn compare(recording: &str, version: u8, protocol: Protocol, form: Form) {
+    let mut host = RedisHost(Reference::open(recording, Mode::from_environment(), Requirement::Redis7, || {
+        let server = ReferenceServer::start(Requirement::Redis7);
+        let connect = |version| RawConnection::connect(server.port, version).unwrap();
+        Redis { client: connect(version), connections: [2, 3].map(connect), _server: server }
+    }));
     let mut failures = Vec::new();
     for Case { place, script, own_reply } in cases() {
-        redis.ask(&["FLUSHALL"]).unwrap();
-        let expected = form.ask(&mut redis, &script);
-        redis.ask(&["FLUSHALL"]).unwrap();
+        host.0.begin(&script);
+        host.flush();
+        let expected = host.0.reply(|redis| Ok(form.ask(&mut redis.client, &script))).unwrap();
+        host.flush();
         let mut reply = Vec::new();
         let outcome = form.run(&script, protocol, &mut host, &mut reply);
         let [expected, reply] = [&expected, &reply].map(|bytes| bytes.escape_ascii().to_string());
@@ -149,15 +174,15 @@ fn compare(version: u8, protocol: Protocol, form: Form) {
 
 #[test]
 fn scripts_reply_as_in_redis_in_resp2() {
-    compare(2, Protocol::Resp2, Form::Script);
+    compare("scripts-resp2", 2, Protocol::Resp2, Form::Script);
 }
 
 #[test]
 fn scripts_reply_as_in_redis_in_resp3() {
-    compare(3, Protocol::Resp3, Form::Script);
+    compare("scripts-resp3", 3, Protocol::Resp3, Form::Script);
 }
 
 #[test]
 fn scripts_reply_as_in_redis_as_functions() {
-    compare(3, Protocol::Resp3, Form::Function);
+    compare("functions-resp3", 3, Protocol::Resp3, Form::Function);
 }
