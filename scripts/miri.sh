@@ -9,6 +9,8 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
+MODULES=(util::prefetch session::prefetch store::records::table store::records::prefetch)
+
 read_options -- "$@"
 command -v rustup >/dev/null || die "needs rustup to install Miri; see https://rustup.rs"
 cd "$ROOT"
@@ -18,4 +20,4 @@ fi
 # Without isolation the tests can read the machine's clock and its random numbers, which seed the hash tables. proptest must not write
 # files.
 export MIRIFLAGS=-Zmiri-disable-isolation PROPTEST_CASES=4 PROPTEST_FAILURE_PERSISTENCE=none
-cargo +nightly miri test --lib --target-dir target/miri -- prefetch store::table store::prefetch
+cargo +nightly miri test --lib --target-dir target/miri -- "${MODULES[@]}"

@@ -19,7 +19,6 @@ seeds=${1:-3000}
 SECONDS_MAX=3600
 
 cd "$ROOT"
-share_test_build
 cargo test --quiet --test simulation --no-run
 export RINGKV_SIM_SEEDS=$seeds RUST_BACKTRACE=0
 timeout "$SECONDS_MAX" cargo test --quiet --test simulation -- --ignored every_mutation schedules_find

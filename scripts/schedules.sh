@@ -26,6 +26,5 @@ for number in "$SEEDS" "$FIRST"; do
 done
 
 cd "$ROOT"
-share_test_build
 export RINGKV_SIM_FIRST=$FIRST RINGKV_SCHEDULE_SEEDS=$SEEDS RUST_BACKTRACE=0
 cargo test --quiet --locked --test simulation -- "${arguments[@]}"

@@ -9,7 +9,6 @@
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-share_test_build
 
 if [[ ${1:-} == -* ]]; then read_options -- "$@"; fi
 SECONDS_OF_FAULTS=${1:-600}

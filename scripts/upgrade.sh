@@ -92,6 +92,7 @@ build_earlier() {
         git -C "$ROOT" archive "$commit" | tar -x --touch --exclude=.cargo -C "$dir/source"
         # The profile and the build directory are those of the tests, so the dependencies that they have in common are built once.
         run_interruptible env -C "$dir/source" CARGO_BUILD_BUILD_DIR="$(target_directory)" \
+            CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2 \
             cargo build --locked --bin ringkv --target-dir "$dir/build" --config 'profile.dev.lto="off"' \
             --config=profile.dev.package.ringkv.{debug,debug-assertions,overflow-checks,incremental}=false \
             --config=profile.dev.package.ringkv.opt-level=0 6>&- || die "$1 could not be built, see above"

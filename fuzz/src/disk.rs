@@ -14,6 +14,7 @@ const BLOCK_MARK: &[u8] = b"RKVB";
 /// The head of a block behind its mark.
 const FIELD_BYTES: usize = 24;
 
+/// Loads the input as the files of a node, and checks the values that it then has.
 pub fn check(input: &[u8]) {
     let (mut files, mut payloads) = (BTreeMap::new(), Vec::new());
     for part in split(input, FILE_MARK).skip(1) {

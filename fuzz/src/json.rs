@@ -15,7 +15,7 @@ pub fn check(input: &[u8]) {
     let path = Path::parse(lines.next().unwrap_or_default(), budget);
     let (Ok(path), Ok(text)) = (path, Text::parse(lines.next().unwrap_or(SAMPLE), budget)) else { return };
     assert_eq!(Text::parse(text.as_bytes(), &mut Budget::default()).as_ref(), Ok(&text));
-    let large = [&b"["[..], text.as_bytes(), b",\"", &[b'x'; 17_000], b"\"]"].concat();
+    let large = [&b"["[..], text.as_bytes(), b",\"", &vec![b'x'; 17_000], b"\"]"].concat();
     for document in [Ok(text.clone()), Text::parse(&large, budget)].into_iter().flatten() {
         for replacement in [Some(&text), None] {
             // A bound may be exceeded, and nothing else can fail.

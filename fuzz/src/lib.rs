@@ -1,5 +1,9 @@
 //! What the fuzz targets check. Each module has a function `check`, which takes any bytes and panics at a fault.
 
+// A release build of ringkv lacks the entry points.
+#![cfg(any(fuzzing, debug_assertions))]
+#![allow(clippy::unwrap_used, clippy::missing_panics_doc, reason = "a panic is how a target reports a fault")]
+
 pub mod disk;
 pub mod json;
 mod lua_calls;

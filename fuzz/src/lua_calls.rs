@@ -52,7 +52,7 @@ pub(crate) fn script(choices: &[u8]) -> String {
     let (mut choices, mut text) = (Choices(choices), HELPERS.to_owned());
     for number in 1..=CALLS_MAX {
         let function = choices.pick(FUNCTIONS);
-        let arguments: String = (0..choices.below(5)).map(|_| format!(", {}", choices.value(0))).collect();
+        let arguments: String = (0..choices.below(5)).map(|_| ", ".to_owned() + &choices.value(0)).collect();
         writeln!(text, "v[{number}] = select(2, pcall(function(...) return {function}(...) end{arguments}))")
             .expect("a string takes any text");
         if choices.0.len() < 2 {
@@ -78,7 +78,7 @@ impl Choices<'_> {
         match self.below(8) {
             3 => format!("ARGV[{}]", self.below(3) + 1),
             4 => format!("v[{}]", self.below(CALLS_MAX) + 1),
-            5 => format!("{}", self.below(256) as i32 - 128),
+            5 => format!("{}", self.below(256).cast_signed() - 128),
             6 if depth < DEPTH_MAX => {
                 format!("{{{}}}", (0..self.below(4)).map(|_| self.value(depth + 1) + ", ").collect::<String>())
             }

@@ -6,6 +6,7 @@ use ringkv::value::Value;
 
 use crate::value;
 
+/// Reads the input as data of Redis, and checks the values in it.
 pub fn check(input: &[u8]) {
     match Reader::new(input) {
         Ok(reader) => check_file(reader),
@@ -36,7 +37,9 @@ fn check_file(mut reader: Reader<&[u8]>) {
             entries.extend(content.value.map(|value| (database, key, expires_at, value)));
         }
     }
-    entries.iter().for_each(|(.., value)| check_value(value));
+    for (.., value) in &entries {
+        check_value(value);
+    }
     for version in [RdbVersion::Redis5, RdbVersion::Redis7] {
         let mut writer = Writer::with_version(Vec::new(), version, UnixMs(0)).expect("a vector takes any bytes");
         for (database, key, expires_at, value) in &entries {

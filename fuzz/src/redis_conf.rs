@@ -2,6 +2,7 @@
 
 use ringkv::cli::fuzzing::password_in_redis_conf;
 
+/// Reads the input as a redis.conf.
 pub fn check(input: &[u8]) {
     if may_name_a_path(input) {
         return;

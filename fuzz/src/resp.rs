@@ -11,6 +11,7 @@ use tokio_util::codec::Decoder;
 /// A buffer may reserve this much beyond the bytes that have arrived.
 const RESERVED_BYTES_MAX: usize = 4 << 20;
 
+/// Decodes the input as requests and as replies.
 pub fn check(input: &[u8]) {
     let Some((&choice, bytes)) = input.split_first() else { return };
     let limits = match choice >> 7 {

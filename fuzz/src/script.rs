@@ -32,7 +32,9 @@ impl CommandHost for Host {
             (b"mixed", Protocol::Resp3) => out.extend(b"%2\r\n+OK\r\n,1.5\r\n#t\r\n~2\r\n_\r\n=5\r\ntxt:a\r\n"),
             _ => {
                 reply::array(out, args.len());
-                args.iter().for_each(|word| reply::bulk(out, word));
+                for word in args {
+                    reply::bulk(out, word);
+                }
             }
         }
         Ok(())
@@ -43,6 +45,7 @@ impl CommandHost for Host {
     }
 }
 
+/// Runs the script that the input stands for.
 pub fn check(input: &[u8]) {
     let mut parts = split(input, b"\n@@");
     let (text, args) = (parts.next().unwrap_or_default(), parts.collect::<Vec<_>>());
@@ -52,7 +55,7 @@ pub fn check(input: &[u8]) {
 
     let began = processor_time();
     let (outcome, out) = run(source, &args, protocol, TIME_LIMIT);
-    let (taken, shown) = (processor_time() - began, || String::from_utf8_lossy(source));
+    let (taken, shown) = (processor_time().saturating_sub(began), || String::from_utf8_lossy(source));
     assert!(taken <= PROCESSOR_TIME_MAX, "a run has taken {taken:?}:\n{}", shown());
     assert!(if outcome == ScriptOutcome::Replied { is_one_reply(&out) } else { out.is_empty() }, "{}", shown());
 

@@ -1,4 +1,4 @@
-//! Entry points for the fuzz targets in `fuzz/`, to parsers that are not public. Only `cargo fuzz` compiles this.
+//! Entry points for the fuzz targets in `fuzz/`, to parsers that are not public. A release build leaves this out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -6,7 +6,7 @@
 mod arguments;
 mod connection;
 mod environment;
-#[cfg(fuzzing)]
+#[cfg(any(fuzzing, debug_assertions))]
 pub mod fuzzing;
 mod join;
 mod manual;

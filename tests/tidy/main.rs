@@ -174,6 +174,32 @@ fn every_file_of_tests_is_in_a_test_binary() {
     assert_none(&unnamed.map(|file| file.path.display().to_string()).collect::<Vec<_>>());
 }
 
+/// The gate compiles `fuzz/src` without libFuzzer, so a target must hold no code of its own.
+#[test]
+fn a_fuzz_target_only_calls_the_check_of_its_module() {
+    let library = fs::read_to_string(root().join("fuzz/src/lib.rs")).unwrap();
+    for target in sources("fuzz/targets") {
+        let name = target.path.file_stem().unwrap().display();
+        let code: Vec<_> = target.text.lines().filter(|line| !line.is_empty() && !line.starts_with("//")).collect();
+        let call = format!("libfuzzer_sys::fuzz_target!(|input: &[u8]| ringkv_fuzz::{name}::check(input));");
+        assert_eq!(code, ["#![no_main]", &call]);
+        assert!(library.contains(&format!("pub mod {name};")), "{name}");
+        let module = fs::read_to_string(root().join(format!("fuzz/src/{name}.rs"))).unwrap();
+        assert!(module.lines().any(|line| line.starts_with("pub fn check(") && line.ends_with(": &[u8]) {")), "{name}");
+    }
+}
+
+/// A filter that matches no test would pass without a word.
+#[test]
+fn miri_runs_modules_that_have_tests() {
+    let script = fs::read_to_string(root().join("scripts/miri.sh")).unwrap();
+    let modules = script.lines().find_map(|line| line.strip_prefix("MODULES=(")?.strip_suffix(')')).unwrap();
+    for module in modules.split(' ') {
+        let text = fs::read_to_string(root().join(format!("src/{}.rs", module.replace("::", "/"))));
+        assert!(text.is_ok_and(|text| text.contains("mod tests")), "{module}");
+    }
+}
+
 #[test]
 fn the_wall_clock_is_read_in_one_file() {
     let time = root().join("src/time.rs");
