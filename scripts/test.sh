@@ -1,30 +1,25 @@
 #!/usr/bin/env bash
-# The gate: runs all checks that a change has to pass, locally and in CI. The stages are format, lints, documentation, every Rust test,
-# the release build, the files of the Docker image (scripts/image.sh),
-# the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), the upgrade of a running cluster from
-# the previous release (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
-# and while nodes join and leave (scripts/job_queue_growth.sh), Celery, RQ and BullMQ while other nodes fail
-# (scripts/job_queue_soak.sh), overload and long failures (scripts/trouble_bench.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
-# instructions per operation (scripts/budget.sh).
+# Runs the tests. With --quick it needs only Rust, a C compiler and make. Without arguments it is the gate, which a change has to pass,
+# locally and in CI: first `scripts/test.sh --quick`, and then all other stages. docs/development.md describes them.
 # Stops at the first stage that fails, and prints the command that goes on from there.
 #
 # Usage: scripts/test.sh [STAGE...] [--from STAGE] [--quick] [--list] [--help]
 #
 #   STAGE         run only these stages, in their usual order. Each builds what it needs.
-#                 Naming tests runs node-tests and simulated-tests, too.
+#                 Without --quick, naming tests runs node-tests, live-conformance, load-tests and simulated-tests, too.
 #   --from STAGE  run this stage and all that follow it
-#   --quick       only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one. The
-#                 random tests run a tenth of their seeds, and the tests of faults a quarter of their time.
+#   --quick       test real nodes and clusters, and compare them with recorded replies of Redis. A test that needs a tool
+#                 which the machine lacks is left out. Those tests and the other stages are listed at the end.
 #   --list        print the names of the stages that would run
 #
-# Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, rclone, haproxy,
-# chromium and valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the
-# first stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq, Celery and RQ into
-# target/job_queues; the previous release is built once, in target/upgrade.
+# The gate leaves out no test. Before it builds anything, it names all tools that are missing, or installs them as root on Debian.
+# Client libraries, newer servers and the previous release are installed or built once, in target.
 # The script can run from any directory, without standard input, and several times at once.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+# shellcheck source=scripts/gate_tools.sh
+source "$ROOT/scripts/gate_tools.sh"
 
 # Time limit of a stage, in case it hangs. Far above what a build from scratch takes on two cores.
 STAGE_SECONDS_MAX=3000
@@ -32,20 +27,23 @@ STAGE_SECONDS_MAX=3000
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
 
-share_test_build
 # The unit tests compile the whole library a second time. Optimising that takes much longer than it saves.
 UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-level=0)
 
-# The tests of whole clusters in paused time. They read no real clock, so they may get their processor time whenever there is some.
-SIMULATED_TESTS=(--test quorum --test simulation)
-# Those of them that run the seeds of the simulation.
+# The test binaries that --quick does not build.
+LONG_TESTS=(under_load quorum simulation)
+# The tests that run the seeds of the simulation.
 SEEDS_TESTS=_hold_under_random_
+# Tests of real nodes spend much of their time waiting, so two can share a core. The maximum keeps them within 1024 open files.
+NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 
-ALL_STAGES=(
-    format lints script-lints docs unit-tests rdb-samples test-build tests node-tests doc-tests earlier-releases release-build
-    image smoke upgrade clients job-queue workers growth trouble dashboard simulated-tests seeds budget
+QUICK_STAGES=(test-build tests node-tests doc-tests)
+LATER_STAGES=(
+    format lints fuzz-lock script-lints docs unit-tests rdb-samples live-conformance long-test-build load-tests earlier-releases
+    release-build image smoke manual upgrade clients job-queue workers growth trouble dashboard simulated-tests seeds budget
 )
-QUICK_STAGES=(format lints script-lints unit-tests rdb-samples test-build tests load-tests doc-tests simulated-tests)
+# The stage quick runs this script with --quick.
+ALL_STAGES=(quick "${QUICK_STAGES[@]}" "${LATER_STAGES[@]}")
 
 QUICK='' FROM='' LIST='' STAGE=''
 # The process of each stage that runs in the background.
@@ -63,7 +61,7 @@ is_among() {
 
 # is_pending NAME: whether that stage has still to run. A name that no list has would never run, so it is an error.
 is_pending() {
-    is_among "$1" "${ALL_STAGES[@]}" "${QUICK_STAGES[@]}" || die "the stage $1 is missing from the lists of stages"
+    is_among "$1" "${ALL_STAGES[@]}" || die "the stage $1 is missing from the lists of stages"
     is_among "$1" "${PENDING[@]}"
 }
 
@@ -78,16 +76,18 @@ parse_arguments() {
 
 # Sets PENDING to the stages that the command line asks for.
 choose_stages() {
-    local name first=$FROM known=("${ALL_STAGES[@]}")
-    [[ -z $QUICK ]] || known=("${QUICK_STAGES[@]}")
+    local name first=$FROM
     [[ -z $FROM || ${#NAMED[@]} == 0 ]] || usage_error "name stages or give --from, but not both"
     for name in "${NAMED[@]}" ${FROM:+"$FROM"}; do
-        is_among "$name" "${known[@]}" || usage_error "there is no stage '$name'; the stages are: ${known[*]}"
+        is_among "$name" "${ALL_STAGES[@]}" || usage_error "there is no stage '$name'; the stages are: ${ALL_STAGES[*]}"
     done
-    if [[ -z $QUICK ]] && is_among tests "${NAMED[@]}"; then NAMED+=(node-tests simulated-tests); fi
-    for name in "${known[@]}"; do
+    if [[ -z $QUICK ]] && is_among tests "${NAMED[@]}"; then NAMED+=(node-tests live-conformance load-tests simulated-tests); fi
+    for name in "${ALL_STAGES[@]}"; do
         [[ $name != "$first" ]] || first=''
-        if [[ -z $first ]] && is_among "$name" "${NAMED[@]:-$name}"; then PENDING+=("$name"); fi
+        if [[ -n $first ]] || ! is_among "$name" "${NAMED[@]:-$name}"; then continue; fi
+        if [[ -n $QUICK ]] && ! is_among "$name" "${QUICK_STAGES[@]}" "${NAMED[@]}" "$FROM"; then continue; fi
+        if is_pending quick && is_among "$name" "${QUICK_STAGES[@]}"; then continue; fi
+        PENDING+=("$name")
     done
 }
 
@@ -124,12 +124,6 @@ in_idle_time() {
     chrt --idle 0 timeout "$STAGE_SECONDS_MAX" "${@:2}" </dev/null &>"$1" &
 }
 
-require_components() {
-    require_to_build
-    cargo fmt --version >/dev/null 2>&1 || die "rustfmt is missing: rustup component add rustfmt"
-    cargo clippy --version >/dev/null 2>&1 || die "clippy is missing: rustup component add clippy"
-}
-
 # Reads the test dumps of redis/librdb, which are not part of this repository.
 test_rdb_samples() {
     is_pending rdb-samples || return 0
@@ -140,19 +134,6 @@ test_rdb_samples() {
         TIMES+=('not run  rdb-samples: set RINGKV_RDB_SAMPLES to the directory test/dumps of redis/librdb')
         PENDING=("${PENDING[@]:1}")
     fi
-}
-
-check_style() {
-    stage format cargo fmt --check
-    stage lints cargo clippy --all-targets --locked -- -D warnings
-    stage script-lints "$ROOT/scripts/lint.sh"
-}
-
-# The examples are not built: the lints have checked them, and tests/nodes/examples.rs runs those for users.
-test_units_and_build() {
-    stage unit-tests "${UNIT_TESTS[@]}"
-    test_rdb_samples
-    stage test-build cargo test --locked --test '*' --no-run
 }
 
 # start_background_tests NAME ARGUMENTS...: runs `cargo test` in idle time for the stage NAME. These tests must not read a real clock.
@@ -183,37 +164,27 @@ test_binaries_except() {
 
 run_quick_stages() {
     local others
-    mapfile -t others < <(test_binaries_except "${SIMULATED_TESTS[@]}" under_load)
-    export RINGKV_SIM_SEEDS=${RINGKV_SIM_SEEDS:-40} RINGKV_CONFORMANCE_SEEDS=${RINGKV_CONFORMANCE_SEEDS:-30}
-    export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15} RINGKV_SCHEDULE_SEEDS=${RINGKV_SCHEDULE_SEEDS:-6}
-    check_style
-    test_units_and_build
-    start_background_tests simulated-tests "${SIMULATED_TESTS[@]}"
-    # Most tests of real nodes spend much of their time waiting, so three of them can share a core.
-    stage tests cargo test --locked "${others[@]}" -- --test-threads $((3 * $(nproc)))
-    stage load-tests cargo test --locked --test under_load
+    mapfile -t others < <(test_binaries_except nodes "${LONG_TESTS[@]}")
+    stage test-build cargo test --locked "${others[@]}" --test=nodes --no-run
+    stage tests cargo test --locked "${others[@]}"
+    stage node-tests cargo test --locked --test nodes -- --test-threads "$NODE_TEST_THREADS"
     stage doc-tests cargo test --locked --doc
-    await_background_tests simulated-tests
 }
 
-run_all_stages() {
-    local others
-    mapfile -t others < <(test_binaries_except "${SIMULATED_TESTS[@]}" nodes)
-    if is_pending budget; then require_valgrind; fi
-    if is_pending clients; then
-        require_redis_py
-        require_node_clients
-        require_tool haproxy haproxy
-    fi
-    # The stage release-build waits for this build, and then runs the same command, which shows any error.
-    if is_pending release-build; then in_idle_time /dev/null cargo build --release --locked; fi
-    check_style
+run_later_stages() {
+    stage format cargo fmt --check
+    # The targets include the examples, the load generators and fuzz/src.
+    stage lints cargo clippy --all-targets --locked -- -D warnings
+    stage fuzz-lock cargo fetch --locked --quiet --manifest-path fuzz/Cargo.toml --target host-tuple
+    stage script-lints "$ROOT/scripts/lint.sh"
     stage docs env RUSTDOCFLAGS='-D warnings --cfg internal_docs' cargo doc --no-deps --locked
-    test_units_and_build
-    stage tests cargo test --locked "${others[@]}"
-    # These tests spend much of their time waiting.
-    stage node-tests cargo test --locked --test nodes -- --test-threads $((2 * $(nproc)))
-    stage doc-tests cargo test --locked --doc
+    stage unit-tests "${UNIT_TESTS[@]}"
+    test_rdb_samples
+    # Clusters have matched the recorded cases. A single node matches both those and the live server, so clusters need no second run.
+    stage live-conformance env RINGKV_REFERENCE="${RINGKV_REFERENCE:-live}" cargo test --locked --test nodes conformance:: -- \
+        --skip a_cluster_answers_as_redis --skip more_nodes_than_replicas --test-threads "$NODE_TEST_THREADS"
+    stage long-test-build cargo test --locked "${LONG_TESTS[@]/#/--test=}" --no-run
+    stage load-tests cargo test --locked --test under_load
     stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only
     # Without this variable, each script brings the release build up to date itself.
     unset RINGKV_BIN
@@ -222,10 +193,11 @@ run_all_stages() {
         RINGKV_BIN=$(release_binary)
         export RINGKV_BIN
     fi
-    start_background_tests simulated-tests "${SIMULATED_TESTS[@]}" -- --skip "$SEEDS_TESTS"
+    start_background_tests simulated-tests --test quorum --test simulation -- --skip "$SEEDS_TESTS"
     start_background_tests seeds --test simulation "$SEEDS_TESTS"
     stage image "$ROOT/scripts/image.sh"
     stage smoke "$ROOT/scripts/smoke.sh"
+    stage manual "$ROOT/scripts/manual.sh"
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
     stage job-queue "$ROOT/scripts/job_queue_faults.sh"
@@ -239,6 +211,16 @@ run_all_stages() {
     stage budget "$ROOT/scripts/budget.sh"
 }
 
+# Lists the tests that have left themselves out, and what only the gate runs.
+print_left_out() {
+    if [[ -s $RINGKV_LEFT_OUT ]]; then
+        printf '\n==== %d tests were left out, because this machine lacks what they need:\n' "$(wc -l <"$RINGKV_LEFT_OUT")"
+        sort "$RINGKV_LEFT_OUT"
+    fi
+    printf '\n==== --quick leaves out these stages; scripts/test.sh STAGE runs one:\n'
+    fold -s -w 100 <<<"${LATER_STAGES[*]}"
+}
+
 main() {
     parse_arguments "$@"
     choose_stages
@@ -248,13 +230,20 @@ main() {
     fi
     clean_up_at_exit
     cd "$ROOT"
-    require_components
-    require_redis
-    require_tool openssl openssl
-    require_tool chrt util-linux
-    require_tool rclone rclone
+    if [[ -n $QUICK ]]; then require_to_build; else require_tools_of "${PENDING[@]}"; fi
+    warn_of_little_memory
     TEMP=$(mktemp -d)
-    if [[ -n $QUICK ]]; then run_quick_stages; else run_all_stages; fi
+    export RINGKV_LEFT_OUT=$TEMP/left-out
+    if is_pending clients; then
+        require_redis_py
+        require_node_clients
+    fi
+    # The stage release-build waits for this build, and then runs the same command, which shows any error.
+    if is_pending release-build; then in_idle_time /dev/null cargo build --release --locked; fi
+    stage quick "$ROOT/scripts/test.sh" --quick
+    run_quick_stages
+    run_later_stages
+    if [[ -n $QUICK ]]; then print_left_out; fi
     if (($#)); then
         printf '\n==== these stages passed; the gate is scripts/test.sh without arguments\n'
     else
