@@ -34,7 +34,7 @@ UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-le
 LONG_TESTS=(under_load quorum simulation)
 # The tests that run the seeds of the simulation.
 SEEDS_TESTS=_hold_under_random_
-# Tests of real nodes spend much of their time waiting, so two can share a core. The maximum keeps them within 1024 open files.
+# Tests of real nodes spend much of their time waiting, so two can share a core. The maximum bounds the memory of their clusters.
 NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 
 QUICK_STAGES=(test-build tests node-tests doc-tests)
