@@ -37,17 +37,15 @@ require_rust_target() {
     rustup target add "$1" </dev/null || die "rustup could not add the target $1, see above"
 }
 
-# Sets QEMU_LD_PREFIX to a directory with the C library for ARM64.
-require_arm_libc() {
+# Sets QEMU_LD_PREFIX to a directory with the C library for ARM64, and notes if that is missing.
+find_arm_libc() {
     local loader=lib/ld-linux-aarch64.so.1
     if [[ -n ${QEMU_LD_PREFIX:-} ]]; then
         [[ -f $QEMU_LD_PREFIX/$loader ]] || die "QEMU_LD_PREFIX is '$QEMU_LD_PREFIX', which has no $loader: correct or unset it"
         return
     fi
     export QEMU_LD_PREFIX=/usr/aarch64-linux-gnu
-    if [[ -f $QEMU_LD_PREFIX/$loader ]]; then return; fi
-    can_apt_install || die "the C library for ARM64 is missing: install it (on Debian: apt-get install libc6-arm64-cross)"
-    apt_install libc6-arm64-cross
+    [[ -f $QEMU_LD_PREFIX/$loader ]] || note_missing_package "libc-for-ARM64" libc6-arm64-cross
 }
 
 # Puts maturin and zig on the PATH. They are installed once, and again when the requirements change.
@@ -64,13 +62,12 @@ require_maturin() {
 # Requires the tools of the checks too, so that none is found missing after the builds.
 require_tools() {
     local arch
-    require_to_build
-    cargo deb --version &>/dev/null || die "cargo-deb is missing; install it with: cargo install cargo-deb"
-    require_tool readelf binutils
-    require_tool dpkg-shlibdeps dpkg-dev
-    require_tool "$ARM_EMULATOR" qemu-user
-    require_arm_libc
-    require_redis
+    note_missing_build_tools
+    cargo deb --version &>/dev/null || note_missing cargo-deb "install it with: cargo install cargo-deb"
+    note_missing_tools readelf:binutils dpkg-shlibdeps:dpkg-dev "$ARM_EMULATOR:qemu-user"
+    note_missing_tools redis-cli:redis-tools redis-benchmark:redis-tools redis-server
+    find_arm_libc
+    install_or_name_missing
     require_redis_py
     for arch in "${ARCHITECTURES[@]}"; do
         require_rust_target "$arch-unknown-linux-gnu"
