@@ -51,7 +51,9 @@ impl Pattern {
             Self::Exact(text) => term == text,
             Self::Prefix(text) => term.starts_with(text),
             Self::Suffix(text) => term.ends_with(text),
-            Self::Infix(text) => memchr::memmem::find(term, text).is_some(),
+            // The steps are those of the term, so a far longer pattern must not be looked at.
+            Self::Infix(text) => text.len() <= term.len() && memchr::memmem::find(term, text).is_some(),
+            Self::Fuzzy(word, edits) if word.len() > size_of::<char>() * (term.len() + edits) => false,
             Self::Fuzzy(word, edits) => {
                 let term = String::from_utf8_lossy(term);
                 term.chars().count().abs_diff(word.chars().count()) <= *edits && {
