@@ -292,6 +292,7 @@ fn value_requests() -> Vec<(&'static str, ValueRequest<'static>)> {
         ("get", ValueRequest::Get { number: 9, bytes: 65_280 }),
         ("drop", ValueRequest::Drop { number: 7 }),
         ("decline", ValueRequest::Decline { number: 9 }),
+        ("zeros", ValueRequest::Zeros { number: 7, bytes: 300_000 }),
     ]
 }
 

@@ -25,6 +25,13 @@ pub enum ValueRequest<'a> {
         /// The chunk.
         chunk: &'a [u8],
     },
+    /// Stands for a chunk of the full size that has only zeros, as most of a sparse bitmap has.
+    Zeros {
+        /// The value's number.
+        number: u64,
+        /// The size of the whole value.
+        bytes: usize,
+    },
     /// A request that uses values which were sent before.
     Use {
         /// The numbers of the values, each with the index of its argument in the request.
@@ -68,6 +75,7 @@ impl<'a> ValueRequest<'a> {
             [b"USE", values, request @ ..] if !request.is_empty() => {
                 Ok(Self::Use { values: parse_places(values, request.len())?, request: request.to_vec() })
             }
+            [b"ZEROS", value, bytes] => Ok(Self::Zeros { number: number(value)?, bytes: size(bytes)? }),
             [b"GET", value, bytes] => Ok(Self::Get { number: number(value)?, bytes: size(bytes)? }),
             [b"DROP", value] => Ok(Self::Drop { number: number(value)? }),
             [b"DECLINE", value] => Ok(Self::Decline { number: number(value)? }),
@@ -93,8 +101,8 @@ impl<'a> ValueRequest<'a> {
                 encode_use(values, request.len(), out);
                 bulk_words(request, out);
             }
-            Self::Get { number, bytes } => {
-                head(4, b"GET", out);
+            Self::Get { number, bytes } | Self::Zeros { number, bytes } => {
+                head(4, if matches!(self, Self::Get { .. }) { b"GET" } else { b"ZEROS" }, out);
                 bulk_number(*number, out);
                 bulk_number(*bytes as u64, out);
             }

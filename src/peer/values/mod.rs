@@ -10,6 +10,7 @@
 //!
 //! ```text
 //! RVALUE PUT 7 314572800 <chunk>           a chunk of value 7 of this connection, which has so many bytes in all
+//! RVALUE ZEROS 7 314572800                 the same for a chunk of 65280 zeros
 //! RVALUE USE 7:2 RSET key "" version       the request after `7:2`, with value 7 as its argument 2
 //! RVALUE DROP 7                            no more requests will use it
 //! ```
@@ -60,6 +61,8 @@ pub use value_transfer::{RemoteValueGuard, ValueTransfer};
 
 /// The size of a chunk. Together with its framing it fits into one read from a socket.
 pub(crate) const CHUNK_BYTES: usize = (64 << 10) - 256;
+/// The chunk that `RVALUE ZEROS` stands for, so its size is a part of the protocol.
+pub(crate) static ZERO_CHUNK: [u8; 65_280] = [0; CHUNK_BYTES];
 /// The fewest chunks in flight, which fill a link within a data centre.
 const CHUNKS_MIN: usize = 6;
 /// The most: 8 MiB, or 160 MB a second at a round trip of 50 ms.

@@ -1,7 +1,7 @@
 //! The large values that the peer of a connection holds for the requests of this node.
 //!
 //! A value is identified by the address of its bytes: as long as it is listed here, no other value can have that
-//! address. The sender of a value holds a [`RemoteValueGuard`]. Once that is dropped, the next tick tells the peer that
+//! address. The sender of a value holds a [`RemoteValueGuard`]. Once that is dropped, the next tick or transfer tells the peer that
 //! it may forget the value.
 
 use std::sync::atomic::{AtomicU64, Ordering};

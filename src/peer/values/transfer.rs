@@ -32,6 +32,7 @@ pub(in crate::peer) struct Put {
     started: Option<(u64, RemoteValueGuard)>,
     sent: usize,
     acked: usize,
+    omits_zeros: bool,
     done: oneshot::Sender<RemoteValueGuard>,
 }
 
@@ -81,7 +82,7 @@ pub(super) struct DeliveredValue {
 impl Transfer {
     /// Sends `value`. `done` gets its guard when it has arrived, and is dropped if it does not.
     pub(super) fn put(value: Bytes, done: oneshot::Sender<RemoteValueGuard>) -> Self {
-        Self::Put(Put { value, started: None, sent: 0, acked: 0, done })
+        Self::Put(Put { value, started: None, sent: 0, acked: 0, omits_zeros: false, done })
     }
 
     /// Fetches the values that `finished` lacks, and removes them from `offers`.
@@ -158,6 +159,11 @@ impl Put {
             return None;
         }
         self.sent += chunk.len();
+        if self.omits_zeros && *chunk == super::ZERO_CHUNK {
+            let mut message = PeerMessage::new();
+            message.push(&PeerRequest::Value(ValueRequest::Zeros { number: *number, bytes: self.value.len() }));
+            return Some(message);
+        }
         Some(PeerMessage::value_chunk(*number, self.value.len(), chunk))
     }
 
@@ -251,13 +257,21 @@ impl Drop for Get {
 pub(super) struct Transfers {
     waiting: VecDeque<(u64, Transfer)>,
     last_ticket: u64,
+    /// Whether the peer knows [`ValueRequest::Zeros`].
+    pub(super) omits_zeros: bool,
 }
 
 impl Transfers {
     /// Adds a transfer. A value to be sent gets its number.
     pub(super) fn add(&mut self, mut transfer: Transfer, remote_values: &mut RemoteValues) {
         if let Transfer::Put(put) = &mut transfer {
+            put.omits_zeros = self.omits_zeros;
             put.started = Some(remote_values.begin(put.value.clone()));
+            // By the next tick, a quick link would have piled up hundreds of megabytes at both ends.
+            let unused = remote_values.take_unused();
+            if !unused.is_empty() {
+                self.push(Transfer::release(unused));
+            }
         }
         self.push(transfer);
     }

@@ -9,7 +9,8 @@ use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::request::context::{Context, Flow};
 use crate::node::Unanswered;
 use crate::peer::{
-    ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ServerRequest, ValueRequest, encode_offer,
+    ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ServerRequest, ValueRequest, ZERO_CHUNK,
+    encode_offer,
 };
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -37,6 +38,9 @@ pub(super) fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ValueR
             Ok(()) => reply::ok(out),
             Err(error) => reply::error(out, &format!("ERR {error}")),
         },
+        ValueRequest::Zeros { number, bytes } => {
+            return serve(context, peer, ValueRequest::Put { number, bytes, chunk: &ZERO_CHUNK });
+        }
         ValueRequest::Use { values, request } => return serve_with_values(context, peer, &values, &request),
         ValueRequest::Get { number, bytes } => send_chunk(context, number, bytes),
         ValueRequest::Drop { number } => {
