@@ -17,6 +17,9 @@ use super::tree::PREFETCHED_MAX;
 use super::wire::{self, Reader, TREE, ensure};
 use super::{DecodeError, Kind, StringEditor, StringRef, Tree, TreeValue, Value, ValueRef};
 
+/// A collection is rebased if at most this fraction of it differs.
+const REBASED_DIVISOR: usize = 4;
+
 const OTHER_BASE: &str = "the delta was made for another value";
 const OTHER_RESULT: &str = "the delta does not give the result that it states";
 
@@ -78,6 +81,26 @@ pub fn diff_in_steps(base: ValueRef<'_>, new: ValueRef<'_>) -> Option<SmallVec<[
         out
     };
     Some(ranges.into_iter().rev().enumerate().map(step).collect())
+}
+
+/// Makes a large collection that was built anew from `base` instead, if it differs little from that. Then [`diff`] finds its delta.
+/// Returns the bytes that differ, too. The time is proportional to the size of `new`.
+#[must_use]
+pub fn rebase(base: ValueRef<'_>, new: ValueRef<'_>) -> Option<(usize, Value)> {
+    let (ValueRef::Tree(old), ValueRef::Tree(built)) = (base, new) else { return None };
+    let is_alike = base.byte_len().abs_diff(new.byte_len()) <= new.byte_len() / REBASED_DIVISOR;
+    if !is_alike || old.kind != built.kind || old.trees.len() != built.trees.len() {
+        return None;
+    }
+    let mut value = TreeValue::clone(built);
+    let mut changed_bytes = 0;
+    for (tree, base) in value.trees.iter_mut().zip(&old.trees) {
+        let (bytes, rebased) = tree.rebased_on(base, tree.byte_len() / REBASED_DIVISOR)?;
+        changed_bytes += bytes;
+        *tree = rebased;
+    }
+    debug_assert!(value == **built);
+    Some((changed_bytes, Value::Tree(Arc::new(value))))
 }
 
 /// About how many bytes of `base` [`apply`] copies, if these may be many.

@@ -41,6 +41,22 @@ impl Tree {
         }
         Some(diff.splices)
     }
+
+    /// An equal tree that shares its nodes with `base`, and the bytes that it has inserted there. `None` if these exceed `max_bytes`.
+    /// It goes through all entries of both.
+    pub(in crate::value) fn rebased_on(&self, base: &Self, max_bytes: usize) -> Option<(usize, Self)> {
+        let mut diff = Diff { base, new: self, base_at: 0, new_at: 0, bytes_left: max_bytes, splices: Vec::new() };
+        diff.entries(base.len(), self.len())?;
+        let mut tree = base.clone();
+        for splice in diff.splices {
+            let (inserted, removed) = (splice.inserted.clone(), splice.removed.len());
+            for (position, (key, value)) in inserted.clone().zip(splice.entries(self)) {
+                tree.insert_at(position, key, value);
+            }
+            tree.remove_range(inserted.end..inserted.end + removed);
+        }
+        Some((max_bytes - diff.bytes_left, tree))
+    }
 }
 
 /// A walk over both trees from left to right. Its methods return `None` once too much has been inserted.
