@@ -41,6 +41,7 @@ const FINDINGS_MAX: usize = 3;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Cause {
     FailingRequests,
+    OutOfMemory,
     RefusedConnections,
     Paused,
     SlowDisk,
@@ -75,6 +76,7 @@ pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
     };
     let mut texts: Vec<(Cause, Vec<String>)> = vec![
         (Cause::FailingRequests, failing_requests(reports).into_iter().collect()),
+        (Cause::OutOfMemory, refused_clients(tables)),
         (Cause::RefusedConnections, of_nodes(refused_connections)),
         (Cause::Paused, of_nodes(paused)),
         (Cause::SlowDisk, of_nodes(slow_disk)),
@@ -88,7 +90,12 @@ pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
     let may_explain = |cause| {
         !matches!(
             cause,
-            Cause::FailingRequests | Cause::RefusedConnections | Cause::Paused | Cause::SlowLink | Cause::SlowReader
+            Cause::FailingRequests
+                | Cause::OutOfMemory
+                | Cause::RefusedConnections
+                | Cause::Paused
+                | Cause::SlowLink
+                | Cause::SlowReader
         )
     };
     if !texts.iter().any(|(cause, texts)| may_explain(*cause) && !texts.is_empty()) {
@@ -127,6 +134,11 @@ fn failing_requests(reports: &Reports<'_>) -> Option<String> {
     is_trouble.then(|| {
         format!("Requests fail at {}: {} in the last {}.", nodes.join(", "), counts.join(", "), duration(window))
     })
+}
+
+fn refused_clients(tables: &Tables) -> Vec<String> {
+    let refused = tables.refused_clients.iter().map(|client| subject("client", &client.name));
+    refused.map(|subject| format!("{subject} has sent requests that were refused for lack of memory.")).collect()
 }
 
 fn refused_connections(node: &str, &Report { refused_connections, window_usec, .. }: &Report) -> Option<String> {

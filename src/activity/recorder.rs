@@ -71,6 +71,7 @@ struct Tallies {
     prefixes: Tally,
     scripts: Tally,
     closed_clients: Tally,
+    refused_clients: Tally,
 }
 
 /// Takes the names of a command that is sampled.
@@ -180,6 +181,11 @@ impl Recorder {
         ScriptRun(self, self.state.lock().running_scripts.insert((Instant::now(), text::kept(name).to_vec())))
     }
 
+    /// Notes that so many requests of a client were refused for lack of memory.
+    pub(crate) fn note_refused(&self, client: &str, count: u64) {
+        self.state.lock().periods[0].tallies.refused_clients.add(client.as_bytes(), count);
+    }
+
     /// Notes that a client was closed for a limit of memory.
     pub(crate) fn note_closed(&self, client: &str) {
         self.state.lock().periods[0].tallies.closed_clients.add(client.as_bytes(), 1);
@@ -282,6 +288,7 @@ impl State {
             distributed_prefixes: rates(|tallies| &tallies.prefixes, 1, |prefix| text::name(prefix) + "*"),
             busiest_clients: rates(|tallies| &tallies.clients, SAMPLES_MIN, as_it_is),
             closed_clients: rates(|tallies| &tallies.closed_clients, 1, as_it_is),
+            refused_clients: rates(|tallies| &tallies.refused_clients, 1, as_it_is),
             ..Tables::default()
         }
     }

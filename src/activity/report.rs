@@ -97,6 +97,9 @@ pub(crate) struct Tables {
     pub(crate) largest_clients: Vec<Connection>,
     /// Those that were closed for a limit of memory.
     pub(crate) closed_clients: Vec<Rate>,
+    /// Those whose requests were refused for lack of memory. A node of 0.4.0 does not report them.
+    #[serde(default)]
+    pub(crate) refused_clients: Vec<Rate>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -219,9 +222,12 @@ impl Report {
             busiest_clients,
             largest_clients,
             closed_clients,
+            refused_clients,
         } = &mut self.tables;
         let requests = running_requests.iter_mut().chain(slowest_requests);
-        let rates = [busiest_keys, distributed_prefixes, busiest_clients, closed_clients].into_iter().flatten();
+        let rates = [busiest_keys, distributed_prefixes, busiest_clients, closed_clients, refused_clients]
+            .into_iter()
+            .flatten();
         let names = requests
             .flat_map(|request| [&mut request.key, &mut request.client])
             .chain(rates.map(|row| &mut row.name))

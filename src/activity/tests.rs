@@ -109,6 +109,7 @@ async fn a_script_is_found_while_it_runs_and_no_hidden_name_is_left() {
     recorder.note_wait(key(), 20 * SECOND);
     recorder.note_distributed(key(), 1);
     recorder.note_closed("secret");
+    recorder.note_refused("secret", 1);
     advance(SECOND).await;
     let tables = report_of(&recorder).tables;
     assert_eq!(tables.distributed_prefixes[0].name.as_deref(), Some("secret:*"));
@@ -117,7 +118,7 @@ async fn a_script_is_found_while_it_runs_and_no_hidden_name_is_left() {
         report.hide_names();
         assert!(!format!("{report:?}").contains("secret"));
     });
-    assert_eq!(found, [Cause::SlowScript, Cause::ContendedKey, Cause::SlowReader]);
+    assert_eq!(found, [Cause::OutOfMemory, Cause::SlowScript, Cause::ContendedKey, Cause::SlowReader]);
 }
 
 #[test]

@@ -72,6 +72,7 @@ fn merge(all: &[&Tables]) -> Tables {
         busiest_clients: rates(|tables| &tables.busiest_clients),
         largest_clients: largest(rows_of(all, |tables| &tables.largest_clients), |row| row.memory_bytes),
         closed_clients: rates(|tables| &tables.closed_clients),
+        refused_clients: rates(|tables| &tables.refused_clients),
     }
 }
 

@@ -91,7 +91,7 @@ pub fn search(words: &[&[u8]]) {
         }
         let value = hash.into_value().expect("it has fields");
         let record = Record::new(values[2].as_bytes(), Some((&value).into()), None);
-        index.put(StoredRecord::detached(record, Version::default()), (0, true), NOW);
+        index.put(StoredRecord::detached(record, Version::default()), (0, true), NOW, &mut |_| true);
     }
     for plan in [Verb::Search, Verb::Aggregate].into_iter().flat_map(|verb| Plan::parse(&definition, verb, &words)) {
         let work = &mut Work::new(&|| false);

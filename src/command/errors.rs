@@ -20,6 +20,9 @@ use crate::value::WrongType;
 use super::catalog::unsupported::Reason;
 use super::limits::{COMMANDS_MAX, KEYS_BYTES_MAX, QUEUE_BYTES_MAX, REPLY_BYTES_MAX, WATCHED_MAX};
 
+/// The error for a command that may add data, as clients know it from Redis.
+pub(super) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
 /// How many bytes of a name, or of all arguments together, an error repeats.
 pub const QUOTE_BYTES_MAX: usize = 128;
 

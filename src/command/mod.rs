@@ -67,6 +67,7 @@ pub(crate) use admin::config::cluster_settings::{disk_settings, load_settings, r
 pub(crate) use admin::config::eviction_policy::ClusterPolicy;
 pub(crate) use admin::config::live_settings::{apply_settings, on_log_level};
 pub(crate) use admin::metrics::OpsPerSecond;
+pub(crate) use admin::metrics::Pressure;
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;
 pub(crate) use admin::slowlog::{Served, first_key, log_slow};
@@ -74,7 +75,7 @@ pub(crate) use data::key::wait::wait;
 pub(crate) use request::context::{Flow, WaitRequest};
 pub(crate) use request::deferred::{DeferredCommand, DeferredContext};
 pub(crate) use request::dispatch::{Invocation, dispatch};
-pub(crate) use request::joined::serve_joined;
+pub(crate) use request::joined::{serve_joined, serve_searches};
 pub(crate) use request::strict_reads::read_strictly;
 pub(crate) use request::updates::{LONG_RUN, run_batch, run_chain};
 pub(crate) use services::blocking::{

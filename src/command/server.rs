@@ -100,6 +100,7 @@ impl Server {
         options: ServerOptions,
     ) -> Self {
         let ServerOptions { node_config, settings, config_file, tls, port } = options;
+        node.limit_working_memory();
         let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), peers));
         Self {
             replica: Arc::clone(&node.replica),

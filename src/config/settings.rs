@@ -230,7 +230,7 @@ server_settings! {
     script_time_limit_ms: u64 = SCRIPT_TIME_LIMIT_MS_DEFAULT, Number::of(&SCRIPT_TIME_LIMIT_MS).with_units().clamped(),
         alias("busy-reply-threshold"), alias("lua-time-limit"), effect(Live), page("scripts.md");
     // At least what an idle VM may keep. From 2 GiB on, counts in Lua's lexer overflow.
-    /// The memory of one script. Up to eight slow scripts run at a time.
+    /// The memory of one script. Under `maxmemory` it also has to fit into the working memory.
     script_memory_bytes_max: usize = SCRIPT_MEMORY_BYTES_DEFAULT, Number::between(32 << 20, 1 << 30).with_units(),
         effect(Live);
     /// Memory for the values of other nodes' keys that transactions use.

@@ -12,6 +12,7 @@ use crate::config::EventClasses;
 use crate::pubsub::OwnedMessage;
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
+use crate::util::working_memory::{SMALL_BYTES, WorkingMemory};
 use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
 
@@ -94,10 +95,20 @@ pub struct UpdateContext<'a> {
     pub interruption: Option<Interruption>,
     /// Whether the thread serves clients, so that long work has to end with [`Interruption::TooSlow`].
     pub is_interruptible: bool,
+    /// Whether the command belongs to a transaction or a script, which goes on when the node becomes full.
+    pub is_nested: bool,
     /// Whether a script has called the command.
     pub is_in_script: bool,
     /// The keyspace events that are wanted, if any.
     pub events: Option<EventClasses>,
+    /// The memory of the node. Without it, nothing is refused for its size.
+    pub memory: Option<&'a WorkingMemory>,
+    /// The length up to which [`Self::out`] may grow without a further reservation.
+    pub reserved_len: usize,
+    /// The memory that the changes of a quick call take until they are stored, unless that is little.
+    pub pending_bytes: usize,
+    /// What its changes add to the keys, unless that is little.
+    pub growth: usize,
     /// The buffer for the reply.
     pub out: &'a mut Vec<u8>,
 }
@@ -125,8 +136,13 @@ impl<'a> UpdateContext<'a> {
             messages: Vec::new(),
             interruption: None,
             is_interruptible: false,
+            is_nested: false,
             is_in_script: false,
             events: None,
+            memory: None,
+            reserved_len: out.len() + SMALL_BYTES,
+            pending_bytes: 0,
+            growth: 0,
             out,
         }
     }
@@ -147,7 +163,7 @@ impl<'a> UpdateContext<'a> {
 /// Why a call was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Interruption {
-    /// It needs a thread that serves no clients.
+    /// It needs a thread that serves no clients. If it has one, its job has to wait for its turn.
     TooSlow,
     /// It needs the whole store, which it cannot use while it holds the locks of slots, or follows changes of its group.
     NeedsStore,

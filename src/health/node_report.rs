@@ -72,6 +72,10 @@ pub(crate) struct NodeReport {
     pub(crate) has_found_damage: bool,
     /// Whether it is at its `maxmemory` and cannot evict.
     pub(crate) is_full: bool,
+    /// Whether it is near the memory limit of its container or machine.
+    pub(crate) is_near_system_limit: bool,
+    /// How many of its search indexes do not fit into its memory.
+    pub(crate) dropped_indexes: u64,
     pub(crate) settings: ReportedSettings,
     pub(crate) backups: Option<Backups>,
     /// An earlier backup that has far more than the last one.
@@ -176,6 +180,8 @@ impl NodeReport {
             slow_cause: fields.get("slow_cause").map(|word| sanitize(word)).filter(|word| word != "none"),
             has_found_damage: number::<u64>(&fields, "disk_damage_found").is_some_and(|count| count > 0),
             is_full: number(&fields, "maxmemory_reached") == Some(1),
+            is_near_system_limit: number(&fields, "system_memory_limit_near") == Some(1),
+            dropped_indexes: number(&fields, "search_indexes_out_of_memory").unwrap_or(0),
             settings: ReportedSettings::of(&fields, sanitize),
             backups: fields.get("last_backup_status").map(|status| Backups {
                 has_last_failed: status.trim() != "ok",
@@ -226,7 +232,11 @@ impl NodeReport {
 
     /// Whether something is wrong with its disk, its memory, its speed or its clock.
     pub(crate) fn is_in_trouble(&self) -> bool {
-        self.disk_trouble.is_some() || self.is_full || self.slow_cause.is_some() || self.clock != ReportedClock::Right
+        self.disk_trouble.is_some()
+            || self.is_full
+            || self.dropped_indexes > 0
+            || self.slow_cause.is_some()
+            || self.clock != ReportedClock::Right
     }
 
     /// What the node says of itself.

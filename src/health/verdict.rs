@@ -404,7 +404,13 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
     troubles.extend(separate.into_iter().map(|id| format!("{id} {SEPARATE}")));
     let unsupported: BTreeSet<&String> = reports.iter().flat_map(|report| &report.unsupported_nodes).collect();
     troubles.extend(unsupported.into_iter().map(|id| format!("{id} {UNSUPPORTED_RELEASE}")));
-    for NodeReport { id, disk_trouble, is_full, .. } in reports {
+    for NodeReport { id, disk_trouble, is_full, is_near_system_limit, dropped_indexes, .. } in reports {
+        troubles
+            .extend(is_near_system_limit.then(|| format!("{id} is near the memory limit of its container or machine")));
+        troubles.extend(
+            (*dropped_indexes > 0)
+                .then(|| format!("{id} has no memory for {dropped_indexes} of its search indexes; see FT.INFO")),
+        );
         troubles.extend(is_full.then(|| format!("{id} is at its maxmemory, so nothing can be added to its keys")));
         troubles.extend(
             disk_trouble

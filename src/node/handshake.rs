@@ -123,6 +123,7 @@ impl LocalNode for Node {
     fn link_changed(&self, peer: NodeNumber, state: LinkState) {
         self.replica.set_linked(peer, state == LinkState::Up);
         self.memory.set_peer_full(peer, false);
+        self.memory.peer_rooms.set(peer, None);
         self.persistence.set_peer_unwell(peer, false);
         self.replica.cluster_changed.notify_waiters();
     }

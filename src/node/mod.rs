@@ -29,12 +29,13 @@ use crate::pubsub::Subscriptions;
 use crate::replica::Replica;
 use crate::topology::TopologyFile;
 use crate::util::threads::Threads;
+use crate::util::working_memory::Room;
 
 pub use addresses::Addresses;
 pub use history::NodeHistory;
 pub use membership::Membership;
-pub(crate) use memory::LongWrite;
 pub use memory::Memory;
+pub(crate) use memory::{IndexCharge, IndexStage, LongWrite, memory_limit_of_machine};
 use pace::Pace;
 use password_change::PasswordChange;
 pub use password_change::SecretFileError;
@@ -128,7 +129,18 @@ impl Node {
     #[inline]
     pub fn refuses_writes(&self) -> bool {
         self.memory.wake_eviction();
-        self.persistence.is_any_disk_unwell() || self.memory.is_any_node_full()
+        self.persistence.is_any_disk_unwell() || self.memory.is_under_pressure()
+    }
+
+    /// Has requests reserve their working memory within the limits of this node.
+    pub(crate) fn limit_working_memory(self: &Arc<Self>) {
+        let room_of = |node: Arc<Self>| {
+            let is_replicated = !node.replica.topology.is_unreplicated();
+            let copies = if is_replicated { 2 } else { usize::from(node.persistence.disk().is_some()) };
+            Room { copies, ..node.memory.room() }
+        };
+        let node = Arc::downgrade(self);
+        self.replica.working_memory.limit_by(move || node.upgrade().map_or(Room::UNLIMITED, room_of));
     }
 
     /// Lets the writer do what is due. It blocks. Returns whether there is more to do at once.

@@ -11,11 +11,15 @@
 //!
 //! Each use of [`Release::V0_5`] is a place where a node of 0.4.0 is treated differently.
 //!
-//! It does not report its links (`node/pace/probe.rs`), and passes no messages on (`coordinator/cluster/publish.rs`).
+//! It does not report its links or its room (`node/pace/probe.rs`), and passes no messages on (`coordinator/cluster/publish.rs`).
 //!
 //! It knows of a watched key only that it was missing (`update/request/watched.rs`, `node/removals/watches.rs`).
 //!
 //! It cannot be asked for the policy before an eviction (`command/admin/config/eviction_policy.rs`).
+//!
+//! As a searcher it takes no steps of an aggregation (`command/services/search/searching.rs`).
+//!
+//! It needs the zeros of a large value in full (`peer/values/transfer.rs`).
 //!
 //! # How a release extends the protocol between nodes
 //!

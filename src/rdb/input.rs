@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use super::{RdbError, lzf};
+use crate::util::job;
 
 /// The longest string that is accepted, as in Redis.
 const STRING_BYTES_MAX: u64 = 512 << 20;
@@ -79,6 +80,7 @@ impl<'a> Input<'a> {
             0xC2 => i32::from_le_bytes(self.array()?),
             0xC3 => {
                 let (compressed_len, len) = (self.length()?, string_len(self.length()?)?);
+                job::reserve_more(len).map_err(|_| std::io::Error::from(std::io::ErrorKind::OutOfMemory))?;
                 return lzf::decompress(&self.bytes(compressed_len)?, len).ok_or(RdbError::Invalid("compression"));
             }
             first => {

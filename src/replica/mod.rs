@@ -10,7 +10,6 @@ mod peers;
 mod repair;
 mod requests;
 mod update;
-mod working_memory;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,11 +48,11 @@ pub(crate) use repair::whole_slot;
 pub use requests::payloads::Trees;
 pub(crate) use requests::writes::listed;
 
+pub use crate::util::working_memory::{Charge, WorkingMemory};
 pub(crate) use update::assignments::Upkeep;
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub(crate) use update::forwarded::{PendingForward, Repair, SettleCause, TimedResult};
 pub use update::limits::UpdateLimits;
-pub use working_memory::{Charge, WorkingMemory};
 
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;

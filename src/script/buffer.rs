@@ -27,6 +27,7 @@ impl<'a> Buffer<'a> {
         if buffered > limits::memory_max() {
             return Err(errors::out_of_memory());
         }
+        limits::reserve(2 * buffered)?;
         self.limits.buffered.set(buffered);
         self.bytes.extend_from_slice(bytes);
         Ok(())

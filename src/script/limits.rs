@@ -19,6 +19,7 @@ use super::c_api::{self, Builder};
 use super::current_host::HOST;
 use super::errors::{self, Raised};
 use super::{CommandHost, ScriptOutcome, TimeLimit};
+use crate::util::job::{self, Use};
 use crate::util::stopwatch::{Counted, Stopwatch};
 
 /// Memory of one VM, unless the host of a run says otherwise.
@@ -37,6 +38,8 @@ const SHALLOW_STACK_LEVELS: i32 = 150;
 /// What Lua's values take at most for each byte of their input, before a step has looked at the memory: a table is made with
 /// room for all its elements, 16 bytes for 3 of a reply.
 const VALUE_BYTES_PER_INPUT_BYTE: usize = 8;
+/// A VM of up to this size needs no reservation.
+pub(super) const SMALL_VM_BYTES: usize = 1 << 20;
 /// How often the host is asked whether the time limit has changed.
 const REVISION_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -132,7 +135,16 @@ impl Limits {
     pub(super) fn watch(&self, lua: &Lua) -> mlua::Result<()> {
         self.check_time(lua)?;
         self.adjust(lua);
-        Ok(())
+        self.reserve(lua, 0)
+    }
+
+    /// Reserves the memory of the VM and so many further bytes, or ends the run.
+    #[inline]
+    pub(super) fn reserve(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
+        if self.counted.get() != Counted::Elapsed {
+            return Ok(());
+        }
+        reserve(lua.used_memory() + self.buffered.get() + bytes).map_err(|_| self.end(lua, ScriptOutcome::TimedOut))
     }
 
     /// Fails if the run has ended, or has to end now.
@@ -226,6 +238,15 @@ impl Limits {
     }
 }
 
+/// Has the job of the run reserve so much memory for it. A script that catches this error is ended by the hook.
+#[inline]
+pub(super) fn reserve(bytes: usize) -> mlua::Result<()> {
+    if bytes <= SMALL_VM_BYTES {
+        return Ok(());
+    }
+    job::reserve(Use::Script, bytes).map_err(|_| errors::out_of_memory())
+}
+
 fn steps_per_check(time: Duration, used_bytes: usize) -> u8 {
     let bytes = usize::try_from(time.as_nanos()).unwrap_or(usize::MAX).clamp(UNCHECKED_BYTES_MIN, UNCHECKED_BYTES_MAX);
     u8::try_from(bytes / used_bytes.max(1)).unwrap_or(STEPS_MAX).clamp(1, STEPS_MAX)
@@ -247,7 +268,9 @@ pub(super) fn build<R: FromLua>(
     input_bytes: usize,
     make: impl FnOnce(&mut Builder<'_>) -> mlua::Result<()>,
 ) -> mlua::Result<R> {
-    let is_tight = lua.used_memory() + input_bytes.saturating_mul(VALUE_BYTES_PER_INPUT_BYTE) > memory_max();
+    let used = lua.used_memory();
+    reserve(used + input_bytes)?;
+    let is_tight = used + input_bytes.saturating_mul(VALUE_BYTES_PER_INPUT_BYTE) > memory_max();
     if is_tight {
         make_room(lua, input_bytes);
     }

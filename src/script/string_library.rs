@@ -236,5 +236,7 @@ fn rep(lua: &Lua, run: &Rc<RunState>, args: MultiValue) -> mlua::Result<LuaStrin
     }
     run.limits.check_time_for(lua, length)?;
     limits::make_room(lua, length);
+    // The string is made outside of the VM, and then copied.
+    run.limits.reserve(lua, 2 * length)?;
     lua.create_string(if text.is_empty() { Vec::new() } else { text.repeat(times) })
 }

@@ -2,9 +2,12 @@
 
 use mlua::{Lua, LuaString, Table, Value};
 
+use super::ScriptOutcome;
 use super::numbers::{self, EXACT_DIGITS};
 use super::run_state::RunState;
 use crate::codec::{Protocol, reply};
+use crate::util::job::{self, Use};
+use crate::util::working_memory::SMALL_BYTES;
 
 /// Tables nested deeper than this are an error in the reply, at their place. Redis allows about 8000, which takes more stack than a
 /// worker thread has, and more than most clients can read.
@@ -116,6 +119,9 @@ impl<'a> ReplyWriter<'a> {
     #[inline(never)]
     fn begin(&mut self, value: &Value, depth: usize) -> mlua::Result<Option<Elements>> {
         self.run.limits.step(self.lua)?;
+        if self.out.len() > SMALL_BYTES {
+            self.reserve()?;
+        }
         if self.out.len() - self.start > BYTES_MAX {
             let text = format!("the script's reply is longer than {} MB; return less at a time", BYTES_MAX >> 20);
             return Err(mlua::Error::runtime(text));
@@ -216,6 +222,12 @@ impl<'a> ReplyWriter<'a> {
                 reply::line_end(out);
             }
         }
+    }
+
+    /// Reserves the memory of a long reply, or ends the run.
+    #[cold]
+    fn reserve(&self) -> mlua::Result<()> {
+        job::reserve(Use::Reply, 2 * self.out.len()).map_err(|_| self.run.limits.end(self.lua, ScriptOutcome::TimedOut))
     }
 }
 

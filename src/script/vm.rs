@@ -10,6 +10,7 @@ use std::time::Duration;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 
 use crate::codec::{Protocol, reply};
+use crate::util::job;
 
 use super::c_api::{self, Callbacks};
 use super::compiled::{COMPILER_TIME_MIN, CompileError, CompiledScripts, LoadedLibraries, compile_library};
@@ -113,7 +114,9 @@ impl Vm {
     }
 
     fn is_worn_out(&self) -> bool {
-        self.worn_out || self.lua.used_memory() > IDLE_MEMORY_BYTES_MAX
+        let used = self.lua.used_memory();
+        // Jobs have many threads, and what a VM keeps there after its job would count nowhere.
+        self.worn_out || used > limits::SMALL_VM_BYTES && (used > IDLE_MEMORY_BYTES_MAX || job::reserved_bytes() > 0)
     }
 
     pub(super) fn check(&mut self, source: &[u8], time: Duration, bytes_max: usize) -> Result<(), CompileError> {

@@ -90,18 +90,12 @@ impl<'a> Document<'a> {
     /// What a path selects, as a reply has it. That is the first value, or if it `shows_all` an array of them.
     pub(super) fn selected(&self, path: &Path, shows_all: bool) -> Result<Option<Vec<u8>>, JsonError> {
         let Self::Json(document) = self else { return Ok(None) };
-        let budget = &mut budget_for(document);
-        let matches = path.select(document.root(), budget)?;
-        let Some(first) = matches.first().map(|first| first.value) else { return Ok(None) };
+        let budget = &mut Budget::of_job();
+        budget.allow_for(document.byte_len());
         if shows_all {
-            let mut array = Vec::new();
-            for found in matches.iter() {
-                array.push(if array.is_empty() { b'[' } else { b',' });
-                found.value.write(&mut array, budget)?;
-            }
-            array.push(b']');
-            return Ok(Some(array));
+            return Ok(Some(path.array_text(document.root(), usize::MAX, budget)?).filter(|array| array != b"[]"));
         }
+        let Some(first) = path.first(document.root(), budget)? else { return Ok(None) };
         Ok(match first.json_type() {
             JsonType::Null => None,
             JsonType::Boolean => Some(vec![b'0' + u8::from(first.is_true())]),

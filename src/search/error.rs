@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use crate::util::job::{Halt, NO_ROOM};
+
 /// How many bytes of a client's word an error repeats.
 const QUOTED_BYTES_MAX: usize = 64;
 
@@ -14,6 +16,15 @@ pub(crate) enum SearchError {
     /// The owner of the [`Work`](super::Work) has ended it.
     #[error("Timeout limit was reached")]
     Interrupted,
+}
+
+impl From<Halt> for SearchError {
+    fn from(halt: Halt) -> Self {
+        match halt {
+            Halt::Postponed => Self::Interrupted,
+            Halt::Refused => Self::Invalid(NO_ROOM.to_owned()),
+        }
+    }
 }
 
 pub(super) type Result<T> = std::result::Result<T, SearchError>;

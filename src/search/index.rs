@@ -12,6 +12,7 @@ use roaring::RoaringBitmap;
 use super::definition::{Definition, FieldKind};
 use super::document::{Document, Fault, Values};
 use super::error::quoted;
+use super::fields::MayGrow;
 use super::fields::{FieldIndex, Lookup};
 use super::ids::DocumentId;
 use super::vector::{VectorSource, Vectors};
@@ -111,14 +112,21 @@ impl Index {
 
     /// Makes the index agree with the record that a key has at `now`. It is live then, and of the kind of the index.
     /// A record that `is_copy` counts toward the memory of the index.
-    pub(crate) fn put(&mut self, record: StoredRecord, (shard, is_copy): (Shard, bool), now: UnixMs) {
+    /// Once `may_grow` has returned false, the index is incomplete and has to be dropped.
+    pub(crate) fn put(
+        &mut self,
+        record: StoredRecord,
+        (shard, is_copy): (Shard, bool),
+        now: UnixMs,
+        may_grow: MayGrow<'_>,
+    ) {
         debug_assert!(record.is_live(now) && record.value().map(ValueRef::kind) == Some(self.definition.kind));
         let document = Document::open(&record, now);
         let due_at = document.next_expiry().into_iter().chain(record.expires_at()).min().unwrap_or(NEVER);
         let known = self.id_of(record.key());
         let id = known.unwrap_or_else(|| self.unused_id());
         let old = known.map(|id| self.take_entry(id));
-        let length = self.change_fields(id, old.as_ref(), Some((record.key(), &document)));
+        let length = self.change_fields(id, old.as_ref(), Some((record.key(), &document)), may_grow);
         drop(document);
         let hash = self.hasher.hash_one(record.key());
         self.add_entry(id, Entry { written_at: record.version().hlc().0, record, due_at, length, shard, is_copy });
@@ -136,7 +144,7 @@ impl Index {
         };
         let id = found.remove().0;
         let old = self.take_entry(id);
-        self.change_fields(id, Some(&old), None);
+        self.change_fields(id, Some(&old), None, &mut |_| true);
         self.unused_ids.push(id);
         if self.by_key.is_empty() {
             *self = Self { last_fault: self.last_fault.take(), ..Self::new(Arc::clone(&self.definition)) };
@@ -192,6 +200,11 @@ impl Index {
     /// The key of the document that has this number now, if any has.
     pub(crate) fn key_of(&self, id: u32) -> Option<Bytes> {
         Some(Bytes::copy_from_slice(self.entries.get(id as usize)?.as_ref()?.record.key()))
+    }
+
+    /// The keys of all documents.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.entries.iter().flatten().map(|entry| entry.record.key())
     }
 
     /// The keys of the documents that have expired at `now`, or have lost a field.
@@ -274,7 +287,13 @@ impl Index {
     }
 
     /// Replaces the values of the fields that differ between two states of a document. Returns how many words it has then.
-    fn change_fields(&mut self, id: DocumentId, old: Option<&Entry>, new: Option<(&[u8], &Document<'_>)>) -> u32 {
+    fn change_fields(
+        &mut self,
+        id: DocumentId,
+        old: Option<&Entry>,
+        new: Option<(&[u8], &Document<'_>)>,
+        may_grow: MayGrow<'_>,
+    ) -> u32 {
         let definition = Arc::clone(&self.definition);
         let old = old.filter(|_| self.indexed.remove(id));
         let mut length = old.map_or(0, |old| old.length);
@@ -290,6 +309,7 @@ impl Index {
             self.indexed.insert(id);
         }
         let mut new = new.into_iter().flatten();
+        let mut added = 0;
         for (field, index) in definition.fields.iter().zip(&mut self.fields) {
             let before = match (&old, &field.kind) {
                 // It is removed without a look at it, and a JSON document would have to be parsed for that.
@@ -299,8 +319,15 @@ impl Index {
             };
             let after = new.next().flatten();
             if before != after {
+                let memory_before = index.memory();
                 length -= before.map_or(0, |before| index.remove((&definition, field), id, &before));
-                length += after.map_or(0, |after| index.insert((&definition, field), id, after));
+                let freed = memory_before.saturating_sub(index.memory());
+                let may_field_grow = &mut |bytes: usize| may_grow(added + bytes.saturating_sub(freed));
+                length += after.map_or(0, |after| index.insert((&definition, field), id, after, may_field_grow));
+                added += index.memory().saturating_sub(memory_before);
+                if !may_grow(added) {
+                    break;
+                }
             }
         }
         length

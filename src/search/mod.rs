@@ -27,6 +27,7 @@ mod vector;
 mod words;
 mod work;
 
+pub(crate) use aggregate::{Partial, Reduced};
 pub(crate) use cell::{Cell, number_text};
 pub(crate) use definition::{Definition, Field, FieldKind};
 pub(crate) use error::SearchError;

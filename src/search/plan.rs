@@ -6,20 +6,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::HashMap;
 
-use super::aggregate::{self, Clause, Pipeline};
+use super::aggregate::{self, Clause, Pipeline, Reduced};
 use super::arguments::{Arguments, keyword, unknown};
+use super::cell::Cell;
 use super::columns::{Columns, Names, Source, property};
 use super::definition::{Definition, Flags};
 use super::error::{Result, invalid, not_offered, quoted};
 use super::query::{Query, Settings, Words};
-use super::rows::{Page, ROWS_MAX, Rank, Row, RowBytes, Rows};
+use super::rows::{Page, ROWS_MAX, Rank, Row, Rows, check_bytes};
 use super::words::Language;
-use super::work::Work;
+use super::work::{SORTING_STEPS, Work};
+use crate::util::job;
 use crate::util::sort;
 
 const DEFAULT_LIMIT: usize = 10;
-/// The steps for giving a row its place.
-pub(super) const SORTING_STEPS: usize = 500;
 
 #[rustfmt::skip]
 const LEFT_OUT: &[&str] = &[
@@ -43,7 +43,7 @@ pub(crate) struct Plan {
     pub(super) order: (Source, bool),
     pub(crate) options: Options,
     /// The steps of an aggregation.
-    pipeline: Option<Pipeline>,
+    pub(super) pipeline: Option<Pipeline>,
     passes: usize,
 }
 
@@ -110,7 +110,10 @@ impl Plan {
             (None, None) if verb == Verb::Search && options.limit > 0 => (Source::Score, true),
             (None, None) => (Source::Nothing, false),
         };
-        let passes = 1 + clauses.iter().map(Clause::passes).sum::<usize>();
+        // Each row of a reply repeats the names of the columns.
+        let name_bytes: usize =
+            pipeline.as_ref().map_or(&columns.names, |pipeline| pipeline.names(&columns)).iter().map(Bytes::len).sum();
+        let passes = 1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>();
         let plan = Self { query, columns, order, options, pipeline, passes };
         // Libraries name a scorer also where no score matters.
         match scorer.filter(|name| !matches!(&*keyword(name), "BM25STD" | "BM25") && plan.needs_statistics()) {
@@ -166,10 +169,36 @@ impl Plan {
         let Some(pipeline) = &self.pipeline else {
             rows.drain(..rows.len().min(self.options.offset - skipped));
             rows.truncate(self.options.limit);
-            return Ok(Outcome { total, names: self.columns.names.clone(), grouped_by: 0, rows });
+            return self.outcome(Rows { total, rows });
         };
-        let (total, rows) = pipeline.run(total, rows, work)?;
-        let (names, grouped_by) = pipeline.output(&self.columns);
+        self.outcome(pipeline.run(0, Rows { total, rows }, work)?)
+    }
+
+    /// Whether it is an aggregation of all matches, whose first steps the searchers can take.
+    pub(crate) fn is_reducible(&self) -> bool {
+        self.query.nearest.is_none()
+            && self.pipeline.as_ref().is_some_and(|pipeline| pipeline.rows_needed() == usize::MAX)
+    }
+
+    /// Its outcome, given what these steps have left of all shards.
+    pub(crate) fn finish_reduced(&self, parts: Vec<Reduced>, work: &mut Work<'_>) -> Result<Outcome> {
+        let pipeline = self.pipeline.as_ref().expect("it is an aggregation");
+        let done = pipeline.steps_of_rows();
+        let rows = match pipeline.first_grouping() {
+            Some(grouping) => pipeline.run(done + 1, grouping.merge(parts, work)?, work)?,
+            None => pipeline.run(done, self.merge(parts.into_iter().map(|part| part.rows).collect(), work)?, work)?,
+        };
+        self.outcome(rows)
+    }
+
+    fn outcome(&self, Rows { total, rows }: Rows) -> Result<Outcome> {
+        let (names, grouped_by) = match &self.pipeline {
+            Some(pipeline) => (pipeline.names(&self.columns).clone(), pipeline.grouped_by()),
+            None => (self.columns.names.clone(), 0),
+        };
+        // Short names take less in the reply than their cells have reserved.
+        let long_names: usize = names.iter().map(|name| name.len().saturating_sub(size_of::<Cell>())).sum();
+        job::reserve_more(rows.len().saturating_mul(long_names))?;
         Ok(Outcome { total, names, grouped_by, rows })
     }
 
@@ -180,7 +209,7 @@ impl Plan {
         let mut total = parts.iter().map(|part| part.total).sum();
         let mut rows: Vec<Row> = parts.into_iter().flat_map(|part| part.rows).collect();
         work.spend(SORTING_STEPS * rows.len())?;
-        RowBytes::default().add(rows.iter().map(Row::byte_len).sum())?;
+        check_bytes(rows.iter().map(Row::byte_len).sum())?;
         if let Some((_, nearest)) = self.query.nearest {
             sort::by(&mut rows, |one, other| {
                 one.distance.total_cmp(&other.distance).then_with(|| one.rank.order_of_writes(&other.rank))

@@ -6,6 +6,8 @@ use bytes::Bytes;
 
 use super::cell::Cell;
 use super::error::{Result, invalid};
+use crate::util::job;
+use crate::util::working_memory::SMALL_BYTES;
 
 /// The bound of the offset and the limit of a search together, and of its neighbours.
 pub(super) const ROWS_MAX: usize = 1_000_000;
@@ -74,18 +76,40 @@ impl Row {
     }
 }
 
-/// Counts the memory of rows against its bound.
+impl Rows {
+    /// About their memory.
+    pub(crate) fn byte_len(&self) -> usize {
+        self.rows.iter().map(Row::byte_len).sum()
+    }
+}
+
+/// Counts the memory of rows against its bound. It reserves twice as much, since they become a reply or a message.
 #[derive(Default)]
-pub(super) struct RowBytes(usize);
+pub(super) struct RowBytes {
+    bytes: usize,
+    reserved: usize,
+}
 
 impl RowBytes {
     pub(super) fn add(&mut self, bytes: usize) -> Result<()> {
-        self.0 += bytes;
-        if self.0 > BYTES_MAX {
-            return invalid(format_args!(
-                "The rows of a search may take {BYTES_MAX} bytes; ask for fewer rows or fields"
-            ));
+        self.bytes += bytes;
+        if self.bytes > self.reserved + SMALL_BYTES {
+            check_bytes(self.bytes)?;
+            job::reserve_more(2 * (self.bytes - self.reserved))?;
+            self.reserved = self.bytes;
         }
         Ok(())
     }
+
+    pub(super) fn remove(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+    }
+}
+
+/// Fails if rows of so many bytes exceed their bound.
+pub(super) fn check_bytes(bytes: usize) -> Result<()> {
+    if bytes > BYTES_MAX {
+        return invalid(format_args!("The rows of a search may take {BYTES_MAX} bytes; ask for fewer rows or fields"));
+    }
+    Ok(())
 }

@@ -9,21 +9,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use roaring::RoaringBitmap;
 
+use super::aggregate::{Reduced, Reduction};
 use super::cell::Cell;
 use super::columns::Source;
 use super::definition::Definition;
 use super::document::Document;
-use super::error::{Result, SearchError};
+use super::error::{Result, SearchError, invalid};
 use super::fields::Lookup;
 use super::ids::{DocumentId, bitmap_of};
 use super::index::{Entry, Index, Shard};
 use super::matching::{Matcher, OPENING_STEPS};
-use super::plan::{Plan, SORTING_STEPS};
+use super::plan::Plan;
 use super::ranking::Statistics;
 use super::rows::{Page, Rank, Row, RowBytes, Rows};
 use super::words::lower_case;
-use super::work::Work;
+use super::work::{SORTING_STEPS, Work};
 use crate::database::name_of;
+use crate::util::job;
 use crate::value::json::JsonError;
 
 /// The steps for comparing a document with the last one of a page.
@@ -91,12 +93,9 @@ impl Selection {
             return Ok(selection);
         }
         matcher.work.spend_each(found.len(), CANDIDATE_STEPS)?;
-        let (terms, mut scores) = (plan.scored_words(), Vec::new());
-        if !terms.is_empty() {
-            let own = || Statistics::of(&mut matcher, &terms, (&scope, index.size_of(shards).1)).map(Cow::Owned);
-            let statistics = statistics.map_or_else(own, |all| Ok(Cow::Borrowed(all)))?;
-            scores = statistics.scores(&mut matcher, &terms, (&found, &Vec::from_iter(&found)))?;
-        }
+        let scores = scores_of(&mut matcher, plan, (&found, &scope, shards), statistics)?;
+        let kept = page.skip.saturating_add(page.count).saturating_mul(2);
+        job::reserve_more(kept.min(count_of(&found)) * size_of::<Candidate>())?;
         let candidates = found.iter().enumerate().map(|(position, id)| Candidate {
             id,
             value: Cell::Missing,
@@ -106,13 +105,8 @@ impl Selection {
         let reader = Reader { index, plan };
         let mut bytes = RowBytes::default();
         for candidate in reader.first(candidates, page, work)?.into_iter().skip(page.skip) {
-            let sources = if page.is_loaded { &plan.columns.sources[..] } else { &[] };
-            let cells =
-                sources.iter().map(|source| reader.indexed_cell(source, &candidate, work)).collect::<Result<_>>()?;
-            let (entry, Candidate { value, score, distance, .. }) = (index.entry(candidate.id), candidate);
-            let key = Bytes::copy_from_slice(name_of(entry.record.key()));
-            let rank = Rank { value, written_at: entry.written_at, key };
-            let row = Row { rank, score, distance, cells, content: Vec::new() };
+            let entry = index.entry(candidate.id);
+            let row = reader.row_of(candidate, if page.is_loaded { &plan.columns.sources } else { &[] }, work)?;
             bytes.add(row.byte_len())?;
             selection.chosen.push((entry.clone(), row));
         }
@@ -121,25 +115,112 @@ impl Selection {
 
     /// Reads the fields of its documents.
     pub(crate) fn load(self, plan: &Plan, work: &mut Work<'_>) -> Result<Rows> {
-        let shows_all = plan.options.dialect >= ARRAYS_DIALECT;
         let (mut rows, mut bytes) = (Vec::with_capacity(self.chosen.len()), RowBytes::default());
         for (entry, mut row) in self.chosen {
             let document = entry.open();
-            for (cell, source) in row.cells.iter_mut().zip(&plan.columns.sources) {
-                if let Some(loaded) = document_cell(&self.definition, &document, source, shows_all, work)? {
-                    bytes.add(loaded.byte_len())?;
-                    *cell = loaded;
-                }
-            }
+            load_cells((&self.definition, plan), &document, &mut row, &mut bytes, work)?;
             if self.is_loaded && plan.columns.wants_content {
-                work.spend(OPENING_STEPS + document.byte_len())?;
-                bytes.add(document.byte_len())?;
-                row.content = document.content(shows_all).map_err(|error| unreadable(&error))?;
+                load_content(plan, &document, &mut row, &mut bytes, work)?;
             }
             rows.push(row);
         }
         Ok(Rows { total: self.total, rows })
     }
+}
+
+impl Reduced {
+    /// Takes the first steps of an aggregation with the documents of these shards, one at a time.
+    pub(crate) fn of(
+        (index, shards): (&Index, &[Shard]),
+        plan: &Plan,
+        statistics: Option<&Statistics>,
+        work: &mut Work<'_>,
+    ) -> Result<Self> {
+        let Some(pipeline) = &plan.pipeline else { return invalid("Only an aggregation has steps") };
+        let scope = scope(index, shards);
+        let mut matcher = Matcher { index, vectors: &plan.query.vectors, work };
+        let found = matcher.find(&plan.query.condition, &scope)?;
+        let scores = scores_of(&mut matcher, plan, (&found, &scope, shards), statistics)?;
+        work.spend_each(found.len(), SORTING_STEPS)?;
+        job::reserve_more(count_of(&found) * size_of::<(DocumentId, u32)>())?;
+        let reader = Reader { index, plan };
+        let mut ids: Vec<(DocumentId, u32)> = found.iter().zip(0..).collect();
+        ids.sort_unstable_by(|one, other| reader.order_of_writes(one.0, other.0));
+        let (mut reduction, mut bytes) = (Reduction::new(pipeline), RowBytes::default());
+        for (id, position) in ids {
+            work.spend(CANDIDATE_STEPS * (1 + plan.columns.sources.len()))?;
+            let score = scores.get(position as usize).copied().unwrap_or(index.definition.score);
+            let mut row = reader.row_of(
+                Candidate { id, value: Cell::Missing, score, distance: 0.0 },
+                &plan.columns.sources,
+                work,
+            )?;
+            let loaded = load_cells((&index.definition, plan), &index.entry(id).open(), &mut row, &mut bytes, work)?;
+            bytes.remove(loaded);
+            reduction.add(id, row, work)?;
+        }
+        let (mut reduced, ids) = reduction.finish(work)?;
+        for (id, row) in ids.into_iter().zip(&mut reduced.rows.rows).filter(|_| plan.columns.wants_content) {
+            load_content(plan, &index.entry(id).open(), row, &mut bytes, work)?;
+        }
+        Ok(reduced)
+    }
+}
+
+fn count_of(documents: &RoaringBitmap) -> usize {
+    usize::try_from(documents.len()).unwrap_or(usize::MAX)
+}
+
+/// The scores of the documents that were `found` in the `scope` of some shards; none if no score matters.
+fn scores_of(
+    matcher: &mut Matcher<'_, '_>,
+    plan: &Plan,
+    (found, scope, shards): (&RoaringBitmap, &RoaringBitmap, &[Shard]),
+    statistics: Option<&Statistics>,
+) -> Result<Vec<f64>> {
+    let terms = plan.scored_words();
+    if terms.is_empty() {
+        return Ok(Vec::new());
+    }
+    job::reserve_more(count_of(found) * (2 * size_of::<f64>() + size_of::<DocumentId>()))?;
+    let words = matcher.index.size_of(shards).1;
+    let own = || Statistics::of(matcher, &terms, (scope, words)).map(Cow::Owned);
+    let statistics = statistics.map_or_else(own, |all| Ok(Cow::Borrowed(all)))?;
+    statistics.scores(matcher, &terms, (found, &Vec::from_iter(found)))
+}
+
+/// Fills in the cells of a row that are read from its document, and returns their size.
+fn load_cells(
+    (definition, plan): (&Definition, &Plan),
+    document: &Document<'_>,
+    row: &mut Row,
+    bytes: &mut RowBytes,
+    work: &mut Work<'_>,
+) -> Result<usize> {
+    let mut size = 0;
+    for (cell, source) in row.cells.iter_mut().zip(&plan.columns.sources) {
+        if let Some(loaded) = document_cell(definition, document, source, plan.options.dialect >= ARRAYS_DIALECT, work)?
+        {
+            bytes.add(loaded.byte_len())?;
+            size += loaded.byte_len();
+            *cell = loaded;
+        }
+    }
+    Ok(size)
+}
+
+/// Gives a row all fields of its document.
+fn load_content(
+    plan: &Plan,
+    document: &Document<'_>,
+    row: &mut Row,
+    bytes: &mut RowBytes,
+    work: &mut Work<'_>,
+) -> Result<()> {
+    work.spend(OPENING_STEPS + document.byte_len())?;
+    bytes.add(document.byte_len())?;
+    row.content = document.content(plan.options.dialect >= ARRAYS_DIALECT).map_err(|error| unreadable(&error))?;
+    Ok(job::reserve_more(2 * size_of_val(&*row.content))?)
 }
 
 /// Reads the values of documents while the index is at hand.
@@ -189,12 +270,25 @@ impl Reader<'_> {
 
     /// As [`Rank::order`]. Keys are seldom looked at, since each is another place in memory.
     fn order(self, one: &Candidate, other: &Candidate) -> Ordering {
-        one.value.order(&other.value, self.plan.order.1).then_with(|| {
-            let (one, other) = (self.index.entry(one.id), self.index.entry(other.id));
-            one.written_at
-                .cmp(&other.written_at)
-                .then_with(|| name_of(one.record.key()).cmp(name_of(other.record.key())))
-        })
+        one.value.order(&other.value, self.plan.order.1).then_with(|| self.order_of_writes(one.id, other.id))
+    }
+
+    fn order_of_writes(self, one: DocumentId, other: DocumentId) -> Ordering {
+        let (one, other) = (self.index.entry(one), self.index.entry(other));
+        one.written_at.cmp(&other.written_at).then_with(|| name_of(one.record.key()).cmp(name_of(other.record.key())))
+    }
+
+    /// The row of a candidate, with those of these columns that need the index.
+    fn row_of(self, candidate: Candidate, sources: &[Source], work: &mut Work<'_>) -> Result<Row> {
+        let mut cells = Vec::with_capacity(sources.len());
+        for source in sources {
+            cells.push(self.indexed_cell(source, &candidate, work)?);
+        }
+        let Candidate { id, value, score, distance } = candidate;
+        let entry = self.index.entry(id);
+        let rank =
+            Rank { value, written_at: entry.written_at, key: Bytes::copy_from_slice(name_of(entry.record.key())) };
+        Ok(Row { rank, score, distance, cells, content: Vec::new() })
     }
 
     fn is_before(self, candidate: &Candidate, rank: &Rank) -> bool {

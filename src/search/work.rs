@@ -4,6 +4,8 @@ use super::error::{Result, SearchError};
 
 /// The owner is asked after so many steps.
 const STEPS_PER_CHECK: usize = 1 << 19;
+/// The steps for giving a row its place.
+pub(super) const SORTING_STEPS: usize = 500;
 
 /// The work of one search.
 pub(crate) struct Work<'a> {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-use crate::codec::Requests;
+use crate::codec::{LARGE_BULK_BYTES, Requests};
 
 /// The initial size of a session's input buffer.
 const INPUT_BYTES: usize = 64 << 10;
@@ -84,6 +84,13 @@ pub(super) fn release_requests(mut requests: Requests) {
 /// An empty buffer for replies.
 pub(super) fn acquire_output() -> Vec<u8> {
     OUTPUTS.with_borrow_mut(Vec::pop).unwrap_or_default()
+}
+
+/// Frees what a large buffer has beyond its replies, before these wait for their client.
+pub(super) fn trim_output(buffer: &mut Vec<u8>) {
+    if buffer.capacity() - buffer.len() > LARGE_BULK_BYTES {
+        buffer.shrink_to_fit();
+    }
 }
 
 /// Returns an output buffer to the pool after its replies were sent.

@@ -124,6 +124,23 @@ impl Connection {
         limits.check(self.input.len() + self.read_ahead.len(), &mut self.input_charge)
     }
 
+    /// Whether the last check has found so much input that it counts.
+    #[inline]
+    pub(super) fn has_counted_input(&self) -> bool {
+        self.input_charge.is_some()
+    }
+
+    /// How much has arrived of the next request; `None` if more has been read ahead.
+    pub(super) fn incomplete_bytes(&self) -> Option<usize> {
+        (self.read_ahead.len() == 0).then(|| self.input.len())
+    }
+
+    /// Frees the input of a connection that is about to be closed.
+    pub(super) fn drop_input(&mut self) {
+        self.input = buffers::acquire_input();
+        self.input_charge = None;
+    }
+
     /// Keeps what has arrived for [`Self::receive`]. Returns how many bytes that is: none if the client has closed its side.
     fn poll_read_ahead(&mut self, context: &mut Context<'_>, limits: InputLimits<'_>) -> Poll<io::Result<usize>> {
         let mut buffer = buffers::acquire_input();
@@ -134,6 +151,7 @@ impl Connection {
         }
         buffers::release_input(buffer, acquired_end);
         self.check_input(limits)?;
+        limits.check_room(self.read_ahead.len())?;
         read.map(|read| read.or_else(ignore_disconnect))
     }
 

@@ -14,6 +14,7 @@ mod login;
 mod lookahead;
 mod pending_output;
 mod prefetch;
+mod pressure;
 mod pushes;
 mod read_ahead;
 mod sampling;
@@ -44,6 +45,7 @@ use crate::config::QuorumErrors;
 use crate::coordinator::SpeculativeRetry;
 use crate::peer::HELLO_COMMAND;
 use crate::time::UnixMs;
+use crate::util::job::NO_ROOM;
 use crate::util::phases::PhaseTimer;
 
 use admission::{decode_limits, is_unauthenticated};
@@ -110,6 +112,7 @@ impl Drop for Session {
         if self.client.account.is_evicted() {
             self.server.replica.activity.note_closed(&self.client.application());
         }
+        self.server.clients.memory.input_turns.end(self.client.id);
         self.server.clients.disconnect(&self.client);
     }
 }
@@ -214,6 +217,17 @@ impl Session {
                 client: &self.client,
                 state: &self.state,
             })?;
+            if self.connection.has_counted_input()
+                && !Box::pin(pressure::wait_for_input_room(
+                    &self.server,
+                    &self.client,
+                    &mut self.state,
+                    self.connection.incomplete_bytes(),
+                ))
+                .await
+            {
+                return Box::pin(self.refuse_input(killed)).await.map(|()| None);
+            }
             if let Some(worker) = self.current_worker.check_migration() {
                 return Ok(Some(worker));
             }
@@ -234,6 +248,15 @@ impl Session {
         }
         self.client.update_info(|client_info| client_info.is_closing = true);
         self.connection.close().await
+    }
+
+    /// Refuses a request that does not fit into memory. Its rest is not decoded, so the connection ends.
+    async fn refuse_input(&mut self, killed: &KillToken) -> std::io::Result<()> {
+        self.connection.drop_input();
+        self.server.metrics.errors.add("OOM");
+        self.server.replica.activity.note_refused(&self.client.application(), 1);
+        self.connection.send(&[&reply::encoded_error(&NO_ROOM)], None, None, killed).await?;
+        self.close().await
     }
 
     /// Refuses and closes a connection.
@@ -373,10 +396,13 @@ impl Session {
             self.state.detach_transaction();
             self.requests.release();
         }
+        if self.batch.timer.pressure.any() {
+            Box::pin(pressure::respond(&self.server, &self.client, &mut self.batch)).await;
+        }
         if self.state.subscriber.is_some() {
             Box::pin(self.append_pushes()).await?;
         }
-        let (out, large) = (std::mem::take(&mut self.batch.out), self.batch.take_large());
+        let (mut out, large) = (std::mem::take(&mut self.batch.out), self.batch.take_large());
         let mut sent = Ok(());
         let wants_replies = self.advance_reply_mode();
         if wants_replies && !self.held.is_empty() {
@@ -385,6 +411,7 @@ impl Session {
             let taken = if large.is_empty() { self.connection.try_send(&out) } else { 0 };
             Statistics::add(&self.server.statistics.output_bytes, taken);
             if taken < out.len() {
+                buffers::trim_output(&mut out);
                 sent = Box::pin(self.send(&out, taken, &large, killed)).await;
                 // A peer that has closed its link has given up its requests.
                 if self.state.peer.is_none() {

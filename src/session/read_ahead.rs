@@ -73,11 +73,27 @@ impl InputLimits<'_> {
         }
     }
 
+    /// Checks that the node has room for so many bytes that were read ahead. These cannot wait in the socket, so they get somewhat more.
+    pub(super) fn check_room(self, bytes: usize) -> io::Result<()> {
+        let memory = &self.server.replica.working_memory;
+        if bytes as u64 > QUERY_BUFFER_BYTES_MIN
+            && self.state.peer.is_none()
+            && memory.buffered_bytes() / 5 * 4 > memory.room().capacity
+        {
+            return Err(io::Error::new(
+                ErrorKind::QuotaExceeded,
+                "its waiting requests do not fit into the working memory",
+            ));
+        }
+        Ok(())
+    }
+
     #[cold]
     fn check_large(self, waiting: u64, held: usize, charge: &mut Option<ClientCharge>) -> io::Result<()> {
         let Self { server: Server { runtime_config, statistics, .. }, client, state } = self;
         if held < ClientCharge::STEP_BYTES {
             *charge = None;
+            self.server.clients.memory.input_turns.end(client.id);
         } else {
             charge.get_or_insert_with(|| client.account.charge(Purpose::Input, 0, 0)).resize(held, 0);
         }

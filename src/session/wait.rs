@@ -99,7 +99,7 @@ impl Session {
             updated = Box::pin(command::run_chain(server, chain, false)).await;
         }
         let is_whole = !is_tentative || self.end_tentative(updated.len());
-        let Self { server, client, state, batch, .. } = self;
+        let Self { server, batch, .. } = self;
         let coordinator = &server.coordinator;
         if !updated_slots.is_empty() {
             batch.record_results(coordinator, updated_slots, if is_open { &updated } else { &[] });
@@ -111,10 +111,22 @@ impl Session {
             Box::pin(batch.count_receivers(coordinator)).await;
         }
         if batch.has_joined() {
-            Box::pin(command::serve_joined(server, client, state, batch)).await;
+            Box::pin(self.serve_joined()).await;
         }
-        batch.finish(outcomes, updated);
+        self.batch.finish(outcomes, updated);
         is_whole
+    }
+
+    /// Serves the commands at the end of the batch. A client that has only closed its side still gets the replies of short searches.
+    async fn serve_joined(&mut self) {
+        let Self { server, client, state, batch, connection, .. } = self;
+        let (limits, connection) = (InputLimits { server, client, state }, Mutex::new(connection));
+        let left = async {
+            sleep(server.replica.config.request_timeout()).await;
+            until_left(&connection, limits, &client.kill_token).await;
+        };
+        command::serve_searches((server, client, state), batch, left).await;
+        command::serve_joined(server, client, state, batch).await;
     }
 
     /// Goes back to the blocking command behind the first so many updates of the batch. True if there is none.
@@ -226,6 +238,9 @@ impl Session {
         client.progress.end_request();
         let took = phases.began.elapsed();
         server.metrics.add_deferred(spec.id, took, &batch.out[reply_at..]);
+        if let Some(error) = batch.out[reply_at..].strip_prefix(b"-") {
+            batch.timer.pressure.note_error(error);
+        }
         let took = took + queued;
         if spec.is_of_applications() {
             server.replica.activity.latencies.add(1, took, Some(&phases.times));

@@ -90,8 +90,9 @@ use writes::copy::CopyOrigin;
 use writes::dirty::DirtySlots;
 use writes::uncommitted::{DRAIN_BATCH_MIN, UncommittedIndex};
 
-/// Committed entries are freed at once if pending writes take more than this fraction of their bound.
+/// Committed entries are freed at once if pending writes take more than this fraction of their bound, or than so many bytes.
 const LOW_MEMORY_DIVISOR: usize = 8;
+const LINGERING_BYTES_MAX: usize = 4 << 20;
 
 /// Configuration of a [`LocalKvStore`].
 #[derive(Clone, Copy, Debug)]
@@ -336,7 +337,8 @@ impl LocalKvStore {
     pub fn advance_watermark(&self, node: NodeNumber, incarnation: Incarnation, lowest_uncommitted: Hlc, now: UnixMs) {
         let incarnation = if is_on(Mutation::NoIncarnation) { Incarnation::default() } else { incarnation };
         self.commit_rules.watermarks.advance(node, incarnation, lowest_uncommitted);
-        let is_short = self.uncommitted_bytes.load(Ordering::Relaxed) > self.uncommitted_bytes_max / LOW_MEMORY_DIVISOR;
+        let is_short = self.uncommitted_bytes.load(Ordering::Relaxed)
+            > LINGERING_BYTES_MAX.min(self.uncommitted_bytes_max / LOW_MEMORY_DIVISOR);
         let at_least = if is_short { 1 } else { DRAIN_BATCH_MIN };
         self.uncommitted.drain_committed(node, (incarnation, lowest_uncommitted), at_least, |slots| {
             self.prefetch_pending(slots);

@@ -12,15 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
+use super::lanes::{Lane, Owner, Permit};
 use super::phases::{self, Phase};
 
 pub use lockstep::run_threads_in_lockstep;
-
-/// The slow commands that a process runs at a time. Each may take the memory of a script; further ones wait.
-static SLOW_THREADS: Semaphore = Semaphore::const_new(8);
 
 /// A future of any type.
 pub(crate) type BoxedFuture<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -54,13 +52,22 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     }
 }
 
-/// Does the slow `work` of a command on a thread that serves no clients.
-pub(crate) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+/// Does slow `work` on a thread that serves no clients. Work that may take much memory or time is a [`Job`](super::job::Job) instead.
+pub(crate) async fn off_thread<T: Send + 'static>(lane: Lane, work: impl FnOnce() -> T + Send + 'static) -> T {
+    in_lane(lane, Owner::current(), |_permit| work()).await
+}
+
+/// The same for work that keeps its permit itself. In a simulation it has none.
+pub(super) async fn in_lane<T: Send + 'static>(
+    lane: Lane,
+    owner: Owner,
+    work: impl FnOnce(Option<Permit>) -> T + Send + 'static,
+) -> T {
     phases::spent(Phase::Work);
     // The simulations in one process must not wait for each other.
-    let _permit = if lockstep::is_on() { None } else { Some(SLOW_THREADS.acquire().await) };
+    let permit = if lockstep::is_on() { None } else { Some(Permit::acquire(lane, owner).await) };
     phases::spent(Phase::Throttle);
-    let ended = spawn_blocking(work).await;
+    let ended = spawn_blocking(move || work(permit)).await;
     phases::spent(Phase::Work);
     match ended {
         Ok(result) => result,
@@ -124,7 +131,7 @@ mod tests {
     /// The outer timer fires while the inner call blocks the thread.
     async fn sleep_in_nested_calls() {
         let inner = async { block_on(sleep(Duration::from_millis(20))) };
-        off_thread(|| block_on(async { tokio::join!(sleep(Duration::from_millis(5)), inner) })).await;
+        off_thread(Lane::Reads, || block_on(async { tokio::join!(sleep(Duration::from_millis(5)), inner) })).await;
     }
 
     #[tokio::test]

@@ -25,7 +25,7 @@ pub(crate) fn is_periodic(request: &PeerRequest<'_>) -> bool {
         PeerRequest::Heartbeat
             | PeerRequest::Digest(DigestScope::All)
             | PeerRequest::Disk(DiskRequest::Report)
-            | PeerRequest::Server(ServerRequest::Pace(_) | ServerRequest::Links)
+            | PeerRequest::Server(ServerRequest::Pace(_) | ServerRequest::Links | ServerRequest::Room)
     )
 }
 

@@ -232,12 +232,18 @@ impl<'a> Report<'a> {
         self.field("number_of_libraries", libraries);
         let node = &self.server.node;
         self.field("used_memory_working", node.memory.working_bytes());
-        self.field("used_memory_indexes", node.memory.indexes.bytes());
+        self.field("used_memory_indexes", self.server.indexes.memory());
         // The size of the data, which the limit applies to, is counted only while there is a limit.
         if node.memory.limit() > 0 {
             self.field("used_memory_dataset", node.memory.counted_bytes());
             self.field("maxmemory_dataset", node.memory.key_limit());
+        }
+        if node.memory.limit() > 0 || node.memory.is_full() {
             self.field("maxmemory_reached", u8::from(node.memory.is_full()));
+        }
+        if let Some((limit, is_near)) = node.memory.machine_limit() {
+            self.field("system_memory_limit", limit);
+            self.field("system_memory_limit_near", u8::from(is_near));
         }
         self.bytes("maxmemory", node.memory.limit() as u64);
         self.field("maxmemory_policy", node.memory.policy());

@@ -1,13 +1,14 @@
 //! Decides whether a command is served, queued for EXEC or refused. Only restricted connections pass all of it.
 
 use crate::codec::reply;
+use crate::util::working_memory::SMALL_BYTES;
 
 use super::context::Context;
 use crate::command::admin::acl;
 use crate::command::admin::client::connection::requires_auth_for;
 use crate::command::admin::client::monitor;
 use crate::command::admin::persistence::check_write;
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::command::data::key::databases;
 use crate::command::data::key::qualify::parse_database;
 use crate::command::errors::CommandError;
@@ -41,6 +42,7 @@ impl Context<'_> {
         pubsub::check_allowed(self.state, spec)?;
         if self.batch.checks_writes {
             check_write(self, spec)?;
+            self.note_pressure(spec);
         }
         let Some(transaction) = &mut self.state.transaction else { return Ok(Disposition::Serve) };
         if matches!(spec.id, Id::Multi | Id::Exec | Id::Discard | Id::Watch | Id::Quit | Id::Reset) {
@@ -66,5 +68,18 @@ impl Context<'_> {
         self.state.last_command = Some(spec.id);
         reply::simple(&mut self.batch.out, "QUEUED");
         Ok(Disposition::Queued)
+    }
+
+    /// Whether the batch has to end early, because requests and replies have used up the working memory.
+    pub(super) fn must_send_replies_first(&self) -> bool {
+        self.batch.out.len() > SMALL_BYTES && self.state.peer.is_none() && self.server.node.memory.is_short()
+    }
+
+    /// Notes a write that has to wait for the eviction.
+    fn note_pressure(&mut self, spec: &CommandSpec) {
+        let memory = &self.server.node.memory;
+        if self.state.peer.is_none() && (spec.flags.contains(Flags::DENYOOM) || spec.group == Group::Scripting) {
+            self.batch.timer.pressure.outruns_eviction |= memory.is_eviction_behind();
+        }
     }
 }

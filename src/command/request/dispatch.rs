@@ -85,6 +85,9 @@ pub(crate) fn dispatch(
 /// and serves one whose keys are tracked or have events; `None` if it is to be served as usual.
 #[inline(never)]
 fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
+    if context.batch.checks_writes && context.must_send_replies_first() {
+        return Some(Flow::Barrier);
+    }
     // A transaction may select another database.
     if (context.state.may_qualify || context.state.transaction.is_some())
         && let Some(flow) = dispatch_qualified(spec, context)
@@ -230,7 +233,8 @@ fn record_time(flow: &Flow, elapsed: Option<Duration>, batch: &mut RequestBatch)
 /// Counts a command whose reply, at `reply_at`, is an error.
 #[cold]
 #[inline(never)]
-fn count_error(spec: &CommandSpec, server: &Server, batch: &RequestBatch, reply_at: usize) {
+fn count_error(spec: &CommandSpec, server: &Server, batch: &mut RequestBatch, reply_at: usize) {
+    batch.timer.pressure.note_error(&batch.out[reply_at + 1..]);
     server.metrics.add_failure(spec.id, error_code(&batch.out[reply_at..]));
 }
 
@@ -256,7 +260,9 @@ fn reject(
         CommandError::WrongArity(name) => find_spec(*name),
         _ => spec,
     };
-    server.metrics.add_rejection(spec.map(|spec| spec.id), error.to_string().as_bytes());
+    let text = error.to_string();
+    server.metrics.add_rejection(spec.map(|spec| spec.id), text.as_bytes());
+    batch.timer.pressure.note_error(text.as_bytes());
     batch.timer.exclude_up_to(request.frame_len());
     match state.fail_transaction(error) {
         Some(error) => reply_error(&error, batch),

@@ -16,23 +16,20 @@ use crate::util::phases::{self, Phase};
 
 /// Makes their replies, once the other commands of the batch have ended.
 pub(crate) async fn serve_joined(server: &Server, client: &Client, state: &mut SessionState, batch: &mut RequestBatch) {
+    serve_searches((server, client, state), batch, std::future::pending()).await;
     let Some(joined) = batch.joined.take() else { return };
     let (mut watches, mut counts, mut confirmations) = (Vec::new(), Vec::new(), Vec::new());
-    let mut searches = Vec::new();
     // They have one name, so only one of these lists is filled.
     for command in joined.commands {
         match command {
             JoinedCommand::Watch(keys) => watches.push(keys),
             JoinedCommand::CountSubscribers(kind, names) => counts.push((kind, names)),
             JoinedCommand::Confirm(at) => confirmations.push(at),
-            JoinedCommand::Search(request) => searches.push(*request),
+            JoinedCommand::Search(_) => unreachable!("they have been served"),
         }
     }
     batch.query_replies.extend(watch_all(&server.coordinator, state, watches).await);
     batch.query_replies.extend(count_subscribers(server, state.view, &counts).await);
-    if !searches.is_empty() {
-        batch.query_replies.extend(Box::pin(search_all((server, client, state), searches)).await);
-    }
     if !confirmations.is_empty() {
         if let Some(reported) = subscribers::reported(&server.coordinator) {
             reported.await;
@@ -44,4 +41,19 @@ pub(crate) async fn serve_joined(server: &Server, client: &Client, state: &mut S
         // The confirmations stand among the replies already.
         batch.query_replies.extend(confirmations.iter().map(|_| EncodedReply::from(Bytes::new())));
     }
+}
+
+/// The same if they are searches. These end when the client has `left`.
+pub(crate) async fn serve_searches(
+    caller: (&Server, &Client, &SessionState),
+    batch: &mut RequestBatch,
+    left: impl Future<Output = ()> + Send,
+) {
+    let Some(joined) = batch.joined.take_if(|joined| matches!(joined.commands[..], [JoinedCommand::Search(_), ..]))
+    else {
+        return;
+    };
+    let search_in = |command| if let JoinedCommand::Search(request) = command { Some(*request) } else { None };
+    let searches = joined.commands.into_iter().filter_map(search_in).collect();
+    batch.query_replies.extend(Box::pin(search_all(caller, searches, Box::pin(left))).await);
 }

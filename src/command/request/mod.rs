@@ -11,6 +11,7 @@ pub(super) mod joined;
 mod large_tests;
 pub(super) mod node_commands;
 pub(super) mod query;
+pub(in crate::command) mod reserve;
 pub(super) mod strict_reads;
 pub(super) mod updates;
 pub(super) mod work;

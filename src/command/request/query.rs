@@ -102,6 +102,7 @@ impl Context<'_> {
         }
         let mut context = UpdateContext::new(args, keys, &current, self.now, self.state.protocol, &mut self.batch.out);
         context.is_interruptible = true;
+        context.memory = Some(&self.server.replica.working_memory);
         self.server.updates.executor.run(None, &mut context, None);
         context.interruption.is_none()
     }

@@ -56,9 +56,15 @@ impl Work {
         if self.is_quick() || !context.must_be_quick() {
             return Ok(());
         }
-        context.interruption = Some(Interruption::TooSlow);
-        Err(CommandError::text("ERR the command needs a thread of its own"))
+        Err(interrupt(context))
     }
+}
+
+/// Ends the run without effect. No client gets this error.
+#[cold]
+pub(in crate::command) fn interrupt(context: &mut UpdateContext<'_>) -> CommandError {
+    context.interruption = Some(Interruption::TooSlow);
+    CommandError::text("ERR the command needs a thread of its own")
 }
 
 #[cfg(test)]

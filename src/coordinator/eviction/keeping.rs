@@ -16,7 +16,7 @@ use crate::store::{EvictionCursor, Selection};
 use crate::version::Version;
 
 /// An eviction waits for the nodes for so many `request_timeout`s at most, and only until the memory beyond the limit has
-/// grown by this fraction of the limit.
+/// grown by this fraction of the limit, or writes begin to wait.
 const WAITING_TIMEOUTS: u32 = 30;
 const GROWTH_DIVISOR: usize = 4;
 
@@ -28,7 +28,11 @@ impl Evictor {
         let node = &self.coordinator.node;
         let requests = replica.topology.numbers().map(|node| (node, RemovalRequest::Keep { needed, up_to })).collect();
         let deadline = Instant::now() + replica.config.request_timeout() * WAITING_TIMEOUTS;
-        let is_urgent = || self.bytes_above(100) > excess + node.memory.key_limit() / GROWTH_DIVISOR;
+        let was_behind = node.memory.is_eviction_behind();
+        let is_urgent = || {
+            self.bytes_above(100) > excess + node.memory.key_limit() / GROWTH_DIVISOR
+                || !was_behind && node.memory.is_eviction_behind()
+        };
         let interruption = async {
             while !is_urgent() && self.new_horizon().is_none() {
                 sleep(CHECK_INTERVAL).await;

@@ -123,8 +123,17 @@ impl Evictor {
     fn bytes_above(&self, percent: usize) -> usize {
         match self.coordinator.node.memory.key_limit() {
             0 => 0,
-            limit => self.coordinator.node.memory.counted_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
+            limit => self.coordinator.node.memory.lasting_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
         }
+    }
+
+    /// The same without the share of the indexes, which the keys take with them.
+    fn key_bytes_above(&self, percent: usize) -> usize {
+        let indexes = &self.coordinator.node.memory.indexes;
+        let key_bytes = self.coordinator.replica.store.used_bytes().max(1);
+        let index_bytes = indexes.bytes().saturating_sub(indexes.freed_later(key_bytes));
+        let share = (self.bytes_above(percent) as u128 * key_bytes as u128).div_ceil((key_bytes + index_bytes) as u128);
+        usize::try_from(share).unwrap_or(usize::MAX)
     }
 
     /// How many times more work than usual is done at once, to keep up with the clients.
@@ -158,7 +167,7 @@ impl Evictor {
     /// Whether the limit is reached, and `policy` is known to be still in force.
     async fn is_due(&self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> bool {
         let memory = &self.coordinator.node.memory;
-        let seems_due = || memory.is_at_limit() && memory.policy() == policy;
+        let seems_due = || memory.needs_eviction() && memory.policy() == policy;
         seems_due() && source.refresh().await && seems_due()
     }
 
@@ -185,14 +194,16 @@ impl Evictor {
                 return false;
             }
             match goes_by_age {
-                true => choose_oldest(&mut sample, self.bytes_above(DELETE_TARGET)),
-                false => choose_victims(&mut sample, policy, self.bytes_above(DELETE_TARGET)),
+                true => choose_oldest(&mut sample, self.key_bytes_above(DELETE_TARGET)),
+                false => choose_victims(&mut sample, policy, self.key_bytes_above(DELETE_TARGET)),
             }
+            let mean_bytes = sample.iter().map(|victim| victim.bytes).sum::<usize>() / sample.len().max(1);
             let deleted = match self.delete_locally(&sample) {
                 0 => self.change(sample, "DELETE").await,
                 deleted => Some(deleted),
             };
             let Some(deleted) = deleted else { return false };
+            node.memory.indexes.note_evicted(deleted * mean_bytes);
             node.memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
             node.memory.is_exhausted.store(false, Ordering::Relaxed);
             self.apply_horizon().await;
@@ -260,7 +271,7 @@ impl Evictor {
     async fn raise_horizon(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> bool {
         let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let keeps_read_keys = policy != MaxmemoryPolicy::AllKeysRandom;
-        if !node.memory.is_at_limit() {
+        if !node.memory.needs_eviction() {
             if keeps_read_keys
                 && self.bytes_above(KEEP_FROM) > 0
                 && !std::mem::replace(&mut self.has_kept, true)
@@ -297,7 +308,7 @@ impl Evictor {
         };
         let mut sample = self.sample((selection, false), HORIZON_SAMPLE).await;
         let total = replica.store.used_bytes() + tombstone_bytes;
-        let mut horizon = |percent| choose_horizon(&mut sample, self.bytes_above(percent), total);
+        let mut horizon = |percent| choose_horizon(&mut sample, self.key_bytes_above(percent), total);
         horizon(percent).zip(horizon(KEEP_TARGET))
     }
 
@@ -322,6 +333,7 @@ impl Evictor {
             loop {
                 let page = replica.store.evict_page(slot, newest);
                 node.memory.evicted_keys.fetch_add(page.values.into(), Ordering::Relaxed);
+                node.memory.indexes.note_evicted(page.bytes);
                 self.pace(page.visited).await;
                 if page.is_last {
                     break;

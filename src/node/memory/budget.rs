@@ -3,19 +3,21 @@
 //! *Working memory* is what transactions, repairs and buffers hold for a while. An *allowance* of it is free, so that ordinary
 //! requests at the limit push no key out, and a full node can still serve them. The rest counts as keys do.
 
+use crate::util::working_memory::Room;
+
 /// A node is at its limit if it has less room than this, which is too little for a key.
 const ROOM_BYTES_MIN: usize = 32;
 /// While keys are being evicted, writes are refused only this far above the limit, or half of it if that is more.
 const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
 /// The allowance is this fraction of the limit, but at least so many bytes.
-const ALLOWANCE_DIVISOR: usize = 8;
-const ALLOWANCE_BYTES_MIN: usize = 32 << 20;
+const ALLOWANCE_DIVISOR: usize = 4;
+pub(super) const ALLOWANCE_BYTES_MIN: usize = 64 << 20;
 /// Working memory evicts keys up to this fraction of the limit. Otherwise one client's buffer could empty the cluster.
 const DISPLACED_DIVISOR: usize = 4;
 
 /// The working memory that does not count toward `limit`.
-pub(super) fn allowance(limit: usize) -> usize {
-    (limit / ALLOWANCE_DIVISOR).max(ALLOWANCE_BYTES_MIN)
+pub(super) fn allowance(limit: usize, bytes_min: usize) -> usize {
+    (limit / ALLOWANCE_DIVISOR).max(bytes_min)
 }
 
 /// What a node does at its limit.
@@ -29,6 +31,7 @@ pub(super) enum AtLimit {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Budget {
     pub(super) limit: usize,
+    pub(super) allowance: usize,
     /// The keys, their indexes, and what counts of tombstones and the ledger.
     pub(super) stored: usize,
     pub(super) working: usize,
@@ -49,18 +52,30 @@ impl Budget {
         self.stored + self.excess() + ROOM_BYTES_MIN > self.ceiling(at_limit)
     }
 
-    /// How much further working memory fits.
-    pub(super) fn room(self, at_limit: AtLimit) -> usize {
-        self.ceiling(at_limit).saturating_add(allowance(self.limit)).saturating_sub(self.stored + self.working)
+    /// Whether clients are so far ahead of the eviction that their writes are slowed down.
+    pub(super) fn is_far_above_limit(self) -> bool {
+        self.stored + self.excess() > self.stored_max()
     }
 
-    /// The same once what is within the allowance has been given back.
-    pub(super) fn room_soon(self, at_limit: AtLimit) -> usize {
-        Self { working: self.excess(), ..self }.room(at_limit)
+    /// What requests may take. A node that is far above its limit, as after that was lowered, still has half of its allowance.
+    pub(super) fn room(self, at_limit: AtLimit) -> Room {
+        let growth = self.stored_max().saturating_sub(self.stored);
+        Room {
+            capacity: growth.saturating_add(self.allowance / 2),
+            growth,
+            growth_soon: if at_limit == AtLimit::Evicts { growth.max(self.allowance / 2) } else { growth },
+            is_full: self.is_full(at_limit),
+            copies: 0,
+        }
+    }
+
+    /// No result of a request takes the keys beyond this.
+    pub(super) fn stored_max(self) -> usize {
+        self.limit.saturating_add(self.allowance / 2)
     }
 
     fn excess(self) -> usize {
-        self.working.saturating_sub(allowance(self.limit))
+        self.working.saturating_sub(self.allowance)
     }
 
     fn ceiling(self, at_limit: AtLimit) -> usize {
@@ -85,9 +100,10 @@ mod tests {
             (0, 900, 200, 0, [true, false]),
             (600, 700, 800, 0, [true, true]),
         ] {
-            let budget = Budget { limit: 800 << 20, stored: stored << 20, working: working << 20 };
+            let budget =
+                Budget { limit: 800 << 20, allowance: 100 << 20, stored: stored << 20, working: working << 20 };
             assert_eq!(budget.counted() >> 20, counted, "{budget:?}");
-            assert_eq!(budget.room(AtLimit::Refuses) >> 20, room, "{budget:?}");
+            assert_eq!(budget.room(AtLimit::Refuses).capacity.saturating_sub(budget.working) >> 20, room, "{budget:?}");
             assert_eq!([AtLimit::Refuses, AtLimit::Evicts].map(|mode| budget.is_full(mode)), is_full, "{budget:?}");
         }
     }

@@ -5,32 +5,44 @@
 
 mod budget;
 mod census;
+mod indexes;
 mod keeping;
+mod machine;
+mod peer_rooms;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use crate::config::MaxmemoryPolicy;
 use crate::peer::PeerReply;
-use crate::replica::{Charge, Replica, WorkingMemory};
+use crate::replica::{Charge, Replica};
 use crate::ring::{NodeNumber, NodeTable, Slot};
+use crate::util::job;
+use crate::util::working_memory::{POLL_INTERVAL, Room};
 
 use crate::time::UnixMs;
 use crate::util::admission::{Admission, Ticket};
 use crate::version::Version;
 
-use budget::{AtLimit, Budget, allowance};
+use budget::{ALLOWANCE_BYTES_MIN, AtLimit, Budget, allowance};
 use census::{Census, Effort};
+use indexes::IndexMemory;
+pub(crate) use indexes::{IndexCharge, IndexStage};
 use keeping::Keeping;
+use machine::Machine;
+pub(crate) use machine::memory_limit_of_machine;
+use peer_rooms::PeerRooms;
 
 /// About what a transaction takes for each key beside the values: at each replica, and in addition at a proposer of several copies.
 const TRANSACTION_KEY_BYTES: usize = 300;
 const PROPOSED_KEY_BYTES: usize = 400;
-/// A transaction that takes no more than this is refused only as its commands are: on a full node.
-const SMALL_TRANSACTION_BYTES: usize = 1 << 20;
+/// While clients are far ahead of the eviction, each batch with a write waits for it so long at most.
+const EVICTION_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Under a limit, the long writes of this node's clients take so much working memory at a time. With those of other nodes, they
 /// stay within the smallest allowance.
 const LONG_WRITES_BYTES: u32 = 16 << 20;
@@ -54,6 +66,9 @@ pub struct Memory {
     /// Whether this node has ever had a limit or a full peer. Until then this is all that sessions look at.
     is_in_use: AtomicBool,
     limit: AtomicUsize,
+    allowance_bytes_min: AtomicUsize,
+    /// Set once the resident memory has been measured.
+    machine: Mutex<Option<Machine>>,
     policy: Mutex<MaxmemoryPolicy>,
     /// Held while the slots begin or cease to count, so that they end up as the last change wants them.
     changing: Mutex<()>,
@@ -71,10 +86,11 @@ pub struct Memory {
     tombstone_bytes_max: AtomicUsize,
     /// For each peer, whether it is reachable and last reported that its memory is full.
     full_peers: NodeTable<AtomicBool>,
+    pub(crate) peer_rooms: PeerRooms,
     /// Counts the bytes of long writes, up to [`LONG_WRITES_BYTES`].
     long_writes: Arc<Admission>,
     /// The memory of the search indexes, which counts as that of keys does.
-    pub(crate) indexes: WorkingMemory,
+    pub(crate) indexes: Arc<IndexMemory>,
     /// Kept once somebody has asked for the [`Usage`] of a node without a limit.
     census: Mutex<Option<Census>>,
     peak_bytes: AtomicUsize,
@@ -109,6 +125,8 @@ impl Memory {
         Self {
             is_in_use: AtomicBool::new(false),
             limit: AtomicUsize::new(0),
+            allowance_bytes_min: AtomicUsize::new(ALLOWANCE_BYTES_MIN),
+            machine: Mutex::default(),
             policy: Mutex::new(replica.config.maxmemory_policy),
             changing: Mutex::default(),
             is_exhausted: AtomicBool::new(false),
@@ -118,8 +136,9 @@ impl Memory {
             counts_tombstones: AtomicBool::new(false),
             tombstone_bytes_max: AtomicUsize::new(usize::MAX),
             full_peers: NodeTable::new(replica.config.nodes.len()),
+            peer_rooms: PeerRooms::default(),
             long_writes: Admission::with_limit(LONG_WRITES_BYTES),
-            indexes: WorkingMemory::default(),
+            indexes: Arc::default(),
             census: Mutex::default(),
             peak_bytes: AtomicUsize::new(0),
             replica,
@@ -152,6 +171,15 @@ impl Memory {
         self.configure(Some(bytes), None);
     }
 
+    /// Sets the least allowance of working memory. Only tests do, so that they need less data.
+    pub fn set_allowance_min(&self, bytes: usize) {
+        self.allowance_bytes_min.store(bytes, Ordering::Relaxed);
+    }
+
+    fn allowance(&self) -> usize {
+        allowance(self.key_limit(), self.allowance_bytes_min.load(Ordering::Relaxed))
+    }
+
     /// Changes the policy at once. [`Self::configure`] has to follow, which prepares the keys for it.
     pub(crate) fn set_policy(&self, policy: MaxmemoryPolicy) {
         if std::mem::replace(&mut *self.policy.lock(), policy) != policy {
@@ -175,7 +203,7 @@ impl Memory {
         }
         if let Some(bytes) = limit {
             self.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
-            self.replica.hints.set_room(if bytes == 0 { usize::MAX } else { allowance(self.key_limit()) });
+            self.replica.hints.set_room(if bytes == 0 { usize::MAX } else { self.allowance() / 2 });
         }
         self.changed.notify_one();
     }
@@ -218,24 +246,68 @@ impl Memory {
 
     /// The memory that transactions, repairs and buffers hold.
     pub(crate) fn working_bytes(&self) -> usize {
-        self.replica.working_memory.bytes() + self.replica.store.large_intents().total_keys() * TRANSACTION_KEY_BYTES
+        self.replica.working_memory.bytes_with_shared() + self.intent_bytes()
     }
 
-    /// Counts what the proposer of a transaction holds for so many keys and so many bytes of new values.
+    fn intent_bytes(&self) -> usize {
+        self.replica.store.large_intents().total_keys() * TRANSACTION_KEY_BYTES
+    }
+
+    /// Counts what the proposer of a transaction holds for so many keys and so many bytes of new values, beyond what its job has reserved.
     pub(crate) fn charge_proposal(&self, keys: usize, value_bytes: usize) -> Charge {
-        self.replica.working_memory.charge(keys * PROPOSED_KEY_BYTES + value_bytes)
+        self.replica
+            .working_memory
+            .charge((keys * PROPOSED_KEY_BYTES + value_bytes).saturating_sub(job::reserved_bytes()))
     }
 
-    /// Whether this node can carry out a transaction of so many keys that adds so many bytes to them.
-    pub(crate) fn fits_transaction(&self, keys: usize, added_bytes: usize) -> bool {
+    /// What it takes this node to carry out a transaction of so many keys, beside their values.
+    pub(crate) fn transaction_bytes(&self, keys: usize) -> usize {
         let proposed = if self.replica.topology.quorum.replicas > 1 { PROPOSED_KEY_BYTES } else { 0 };
-        let needed = keys * (TRANSACTION_KEY_BYTES + proposed) + added_bytes;
-        needed <= SMALL_TRANSACTION_BYTES || self.budget().is_none_or(|budget| needed <= budget.room(self.at_limit()))
+        keys * (TRANSACTION_KEY_BYTES + proposed)
+    }
+
+    /// What requests may take at present.
+    pub(crate) fn room(&self) -> Room {
+        match self.budget() {
+            Some(budget) => budget.room(self.at_limit()),
+            None => {
+                self.machine.lock().map_or(Room::UNLIMITED, |it| it.room(self.replica.working_memory.recent_growth()))
+            }
+        }
     }
 
     /// Whether a long write can be a transaction when its turn has come.
     pub(crate) fn fits_long_write(&self, write: LongWrite) -> bool {
-        self.budget().is_none_or(|budget| write.working_bytes() <= budget.room_soon(self.at_limit()))
+        write.working_bytes() <= self.room().capacity
+    }
+
+    /// Whether requests and replies have used up the working memory.
+    pub(crate) fn is_short(&self) -> bool {
+        let working = &self.replica.working_memory;
+        working.buffered_bytes() > 0 && {
+            let room = self.room();
+            working.taken(room) > room.capacity
+        }
+    }
+
+    /// Whether clients write so much faster than keys are evicted that they have to wait.
+    pub(crate) fn is_eviction_behind(&self) -> bool {
+        self.budget().is_some_and(Budget::is_far_above_limit) && self.at_limit() == AtLimit::Evicts
+    }
+
+    /// Waits a little for such an eviction.
+    pub(crate) async fn wait_for_eviction(&self) {
+        let deadline = Instant::now() + EVICTION_WAIT_MAX;
+        while self.is_eviction_behind() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether each command of a client has to be checked for one of these reasons.
+    #[inline]
+    pub(super) fn is_under_pressure(&self) -> bool {
+        self.is_in_use.load(Ordering::Relaxed)
+            && (self.is_any_node_full() || self.is_short() || self.is_eviction_behind())
     }
 
     /// Waits for the turn of a long write, which lasts until the result is dropped. All at once would cause `OOM` or evictions.
@@ -245,19 +317,24 @@ impl Memory {
 
     /// How much memory the value cache may keep at present.
     pub(super) fn cache_room(&self) -> usize {
-        self.budget().map_or(usize::MAX, |budget| budget.room(AtLimit::Refuses))
+        self.budget().map_or(usize::MAX, |budget| budget.stored_max().saturating_sub(budget.stored + budget.working))
     }
 
     /// How much memory backups and exports may keep at present. They give way to the keys: as working memory they would
     /// cause `OOM`, or evictions that free nothing, since a snapshot keeps what is evicted.
     pub(super) fn capture_room(&self) -> usize {
-        let room = |Budget { limit, stored, .. }| limit.saturating_sub(stored).saturating_add(allowance(limit));
+        let room = |Budget { limit, allowance, stored, .. }| limit.saturating_sub(stored).saturating_add(allowance / 2);
         self.budget().map_or(usize::MAX, room)
     }
 
     fn budget(&self) -> Option<Budget> {
         let limit = self.key_limit();
-        (limit > 0).then(|| Budget { limit, stored: self.stored_bytes(), working: self.working_bytes() })
+        (limit > 0).then(|| Budget {
+            limit,
+            allowance: self.allowance(),
+            stored: self.stored_bytes(),
+            working: self.replica.working_memory.bytes() + self.intent_bytes(),
+        })
     }
 
     fn at_limit(&self) -> AtLimit {
@@ -307,6 +384,21 @@ impl Memory {
         self.tombstone_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
+    /// The memory that will count toward the limit once the indexes have dropped the keys that were evicted.
+    pub(crate) fn lasting_bytes(&self) -> usize {
+        self.lasting_budget().map_or(0, Budget::counted)
+    }
+
+    /// Whether even that reaches the limit.
+    pub(crate) fn needs_eviction(&self) -> bool {
+        self.lasting_budget().is_some_and(Budget::is_at_limit)
+    }
+
+    fn lasting_budget(&self) -> Option<Budget> {
+        let freed_later = self.indexes.freed_later(self.replica.store.used_bytes());
+        self.budget().map(|budget| Budget { stored: budget.stored.saturating_sub(freed_later), ..budget })
+    }
+
     /// Whether the keys of this node have reached its limit.
     pub(crate) fn is_at_limit(&self) -> bool {
         self.budget().is_some_and(Budget::is_at_limit)
@@ -315,7 +407,10 @@ impl Memory {
     /// Whether this node is at its limit, and eviction makes no room or cannot keep up.
     pub fn is_full(&self) -> bool {
         // The policy is behind a lock, which is not taken while there is room under any.
-        self.budget().is_some_and(|budget| budget.is_full(AtLimit::Refuses) && budget.is_full(self.at_limit()))
+        match self.budget() {
+            Some(budget) => budget.is_full(AtLimit::Refuses) && budget.is_full(self.at_limit()),
+            None => self.machine.lock().is_some_and(Machine::is_full),
+        }
     }
 
     /// Begins an eviction that is due before its next check. Pages that were once filled beyond the limit stay resident,

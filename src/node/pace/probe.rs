@@ -63,7 +63,8 @@ async fn disk_delay(local: &Node) -> Duration {
 }
 
 /// Reports to all peers, and returns their answers within `request_timeout`. The same message asks whether their logs work:
-/// anti-entropy asks that more rarely, and only of peers that share slots with this node. It also asks for their links.
+/// anti-entropy asks that more rarely, and only of peers that share slots with this node. It also asks for their links,
+/// and for their room unless they have the same keys.
 async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Answers) -> Answers {
     let replica = &local.replica;
     let cause = replica.slow_nodes.cause(replica.number);
@@ -75,6 +76,9 @@ async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Ans
         message.push(&PeerRequest::Disk(DiskRequest::Report));
         if replica.peer_has(peer, Release::V0_5) {
             message.push(&PeerRequest::Server(ServerRequest::Links));
+            if !replica.topology.is_fully_replicated() {
+                message.push(&PeerRequest::Server(ServerRequest::Room));
+            }
         }
         let exchange = peers.exchange(peer, message.repeatable());
         exchanges.spawn(async move { (peer, exchange.await) });
@@ -83,6 +87,8 @@ async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Ans
     let mut links = vec![(replica.number, LinkReport::of(peers, replica.topology.numbers(), replica.number))];
     while let Some(Ok((peer, response))) = exchanges.join_next().await {
         links.extend(response.replies.get(2).and_then(LinkReport::from_reply).map(|report| (peer, report)));
+        let room = if let Some(&PeerReply::Integer(bytes)) = response.replies.get(3) { Some(bytes) } else { None };
+        local.memory.peer_rooms.set(peer, room);
         if let [_, PeerReply::Disk(report), ..] = &response.replies[..] {
             local.persistence.set_peer_unwell(peer, report.log == LogState::Unwell && replica.is_linked(peer));
         }

@@ -7,7 +7,7 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 58] = [
+pub(super) const NAMES: [&str; 59] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -64,6 +64,7 @@ pub(super) const NAMES: [&str; 58] = [
     "RSENTINEL",
     "RPACE",
     "RLINKS",
+    "RROOM",
     "RRELAY",
     "INFO",
 ];

@@ -120,7 +120,7 @@ pub struct ForwardedUpdates {
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
     /// This node's forwarded updates that wait for their replies, by id, each with its proposer.
-    pending: Mutex<FnvHashMap<u64, (NodeNumber, oneshot::Sender<TimedResult>)>>,
+    pending: Mutex<FnvHashMap<u64, Awaited>>,
     next_id: AtomicU64,
     stops: Mutex<VecMap<NodeNumber, AnnouncedStop>>,
 }
@@ -238,11 +238,20 @@ impl ForwardedUpdates {
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.
-    pub(crate) fn begin(&self, proposer: NodeNumber) -> (PendingForward<'_>, oneshot::Receiver<TimedResult>) {
+    pub(crate) fn begin(
+        &self,
+        proposer: NodeNumber,
+        is_query: bool,
+    ) -> (PendingForward<'_>, oneshot::Receiver<TimedResult>) {
         let (sender, receiver) = oneshot::channel();
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        self.pending.lock().insert(id, (proposer, sender));
+        self.pending.lock().insert(id, Awaited { proposer, is_query, sender });
         (PendingForward { updates: self, id }, receiver)
+    }
+
+    /// Whether the update with this id only reads, so that it can still be refused when its reply arrives.
+    pub(super) fn is_query(&self, id: u64) -> bool {
+        self.pending.lock().get(&id).is_some_and(|awaited| awaited.is_query)
     }
 
     /// Notes that an incarnation of a proposer stops. Returns how many of the updates that it may have been sent still wait for
@@ -257,7 +266,11 @@ impl ForwardedUpdates {
                 first_unsent_id
             }
         };
-        self.pending.lock().iter().filter(|&(&id, &(to, _))| to == proposer && id < first_unsent_id).count()
+        self.pending
+            .lock()
+            .iter()
+            .filter(|&(&id, awaited)| awaited.proposer == proposer && id < first_unsent_id)
+            .count()
     }
 
     /// Whether this incarnation of a proposer has announced that it stops. Ask after [`Self::begin`]: then each update is either
@@ -269,11 +282,19 @@ impl ForwardedUpdates {
     /// Delivers the reply to an update that this node has forwarded.
     pub(in crate::replica) fn complete(&self, id: u64, result: UpdateResult, times: PhaseTimes) {
         let sender = self.pending.lock().remove(&id);
-        if let Some((_, sender)) = sender {
+        if let Some(Awaited { sender, .. }) = sender {
             // The session may have stopped waiting just now.
             let _ = sender.send((result, times));
         }
     }
+}
+
+/// Where the result of a forwarded update comes from, and where it goes.
+#[derive(Debug)]
+struct Awaited {
+    proposer: NodeNumber,
+    is_query: bool,
+    sender: oneshot::Sender<TimedResult>,
 }
 
 /// An update that this node has forwarded. Dropping it gives up the reply.
@@ -337,10 +358,10 @@ mod tests {
     #[test]
     fn a_proposer_that_stops_is_told_only_of_the_updates_that_it_may_have_got() {
         let (updates, proposer, old) = (ForwardedUpdates::new(Incarnation::FIRST), NodeNumber(1), Incarnation::new(7));
-        let ((sent, _result), _elsewhere) = (updates.begin(proposer), updates.begin(NodeNumber(2)));
+        let ((sent, _result), _elsewhere) = (updates.begin(proposer, false), updates.begin(NodeNumber(2), false));
         assert!(!updates.is_stopping(proposer, old));
         assert_eq!(updates.note_stop(proposer, old), 1);
-        let _later = updates.begin(proposer);
+        let _later = updates.begin(proposer, false);
         updates.complete(sent.id, UpdateResult::unchanged(Bytes::new()), PhaseTimes::default());
         assert_eq!(updates.note_stop(proposer, old), 0);
         assert!(updates.is_stopping(proposer, old) && !updates.is_stopping(proposer, old.next()));
@@ -354,7 +375,8 @@ mod tests {
     #[tokio::test]
     async fn a_reply_reaches_only_the_receiver_that_waits_for_it() {
         let updates = ForwardedUpdates::new(Incarnation::FIRST);
-        let ((first, one), (second, other)) = (updates.begin(NodeNumber(1)), updates.begin(NodeNumber(1)));
+        let ((first, one), (second, other)) =
+            (updates.begin(NodeNumber(1), false), updates.begin(NodeNumber(1), false));
         let (first_id, second_id) = (first.id, second.id);
         drop(first);
         let result = |number| UpdateResult::unchanged(format!(":{number}\r\n"));

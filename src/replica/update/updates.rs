@@ -2,7 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+
 use super::forwarded::Repair;
+use crate::codec::reply::encoded_error;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
     ArrivedValue, ConditionalWrite, Format, OmittedValues, Payload, PeerReply, UpdateRequest, WireRecord,
@@ -15,6 +18,8 @@ use crate::store::{
     AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, StoredRecord, UpdateWrite, WriteResult,
 };
 use crate::time::UnixMs;
+use crate::util::job::NO_ROOM;
+use crate::util::working_memory::{Need, SMALL_BYTES};
 use crate::value::Value;
 use crate::version::{Hlc, Incarnation, Version};
 
@@ -83,7 +88,7 @@ impl Replica {
                 }
                 self.forwarded.complete(
                     id,
-                    result.with_bytes(share(result.bytes(), values)),
+                    result.with_bytes(self.hold_reply(id, share(result.bytes(), values))),
                     times.as_deref().copied().unwrap_or_default(),
                 );
                 PeerReply::Ok.encode(out);
@@ -93,6 +98,15 @@ impl Replica {
             }
         }
         None
+    }
+
+    /// Counts the reply to a forwarded update until its client has it. That of a query gives way to an error if there is no room.
+    fn hold_reply(&self, id: u64, reply: Bytes) -> Bytes {
+        let need = Need { bytes: reply.len(), growth: 0 };
+        if need.bytes > SMALL_BYTES && !self.working_memory.admit_quick_work(need) && self.forwarded.is_query(id) {
+            return encoded_error(&NO_ROOM);
+        }
+        self.working_memory.hold_bytes(reply)
     }
 
     /// The live record that a key most likely has: this node's copy, or else what its value cache has. No reply or write may

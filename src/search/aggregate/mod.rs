@@ -1,21 +1,26 @@
-//! The steps of FT.AGGREGATE. Indexes load the columns that the steps name, and the client's node takes the steps.
+//! The steps of FT.AGGREGATE. A searcher takes the first of them while it reads its documents, and the client's node takes the rest.
 
 mod expression;
 mod functions;
+mod grouping;
+mod partial;
 mod reducer;
+mod reduction;
 
 use bytes::Bytes;
-use foldhash::HashMap;
 
 use self::expression::Expression;
+use self::grouping::Grouping;
+pub(crate) use self::grouping::Reduced;
+pub(crate) use self::partial::Partial;
 use self::reducer::Reducer;
+pub(super) use self::reduction::Reduction;
 use super::arguments::Arguments;
 use super::cell::Cell;
 use super::columns::{COLUMNS_MAX, Columns, Names, Source, position_or_add, property};
 use super::error::{Result, invalid, quoted};
-use super::plan::SORTING_STEPS;
-use super::rows::{Row, RowBytes};
-use super::work::Work;
+use super::rows::{Row, RowBytes, Rows};
+use super::work::{SORTING_STEPS, Work};
 use crate::util::sort;
 
 /// The words of a step, or of LOAD.
@@ -220,21 +225,34 @@ impl Pipeline {
 
     /// How many of the first rows can have an effect.
     pub(super) fn rows_needed(&self) -> usize {
-        match self.steps.iter().find(|step| !matches!(step, Step::Apply(..))) {
-            Some(Step::Limit { offset, count }) => offset.saturating_add(*count),
-            _ => usize::MAX,
-        }
+        rows_needed_by(&self.steps)
     }
 
-    /// The names of the cells after the last step, and how many of them were grouped by.
-    pub(super) fn output(&self, loaded: &Columns) -> (Vec<Bytes>, usize) {
-        self.grouped.clone().unwrap_or_else(|| (loaded.names.clone(), 0))
+    /// The names of the cells after the last step.
+    pub(super) fn names<'a>(&'a self, loaded: &'a Columns) -> &'a Vec<Bytes> {
+        self.grouped.as_ref().map_or(&loaded.names, |(names, _)| names)
     }
 
-    /// Takes the steps with the rows of `total` documents. Returns how many rows there are without the last limits, and the rows.
-    pub(super) fn run(&self, mut total: u64, mut rows: Vec<Row>, work: &mut Work<'_>) -> Result<(u64, Vec<Row>)> {
+    /// How many of them were grouped by.
+    pub(super) fn grouped_by(&self) -> usize {
+        self.grouped.as_ref().map_or(0, |&(_, count)| count)
+    }
+
+    /// How many of its first steps look at one row at a time.
+    pub(super) fn steps_of_rows(&self) -> usize {
+        self.steps.iter().take_while(|step| matches!(step, Step::Filter(_) | Step::Apply(..))).count()
+    }
+
+    /// The step behind these, if that is a GROUPBY.
+    pub(super) fn first_grouping(&self) -> Option<Grouping<'_>> {
+        let Step::Group(columns, reducers) = self.steps.get(self.steps_of_rows())? else { return None };
+        Some(Grouping::new(columns, reducers))
+    }
+
+    /// Takes the steps behind the first `done` ones. The total of the result is its number of rows without the last limits.
+    pub(super) fn run(&self, done: usize, Rows { mut total, mut rows }: Rows, work: &mut Work<'_>) -> Result<Rows> {
         let mut bytes = RowBytes::default();
-        for step in &self.steps {
+        for step in &self.steps[done..] {
             match step {
                 Step::Filter(expression) => {
                     let mut kept = Vec::new();
@@ -247,10 +265,7 @@ impl Pipeline {
                 }
                 Step::Apply(expression, column) => {
                     for row in &mut rows {
-                        let value = expression.evaluate(&row.cells, work)?;
-                        bytes.add(value.byte_len())?;
-                        row.cells.resize(row.cells.len().max(column + 1), Cell::Missing);
-                        row.cells[*column] = value;
+                        bytes.add(apply(expression, *column, row, work)?)?;
                     }
                 }
                 Step::Sort(order) => {
@@ -262,51 +277,34 @@ impl Pipeline {
                     rows.truncate(*count);
                 }
                 Step::Group(columns, reducers) => {
-                    rows = group(&rows, (columns, reducers), &mut bytes, work)?;
-                    total = rows.len() as u64;
+                    let mut grouping = Grouping::new(columns, reducers);
+                    rows.into_iter().try_for_each(|row| grouping.add(&row, work))?;
+                    Rows { total, rows } = grouping.finish(work)?;
                 }
             }
         }
-        Ok((total, rows))
+        Ok(Rows { total, rows })
     }
+}
+
+/// How many of the first rows can have an effect on these steps.
+fn rows_needed_by(steps: &[Step]) -> usize {
+    match steps.iter().find(|step| !matches!(step, Step::Apply(..))) {
+        Some(Step::Limit { offset, count }) => offset.saturating_add(*count),
+        _ => usize::MAX,
+    }
+}
+
+/// Gives a column of a row the value of an expression, and returns its size.
+fn apply(expression: &Expression, column: usize, row: &mut Row, work: &mut Work<'_>) -> Result<usize> {
+    let value = expression.evaluate(&row.cells, work)?;
+    row.cells.resize(row.cells.len().max(column + 1), Cell::Missing);
+    row.cells[column] = value;
+    Ok(row.cells[column].byte_len())
 }
 
 fn compare(one: &Row, other: &Row, order: &[(usize, bool)]) -> std::cmp::Ordering {
     let mut orders =
         order.iter().map(|&(column, is_descending)| one.cells[column].order(&other.cells[column], is_descending));
     orders.find(|order| order.is_ne()).unwrap_or(std::cmp::Ordering::Equal)
-}
-
-/// One row for each group, in the order of their first rows.
-fn group(
-    rows: &[Row],
-    (columns, reducers): (&[usize], &[Reducer]),
-    bytes: &mut RowBytes,
-    work: &mut Work<'_>,
-) -> Result<Vec<Row>> {
-    const GROUPING_STEPS: usize = 100;
-    let (mut positions, mut groups, mut identity) = (HashMap::default(), Vec::<Vec<&Row>>::new(), Vec::new());
-    for row in rows {
-        identity.clear();
-        for &column in columns {
-            row.cells[column].write_identity(&mut identity);
-        }
-        work.spend(GROUPING_STEPS + identity.len())?;
-        if !positions.contains_key(&identity) {
-            bytes.add(identity.len())?;
-            positions.insert(identity.clone(), groups.len());
-            groups.push(Vec::new());
-        }
-        groups[positions[&identity]].push(row);
-    }
-    let mut reduce = |members: &Vec<&Row>| {
-        let mut cells: Vec<Cell> = columns.iter().map(|&column| members[0].cells[column].clone()).collect();
-        for reducer in reducers {
-            let value = reducer.reduce(members, work)?;
-            bytes.add(value.byte_len())?;
-            cells.push(value);
-        }
-        Ok(Row { cells, ..Row::default() })
-    };
-    groups.iter().map(&mut reduce).collect()
 }

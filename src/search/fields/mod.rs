@@ -19,6 +19,12 @@ use super::ids::DocumentId;
 use super::vector::Vectors;
 use super::words::lower_case;
 
+/// Is told now and then how many bytes an insertion has added so far, and returns whether it may go on.
+pub(crate) type MayGrow<'a> = &'a mut dyn FnMut(usize) -> bool;
+
+/// It is told after so many words or tags.
+const TERMS_PER_CHECK: u32 = 1024;
+
 /// The index of one field.
 #[derive(Clone)]
 pub(super) struct FieldIndex {
@@ -55,15 +61,22 @@ impl FieldIndex {
         (definition, field): (&Definition, &Field),
         id: DocumentId,
         values: Values<'_>,
+        may_grow: MayGrow<'_>,
     ) -> u32 {
         self.present.insert(id);
         match (&mut self.lookup, values) {
             (Lookup::Numbers(index), Values::Numbers(numbers)) => index.insert(id, &numbers),
             _ if field.has(Flags::NOINDEX) => {}
-            (Lookup::Text(index), Values::Texts(texts)) => return index.insert((definition, field), id, &texts),
+            (Lookup::Text(index), Values::Texts(texts)) => {
+                return index.insert((definition, field), id, &texts, may_grow);
+            }
             (Lookup::Tags(index), Values::Texts(texts)) => {
-                for tag in tags_in(field, &texts) {
+                let before = index.memory();
+                for (tag, count) in tags_in(field, &texts).zip(1_u32..) {
                     index.insert(&tag, id);
+                    if count.is_multiple_of(TERMS_PER_CHECK) && !may_grow(index.memory() - before) {
+                        break;
+                    }
                 }
             }
             (Lookup::Places(index), Values::Places(places)) => index.insert(id, &places),

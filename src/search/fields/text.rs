@@ -8,6 +8,7 @@ use foldhash::HashMap;
 use smallvec::SmallVec;
 
 use super::terms::{Posting, Terms};
+use super::{MayGrow, TERMS_PER_CHECK};
 use crate::search::definition::{Definition, Field, Flags};
 use crate::search::ids::DocumentId;
 
@@ -26,10 +27,20 @@ pub(in crate::search) struct Text {
 
 impl Text {
     /// Adds the texts of a document, and returns how many words they have.
-    pub(super) fn insert(&mut self, schema: (&Definition, &Field), id: DocumentId, texts: &[Cow<'_, [u8]>]) -> u32 {
-        let mut count = 0;
+    pub(super) fn insert(
+        &mut self,
+        schema: (&Definition, &Field),
+        id: DocumentId,
+        texts: &[Cow<'_, [u8]>],
+        may_grow: MayGrow<'_>,
+    ) -> u32 {
+        let before = self.memory();
+        let mut count = 0_u32;
         for word in words_in(schema, texts) {
             count += 1;
+            if count.is_multiple_of(TERMS_PER_CHECK) && !may_grow(self.memory() - before) {
+                break;
+            }
             if self.words.insert(&word, id)
                 && let Some(stem) = other_stem(schema, &word)
             {

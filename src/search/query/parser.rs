@@ -8,6 +8,7 @@ use foldhash::HashMap;
 use crate::search::definition::{Definition, Field};
 use crate::search::error::{Result, invalid, quoted, syntax_error};
 use crate::search::words::{Language, is_in_word, take_until, take_word};
+use crate::util::job::{self, Use};
 
 /// These bound the recursion of the parser and of matching, and the memory of a query.
 pub(in crate::search) const DEPTH_MAX: usize = 127;
@@ -53,6 +54,7 @@ impl<'a> Parser<'a> {
     /// Counts the memory of a part. A short query can name a long parameter, or all fields, many times.
     pub(super) fn count_memory(&mut self, bytes: usize) -> Result<()> {
         self.parsed_bytes += bytes + size_of::<super::Condition>();
+        job::reserve(Use::Building, self.parsed_bytes.min(PARSED_BYTES_MAX))?;
         if self.parsed_bytes > PARSED_BYTES_MAX { self.fail("the query has too many parts") } else { Ok(()) }
     }
 

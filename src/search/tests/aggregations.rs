@@ -58,3 +58,31 @@ fn a_wrong_step_says_what_is_wrong() {
     }
     assert_eq!(aggregate(&format!("LIMIT; 0; 1; APPLY; {}1; AS; x", "1+".repeat(99_999))), "100000");
 }
+
+/// The bench compares each outcome of one searcher and of three with that of all rows at once.
+#[test]
+fn searchers_that_drop_rows_while_they_read_give_the_same_outcome() {
+    let (mut bench, mut random) = (Bench::new("SCHEMA kind TAG price NUMERIC"), fastrand::Rng::with_seed(1));
+    for number in 0..300 {
+        bench.put_hash(
+            &format!("k{number}"),
+            &[("kind", &*random.u8(..9).to_string()), ("price", &format!("0.{}", random.u8(..40)))],
+        );
+    }
+    for (steps, rows) in [
+        ("LOAD * SORTBY 2 @price DESC MAX 7", 7),
+        ("LOAD 1 @__key FILTER @price>0.2 SORTBY 1 @kind APPLY @price*2 AS twice LIMIT 5 30", 30),
+        ("LOAD 1 @__key FILTER @price>0.2 LIMIT 1 1", 1),
+        ("SORTBY 1 @price LIMIT 0 0", 0),
+        (
+            "GROUPBY 1 @kind REDUCE SUM 1 @price REDUCE STDDEV 1 @price REDUCE TOLIST 1 @price REDUCE FIRST_VALUE 1 @price",
+            9,
+        ),
+    ] {
+        assert_eq!(
+            bench.run(Verb::Aggregate, &super::words(&format!("* {steps}"))).unwrap().rows.len(),
+            rows,
+            "{steps}"
+        );
+    }
+}

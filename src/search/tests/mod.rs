@@ -43,7 +43,7 @@ impl Bench {
         self.writes += 1;
         let version = Version::new(Hlc(self.writes), NodeNumber(0), Incarnation::new(1));
         let record = StoredRecord::detached(Record::new(key.as_bytes(), Some(NewValue::from(value)), None), version);
-        self.index.put(record, (SHARDS[Slot::of_key(key.as_bytes()).as_usize() % 3], true), NOW);
+        self.index.put(record, (SHARDS[Slot::of_key(key.as_bytes()).as_usize() % 3], true), NOW, &mut |_| true);
     }
 
     fn put_hash(&mut self, key: &str, fields: &[(&str, impl AsRef<[u8]>)]) {
@@ -71,7 +71,14 @@ impl Bench {
                 Selection::new((&self.index, shards), (&plan, &page), Some(&statistics), work)?.load(&plan, work)?,
             );
         }
-        plan.finish(parts, 0, work)
+        let outcome = plan.finish(parts, 0, work)?;
+        if plan.is_reducible() && !words.iter().any(|word| word == "RANDOM_SAMPLE") {
+            let parts =
+                groups.iter().map(|shards| super::Reduced::of((&self.index, shards), &plan, Some(&statistics), work));
+            let reduced = plan.finish_reduced(parts.collect::<Result<_>>()?, work)?;
+            assert_eq!((reduced.total, &reduced.rows), (outcome.total, &outcome.rows), "{words:?}");
+        }
+        Ok(outcome)
     }
 
     /// The outcome of a request, which has to be the same with one searcher and with three.

@@ -60,7 +60,7 @@ impl SlotUsage {
 }
 
 /// The memory of a record with a value.
-fn used_bytes(record: &StoredRecord) -> usize {
+pub(super) fn used_bytes(record: &StoredRecord) -> usize {
     let Some(value) = record.value() else { return 0 };
     record_memory(record.key().len(), value, record.expires_at().is_some())
 }

@@ -65,6 +65,8 @@ pub(crate) struct EvictedPage {
     pub(crate) visited: usize,
     /// How many keys have lost their values.
     pub(crate) values: u32,
+    /// The memory of the records that were dropped.
+    pub(crate) bytes: usize,
     /// Whether the whole slot has applied the horizon now.
     pub(crate) is_last: bool,
 }
@@ -145,7 +147,13 @@ impl LocalKvStore {
         let visited = table.evict_page(horizon, &self.hash_state, &mut dropped);
         self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
         self.note_dropped(&table, &dropped, Cause::Eviction);
-        EvictedPage { visited, values: live_before - table.stats.live, is_last: table.has_applied(horizon.into()) }
+        let bytes = dropped.iter().map(super::eviction::used_bytes).sum();
+        EvictedPage {
+            visited,
+            bytes,
+            values: live_before - table.stats.live,
+            is_last: table.has_applied(horizon.into()),
+        }
     }
 
     fn flush_slots(&self, marker: FlushMarker, is_committed: bool) -> FlushResult {

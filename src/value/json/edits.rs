@@ -225,11 +225,12 @@ impl<'a> Edits<'a> {
         if location.len() + usize::from(!name.is_empty()) + text::depth(text) > DEPTH_MAX {
             return Err(JsonError::TooDeep);
         }
+        budget.reserve(2 * size_of::<Placed<'_>>() + size_of_val(&**location))?;
         self.all.push(Placed { location: location.clone(), edit });
         Ok(())
     }
 
-    pub(super) fn inserted_bytes(&self) -> usize {
+    pub(crate) fn inserted_bytes(&self) -> usize {
         self.inserted_bytes
     }
 

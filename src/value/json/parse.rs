@@ -29,6 +29,7 @@ impl Text {
     pub fn parse(json: &[u8], budget: &mut Budget) -> Result<Self, JsonError> {
         budget.allow_for(json.len());
         budget.spend(STEPS_PER_BYTE * json.len())?;
+        budget.reserve(json.len())?;
         let refusal = |reason: String| {
             JsonError::Syntax(match byte_order_mark::complaint(json) {
                 Some(complaint) => format!("{reason}: the text {complaint}"),

@@ -139,7 +139,10 @@ impl<'a> JsonValue<'a> {
     /// If the budget is used up.
     pub fn write(self, out: &mut Vec<u8>, budget: &mut Budget) -> Result<(), JsonError> {
         let container = match self {
-            Self::Text(text) => return budget.spend(CHILD_STEPS + text.len()).map(|()| out.extend_from_slice(text)),
+            Self::Text(text) => {
+                budget.reserve_text(text.len() + 1)?;
+                return budget.spend(CHILD_STEPS + text.len()).map(|()| out.extend_from_slice(text));
+            }
             Self::Split(container) => container,
         };
         budget.spend(SEARCH_STEPS)?;
@@ -149,6 +152,7 @@ impl<'a> JsonValue<'a> {
                 Self::Text(text::inside(child)).write(out, budget)?;
             } else {
                 budget.spend(name.len())?;
+                budget.reserve_text(name.len())?;
                 text::begin_child(out, name);
                 container.value(child).write(out, budget)?;
             }

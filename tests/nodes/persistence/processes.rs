@@ -303,8 +303,8 @@ fn queued_commands_count_toward_the_limit_until_they_are_dropped() {
     let mut client = cluster.node(0).client();
     let value = "v".repeat(1 << 20);
     assert_eq!(ask(&mut client, "MULTI"), Reply::ok());
-    let queued = (0..60).take_while(|_| !client.ask(&["SET", "k", &value]).is_error("OOM")).count();
-    assert!((40..=42).contains(&queued), "{queued}");
+    let queued = (0..90).take_while(|_| !client.ask(&["SET", "k", &value]).is_error("OOM")).count();
+    assert!((72..=74).contains(&queued), "{queued}");
     assert!(ask(&mut client, "EXEC").is_error("EXECABORT"));
     assert_eq!(ask(&mut client, "SET k v"), Reply::ok());
 }

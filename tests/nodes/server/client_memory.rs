@@ -129,3 +129,38 @@ fn slow_subscribers_are_closed_and_one_that_reads_or_is_exempt_gets_everything()
     assert_eq!(figure(node, "evicted_clients"), 2);
     assert!((0..MESSAGES).all(|_| exempt.reply() == message));
 }
+
+#[test]
+fn long_requests_take_turns_and_one_that_cannot_fit_is_refused() {
+    let cluster = single();
+    let node = cluster.node(0);
+    set(node, "maxmemory", "1mb");
+    let large = "x".repeat(20 * MEGABYTE);
+    std::thread::scope(|scope| {
+        for (mut client, large) in (0..8).map(|_| (node.client(), &large)) {
+            scope.spawn(move || assert_eq!(client.ask(&["SISMEMBER", "k", large]), Reply::Integer(0)));
+        }
+    });
+    let mut careless = node.client();
+    // The node may close the connection before all is sent.
+    drop(careless.try_send(&command(&["SET", "k", &"x".repeat(70 * MEGABYTE)])));
+    assert!(careless.reply().is_error("OOM"));
+    assert_eq!(node.client().ask(&["EXISTS", "k"]), Reply::Integer(0));
+    wait_until("all is freed", || working_megabytes(node) == 0);
+}
+
+#[test]
+fn stalled_clients_give_their_memory_to_one_that_reads() {
+    let cluster = single();
+    let node = cluster.node(0);
+    let large = "x".repeat(15 * MEGABYTE);
+    let mut reader = client_after(node, &[&["RPUSH", "list", &large]]);
+    set(node, "maxmemory", "17mb");
+    let mut stalled = [(); 4].map(|()| node.client());
+    for client in &mut stalled {
+        client.send("LINDEX list 0\r\n");
+        assert_eq!(client.stream().peek(&mut [0]).unwrap(), 1);
+    }
+    wait_until("half of them are closed", || figure(node, "evicted_clients") == 2);
+    assert!(reader.ask(&["LINDEX", "list", "0"]) == Reply::bulk(&large));
+}

@@ -7,6 +7,7 @@ mod long_search;
 mod pipelines;
 mod requests;
 mod shutdown;
+mod slow_work;
 
 use std::time::Duration;
 

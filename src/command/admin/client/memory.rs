@@ -7,11 +7,14 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use super::input_turns::InputTurns;
 use crate::pubsub::Meter;
 use crate::replica::{Charge, WorkingMemory};
 
@@ -27,7 +30,9 @@ pub(crate) struct ClientMemory {
     total: AtomicUsize,
     /// `maxmemory-clients` in bytes; 0 is no limit.
     limit: AtomicUsize,
-    /// Notified when the total may exceed the limit.
+    /// The turns of long requests.
+    pub(crate) input_turns: InputTurns,
+    /// Notified when the total may exceed the limit, or the node may be crowded.
     pub(super) exceeded: Notify,
     /// The large values that are being sent, by their addresses, and in how many replies each is.
     values: Mutex<BTreeMap<usize, (Charge, usize)>>,
@@ -50,12 +55,18 @@ impl ClientMemory {
         (limit > 0 && self.total.load(Ordering::Relaxed) > limit).then_some(limit)
     }
 
+    /// Whether the clients hold half of the working memory. Then those that have stalled are closed.
+    pub(super) fn is_crowded(&self) -> bool {
+        let total = self.total.load(Ordering::Relaxed);
+        total > LIMIT_BYTES_MIN && total.min(self.working.bytes_with_shared()) > self.working.room().capacity / 2
+    }
+
     /// Counts a value with these parts as working memory, until the last reply that has it is sent. The store may have
     /// dropped it by then, or never have had it.
     pub(crate) fn charge_value(&self, parts: &[&[u8]]) -> ValueCharge<'_> {
         let address = parts.first().map_or(0, |part| part.as_ptr().addr());
         let bytes = parts.iter().map(|part| part.len()).sum();
-        self.values.lock().entry(address).or_insert_with(|| (self.working.charge(bytes), 0)).1 += 1;
+        self.values.lock().entry(address).or_insert_with(|| (self.working.charge_shared(bytes), 0)).1 += 1;
         ValueCharge { memory: self, address }
     }
 }
@@ -101,6 +112,7 @@ struct Usage {
     bytes: [usize; 3],
     is_exempt: bool,
     is_evicted: bool,
+    changed_at: Option<Instant>,
 }
 
 impl Usage {
@@ -116,7 +128,7 @@ impl Account {
 
     /// Counts bytes for this client until the result is dropped. The `shared` ones are working memory already.
     pub(crate) fn charge(self: &Arc<Self>, purpose: Purpose, own: usize, shared: usize) -> ClientCharge {
-        let working = self.memory.working.charge(0);
+        let working = self.memory.working.charge_buffer(0);
         let mut charge = ClientCharge { account: Arc::clone(self), purpose, working, bytes: 0 };
         charge.resize(own, shared);
         charge
@@ -130,6 +142,11 @@ impl Account {
     /// What counts toward `maxmemory-clients`.
     pub(super) fn counted_bytes(&self) -> usize {
         self.usage.lock().counted()
+    }
+
+    /// For how long its charges have stayed the same.
+    pub(super) fn unchanged_time(&self) -> Duration {
+        self.usage.lock().changed_at.map(|at| at.elapsed()).unwrap_or_default()
     }
 
     pub(super) fn set_exempt(&self, is_exempt: bool) {
@@ -150,8 +167,9 @@ impl Account {
         let mut usage = self.usage.lock();
         let before = usage.counted();
         change(&mut usage);
+        usage.changed_at = Some(Instant::now());
         self.memory.total.fetch_add(usage.counted().wrapping_sub(before), Ordering::Relaxed);
-        if usage.counted() > before && self.memory.exceeded_limit().is_some() {
+        if usage.counted() > before && (self.memory.exceeded_limit().is_some() || self.memory.is_crowded()) {
             self.memory.exceeded.notify_one();
         }
     }
@@ -190,22 +208,10 @@ impl Drop for ClientCharge {
 
 impl Meter for ClientCharge {
     fn share(&self, encoded: Bytes) -> Bytes {
-        let charge = self.account.memory.working.charge(encoded.len() + MESSAGE_OVERHEAD_BYTES);
-        Bytes::from_owner(ChargedMessage { encoded, _charge: charge })
+        self.account.memory.working.charge_buffer(encoded.len() + MESSAGE_OVERHEAD_BYTES).attach_to(encoded)
     }
 
     fn set_queued(&mut self, messages: usize, bytes: usize) {
         self.resize(messages * size_of::<Bytes>(), bytes + messages * MESSAGE_OVERHEAD_BYTES);
-    }
-}
-
-struct ChargedMessage {
-    encoded: Bytes,
-    _charge: Charge,
-}
-
-impl AsRef<[u8]> for ChargedMessage {
-    fn as_ref(&self) -> &[u8] {
-        &self.encoded
     }
 }

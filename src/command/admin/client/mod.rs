@@ -6,6 +6,7 @@ pub(in crate::command) mod control;
 mod delayed_invalidations;
 pub(in crate::command) mod eviction;
 mod filter;
+mod input_turns;
 pub(in crate::command) mod kill_token;
 pub(in crate::command) mod memory;
 pub(in crate::command) mod monitor;

@@ -236,6 +236,14 @@ impl Client {
         self.waiting.store(false, Ordering::Relaxed);
     }
 
+    /// Whether it has for so long taken none of its output, or neither added to its requests nor completed them.
+    pub(super) fn has_stalled(&self, time: Duration) -> bool {
+        let [input, _, output] = self.account.bytes();
+        let holds_input =
+            input > output && self.waiting.load(Ordering::Relaxed) && self.account.unchanged_time() >= time;
+        holds_input || self.progress.unread_time() >= time
+    }
+
     /// Whether the client has sent nothing for longer than `timeout` while no request of it was being served. Peers
     /// and subscribers are never idle.
     pub(in crate::command) fn is_idle(&self, timeout: Duration, now: UnixMs, last_clock_step: &LastClockStep) -> bool {

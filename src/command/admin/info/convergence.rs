@@ -39,9 +39,10 @@ impl Report<'_> {
 
     /// How far this node's search indexes are built.
     fn add_indexes(&mut self) {
-        let (count, unbuilt) = self.server.indexes.progress();
+        let (count, dropped, unbuilt) = self.server.indexes.progress();
         self.field("search_number_of_indexes", count);
         self.field("search_indexes_building", unbuilt.len());
+        self.field("search_indexes_out_of_memory", dropped);
         self.field("search_percent_indexed", unbuilt.into_iter().min().unwrap_or(100));
     }
 

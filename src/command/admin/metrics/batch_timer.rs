@@ -8,11 +8,13 @@ use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::util::phases::PhaseTimes;
 
+use super::pressure::Pressure;
 use super::{Metrics, nanos};
 
 /// The commands of a batch and their times, until [`BatchTimer::finish`].
 #[derive(Debug)]
 pub(crate) struct BatchTimer {
+    pub(crate) pressure: Pressure,
     /// The command that began last, and how many times in a row it was called.
     current: &'static CommandSpec,
     run_length: u64,
@@ -74,6 +76,7 @@ impl Default for BatchTimer {
             longest: None,
             longest_bytes: 0,
             failures: Vec::new(),
+            pressure: Pressure::default(),
             lookups: [0; 2],
             turn: Duration::MAX,
             used: Duration::ZERO,
@@ -189,6 +192,7 @@ impl BatchTimer {
 
     /// Counts a failed command of this batch.
     pub(crate) fn add_failure(&mut self, command: CommandId, code: &str) {
+        self.pressure.note_error(code.as_bytes());
         self.failures.push((command, code.to_owned()));
     }
 

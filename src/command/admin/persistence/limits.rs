@@ -2,13 +2,10 @@
 
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::data::key::expiry::parse_set_options;
-use crate::command::errors::CommandError;
+use crate::command::errors::{CommandError, OUT_OF_MEMORY};
 use crate::command::request::context::Context;
 use crate::command::request::updates::{Motive, WriteWay};
 use crate::ring::Slot;
-
-/// The error for a command that may add data, as clients know it from Redis.
-pub(in crate::command) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// Refuses a client's write that cannot be taken at present. Needed only while
 /// [`Node::refuses_writes`](crate::node::Node::refuses_writes).

@@ -3,6 +3,8 @@
 use super::double;
 use crate::codec::{Protocol, reply};
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
+use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
 
@@ -14,6 +16,7 @@ pub(super) const REPLY_BYTES_MAX: usize = 512 << 20;
 pub(crate) fn check_size(context: &mut UpdateContext<'_>, reply_at: usize) -> Result<(), CommandError> {
     let bytes = context.out.len() - reply_at;
     Work::Bytes(bytes).announce(context)?;
+    reserve::reply(context, 0)?;
     check_reply_bytes(bytes)
 }
 
@@ -92,6 +95,7 @@ impl Replies for UpdateContext<'_> {
         let start = self.out.len();
         for string in strings {
             check_size(self, start)?;
+            reserve::reply(self, string.len())?;
             reply::bulk(self.out, string);
         }
         Ok(())
@@ -99,7 +103,7 @@ impl Replies for UpdateContext<'_> {
 
     fn optional_bulk(&mut self, bytes: Option<&[u8]>) {
         match bytes {
-            Some(bytes) => reply::bulk(self.out, bytes),
+            Some(bytes) => self.bulk(bytes),
             None => reply::null(self.out, self.protocol),
         }
     }

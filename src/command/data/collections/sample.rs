@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use super::arguments::{integer, is};
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::work::Work;
+use crate::handler::UpdateContext;
 
 /// The maximum size of a sample with repetitions. Nothing else bounds the time and memory that such a sample takes.
 const REPEATED_MAX: usize = 1 << 20;
@@ -35,9 +37,11 @@ impl Sample {
         }
     }
 
-    /// The work of choosing among `len` elements.
-    pub(crate) fn work(self, len: usize) -> Work {
-        Work::Elements(if self.0 >= 0 { self.count().min(len) } else { self.count() })
+    /// Announces the work and the memory of choosing among `len` elements.
+    pub(crate) fn announce(self, context: &mut UpdateContext<'_>, len: usize) -> Result<(), CommandError> {
+        let count = self.count().min(if self.0 >= 0 { len } else { REPEATED_MAX });
+        Work::Elements(count).announce(context)?;
+        reserve::building(context, || count * reserve::ELEMENT_BYTES)
     }
 
     fn count(self) -> usize {

@@ -4,6 +4,7 @@ use crate::codec::{Protocol, reply};
 use crate::command::data::string::value_query::ValueQuery;
 use crate::command::errors::CommandError;
 use crate::command::integer::{parse_i64, saturating_i64};
+use crate::command::request::reserve;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
 use crate::rdb;
@@ -62,6 +63,17 @@ impl ReadQuery {
         !matches!(self, Self::Value | Self::ValueOrNil | Self::Part(_) | Self::Payload(_) | Self::Encoding)
     }
 
+    /// About the memory that it takes to reply from this value, if that may be much.
+    #[inline]
+    pub(crate) fn reply_bytes(self, value: ValueRef<'_>) -> usize {
+        match (self, value.as_string()) {
+            (Self::Value | Self::ValueOrNil, Some(string)) => string.len(),
+            (Self::Part(part @ ValueQuery::Range(_)), Some(string)) => part.byte_count(string),
+            (Self::Payload(_), _) => 2 * value.byte_len(),
+            _ => 0,
+        }
+    }
+
     /// What it takes to reply from this value.
     #[inline]
     pub(crate) fn work(self, value: ValueRef<'_>) -> Work {
@@ -94,6 +106,7 @@ pub(crate) fn apply(query: ReadQuery, context: &mut UpdateContext<'_>) -> Result
     let live = context.current[0].map(|current| (current.value, current.expires_at));
     if let Some((value, _)) = live {
         query.work(value).announce(context)?;
+        reserve::reply(context, query.reply_bytes(value))?;
     }
     write_reply(query, live, context.protocol, context.out);
     Ok(())

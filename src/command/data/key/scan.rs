@@ -24,13 +24,20 @@ use crate::database::{Database, name_of};
 use crate::ring::Slot;
 use crate::topology::Quorum;
 use crate::util::glob::Glob;
+use crate::util::job::NO_ROOM;
+use crate::util::lanes::Lane;
 use crate::util::task::off_thread;
+use crate::util::working_memory::{Need, SMALL_BYTES};
 use crate::value::Kind;
 
 use super::cursor::{COUNT_DEFAULT, cursor_at, parse_cursor, position_of};
 
 /// Keys that KEYS requests at once.
 const PAGE_KEYS: usize = 4096;
+/// About what a key takes while it is listed: in the pages of the nodes, in their union, and in the reply.
+const LISTED_KEY_BYTES: usize = 256;
+/// A SCAN reserves memory for at most so many keys, since it reads a bounded number of pages.
+const RESERVED_KEYS_MAX: usize = 16 * PAGE_KEYS;
 /// A match of so many steps takes not much longer than a copy of the key.
 const SHORT_STEPS_MAX: usize = 2048;
 
@@ -164,7 +171,7 @@ impl Pattern {
     pub(crate) async fn select(&self, keys: Vec<Bytes>) -> Result<Vec<Bytes>, CommandError> {
         let (work, pattern) = (self.work(keys.iter().map(Bytes::len))?, self.clone());
         let select = move || keys.into_iter().filter(|key| pattern.matches(name_of(key))).collect();
-        Ok(if work.is_quick() { select() } else { off_thread(select).await })
+        Ok(if work.is_quick() { select() } else { off_thread(Lane::Reads, select).await })
     }
 
     /// The range that may have matching keys.
@@ -195,8 +202,13 @@ async fn serve_scan(
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
     let (coordinator, database) = (&server.coordinator, state.database);
+    // COUNT is a hint, so without room it is lowered.
+    let mut reservation = server.replica.working_memory.empty_reservation();
+    let need = Need { bytes: request.count.min(RESERVED_KEYS_MAX) * LISTED_KEY_BYTES, growth: 0 };
+    let has_room = need.bytes <= SMALL_BYTES || reservation.try_grow(need, false);
+    let count = if has_room { request.count } else { SMALL_BYTES / LISTED_KEY_BYTES };
     let scanned = match request.range {
-        Some(range) => share::scan(server, state.view, range.in_database(database), request.count).await?,
+        Some(range) => share::scan(server, state.view, range.in_database(database), count).await?,
         None => ScannedKeys::default(),
     };
     let mut found = match request.pattern.select(scanned.keys).await {
@@ -221,8 +233,19 @@ async fn serve_keys(
     pattern: &Pattern,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
-    let (mut count, mut found, mut rest) = (0, Vec::new(), Some(pattern.range().in_database(state.database)));
+    let all = pattern.range().in_database(state.database);
+    let (mut count, mut found, mut rest) = (0, Vec::new(), Some(all));
+    let (mut reservation, mut has_waited) = (server.replica.working_memory.empty_reservation(), false);
     while let Some(range) = rest {
+        let need = Need { bytes: 2 * found.len() + PAGE_KEYS * LISTED_KEY_BYTES, growth: 0 };
+        if !reservation.try_grow(need, has_waited) {
+            (count, found, rest) = (0, Vec::new(), Some(all));
+            has_waited = true;
+            if !reservation.wait_for(need).await {
+                return refuse(&CommandError::text(NO_ROOM), out);
+            }
+            continue;
+        }
         let ScannedKeys { keys, next } = share::scan(server, state.view, range, PAGE_KEYS).await?;
         let keys = match pattern.select(keys).await {
             Ok(keys) => keys,

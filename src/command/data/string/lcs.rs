@@ -10,6 +10,7 @@ mod table;
 use crate::codec::{Protocol, reply};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::request::reserve;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
 use crate::value::StringRef;
@@ -38,6 +39,7 @@ pub(crate) fn lcs(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (one, other) = string(0).zip(string(1)).ok_or(CommandError::text(NO_STRINGS))?;
     let options = parse_options(context.args[3..].iter().copied())?;
     Work::Steps((one.len() + 1).saturating_mul(other.len() + 1)).announce(context)?;
+    reserve::building(context, || table::memory_for(one.len(), other.len()))?;
     let (one, other) = (one.to_bytes(), other.to_bytes());
     let mut table = LcsTable::new(&one, &other, !options.length)?;
     table.fill();

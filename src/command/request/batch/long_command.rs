@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::codec::{Request, Requests};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::store::{ManyKeys, StoredRecord};
+use crate::util::lanes::Lane;
 use crate::util::task::off_thread;
 
 /// Fewer keys take no longer than the turn of a session, and are not worth two switches of threads.
@@ -52,7 +53,8 @@ impl LongCommand {
     /// Does the work that is due.
     pub(crate) async fn run(&mut self, coordinator: Arc<ConsistentHashingKvStore>) {
         let Some((access, requests)) = self.due.take().map(|due| *due) else { return };
-        self.outcome = Some(off_thread(move || carry_out(&coordinator, access, &requests.first())).await);
+        self.outcome =
+            Some(off_thread(Lane::Updates, move || carry_out(&coordinator, access, &requests.first())).await);
     }
 }
 

@@ -1,5 +1,6 @@
 //! The queries of a batch: commands whose replies a handler makes from what was read. Also the reads that are repeated as updates.
 
+use super::OPERATIONS_MAX;
 use super::replies::take_outcomes;
 use super::{EncodedReply, PendingReply, ReplyKind, RequestBatch};
 use crate::coordinator::{Outcome, Update, UpdateEngine};
@@ -34,6 +35,8 @@ impl RequestBatch {
     }
 
     pub(crate) fn add_query_replies(&mut self, results: Vec<UpdateResult>) {
+        let bytes = results.iter().map(|result| result.bytes().len()).sum();
+        self.read_window.adapt(results.len(), bytes, OPERATIONS_MAX);
         self.query_replies.extend(results.into_iter().map(EncodedReply::from));
     }
 

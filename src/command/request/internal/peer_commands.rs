@@ -122,6 +122,9 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
             server.node.pace.serve(peer, report).encode(&mut context.batch.out);
             return Ok(Flow::Next);
         }
+        ServerRequest::Room => {
+            return Ok(context.integer(i64::try_from(server.node.memory.room().growth_soon).unwrap_or(i64::MAX)));
+        }
         ServerRequest::Links => {
             let peers = &*server.coordinator.peers;
             // The sender runs, so the link to it must not count as broken only because the next dial is far off.

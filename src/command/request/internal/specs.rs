@@ -190,6 +190,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RLinks, "rlinks", 1, "Returns the peers that this node finds suspect or down.")
         .documented(Group::Internal, "0.5.0", "O(N) where N is the number of nodes")
         .flags(INTERNAL),
+    command(CommandId::RRoom, "rroom", 1, "Returns how many bytes a result may add to the keys of this node.")
+        .documented(Group::Internal, "0.5.0", "O(1)")
+        .flags(INTERNAL),
     command(CommandId::RRelay, "rrelay", 5, "Passes a message on to the subscribers of another node.")
         .documented(Group::Internal, "0.5.0", "O(1)")
         .flags(INTERNAL)

@@ -15,6 +15,8 @@ use crate::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
 use crate::database::Database;
 use crate::handler::{Change, Interruption, UpdateContext};
 use crate::ring::Slot;
+use crate::util::job::{self, Halt, NO_ROOM};
+use crate::util::working_memory::SMALL_BYTES;
 use crate::value::Value;
 use crate::value::limits::COLLECTION_BYTES_MAX;
 
@@ -56,6 +58,9 @@ impl Executor for Commands {
 
     fn run(&self, action: Option<&Action>, update: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
         let reply_at = update.out.len();
+        if !update.is_interruptible {
+            job::begin_run();
+        }
         let killable = match (&scope, action) {
             (Some(scope), Some(action)) if scope.may_block && action.has_script() => {
                 Some(scope.replica.limits.begin_run())
@@ -86,9 +91,36 @@ impl Executor for Commands {
                 reply::error(update.out, &error.to_string());
             }
         }
+        if update.interruption.is_some() {
+            drop_reply(reply_at, update);
+        }
+        if !update.is_interruptible
+            && let Some(halt) = job::end_run()
+        {
+            end_halted_run(halt, reply_at, update);
+        }
         if killable.is_some_and(|run| !run.finish()) {
             update.interruption = Some(Interruption::Killed);
         }
+    }
+}
+
+/// Frees the reply of a run that was dropped. Its buffer may be kept while the request waits.
+#[cold]
+fn drop_reply(reply_at: usize, update: &mut UpdateContext<'_>) {
+    update.out.truncate(reply_at);
+    update.out.shrink_to(2 * reply_at + SMALL_BYTES);
+}
+
+/// Drops what a run has left whose job was postponed or refused.
+#[cold]
+fn end_halted_run(halt: Halt, reply_at: usize, update: &mut UpdateContext<'_>) {
+    drop_reply(reply_at, update);
+    update.changes.clear();
+    update.messages.clear();
+    update.interruption = (halt == Halt::Postponed).then_some(Interruption::TooSlow);
+    if halt == Halt::Refused {
+        reply::error(update.out, NO_ROOM);
     }
 }
 
@@ -141,10 +173,41 @@ fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Re
             ));
         }
         if let Some(scope) = scope {
-            let key =
-                scope.given_key(*position).map_or_else(|| update.key(position - scope.given.len()), |key| key.name());
-            scope.replica.use_database(Database::of(key));
+            scope.replica.use_database(Database::of(key_at(*position, update, scope)));
         }
     }
+    match scope {
+        Some(scope) if update.growth > SMALL_BYTES => check_room_of_replicas(update, scope),
+        _ => Ok(()),
+    }
+}
+
+#[inline]
+fn key_at<'a>(position: usize, update: &'a UpdateContext<'_>, scope: &RunScope<'a>) -> &'a [u8] {
+    scope.given_key(position).map_or_else(|| update.key(position - scope.given.len()), |key| key.name())
+}
+
+/// Fails if another node has no room for its share of what an update adds.
+#[cold]
+fn check_room_of_replicas(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> Result<(), CommandError> {
+    let topology = &*scope.replica.topology;
+    if topology.is_fully_replicated() || update.interruption.is_some() {
+        return Ok(());
+    }
+    let mut written = vec![0; topology.number_limit()];
+    for (position, change) in &update.changes {
+        let Change::Put { value, .. } = change else { continue };
+        for node in topology.replicas(Slot::of_key(key_at(*position, update, scope))).iter() {
+            written[node.as_usize()] += value.as_ref().memory_len();
+        }
+    }
+    let shares: Vec<_> = topology.numbers().map(|node| (node, written[node.as_usize()].min(update.growth))).collect();
+    // Eviction makes room for one result after the other. A job that runs again has the same result.
+    let memory = &scope.node.memory;
+    let adds_up = !memory.evicts() && !job::was_admitted();
+    if !memory.peer_rooms.admit(&shares, adds_up) {
+        return Err(CommandError::text(NO_ROOM));
+    }
+    job::note_admitted();
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::handler::{Change, CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 use crate::value::{StringRef, Value};
@@ -50,7 +51,7 @@ pub(crate) trait UpdateContextExt<'a> {
     fn integer(&mut self, number: i64);
     /// Replies with a length or position.
     fn length(&mut self, length: usize);
-    /// Replies with a bulk string.
+    /// Replies with a bulk string. If there is no room for it, the run is interrupted when the handler returns.
     fn bulk(&mut self, bytes: &[u8]);
     /// Replies with nil.
     fn null(&mut self);
@@ -96,7 +97,9 @@ impl<'a> UpdateContextExt<'a> for UpdateContext<'a> {
     }
 
     fn bulk(&mut self, bytes: &[u8]) {
-        reply::bulk(self.out, bytes);
+        if reserve::reply(self, bytes.len()).is_ok() {
+            reply::bulk(self.out, bytes);
+        }
     }
 
     fn null(&mut self) {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::script::{self, CompileError};
+use crate::util::lanes::Lane;
 use crate::util::task::off_thread;
 
 /// A text of this length is usually compiled in about a millisecond.
@@ -27,7 +28,7 @@ pub(super) fn check_quickly(server: &Server, source: &[u8]) -> Option<Result<(),
 pub(super) async fn check_slowly(server: &Server, source: Bytes) -> Result<(), CommandError> {
     let time = server.replica.limits.script_time();
     let bytes_max = server.replica.limits.script_bytes.load(Ordering::Relaxed);
-    off_thread(move || script::check(&source, time, bytes_max)).await.map_err(|error| match error {
+    off_thread(Lane::Reads, move || script::check(&source, time, bytes_max)).await.map_err(|error| match error {
         CompileError::Invalid(text) => CommandError::Script(text),
         CompileError::TimedOut => CommandError::text(format!(
             "ERR the script was not loaded, because compiling it has timed out after {} s; shorten it, or raise \

@@ -11,17 +11,18 @@ use tokio::time::Instant;
 use crate::codec::{Protocol, is_error, reply};
 use crate::command::admin::acl::{Denial, Permissions};
 use crate::command::admin::metrics::ScriptTrace;
-use crate::command::admin::persistence::limits::OUT_OF_MEMORY;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::data::key::qualify;
-use crate::command::errors::CommandError;
+use crate::command::errors::{CommandError, OUT_OF_MEMORY};
+use crate::command::request::reserve;
 use crate::command::services::transaction::context::{Caller, MissingKeys, TransactionContext, is_about_node};
 use crate::command::services::transaction::is_message;
 use crate::coordinator::{ScriptCall, ScriptCode, ScriptMode};
 use crate::database::{Database, name_of};
 use crate::handler::UpdateContext;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
+use crate::util::job;
 use crate::util::stopwatch::Counted;
 
 pub(super) const WRITES_IN_READ_ONLY_CALL: &str = "ERR Can not execute a script with write flag using *_ro command.";
@@ -34,6 +35,9 @@ pub(in crate::command) fn apply(
 ) -> Result<(), CommandError> {
     let (mut trace, reply_at) = (ScriptTrace::default(), update.out.len());
     execute(&mut context, call, &mut trace, update.protocol, update.out)?;
+    if update.must_be_quick() && reserve::reply(update, 0).is_err() {
+        context.time_out();
+    }
     if call.origin.is_some() {
         trace.lookups = context.lookups;
     }
@@ -90,7 +94,7 @@ pub(in crate::command) fn execute(
             script::run_function((&found.library, &found.function().name), &script, protocol, limit, &mut host, out)
         }
     };
-    if outcome == ScriptOutcome::TimedOut {
+    if outcome == ScriptOutcome::TimedOut || job::halt().is_some() {
         host.context.time_out();
     }
     context.is_in_script = false;

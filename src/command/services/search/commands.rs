@@ -152,8 +152,10 @@ async fn describe(mut gathering: Gathering<'_>, protocol: Protocol) -> Result<Ve
 
 /// Deletes the documents that an index has now, as DEL does. If that fails, the index stays, so the command can be repeated.
 async fn delete_documents(server: &Server, gathering: &mut Gathering<'_>) -> Result<(), Unserved> {
-    let search = (Verb::Search, ["*", "NOCONTENT", "LIMIT", "0", "100000"].map(Bytes::from).to_vec());
-    let plan = parse(&gathering.index.definition, &search).await?;
+    // Even on a full node, their keys take only a small part of the working memory.
+    let page = (server.replica.working_memory.room().capacity >> 13).clamp(1000, 100_000).to_string();
+    let search = (Verb::Search, ["*", "NOCONTENT", "LIMIT", "0", &page].map(|word| word.to_owned().into()).to_vec());
+    let plan = parse(gathering.indexes, &gathering.index.definition, &search).await?;
     let mut left = None;
     // The oldest come first, so writers that go on cannot keep this from ending.
     while left != Some(0) {
@@ -194,7 +196,7 @@ pub(in crate::command) fn serve_peer(
             remote::start(indexes, peer, id, order);
             true
         }
-        Request::Poll(id) => indexes.results.running.lock().contains(&id),
+        Request::Poll(id) => indexes.results.note_poll(id),
         Request::Outcome(id, piece, is_last) => indexes.results.take_piece(id, &piece, is_last),
     };
     Ok(if is_known { context.ok() } else { context.bulk("") })

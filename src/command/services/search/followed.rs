@@ -31,6 +31,8 @@ pub(super) struct Content {
     pub(super) index: Index,
     /// The epoch whose shards it has.
     pub(super) epoch: u64,
+    /// How often it was dropped for lack of memory.
+    pub(super) drops: u64,
 }
 
 /// What the follower reports.
@@ -41,22 +43,35 @@ pub(super) struct State {
     pub(super) percent: u8,
     /// Whether the last refresh has failed.
     pub(super) has_failed: bool,
+    /// Whether it was dropped for lack of memory, and has not been built since.
+    pub(super) is_out_of_memory: bool,
     pub(super) open_keys: usize,
     pub(super) memory: usize,
+    /// That of the copies which were left to long searches.
+    pub(super) former_memory: usize,
 }
 
 /// The end of a complete refresh.
 #[derive(Clone, Copy)]
 pub(super) struct Refreshed {
     pub(super) epoch: u64,
+    pub(super) drops: u64,
     /// Whether a source has had other definitions than this node.
     pub(super) has_other_definitions: bool,
+}
+
+impl Content {
+    /// Whether it is still the index that this refresh has completed.
+    pub(super) fn follows(&self, refreshed: Refreshed) -> bool {
+        (self.epoch, self.drops) == (refreshed.epoch, refreshed.drops)
+    }
 }
 
 impl Followed {
     pub(super) fn new(Defined { definition, version, .. }: Defined, epoch: u64) -> Self {
         Self {
-            content: Arc::new(RwLock::new(Content { index: Index::new(Arc::clone(&definition)), epoch })).into(),
+            content: Arc::new(RwLock::new(Content { index: Index::new(Arc::clone(&definition)), epoch, drops: 0 }))
+                .into(),
             definition,
             defined_at: version.hlc().wall(),
             waiters: Mutex::new(Some(Vec::new())),

@@ -9,22 +9,26 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::followed::{Content, Followed, Refreshed, Waiter};
+use super::followed::{Content, Followed, Refreshed, State, Waiter};
 use super::indexes::Indexes;
 use super::logs::LEASE;
 use super::messages::{Answer, Failure, Question, Request};
 use super::reads::{Found, read};
+use super::room::{IndexRoom, refusal};
 use super::sources::{Progress, Sources};
 use super::wire::Wire;
 use crate::coordinator::QuorumError;
 use crate::mutation::{Mutation, is_on};
+use crate::node::IndexStage;
 use crate::peer::{PeerReply, PeerResponse};
 use crate::replica::{Charge, FanOut, Patience, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::search::Index;
 use crate::store::{LOG_BYTES_MAX, Position, Prefixes, StoredRecord};
 use crate::time::UnixMs;
+use crate::util::lanes::Lane;
 use crate::util::task::{self, off_thread};
+use crate::util::working_memory::Need;
 use crate::version::Version;
 
 /// Without searches, a refresh begins so long after a change at this node, and otherwise after [`IDLE_INTERVAL`].
@@ -55,7 +59,7 @@ pub(super) async fn run_all(indexes: &Arc<Indexes>) {
         }
         for followed in wanted {
             if !followers.iter().any(|(known, _)| Arc::ptr_eq(known, &followed)) {
-                let task = tokio::spawn(task::boxed(Follower::new(Arc::clone(indexes), Arc::clone(&followed)).run()));
+                let task = tokio::spawn(task::boxed(follow(Arc::clone(indexes), Arc::clone(&followed))));
                 followers.push((followed, AbortOnDropHandle::new(task)));
             }
         }
@@ -64,6 +68,34 @@ pub(super) async fn run_all(indexes: &Arc<Indexes>) {
             _ = generations.changed() => {}
             _ = expiry.tick() => indexes.logs.expire(&indexes.coordinator.replica),
         }
+    }
+}
+
+/// Keeps an index up to date. Whenever it does not fit into memory, a new follower begins later with an empty one.
+async fn follow(indexes: Arc<Indexes>, followed: Arc<Followed>) {
+    struct CloseOnDrop<'a>(&'a Followed);
+    impl Drop for CloseOnDrop<'_> {
+        fn drop(&mut self) {
+            self.0.close();
+        }
+    }
+    let _close = CloseOnDrop(&followed);
+    let build = if followed.defined_at < indexes.started_at { IndexStage::Rebuild } else { IndexStage::FirstBuild };
+    let room = Arc::new(IndexRoom::new(Arc::clone(&indexes.coordinator.node), Arc::clone(&followed), build));
+    for drops in 0.. {
+        let mut follower = Follower::new(Arc::clone(&indexes), Arc::clone(&followed), Arc::clone(&room), drops);
+        let bytes = follower.run().await;
+        let state = State { has_failed: true, is_out_of_memory: true, ..State::default() };
+        if !std::mem::replace(&mut *followed.state.lock(), state).is_out_of_memory {
+            tracing::warn!(
+                bytes,
+                "dropped a search index that does not fit into memory; it is built again once there is room"
+            );
+        }
+        follower.end(&Err(refusal()));
+        let build_time = follower.began_at.map(|at| at.elapsed()).unwrap_or_default();
+        drop(follower);
+        room.wait_for_room(bytes, build_time).await;
     }
 }
 
@@ -82,13 +114,19 @@ struct Follower {
     has_other_definitions: bool,
     /// The keys that were read in the latest refresh and are no documents, with their versions.
     absent: HashMap<Bytes, Version>,
-    memory: Charge,
+    room: Arc<IndexRoom>,
+    /// How often the index was dropped before this follower began.
+    drops: u64,
+    /// Set once it has been dropped again: its size then.
+    dropped_bytes: Option<usize>,
+    /// The evictions before the running refresh.
+    evicted: u64,
     /// The copies of the index that it has left to long searches, with their memory.
     former_copies: Vec<(Weak<RwLock<Content>>, Charge)>,
 }
 
 impl Follower {
-    fn new(indexes: Arc<Indexes>, followed: Arc<Followed>) -> Self {
+    fn new(indexes: Arc<Indexes>, followed: Arc<Followed>, room: Arc<IndexRoom>, drops: u64) -> Self {
         let replica = Arc::clone(&indexes.coordinator.replica);
         Self {
             id: replica.next_id(),
@@ -99,7 +137,10 @@ impl Follower {
             began_at: None,
             has_other_definitions: false,
             absent: HashMap::default(),
-            memory: indexes.coordinator.node.memory.indexes.charge(0),
+            room,
+            drops,
+            dropped_bytes: None,
+            evicted: 0,
             former_copies: Vec::new(),
             indexes,
             replica,
@@ -107,8 +148,12 @@ impl Follower {
         }
     }
 
-    async fn run(mut self) {
+    /// Runs until the index is dropped for lack of memory, and returns its size then.
+    async fn run(&mut self) -> usize {
         loop {
+            if let Some(bytes) = self.dropped_bytes {
+                return bytes;
+            }
             self.follow_topology().await;
             self.forget_unused_copies();
             if self.running.is_none() {
@@ -174,6 +219,7 @@ impl Follower {
         }
         (self.running, self.began_at, self.has_other_definitions) = (Some(waiters), Some(Instant::now()), false);
         self.absent = HashMap::default();
+        self.evicted = self.indexes.coordinator.node.memory.indexes.evicted();
         self.sources.begin_refresh();
         self.ask_peers();
         if let Err(error) = self.read_due(self.replica.wall.now()).await {
@@ -265,8 +311,11 @@ impl Follower {
         if unread.is_empty() {
             return;
         }
-        if let Err(error) = self.read(unread.iter().map(|(key, _)| key.clone()).collect(), UnixMs(0)).await {
+        if let Err(error) = self.read_in_pieces(&unread).await {
             return self.sources.leave_unread(node, &answer, error.to_string());
+        }
+        if self.dropped_bytes.is_some() {
+            return;
         }
         let index = &self.followed.read().await.index;
         for (key, shown) in unread {
@@ -276,8 +325,27 @@ impl Follower {
         }
     }
 
+    /// As [`Self::read`], no faster than an eviction makes room.
+    async fn read_in_pieces(&mut self, mut keys: &[(Bytes, Version)]) -> Result<(), QuorumError> {
+        while !keys.is_empty() && self.dropped_bytes.is_none() {
+            if let Some((gone, evicted)) = self.room.evicted_keys().await {
+                for gone in gone.chunks(DUE_KEYS_MAX) {
+                    self.read(gone.to_vec(), UnixMs(0)).await?;
+                }
+                self.room.charge.lock().agree_with(evicted);
+            }
+            let (piece, rest) = keys.split_at(self.room.piece_len(keys));
+            self.read(piece.iter().map(|(key, _)| key.clone()).collect(), UnixMs(0)).await?;
+            keys = rest;
+        }
+        Ok(())
+    }
+
     /// Reads keys strictly, and makes the index agree. Each is in it or absent afterwards. It counts as `not_before` at least.
     async fn read(&mut self, keys: Vec<Bytes>, not_before: UnixMs) -> Result<(), QuorumError> {
+        if self.dropped_bytes.is_some() {
+            return Ok(());
+        }
         let coordinator = Arc::clone(&self.indexes.coordinator);
         let found = read(&coordinator, keys, self.followed.definition.kind).await?;
         let (topology, now) = (&*coordinator.replica.topology, coordinator.replica.wall.now().max(not_before));
@@ -285,8 +353,20 @@ impl Follower {
         let found: Vec<_> = found.into_iter().map(with_shard).collect();
         let changes = found.iter().map(|(_, found)| (&found.key[..], found.record.as_ref().map(|(record, _)| record)));
         let is_quick = self.followed.read().await.index.is_quick(changes);
-        let absent = self.change(is_quick, move |content| apply(&mut content.index, found, now)).await;
-        self.absent.extend(absent);
+        let (room, definition) = (Arc::clone(&self.room), Arc::clone(&self.followed.definition));
+        let change = move |content: &mut Content| {
+            apply(&mut content.index, found, now, &mut room.limit()).ok_or_else(|| {
+                content.drops += 1;
+                Box::new(std::mem::replace(&mut content.index, Index::new(definition)))
+            })
+        };
+        match self.change(is_quick, change).await {
+            Ok(absent) => self.absent.extend(absent),
+            Err(dropped) => {
+                self.dropped_bytes = Some(dropped.memory());
+                task::spawn_blocking(move || drop(dropped));
+            }
+        }
         Ok(())
     }
 
@@ -298,31 +378,32 @@ impl Follower {
     ) -> T {
         let mut content = self.lock_or_copy().await;
         let change = move || (act(&mut content), content.index.memory());
-        let (result, memory) = if is_quick { change() } else { off_thread(change).await };
-        self.memory.resize(memory);
-        self.followed.state.lock().memory = memory;
+        let (result, memory) = if is_quick { change() } else { off_thread(Lane::Indexes, change).await };
+        self.room.count(memory);
         result
     }
 
     /// Locks the index for a change. It waits for long searches only as long as a copy would take, and then changes such a copy.
-    /// Otherwise all later searches would wait behind it.
+    /// Otherwise all later searches would wait behind it, as they do if there is no room for a copy.
     async fn lock_or_copy(&mut self) -> OwnedRwLockWriteGuard<Content> {
         let shared = Arc::clone(&self.followed.content.lock());
         let memory = self.followed.state.lock().memory;
         let patience = COPY_DELAY_MIN + Duration::from_micros((memory / COPIED_BYTES_PER_MICROSECOND) as u64);
+        let mut charge = self.replica.working_memory.empty_reservation();
         loop {
             if let Ok(content) = timeout(patience, Arc::clone(&shared).write_owned()).await {
                 return content;
             }
             self.forget_unused_copies();
-            if self.former_copies.len() < FORMER_COPIES_MAX {
+            if self.former_copies.len() < FORMER_COPIES_MAX && charge.try_grow(Need { bytes: memory, growth: 0 }, false)
+            {
                 break;
             }
         }
-        let charge = self.indexes.coordinator.node.memory.indexes.charge(memory);
+        self.followed.state.lock().former_memory += charge.bytes();
         self.former_copies.push((Arc::downgrade(&shared), charge));
         let former = shared.read_owned().await;
-        let copy = Arc::new(RwLock::new(off_thread(move || Content::clone(&former)).await));
+        let copy = Arc::new(RwLock::new(off_thread(Lane::Indexes, move || Content::clone(&former)).await));
         let former = std::mem::replace(&mut *self.followed.content.lock(), Arc::clone(&copy));
         task::spawn_blocking(move || drop(former));
         copy.write_owned().await
@@ -330,16 +411,21 @@ impl Follower {
 
     fn forget_unused_copies(&mut self) {
         self.former_copies.retain(|(content, _)| content.strong_count() > 0);
+        self.followed.state.lock().former_memory = self.former_copies.iter().map(|(_, charge)| charge.bytes()).sum();
     }
 
     /// Ends the running refresh if it is complete or cannot be. Returns whether it has.
     fn conclude(&mut self) -> bool {
+        if self.dropped_bytes.is_some() {
+            return true;
+        }
         self.followed.state.lock().open_keys = self.sources.open_keys();
         let outcome = match self.sources.progress() {
             _ if self.running.is_none() => return false,
             Progress::Running => return false,
             Progress::Complete => Ok(Refreshed {
                 epoch: self.epoch.unwrap_or_default(),
+                drops: self.drops,
                 has_other_definitions: self.has_other_definitions,
             }),
             Progress::Failed(node, reason) => {
@@ -356,6 +442,13 @@ impl Follower {
         // A node that keeps no slots yet has its build before it.
         state.is_built |= outcome.is_ok() && self.sources.cursor(self.replica.number).is_some();
         state.has_failed = outcome.is_err();
+        state.is_out_of_memory &= outcome.is_err();
+        let memory = state.memory;
+        drop(state);
+        if outcome.is_ok() {
+            self.room.count(memory);
+            self.room.charge.lock().agree_with(self.evicted);
+        }
         for waiter in waiters {
             // The search may have ended.
             drop(waiter.send(outcome.clone()));
@@ -363,25 +456,31 @@ impl Follower {
     }
 }
 
-impl Drop for Follower {
-    fn drop(&mut self) {
-        self.followed.close();
-    }
-}
-
 /// Makes the index agree with what was read. Returns the keys that are no documents, with their versions.
-fn apply(index: &mut Index, found: Vec<(u16, Found)>, now: UnixMs) -> Vec<(Bytes, Version)> {
+/// `None` if the index has grown beyond what `fits`, and is of no use any more.
+fn apply(
+    index: &mut Index,
+    found: Vec<(u16, Found)>,
+    now: UnixMs,
+    fits: &mut dyn FnMut(usize) -> bool,
+) -> Option<Vec<(Bytes, Version)>> {
     let mut absent = Vec::new();
     for (shard, Found { key, version, record, .. }) in found {
         match record.filter(|(record, _)| record.is_live(now)) {
-            Some((record, is_copy)) => index.put(record, (shard, is_copy), now),
+            Some((record, is_copy)) => {
+                let before = index.memory();
+                index.put(record, (shard, is_copy), now, &mut |added| fits(before + added));
+                if !fits(index.memory()) {
+                    return None;
+                }
+            }
             None => {
                 index.remove(&key);
                 absent.push((key, version));
             }
         }
     }
-    absent
+    Some(absent)
 }
 
 fn answer_in(mut response: PeerResponse) -> Result<Answer, String> {

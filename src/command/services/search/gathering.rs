@@ -15,6 +15,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::search::{Plan, SearchError, Shard};
 use crate::topology::{Shards, Topology};
+use crate::util::lanes::Owner;
 use crate::util::task::{boxed, join_all};
 
 /// Why a request has no result.
@@ -78,7 +79,7 @@ impl<'a> Gathering<'a> {
                 let order =
                     Order { epoch: self.topology.epoch, index, shards: shards.clone(), waits, task: task.clone() };
                 match *node == indexes.coordinator.replica.number {
-                    true => boxed(searcher::serve(indexes, order, plan.cloned())),
+                    true => boxed(searcher::serve(indexes, order, plan.cloned(), Owner::current())),
                     false => boxed(remote::ask(indexes, *node, order)),
                 }
             };

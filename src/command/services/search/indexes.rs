@@ -27,7 +27,7 @@ pub(in crate::command) struct Indexes {
     followed: Mutex<(u64, BTreeMap<String, Arc<Followed>>)>,
     pub(super) logs: Logs,
     pub(super) results: Results,
-    started_at: UnixMs,
+    pub(super) started_at: UnixMs,
 }
 
 impl Indexes {
@@ -112,10 +112,21 @@ impl Indexes {
         self.up_to_date().1.values().cloned().collect()
     }
 
-    /// How many indexes there are, and how far each of those is built that is not yet.
-    pub(in crate::command) fn progress(&self) -> (usize, Vec<u8>) {
+    /// The memory of all indexes, with the builds and copies that count as working memory.
+    pub(in crate::command) fn memory(&self) -> usize {
+        self.all_followed()
+            .iter()
+            .map(|followed| followed.state.lock())
+            .map(|state| state.memory + state.former_memory)
+            .sum()
+    }
+
+    /// How many indexes there are, how many do not fit into memory, and how far each other one is built that is not yet.
+    pub(in crate::command) fn progress(&self) -> (usize, usize, Vec<u8>) {
         let all = self.all_followed();
-        (all.len(), all.iter().filter_map(|followed| followed.percent()).collect())
+        let (dropped, others): (Vec<_>, Vec<_>) =
+            all.iter().partition(|followed| followed.state.lock().is_out_of_memory);
+        (all.len(), dropped.len(), others.iter().filter_map(|followed| followed.percent()).collect())
     }
 
     /// How far the indexes are built that were defined when this node started, unless they all are, or cannot be at present.

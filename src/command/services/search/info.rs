@@ -37,6 +37,7 @@ pub(super) fn write(index: &Defined, parts: &[Description], own: State, protocol
     let (key, fault) =
         with_faults.find_map(|part| part.summary.last_fault.clone()).unwrap_or(("N/A".into(), "N/A".into()));
     let percent = parts.iter().filter_map(|part| part.percent).min();
+    let is_dropped = own.is_out_of_memory;
     let mut items = vec![
         ("index_name", text(&index.name)),
         ("index_options", Item::List(Vec::new())),
@@ -45,7 +46,7 @@ pub(super) fn write(index: &Defined, parts: &[Description], own: State, protocol
         ("num_docs", Item::Count(documents)),
         ("total_index_memory_sz_mb", Item::Number(own.memory as f64 / f64::from(1 << 20))),
         ("hash_indexing_failures", Item::Count(faults)),
-        ("indexing", Item::Count(percent.is_some().into())),
+        ("indexing", Item::Count((percent.is_some() && !is_dropped).into())),
         ("percent_indexed", Item::Number(f64::from(percent.unwrap_or(100)) / 100.0)),
         ("open_keys", count(own.open_keys)),
     ];
@@ -60,10 +61,11 @@ pub(super) fn write(index: &Defined, parts: &[Description], own: State, protocol
     if let Some(words) = definition.stop_words.chosen() {
         items.push(("stopwords_list", Item::List(words.iter().map(|word| Item::Text(word.clone().into())).collect())));
     }
+    let status = is_dropped.then(|| ("background indexing status", text("OOM failure")));
     let errors = [("indexing failures", Item::Count(faults)), ("last indexing error", text(&fault))];
     items.push((
         "Index Errors",
-        Item::Map(errors.into_iter().chain([("last indexing error key", Item::Text(key))]).collect()),
+        Item::Map(errors.into_iter().chain([("last indexing error key", Item::Text(key))]).chain(status).collect()),
     ));
     let mut out = Vec::new();
     Item::Map(items).write(&mut out, protocol);

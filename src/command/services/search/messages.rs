@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::wire::{Wire, wire_enum, wire_struct};
 use crate::peer::{PeerMessage, ServerRequest};
-use crate::search::{Page, Rows, SearchError, Shard, Statistics, Summary, Verb};
+use crate::search::{Page, Reduced, Rows, SearchError, Shard, Statistics, Summary, Verb};
 use crate::store::{Position, Prefixes};
 use crate::version::Version;
 
@@ -75,6 +75,8 @@ pub(super) enum Task {
     Describe,
     Statistics(Search),
     Rows(Search, Page, Option<Statistics>),
+    /// The first steps of an aggregation. A node of 0.4.0 does not know it.
+    Reduce(Search, Option<Statistics>),
 }
 
 /// What a searcher has found for each kind of task.
@@ -83,6 +85,7 @@ pub(super) enum Part {
     Description(Description),
     Statistics(Statistics),
     Rows(Rows),
+    Reduced(Reduced),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,10 +113,21 @@ wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
 wire_struct!(Answer: is_new, cursor, end, shown, definitions);
 wire_struct!(Order: epoch, index, shards, waits, task);
-wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics));
-wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows));
+wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics));
+wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced));
 wire_struct!(Description: summary, percent);
 wire_enum!(Failure: 0 => Refused(text), 1 => Outdated, 2 => Building, 3 => Unavailable(reason));
+
+impl Part {
+    /// About its memory.
+    pub(super) fn byte_len(&self) -> usize {
+        match self {
+            Self::Description(_) | Self::Statistics(_) => 0,
+            Self::Rows(rows) => rows.byte_len(),
+            Self::Reduced(reduced) => reduced.byte_len(),
+        }
+    }
+}
 
 impl Request {
     pub(super) fn to_message(&self) -> PeerMessage {

@@ -8,6 +8,7 @@
 //! | `indexes.rs`, `followed.rs` | the indexes of a node, as its sessions share them |
 //! | `logs.rs` | a node as a *source*: it tells indexes which keys have changed |
 //! | `sources.rs`, `reads.rs`, `follower.rs` | the *follower* of an index asks its sources, reads these keys, and indexes them |
+//! | `room.rs` | what a follower does when memory is short |
 //! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
 //! | `gathering.rs`, `remote.rs` | the client's node gives each shard to a searcher |
 //! | `searching.rs`, `replies.rs`, `info.rs` | FT.SEARCH, FT.AGGREGATE and FT.INFO |
@@ -26,6 +27,7 @@ mod reads;
 mod remote;
 mod replies;
 mod results;
+mod room;
 mod searcher;
 pub(in crate::command) mod searching;
 mod sources;

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::indexes::Indexes;
 use super::messages::{Failure, Order, Part, Request};
@@ -16,13 +16,15 @@ use super::wire::Wire;
 use crate::peer::{CHUNK_BYTES, PeerReply};
 use crate::replica::{FanOut, Patience};
 use crate::ring::NodeNumber;
-use crate::search::Row;
+use crate::util::lanes::{Lane, Owner};
 use crate::util::phases;
 use crate::util::task::{self, off_thread};
 use crate::version::Version;
 
 /// So many pieces are under way at a time.
 const PIECES_AT_ONCE: usize = 8;
+/// An order ends if its node has not asked for it for so many `request_timeout`s.
+const ABANDONED_TIMEOUTS: u32 = 3;
 /// A larger outcome is encoded and decoded on another thread.
 const QUICK_BYTES_MAX: usize = 256 << 10;
 
@@ -47,8 +49,11 @@ pub(super) async fn ask(indexes: &Indexes, node: NodeNumber, order: Order) -> Re
         None::<()> = until_gone => return Err(unavailable("has not carried out the search")),
     };
     phases::waited_for(node.0);
-    let outcome =
-        if bytes.len() <= QUICK_BYTES_MAX { Wire::decode(bytes) } else { off_thread(|| Wire::decode(bytes)).await };
+    let outcome = if bytes.len() <= QUICK_BYTES_MAX {
+        Wire::decode(bytes)
+    } else {
+        off_thread(Lane::Indexes, || Wire::decode(bytes)).await
+    };
     outcome.unwrap_or_else(|| Err(unavailable("its rows are malformed")))
 }
 
@@ -60,16 +65,33 @@ pub(super) fn start(indexes: &Arc<Indexes>, peer: NodeNumber, id: Version, order
             self.0.results.running.lock().remove(&self.1);
         }
     }
-    indexes.results.running.lock().insert(id);
+    indexes.results.running.lock().insert(id, Instant::now());
     let running = Running(Arc::clone(indexes), id);
     tokio::spawn(task::boxed(async move {
         let Running(indexes, _) = &running;
-        let outcome = searcher::serve(indexes, order, None).await;
-        let size = if let Ok(Part::Rows(found)) = &outcome { found.rows.iter().map(Row::byte_len).sum() } else { 0 };
-        let _charge = indexes.coordinator.replica.working_memory.charge(size);
-        let bytes = if size <= QUICK_BYTES_MAX { outcome.encode() } else { off_thread(move || outcome.encode()).await };
+        let outcome = tokio::select! {
+            biased;
+            outcome = searcher::serve(indexes, order, None, Owner::Peer(peer.0)) => outcome,
+            () = until_abandoned(indexes, id) => return,
+        };
+        let size = outcome.as_ref().map_or(0, Part::byte_len);
+        let _charge = indexes.coordinator.replica.working_memory.charge_buffer(2 * size);
+        let bytes = if size <= QUICK_BYTES_MAX {
+            outcome.encode()
+        } else {
+            off_thread(Lane::Indexes, move || outcome.encode()).await
+        };
         send(indexes, peer, id, bytes.into()).await;
     }));
+}
+
+/// Returns once the node of an order no longer asks for it, as when its client has left.
+async fn until_abandoned(indexes: &Indexes, id: Version) {
+    let patience = indexes.coordinator.replica.config.request_timeout() * ABANDONED_TIMEOUTS;
+    let time_left = || patience.checked_sub(indexes.results.running.lock().get(&id)?.elapsed());
+    while let Some(time) = time_left().filter(|time| !time.is_zero()) {
+        sleep(time).await;
+    }
 }
 
 /// Sends an outcome until a piece is not taken. The peer then finds by itself that the order is no longer being carried out.

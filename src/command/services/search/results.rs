@@ -1,10 +1,11 @@
 //! The orders that this node has given to other searchers, and those that it carries out for other nodes.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::replica::Charge;
 use crate::version::Version;
@@ -12,7 +13,8 @@ use crate::version::Version;
 #[derive(Default)]
 pub(super) struct Results {
     awaited: Mutex<HashMap<Version, Arrived>>,
-    pub(super) running: Mutex<HashSet<Version>>,
+    /// Each with the time at which its node last asked for it.
+    pub(super) running: Mutex<HashMap<Version, Instant>>,
 }
 
 /// The pieces of an outcome so far.
@@ -31,6 +33,11 @@ impl Results {
         let (whole, receiver) = oneshot::channel();
         self.awaited.lock().insert(id, Arrived { bytes: Vec::new(), charge, whole });
         (Awaited(self, id), receiver)
+    }
+
+    /// Notes that the node of an order still waits for it. Returns whether it is being carried out.
+    pub(super) fn note_poll(&self, id: Version) -> bool {
+        self.running.lock().get_mut(&id).map(|polled_at| *polled_at = Instant::now()).is_some()
     }
 
     /// Takes a piece of an outcome. Returns whether it was awaited.

@@ -10,21 +10,32 @@ use bytes::Bytes;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::timeout;
 
-use super::followed::{Content, Followed};
+use super::followed::{Content, Followed, Refreshed};
 use super::indexes::Indexes;
 use super::messages::{Description, Failure, Order, Part, Search, Task};
 use crate::mutation::{Mutation, is_on};
-use crate::search::{Definition, Index, Plan, SearchError, Selection, Statistics, Work};
+use crate::search::{Definition, Plan, Reduced, SearchError, Selection, Shard, Statistics, Work};
+use crate::util::job::{self, Job};
+use crate::util::lanes::{Lane, Owner};
 use crate::util::phases::{self, Phase};
-use crate::util::task::off_thread;
+use crate::util::task::block_on;
+use crate::util::working_memory::Need;
 
 /// How long a search may compute at each of its steps, unless it names a time of its own.
 const COMPUTING_TIME_MAX: Duration = Duration::from_mins(1);
 /// A longer request is parsed on another thread.
 const QUICK_REQUEST_BYTES_MAX: usize = 32 << 10;
 
+/// The most memory that a quick search takes.
+const QUICK_NEED: Need = Need { bytes: 1 << 20, growth: 0 };
+
 /// Carries out an order. `plan` is that of its search, if the caller has parsed it.
-pub(super) async fn serve(indexes: &Indexes, order: Order, plan: Option<Arc<Plan>>) -> Result<Part, Failure> {
+pub(super) async fn serve(
+    indexes: &Indexes,
+    order: Order,
+    plan: Option<Arc<Plan>>,
+    owner: Owner,
+) -> Result<Part, Failure> {
     if !has_definition(indexes, &order) {
         indexes.catch_up().await;
     }
@@ -33,29 +44,50 @@ pub(super) async fn serve(indexes: &Indexes, order: Order, plan: Option<Arc<Plan
     if !order.waits && followed.percent().is_some() {
         return Err(Failure::Building);
     }
-    let (Task::Statistics(search) | Task::Rows(search, ..)) = &order.task else {
+    let (Task::Statistics(search) | Task::Rows(search, ..) | Task::Reduce(search, _)) = &order.task else {
         return describe(indexes, &followed, &order).await.map(Part::Description);
     };
-    let plan = if let Some(plan) = plan { plan } else { parse(&followed.definition, search).await? };
-    let content = refreshed(indexes, &followed, &order).await?;
+    let plan = if let Some(plan) = plan { plan } else { parse(indexes, &followed.definition, search).await? };
+    let (content, refreshed) = refreshed(indexes, &followed, &order).await?;
     let Order { mut shards, task, .. } = order;
     if is_on(Mutation::ShardsAreNotFiltered) {
         shards = indexes.coordinator.replica.topology.shards().iter().map(|(shard, _)| shard).collect();
     }
-    let own_plan = Arc::clone(&plan);
-    Ok(match task {
+    let memory = &indexes.coordinator.replica.working_memory;
+    if memory.admit_quick_work(QUICK_NEED) {
+        match carry_out(&task, &plan, (content, &shards), &mut Work::new(&|| false)) {
+            Err(SearchError::Interrupted) => {}
+            outcome => return Ok(outcome?),
+        }
+    } else {
+        drop(content);
+    }
+    // It holds no lock while it waits for its turn, so the index may have been refreshed again.
+    let search = at_length(indexes, owner, plan.options.timeout, move |work| {
+        let content = block_on(followed.read());
+        content.follows(refreshed).then(|| carry_out(&task, &plan, (content, &shards), work)).transpose()
+    });
+    search.await?.ok_or(Failure::Outdated)
+}
+
+/// Searches some shards of an index, which stays locked no longer than that is needed.
+fn carry_out(
+    task: &Task,
+    plan: &Plan,
+    (content, shards): (OwnedRwLockReadGuard<Content>, &[Shard]),
+    work: &mut Work<'_>,
+) -> Result<Part, SearchError> {
+    let index = &content.index;
+    match task {
         Task::Rows(_, page, statistics) => {
-            let select = move |index: &Index, work: &mut Work<'_>| {
-                Selection::new((index, &shards), (&own_plan, &page), statistics.as_ref(), work)
-            };
-            Part::Rows(on_index(content, plan, select, Selection::load).await?)
+            let selection = Selection::new((index, shards), (plan, page), statistics.as_ref(), work)?;
+            drop(content);
+            selection.load(plan, work).map(Part::Rows)
         }
-        _ => {
-            let collect =
-                move |index: &Index, work: &mut Work<'_>| Statistics::collect(index, &own_plan, &shards, work);
-            Part::Statistics(on_index(content, plan, collect, |statistics, _, _| Ok(statistics)).await?)
-        }
-    })
+        Task::Reduce(_, statistics) => Reduced::of((index, shards), plan, statistics.as_ref(), work).map(Part::Reduced),
+        Task::Statistics(_) => Statistics::collect(index, plan, shards, work).map(Part::Statistics),
+        Task::Describe => unreachable!("it has no plan"),
+    }
 }
 
 fn has_definition(indexes: &Indexes, Order { index: (name, version), .. }: &Order) -> bool {
@@ -67,7 +99,7 @@ async fn refreshed(
     indexes: &Indexes,
     followed: &Followed,
     order: &Order,
-) -> Result<OwnedRwLockReadGuard<Content>, Failure> {
+) -> Result<(OwnedRwLockReadGuard<Content>, Refreshed), Failure> {
     let is_indexing = followed.percent().is_some() || indexes.coordinator.replica.topology.is_unreplicated();
     let refreshed = followed.refresh().await;
     phases::spent(if is_indexing { Phase::Queue } else { Phase::Peer });
@@ -76,8 +108,8 @@ async fn refreshed(
         indexes.catch_up().await;
     }
     let content = followed.read().await;
-    let is_current = [refreshed.epoch, content.epoch] == [order.epoch; 2] && has_definition(indexes, order);
-    if is_current { Ok(content) } else { Err(Failure::Outdated) }
+    let is_current = refreshed.epoch == order.epoch && content.follows(refreshed) && has_definition(indexes, order);
+    if is_current { Ok((content, refreshed)) } else { Err(Failure::Outdated) }
 }
 
 /// An index that is being built is waited for only briefly. Then it is described as far as it has come.
@@ -85,46 +117,33 @@ async fn describe(indexes: &Indexes, followed: &Followed, order: &Order) -> Resu
     let mut refresh = std::pin::pin!(refreshed(indexes, followed, order));
     let patience = indexes.coordinator.replica.config.request_timeout() / 2;
     let (content, percent) = match timeout(patience, &mut refresh).await {
-        Ok(content) => (content?, None),
+        Ok(Err(_)) if followed.state.lock().is_out_of_memory => (followed.read().await, Some(0)),
+        Ok(content) => (content?.0, None),
         Err(_) if let Some(percent) = followed.percent() => (followed.read().await, Some(percent)),
-        Err(_) => (refresh.await?, None),
+        Err(_) => (refresh.await?.0, None),
     };
     Ok(Description { summary: content.index.summary(&order.shards), percent })
 }
 
 /// Parses the words of a search.
-pub(super) async fn parse(definition: &Arc<Definition>, (verb, words): &Search) -> Result<Arc<Plan>, SearchError> {
+pub(super) async fn parse(
+    indexes: &Indexes,
+    definition: &Arc<Definition>,
+    (verb, words): &Search,
+) -> Result<Arc<Plan>, SearchError> {
     if words.iter().map(Bytes::len).sum::<usize>() <= QUICK_REQUEST_BYTES_MAX {
         return Plan::parse(definition, *verb, words).map(Arc::new);
     }
     let (definition, verb, words) = (Arc::clone(definition), *verb, words.clone());
-    off_thread(move || Plan::parse(&definition, verb, &words).map(Arc::new)).await
+    at_length(indexes, Owner::current(), None, move |_| Plan::parse(&definition, verb, &words).map(Arc::new)).await
 }
 
-/// Calls `find` while the index is locked, and then `finish` with what it has found.
-async fn on_index<F: 'static, T: Send + 'static>(
-    content: OwnedRwLockReadGuard<Content>,
-    plan: Arc<Plan>,
-    find: impl Fn(&Index, &mut Work<'_>) -> Result<F, SearchError> + Send + 'static,
-    finish: fn(F, &Plan, &mut Work<'_>) -> Result<T, SearchError>,
-) -> Result<T, SearchError> {
-    let quickly = |work: &mut Work<'_>| finish(find(&content.index, work)?, &plan, work);
-    let outcome = quickly(&mut Work::new(&|| false));
-    if !matches!(outcome, Err(SearchError::Interrupted)) {
-        return outcome;
-    }
-    at_length(plan.options.timeout, move |work| {
-        let found = find(&content.index, work)?;
-        drop(content);
-        finish(found, &plan, work)
-    })
-    .await
-}
-
-/// Does `work` on a thread that serves no clients. It ends when its time is over, or the future is dropped.
+/// Does `work` as a job. It ends when its time is over, or the future is dropped.
 pub(super) async fn at_length<T: Send + 'static>(
+    indexes: &Indexes,
+    owner: Owner,
     limit: Option<Duration>,
-    work: impl FnOnce(&mut Work<'_>) -> Result<T, SearchError> + Send + 'static,
+    mut work: impl FnMut(&mut Work<'_>) -> Result<T, SearchError> + Send + 'static,
 ) -> Result<T, SearchError> {
     struct EndsWork(Arc<AtomicBool>);
     impl Drop for EndsWork {
@@ -134,6 +153,9 @@ pub(super) async fn at_length<T: Send + 'static>(
     }
     let may_go_on = Arc::new(AtomicBool::new(true));
     let _ends_work = EndsWork(Arc::clone(&may_go_on));
-    let done = off_thread(move || work(&mut Work::new(&|| may_go_on.load(Ordering::Relaxed))));
-    timeout(limit.unwrap_or(COMPUTING_TIME_MAX), done).await.unwrap_or(Err(SearchError::Interrupted))
+    let job = Job::new(&indexes.coordinator.replica.working_memory, Lane::Reads, owner);
+    let done =
+        job.complete(move || work(&mut Work::new(&|| may_go_on.load(Ordering::Relaxed) && job::check_turn().is_ok())));
+    let outcome = timeout(limit.unwrap_or(COMPUTING_TIME_MAX), done).await.unwrap_or(Err(SearchError::Interrupted));
+    job.halt().map_or(outcome, |halt| Err(halt.into()))
 }

@@ -22,19 +22,29 @@ use crate::command::request::batch::joined::SearchRequest;
 use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::command::server::Server;
 use crate::coordinator::Deadline;
-use crate::search::{Outcome, Page, Plan, Row, Rows, SearchError, Statistics, Verb, Work};
-use crate::util::task::{boxed, join_all};
+use crate::peer::Release;
+use crate::search::{Outcome, Page, Plan, SearchError, Statistics, Verb, Work};
+use crate::util::lanes::Owner;
+use crate::util::task::{BoxedFuture, boxed, join_all};
 
 /// From this offset on, the rows before a page are not loaded.
 const FAR_OFFSET: usize = 256;
 /// Rows of more bytes are put together on another thread.
 const QUICK_BYTES_MAX: usize = 128 << 10;
 
+/// The reply to a client that has closed its side, and may still read.
+const CLIENT_HAS_LEFT: &str = "ERR the search was ended, because the client has closed the connection";
+
 /// The node, the client and the connection of a request.
 pub(in crate::command) type Caller<'a> = (&'a Server, &'a Client, &'a SessionState);
 
-/// The replies to the searches of a pipeline. They run side by side, and so share their refreshes and their messages.
-pub(in crate::command) async fn search_all(caller: Caller<'_>, requests: Vec<SearchRequest>) -> Vec<EncodedReply> {
+/// The replies to the searches of a pipeline. They run side by side, and so share their refreshes and their messages. They end when
+/// the client has `left`.
+pub(in crate::command) async fn search_all(
+    caller: Caller<'_>,
+    requests: Vec<SearchRequest>,
+    left: BoxedFuture<'_>,
+) -> Vec<EncodedReply> {
     let serve = async |SearchRequest { verb, words }| {
         let id = if verb == Verb::Search { CommandId::FtSearch } else { CommandId::FtAggregate };
         let (name, search) = (&words[0], (verb, words[1..].to_vec()));
@@ -48,7 +58,12 @@ pub(in crate::command) async fn search_all(caller: Caller<'_>, requests: Vec<Sea
             }
         }
     };
-    join_all(requests.into_iter().map(|request| boxed(serve(request))).collect()).await
+    let count = requests.len();
+    tokio::select! {
+        biased;
+        replies = join_all(requests.into_iter().map(|request| boxed(serve(request))).collect()) => replies,
+        () = left => (0..count).map(|_| CommandError::text(CLIENT_HAS_LEFT).into()).collect(),
+    }
 }
 
 /// The attempts of a request on an index. A further one follows when the definition or the epoch has changed.
@@ -75,8 +90,9 @@ impl<'a> Attempts<'a> {
 }
 
 async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Protocol) -> Result<Bytes, Unserved> {
-    let (plan, verb) = (parse(&gathering.index.definition, search).await?, search.0);
-    let write = move |plan: &Plan, outcome| replies::write(verb, &plan.options, &outcome, protocol).into();
+    let (plan, verb) = (parse(gathering.indexes, &gathering.index.definition, search).await?, search.0);
+    let memory = gathering.indexes.coordinator.replica.working_memory.clone();
+    let write = move |plan: &Plan, outcome| memory.hold(replies::write(verb, &plan.options, &outcome, protocol));
     let found = find(&mut gathering, search, &plan, write);
     match plan.options.timeout {
         Some(limit) => timeout(limit, found).await.map_err(|_| SearchError::Interrupted)?,
@@ -89,7 +105,7 @@ pub(super) async fn find<T: Send + 'static>(
     gathering: &mut Gathering<'_>,
     search: &Search,
     plan: &Arc<Plan>,
-    conclude: impl FnOnce(&Plan, Outcome) -> T + Send + 'static,
+    conclude: impl Fn(&Plan, Outcome) -> T + Send + 'static,
 ) -> Result<T, Unserved> {
     let has_one_searcher = gathering.topology.shards().iter().len() == 1;
     let mut statistics = None;
@@ -100,6 +116,13 @@ pub(super) async fn find<T: Send + 'static>(
             sum.add(&part);
         }
     }
+    if plan.is_reducible() && gathering.indexes.coordinator.replica.all_have(Release::V0_5) {
+        let reduced_in = |part| if let Part::Reduced(reduced) = part { Some(reduced) } else { None };
+        let finish =
+            move |plan: &Plan, parts, work: &mut Work<'_>| Ok(conclude(plan, plan.finish_reduced(parts, work)?));
+        return with_parts(gathering, (&Task::Reduce(search.clone(), statistics), reduced_in), plan, finish).await;
+    }
+    let rows_in: fn(_) -> _ = |part| if let Part::Rows(rows) = part { Some(rows) } else { None };
     let task = |page| Task::Rows(search.clone(), page, statistics.clone());
     let skipped = Some(plan.skippable_rows()).filter(|&rows| has_one_searcher || rows >= FAR_OFFSET).unwrap_or(0);
     let mut page = plan.page_after(skipped);
@@ -107,32 +130,35 @@ pub(super) async fn find<T: Send + 'static>(
         page.skip = skipped;
     } else if skipped > 0 {
         let ranks = Page { from: None, skip: 0, count: skipped + 1, is_loaded: false };
-        page.from = with_rows(gathering, &task(ranks), plan, Plan::first_rank).await?;
+        page.from = with_parts(gathering, (&task(ranks), rows_in), plan, Plan::first_rank).await?;
         page.count = if page.from.is_some() { page.count } else { 0 };
     }
-    with_rows(gathering, &task(page), plan, move |plan, parts, work| {
+    with_parts(gathering, (&task(page), rows_in), plan, move |plan, parts, work| {
         Ok(conclude(plan, plan.finish(parts, skipped, work)?))
     })
     .await
 }
 
-/// Gathers the rows of all shards, and has `merge` put them together.
-async fn with_rows<T: Send + 'static>(
+/// Gathers the parts of all shards, and has `merge` put together what is `inside` them.
+async fn with_parts<P: Clone + Send + 'static, T: Send + 'static>(
     gathering: &mut Gathering<'_>,
-    task: &Task,
+    (task, inside): (&Task, fn(Part) -> Option<P>),
     plan: &Arc<Plan>,
-    merge: impl FnOnce(&Plan, Vec<Rows>, &mut Work<'_>) -> Result<T, SearchError> + Send + 'static,
+    merge: impl Fn(&Plan, Vec<P>, &mut Work<'_>) -> Result<T, SearchError> + Send + 'static,
 ) -> Result<T, Unserved> {
-    let rows_in = |part| if let Part::Rows(rows) = part { Ok(rows) } else { Err(wrong_part()) };
-    let parts: Vec<Rows> =
-        gathering.gather(task, Some(plan)).await?.into_iter().map(rows_in).collect::<Result<_, _>>()?;
-    let bytes: usize = parts.iter().flat_map(|part| &part.rows).map(Row::byte_len).sum();
-    let _charge = gathering.indexes.coordinator.replica.working_memory.charge(bytes);
+    let parts = gathering.gather(task, Some(plan)).await?;
+    let bytes: usize = parts.iter().map(Part::byte_len).sum();
+    let parts: Vec<P> = parts.into_iter().map(inside).collect::<Option<_>>().ok_or_else(wrong_part)?;
     if bytes.saturating_mul(plan.passes()) <= QUICK_BYTES_MAX {
         return Ok(merge(plan, parts, &mut Work::new(&|| true))?);
     }
+    // The searchers have reserved room for the rows and their reply.
+    let _charge = gathering.indexes.coordinator.replica.working_memory.charge_buffer(2 * bytes);
     let plan = Arc::clone(plan);
-    Ok(at_length(plan.options.timeout, move |work| merge(&plan, parts, work)).await?)
+    Ok(at_length(gathering.indexes, Owner::current(), plan.options.timeout, move |work| {
+        merge(&plan, parts.clone(), work)
+    })
+    .await?)
 }
 
 pub(super) fn wrong_part() -> Unserved {

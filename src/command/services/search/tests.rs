@@ -9,7 +9,7 @@ use super::messages::{Answer, Cursor, Description, Failure, Order, Part, Questio
 use super::wire::Wire;
 use crate::command::services::named_table::Named;
 use crate::ring::NodeNumber;
-use crate::search::{Cell, Definition, Page, Rank, Row, Rows, Statistics, Summary, Verb};
+use crate::search::{Cell, Definition, Page, Partial, Rank, Reduced, Row, Rows, Statistics, Summary, Verb};
 use crate::store::{Position, Prefixes};
 use crate::value::wire::Reader;
 use crate::version::{Hlc, Incarnation, Version};
@@ -60,6 +60,22 @@ fn messages_keep_their_bytes() {
     let lines = requests.iter().map(line_of).chain(answers.iter().map(line_of)).chain(outcomes.iter().map(line_of));
     let text: String = lines.collect();
     assert!(text == include_str!("../../../../tests/golden/search.txt"), "the bytes are now:\n{text}");
+}
+
+#[test]
+fn reductions_keep_their_bytes() {
+    let task = Task::Reduce((Verb::Aggregate, vec!["q".into()]), None);
+    assert_eq!(line_of(&task), "030100000001000000017100\n");
+    let partials = [
+        (Partial::Total(1, 2.0, 0.5), "00000000000000000140000000000000003fe0000000000000"),
+        (Partial::Numbers(vec![2.0]), "01000000014000000000000000"),
+        (Partial::Values(vec![Cell::Text("t".into())], Vec::new()), "020000000102000000017400000000"),
+        (Partial::First(Vec::new()), "0300000000"),
+    ];
+    for (partial, bytes) in partials {
+        let part = Part::Reduced(Reduced { rows: Rows { total: 7, rows: Vec::new() }, partials: vec![vec![partial]] });
+        assert_eq!(line_of(&part), format!("030000000000000007000000000000000100000001{bytes}\n"));
+    }
 }
 
 #[test]

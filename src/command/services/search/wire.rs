@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 
 use crate::binary::{put_bytes, put_count, put_version};
-use crate::search::{Cell, Page, Rank, Row, Rows, Statistics, Summary, Verb};
+use crate::search::{Cell, Page, Partial, Rank, Reduced, Row, Rows, Statistics, Summary, Verb};
 use crate::store::{Position, Prefixes};
 use crate::version::{Hlc, Version};
 
@@ -88,6 +88,8 @@ wire_struct!(Prefixes: 0);
 wire_struct!(Rank: value, written_at, key);
 wire_struct!(Row: rank, score, distance, cells, content);
 wire_struct!(Rows: total, rows);
+wire_struct!(Reduced: rows, partials);
+wire_enum!(Partial: 0 => Total(count, value, error), 1 => Numbers(numbers), 2 => Values(values, ranks), 3 => First(row));
 wire_struct!(Page: from, skip, count, is_loaded);
 wire_struct!(Statistics: documents, words, holders);
 wire_struct!(Summary: documents, faults, last_fault);
@@ -201,7 +203,7 @@ impl Wire for Cell {
             Self::Missing => out.push(0),
             Self::Number(number) => (1_u8, *number).put(out),
             Self::Text(text) => (2_u8, text.clone()).put(out),
-            Self::List(_) => unreachable!("only the client's node reduces rows"),
+            Self::List(_) => unreachable!("only the client's node makes lists"),
         }
     }
 

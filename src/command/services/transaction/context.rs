@@ -26,7 +26,6 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::command::admin::client::connection;
 use crate::command::admin::config::config_get;
-use crate::command::admin::persistence::limits::OUT_OF_MEMORY;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::data::key::qualify::parse_database_below;
@@ -39,7 +38,9 @@ use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
 use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
+use crate::util::job::{self, Use};
 use crate::util::stopwatch::Stopwatch;
+use crate::util::working_memory::Need;
 use crate::value::limits::in_place_bytes_max;
 use crate::value::{Value, ValueRef};
 use crate::version::Version;
@@ -52,6 +53,8 @@ pub(in crate::command) use node::{Caller, NodeCommands, Serving, is_about_node};
 
 /// The memory of all that the scripts of an update publish.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;
+/// A quick run reserves nothing, so it is repeated as a job once its commands have produced more than this.
+const QUICK_BYTES_MAX: usize = 4 << 20;
 
 /// A command names keys that the update was not given. It has had no effect and has no reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,6 +76,8 @@ pub(in crate::command) struct TransactionContext<'a> {
     messages: Vec<OwnedMessage>,
     published_bytes: usize,
     listed_bytes: usize,
+    /// The replies and the large results of its commands so far.
+    produced_bytes: usize,
     /// It runs since the first script began.
     stopwatch: Option<Stopwatch>,
     /// By which SCRIPT KILL ends its scripts.
@@ -88,10 +93,8 @@ pub(in crate::command) struct TransactionContext<'a> {
     interruption: Option<Interruption>,
     /// How many keys its commands have read that had no value, and how many that had one.
     pub(in crate::command) lookups: [u64; 2],
-    /// Set if the node has a `maxmemory`.
+    /// Set in a job, and if the node has a `maxmemory`.
     growth: Option<Box<Growth<'a>>>,
-    /// Whether its changes alone have outgrown that limit.
-    is_out_of_memory: bool,
 }
 
 impl<'a> TransactionContext<'a> {
@@ -120,6 +123,7 @@ impl<'a> TransactionContext<'a> {
             messages: Vec::new(),
             published_bytes: 0,
             listed_bytes: 0,
+            produced_bytes: 0,
             stopwatch: None,
             kill_switch: None,
             has_read_clock: false,
@@ -130,15 +134,14 @@ impl<'a> TransactionContext<'a> {
             interruption: None,
             lookups: [0; 2],
             growth: scope
-                .filter(|scope| scope.node.memory.limit() > 0)
+                .filter(|scope| scope.may_block || scope.node.memory.limit() > 0)
                 .map(|scope| Box::new(Growth::new(&scope.node.memory))),
-            is_out_of_memory: false,
         }
     }
 
     /// Whether the run cannot go on.
     pub(in crate::command) fn is_stopped(&self) -> bool {
-        self.interruption.is_some() || !self.missing.is_empty() || self.is_out_of_memory
+        self.interruption.is_some() || !self.missing.is_empty()
     }
 
     /// Checks that the scripts of the update may publish one more message.
@@ -157,6 +160,9 @@ impl<'a> TransactionContext<'a> {
     fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) {
         let here = self.scope.map_or(0, |scope| scope.node.subscriptions.receiver_count(message));
         let elsewhere = if self.is_in_script { self.remote_receivers(message) } else { 0 };
+        if self.may_block() {
+            self.reserve_changes();
+        }
         self.messages.push(message.into());
         reply::count(out, here + elsewhere);
     }
@@ -223,7 +229,12 @@ impl<'a> TransactionContext<'a> {
             out.truncate(reply_at);
             reply::error(out, &error.to_string());
         }
-        self.is_out_of_memory |= self.growth.as_ref().is_some_and(|growth| !growth.fits(0));
+        self.produced_bytes += out.len() - reply_at;
+        if self.may_block() {
+            self.reserve_changes();
+        } else if self.produced_bytes > QUICK_BYTES_MAX {
+            self.time_out();
+        }
         if self.is_stopped() { Err(MissingKeys) } else { Ok(()) }
     }
 
@@ -232,7 +243,10 @@ impl<'a> TransactionContext<'a> {
     /// # Errors
     /// Its scripts have used up all the time that they can get, or were killed; or it does not fit into `maxmemory`; or too
     /// few replicas can log its changes.
-    pub(in crate::command) fn finish(self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    pub(in crate::command) fn finish(mut self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+        if self.growth.is_some() && !self.is_stopped() {
+            Need { bytes: update.pending_bytes, growth: update.growth } = self.reserve_changes();
+        }
         if let Err(error) = self.check_limits() {
             return Err(self.fail(error, update));
         }
@@ -277,10 +291,6 @@ impl<'a> TransactionContext<'a> {
             return Err(self.time_out_error());
         }
         let is_stopped = self.is_stopped();
-        let is_too_large = |growth: &Growth<'_>| !is_stopped && !growth.fits(self.keys.all.len());
-        if self.is_out_of_memory || self.growth.as_deref().is_some_and(is_too_large) {
-            return Err(CommandError::text(OUT_OF_MEMORY));
-        }
         if let Some(scope) = self.scope.filter(|_| !is_stopped) {
             let changed = self.keys.all.iter().filter(|key| key.change.is_some()).map(|key| Slot::of_key(key.name()));
             scope.node.persistence.check_logs_for_update(changed).map_err(CommandError::text)?;
@@ -369,6 +379,7 @@ impl<'a> TransactionContext<'a> {
         }
         let (mut keys, reply_at) = (SmallVec::<[usize; 4]>::from(keys), out.len());
         loop {
+            let pending_bytes;
             let (result, interruption) = {
                 let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|&key| self.keys[key].name()).collect();
                 let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
@@ -376,10 +387,14 @@ impl<'a> TransactionContext<'a> {
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
                 (context.events, context.is_interruptible) = (self.events, !self.may_block());
                 context.is_in_script = self.is_in_script;
+                context.is_nested = true;
+                context.memory = self.memory();
                 let result = updates::call(spec, handler, &mut context);
+                pending_bytes = context.pending_bytes;
                 (result.map(|()| (context.changes, context.more_keys, context.messages)), context.interruption)
             };
             self.interruption = self.interruption.or(interruption);
+            self.produced_bytes += pending_bytes;
             let (changes, more_keys, messages) = result?;
             if more_keys.is_empty() {
                 self.messages.extend(messages);
@@ -403,6 +418,7 @@ impl<'a> TransactionContext<'a> {
         (args, protocol, out): (&[&[u8]], Protocol, &mut Vec<u8>),
         key: usize,
     ) -> Result<(), CommandError> {
+        let memory = self.memory();
         let (now, events, is_interruptible, copy) = (self.now, self.events, !self.may_block(), &mut self.keys[key]);
         let is_small =
             |value: ValueRef<'_>| value.byte_len() < in_place_bytes_max(args.iter().map(|word| word.len()).sum());
@@ -420,8 +436,11 @@ impl<'a> TransactionContext<'a> {
         };
         let mut context = UpdateContext::new(args, &args[1..2], &current, now, protocol, out);
         (context.in_place, context.events, context.is_interruptible) = (in_place, events, is_interruptible);
+        context.is_nested = true;
+        context.memory = memory;
         let result = updates::call(spec, handler, &mut context);
-        let UpdateContext { changes, messages, interruption, .. } = context;
+        let UpdateContext { changes, messages, interruption, pending_bytes, .. } = context;
+        self.produced_bytes += pending_bytes;
         self.interruption = self.interruption.or(interruption);
         result?;
         self.messages.extend(messages);
@@ -469,6 +488,11 @@ impl<'a> TransactionContext<'a> {
     fn read(&mut self, query: ReadQuery, key: usize, protocol: Protocol, out: &mut Vec<u8>) {
         match self.current(key).map(|current| (current.value, current.expires_at)) {
             Some((value, _)) if !query.work(value).is_quick() && !self.may_block() => self.time_out(),
+            Some((value, _))
+                if self.may_block() && job::reserve(Use::Reply, 2 * out.len() + query.reply_bytes(value)).is_err() =>
+            {
+                self.time_out();
+            }
             live => read_query::write_reply(query, live, protocol, out),
         }
     }

@@ -21,10 +21,9 @@ use crate::ring::Slot;
 
 use super::scripting;
 use crate::command::admin::client::state::SessionState;
-use crate::command::admin::persistence::limits::OUT_OF_MEMORY;
 use crate::command::catalog::spec::Flags;
 use crate::command::catalog::table;
-use crate::command::errors::CommandError;
+use crate::command::errors::{CommandError, OUT_OF_MEMORY};
 use crate::command::request::batch::joined::JoinedCommand;
 use crate::command::request::context::{Context, Flow};
 use crate::command::request::deferred::{DeferredContext, infallible};
@@ -41,6 +40,13 @@ pub(in crate::command) use watch::Watch;
 const COMMANDS_PER_BATCH_MAX: usize = 1024;
 
 impl SessionState {
+    /// Notes whether the queue of its transaction, if it has one, fits into the working memory.
+    pub(crate) fn set_queue_fits(&mut self, fits: bool) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_out_of_room = !fits;
+        }
+    }
+
     /// Notes that a command was refused with `error`. EXEC itself ends the transaction then, and replies with the error
     /// that is returned.
     pub(in crate::command) fn fail_transaction(&mut self, error: &CommandError) -> Option<CommandError> {

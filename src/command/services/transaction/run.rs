@@ -24,10 +24,14 @@ use crate::command::services::pubsub::in_order::{count_subscribers, wait_for_ear
 use crate::command::services::scripting;
 use crate::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
 use crate::ring::Slot;
+use crate::util::job::NO_ROOM;
 
 use super::messages::MessageCommand;
 use super::queue::{Part, QueuedCommands};
 use super::update::describe;
+
+/// Once the replies of a transaction take more, its commands outside of an update are refused while memory is short.
+const LONG_REPLIES_BYTES: usize = 1 << 20;
 
 /// A transaction that EXEC has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -103,6 +107,9 @@ pub(in crate::command) async fn run(
     }
     let Execution { mut watched, commands, parts, .. } = execution;
     let mut replies = vec![Bytes::new(); commands];
+    // Each reply is copied once more at the end.
+    let mut charge = server.replica.working_memory.charge_buffer(0);
+    let mut refusal = None;
     for (number, part) in parts.into_iter().enumerate() {
         let watched = std::mem::take(&mut watched);
         let messages = MessageCommand::all_of(&part);
@@ -116,6 +123,7 @@ pub(in crate::command) async fn run(
             // Subscribers are counted first, because they may leave as soon as they have a message.
             let (counts, reply) =
                 tokio::join!(count_subscribers(&server.coordinator, &sent), run_update(server, update, batch));
+            charge.resize(charge.bytes() + reply.len());
             match split_array(&reply) {
                 Some(elements) => {
                     places.iter().zip(elements).for_each(|(&place, element)| replies[place] = reply.slice_ref(element));
@@ -133,10 +141,17 @@ pub(in crate::command) async fn run(
             }
         }
         for (place, words) in others {
+            if charge.bytes() > LONG_REPLIES_BYTES && server.node.memory.is_short() {
+                replies[place] = refusal.get_or_insert_with(|| reply::encoded_error(&NO_ROOM)).clone();
+                batch.timer.pressure.note_error(NO_ROOM.as_bytes());
+                continue;
+            }
             replies[place] = serve_alone(server, client, state, &words, batch).await;
+            charge.resize(charge.bytes() + 2 * replies[place].len());
         }
     }
     reply::array(&mut batch.out, replies.len());
+    batch.out.reserve_exact(replies.iter().map(Bytes::len).sum());
     for reply in replies {
         batch.out.extend_from_slice(&reply);
     }
@@ -210,5 +225,6 @@ async fn serve_alone(
     }
     session_batch.recent_updates = batch.recent_updates;
     batch.timer.finish(began.elapsed(), &server.metrics);
+    batch.out.shrink_to_fit();
     batch.out.into()
 }

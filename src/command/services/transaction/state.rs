@@ -7,6 +7,7 @@ use crate::codec::Request;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::errors::CommandError;
 use crate::database::Database;
+use crate::util::job::NO_ROOM;
 
 use super::queue::{self, QueuedCommands};
 
@@ -16,6 +17,8 @@ pub(crate) type ShownKey = SmallVec<[u8; 32]>;
 /// A transaction between MULTI and EXEC.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Transaction {
+    /// Whether its queue has used up the working memory, so that its next command is refused.
+    pub(crate) is_out_of_room: bool,
     pub(super) queue: QueuedCommands,
     /// The beginning of the first key that a command or a script of its update names.
     pub(super) first_key: Option<ShownKey>,
@@ -41,6 +44,9 @@ impl Transaction {
     ) -> Result<(), CommandError> {
         if self.has_failed {
             return Ok(());
+        }
+        if self.is_out_of_room {
+            return Err(CommandError::text(NO_ROOM));
         }
         self.queue.push(spec, request, self.database)?;
         if spec.id == CommandId::Select {

@@ -8,6 +8,7 @@ use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::limits::REPLY_BYTES_MAX;
+use crate::command::request::reserve;
 use crate::command::services::scripting;
 use crate::coordinator::{Keys, StepRef, Traits, Transaction, Word};
 use crate::handler::UpdateContext;
@@ -109,6 +110,9 @@ pub(in crate::command) fn apply(
         if is_error(&update.out[step_at..]) && reported_step(transaction).is_none() {
             let spec = (!args.is_empty()).then(|| table::resolve(args.iter().copied()).ok()).flatten();
             trace.add_error(spec, &update.out[step_at..]);
+        }
+        if reserve::reply(update, 0).is_err() {
+            context.time_out();
         }
         if update.out.len() - reply_at > REPLY_BYTES_MAX {
             update.out.truncate(reply_at);

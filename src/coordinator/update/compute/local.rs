@@ -81,6 +81,7 @@ impl UpdateEngine {
                 let current = [current];
                 let mut context = UpdateContext::new(args, keys, &current, now, protocol, out);
                 (context.in_place, context.is_interruptible) = (in_place, true);
+                context.memory = Some(&self.replica.working_memory);
                 self.executor.run(None, &mut context, None);
                 changes = context.changes;
                 context.interruption.is_none()

@@ -61,12 +61,15 @@ pub(super) struct RunResult {
     pub(super) peeked: Vec<Option<Version>>,
     pub(in crate::coordinator::update) messages: Vec<OwnedMessage>,
     pub(in crate::coordinator::update) interruption: Option<Interruption>,
+    pub(super) pending_bytes: usize,
 }
 
 impl From<UpdateContext<'_>> for RunResult {
     #[inline]
-    fn from(UpdateContext { changes, more_keys, peeked, messages, interruption, .. }: UpdateContext<'_>) -> Self {
-        Self { changes, more_keys, peeked, messages, interruption }
+    fn from(
+        UpdateContext { changes, more_keys, peeked, messages, interruption, pending_bytes, .. }: UpdateContext<'_>,
+    ) -> Self {
+        Self { changes, more_keys, peeked, messages, interruption, pending_bytes }
     }
 }
 
@@ -102,14 +105,15 @@ impl UpdateEngine {
 
     /// The same in this context.
     #[inline]
-    pub(super) fn run_in(
-        &self,
+    pub(super) fn run_in<'a>(
+        &'a self,
         action: Option<&Action>,
-        mut context: UpdateContext<'_>,
+        mut context: UpdateContext<'a>,
         scope: RunScope<'_>,
     ) -> RunResult {
         (context.events, context.is_interruptible) =
             (self.coordinator.node.subscriptions.events.active(), !scope.may_block);
+        context.memory = Some(&self.replica.working_memory);
         match action {
             Some(Action::Repair) => reply::ok(context.out),
             // Its proposal replaces this reply by what it finds in the ledgers.

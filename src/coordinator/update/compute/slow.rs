@@ -5,18 +5,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::executor::{KeyListings, RunScope};
 use super::guesses::{Guesses, may_fail_on_guess};
 use super::run::RunResult;
 use crate::codec::reply;
 use crate::coordinator::UpdateEngine;
+use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::request::result::KILLED;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::coordinator::update::two_rounds::round::Retries;
 use crate::coordinator::update::{LocalResult, Update};
+use crate::util::job::{self, Halt, Job};
+use crate::util::lanes::{Lane, Owner};
 use crate::util::phases::Phase;
-use crate::util::task::{block_on, off_thread};
+use crate::util::task::block_on;
 
 /// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
 pub(in crate::coordinator::update) async fn propose(
@@ -27,12 +31,24 @@ pub(in crate::coordinator::update) async fn propose(
     if proposal.pause().is_zero() {
         proposal.begin_wait(Phase::Throttle);
     }
-    let (_running, dropped) = oneshot::channel::<()>();
-    off_thread(move || {
-        if engine.replica.topology.is_unreplicated() {
-            let (keys, mut updates) = proposal.into_parts();
+    let owner = proposal.updates().first().map_or(Owner::Unknown, QueuedUpdate::owner);
+    let job =
+        proposal.job.get_or_insert_with(|| Job::new(&engine.replica.working_memory, Lane::Updates, owner)).clone();
+    if engine.replica.topology.is_unreplicated() {
+        let (keys, mut updates) = proposal.into_parts();
+        let apply = move || {
             engine.apply_local(&mut updates, true);
-            return engine.release_keys(&keys, false);
+            if updates.is_empty() {
+                engine.release_keys(&keys, false);
+            }
+        };
+        return job.complete(apply).await;
+    }
+    let postponed_at = (job.halt() == Some(Halt::Postponed)).then(Instant::now);
+    let (_running, dropped) = oneshot::channel::<()>();
+    job.run(move || {
+        if let Some(at) = postponed_at {
+            proposal.extend_time_limit(at.elapsed());
         }
         block_on(async {
             tokio::select! {
@@ -59,7 +75,8 @@ impl UpdateEngine {
         };
         if needs_slow_run {
             let (engine, command) = (Arc::clone(self), command.clone());
-            (result, out) = off_thread(move || engine.run_without_keys(&command, true)).await;
+            let job = Job::new(&self.replica.working_memory, Lane::Updates, Owner::current());
+            (result, out) = job.complete(move || engine.run_without_keys(&command, true)).await;
         }
         if result.is_killed() {
             return Ok(reply::encoded_error(&KILLED));
@@ -71,7 +88,7 @@ impl UpdateEngine {
         if self.coordinator.would_arrive_late(&result.messages) {
             self.coordinator.arrival_of_messages().await;
         }
-        Ok(out.into())
+        Ok(self.replica.working_memory.hold(out))
     }
 
     /// Carries out an update that uses no key and runs no script, and appends its reply to `out`. If the reply has to wait for its
@@ -95,6 +112,7 @@ impl UpdateEngine {
             let mut out = Vec::new();
             let mut result = command.with_ref(|update| self.run_on(update, &[], scope, now, &mut out));
             if result.is_killed()
+                || job::halt() == Some(Halt::Postponed)
                 || scope.guesses.is_none_or(|guesses| guesses.end_run(&[], &mut result.more_keys, &mut result.peeked))
             {
                 return (result, out);

@@ -97,6 +97,7 @@ impl WorkingCopy {
                 let current = [Some(CurrentValue { value: ValueRef::String(b""), expires_at: *expires_at, version })];
                 let mut context = UpdateContext::new(borrowed.args, borrowed.keys, &current, now, update.protocol, out);
                 (context.in_place, context.is_interruptible) = (Some(trees), !scope.may_block);
+                context.memory = Some(&engine.replica.working_memory);
                 engine.executor.run(None, &mut context, None);
                 return context.into();
             }

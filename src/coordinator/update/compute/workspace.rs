@@ -30,6 +30,7 @@ use crate::store::ascending_slots;
 use crate::time::UnixMs;
 use crate::util::allocator::release_freed_memory;
 use crate::util::name_index::NameIndex;
+use crate::util::working_memory::SMALL_BYTES;
 use crate::value::ValueRef;
 use crate::version::Version;
 
@@ -60,7 +61,7 @@ pub(in crate::coordinator::update) struct Workspace {
     pub(in crate::coordinator::update) replies: Vec<u8>,
     earlier_bytes: usize,
     stored_bytes: usize,
-    /// Set for a slow update: what its proposer holds until it has ended.
+    /// What its proposer holds until it has ended, unless that is little.
     charge: Option<Charge>,
 }
 
@@ -223,7 +224,22 @@ impl Workspace {
         Ok(())
     }
 
-    /// Gives back what only the computation has needed, and counts the rest. A quick group has too little for either.
+    #[cold]
+    fn charge_quick_run(&mut self, engine: &UpdateEngine, bytes: usize) {
+        let charge = self.charge.get_or_insert_with(|| engine.replica.working_memory.empty_reservation());
+        charge.resize(charge.bytes() + bytes);
+    }
+
+    /// Takes the replies, which go on counting as working memory.
+    pub(in crate::coordinator::update) fn take_replies(&mut self) -> Bytes {
+        let replies = std::mem::take(&mut self.replies);
+        match &self.charge {
+            Some(charge) => charge.memory().hold(replies),
+            None => replies.into(),
+        }
+    }
+
+    /// Gives back what only the computation of a slow update has needed, and counts the rest.
     fn charge_memory(&mut self, engine: &UpdateEngine) {
         self.further = NameIndex::default();
         self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -324,6 +340,10 @@ impl Workspace {
                 break;
             }
             replies.truncate(reply_at);
+        }
+        let pending_bytes = result.pending_bytes + replies.len() - reply_at;
+        if pending_bytes > SMALL_BYTES && !scope.may_block {
+            self.charge_quick_run(engine, pending_bytes);
         }
         if update.traits.contains(Traits::IN_PLACE) && self.keys[positions[0]].copy.is_changed() {
             output.changed_slots.push(update.slot);

@@ -175,7 +175,7 @@ async fn send<'a>(
                     proposers.push(Proposer::new(engine, node));
                     proposers.len() - 1
                 });
-                let (pending, result) = engine.replica.forwarded.begin(node);
+                let (pending, result) = engine.replica.forwarded.begin(node, update.is_query());
                 let place = proposers[proposer].add(update, id, starved_since, place_in_wave, pending.id);
                 sent.push(Sent { position, id, peer: Some((proposer, place, pending)), result });
             }

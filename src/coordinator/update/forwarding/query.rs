@@ -21,13 +21,15 @@ use crate::peer::{ReadRecord, ReadValue, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
-use crate::util::task::off_thread;
+use crate::util::job::Job;
+use crate::util::lanes::{Lane, Owner};
+use crate::util::working_memory::WorkingMemory;
 
 /// A shorter value is fetched sooner than its replica reads the other keys of a query, which takes a round.
 const STAYING_BYTES_MIN: usize = 64 << 10;
 
 /// What a query has computed: its reply, unless it needs these further keys.
-type Evaluation = (Vec<u8>, Vec<Bytes>);
+type Evaluation = (Bytes, Vec<Bytes>);
 
 /// A query as it is forwarded: with the version that was read, if it has one key.
 fn with_version(query: &Update, outcomes: &[Outcome]) -> Update {
@@ -122,12 +124,13 @@ impl UpdateEngine {
             }
             let now = self.replica.wall.now();
             let current: Vec<_> = records.iter().map(|record| current_value(record.as_ref()?)).collect();
-            let (out, more_keys) = match evaluate(&*self.executor, query, &current, now, true) {
-                Some(result) => result,
-                None => self.evaluate_slowly(query.clone(), records.clone(), current_value, now).await,
-            };
+            let (out, more_keys) =
+                match evaluate(&*self.executor, &self.replica.working_memory, query, &current, now, true) {
+                    Some(result) => result,
+                    None => self.evaluate_slowly(query.clone(), records.clone(), current_value, now).await,
+                };
             if more_keys.is_empty() {
-                return Ok(Some(out.into()));
+                return Ok(Some(out));
             }
             records.extend(self.coordinator.read_all(quorum, &more_keys).await?);
             query.keys.extend(more_keys);
@@ -143,19 +146,25 @@ impl UpdateEngine {
         now: UnixMs,
     ) -> impl Future<Output = Evaluation> + use<R> {
         let executor = Arc::clone(&self.executor);
-        off_thread(move || {
-            let current: Vec<_> = records.iter().map(|record| value_of(record.as_ref()?)).collect();
-            evaluate(&*executor, &query, &current, now, false).expect("it cannot be interrupted")
-        })
+        let memory = self.replica.working_memory.clone();
+        async move {
+            let job = Job::new(&memory, Lane::Reads, Owner::current());
+            let evaluation = job.complete(move || {
+                let current: Vec<_> = records.iter().map(|record| value_of(record.as_ref()?)).collect();
+                evaluate(&*executor, &memory, &query, &current, now, false)
+            });
+            evaluation.await.expect("only a run that is postponed is interrupted")
+        }
     }
 
     /// The reply to a query that was forwarded, if this node's own copy has its version and it is quick.
-    pub(in crate::coordinator::update) fn answer_from_own_copy(&self, update: &Update) -> Option<Vec<u8>> {
+    pub(in crate::coordinator::update) fn answer_from_own_copy(&self, update: &Update) -> Option<Bytes> {
         let (Action::Query(query), [key]) = (&update.action, &update.keys[..]) else { return None };
         let value = self.replica.known_value(update.slot, key, query.version)?;
         // No query of a value's content depends on its expiry.
         let current = [Some(CurrentValue { value: value.as_ref(), expires_at: None, version: query.version })];
-        let (reply, more_keys) = evaluate(&*self.executor, update, &current, self.replica.wall.now(), true)?;
+        let (reply, more_keys) =
+            evaluate(&*self.executor, &self.replica.working_memory, update, &current, self.replica.wall.now(), true)?;
         more_keys.is_empty().then_some(reply)
     }
 }
@@ -163,6 +172,7 @@ impl UpdateEngine {
 /// Runs a query on these values. `None` if it `must_be_quick` and is not.
 fn evaluate(
     executor: &dyn Executor,
+    memory: &WorkingMemory,
     query: &Update,
     current: &[Option<CurrentValue<'_>>],
     now: UnixMs,
@@ -172,10 +182,11 @@ fn evaluate(
     let more_keys = query.with_ref(|query| {
         let mut context = UpdateContext::new(query.args, query.keys, current, now, query.protocol, &mut out);
         context.is_interruptible = must_be_quick;
+        context.memory = Some(memory);
         executor.run(None, &mut context, None);
         context.interruption.is_none().then_some(context.more_keys)
     })?;
-    Some((out, more_keys))
+    Some((memory.hold(out), more_keys))
 }
 
 fn current_value(record: &ReadRecord) -> Option<CurrentValue<'_>> {

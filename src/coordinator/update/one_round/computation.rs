@@ -81,8 +81,8 @@ impl<'a> Computation<'a> {
         computed.keys.len() >= KEYS_MAX || self.bytes + self.workspace.replies.len() >= BYTES_MAX || self.is_late
     }
 
-    pub(super) fn into_replies(self) -> Bytes {
-        self.workspace.replies.into()
+    pub(super) fn into_replies(mut self) -> Bytes {
+        self.workspace.take_replies()
     }
 
     /// Computes the queued group at this position, and takes its further keys. `None` if it needs two rounds.

@@ -39,6 +39,7 @@ use crate::peer::{Place, Reason, ReplyHold, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
+use crate::util::job::{self, Halt};
 use crate::util::phases::{Phase, PhaseTimer, PhaseTimes};
 use crate::util::task;
 use crate::version::Version;
@@ -306,7 +307,7 @@ impl UpdateEngine {
     }
 
     /// Carries out updates of keys whose only replica is this node. Unless the thread `may_block`, a slow one and those
-    /// behind it are left.
+    /// behind it are left. So is one whose job is postponed.
     pub(super) fn apply_local(&self, updates: &mut SmallVec<[QueuedUpdate; 1]>, may_block: bool) {
         updates.iter_mut().skip(1).for_each(|update| update.begin_wait(Phase::Queue));
         for update in std::mem::take(updates) {
@@ -318,9 +319,11 @@ impl UpdateEngine {
                 _ => command.with_ref(|update| self.run_local(update, may_block, self.replica.wall.now(), &mut out)),
             };
             let result = match local {
-                LocalResult::Done => UpdateResult::Done { reply: out.into(), changed_slots: command.slots() },
+                LocalResult::Done => {
+                    UpdateResult::Done { reply: self.replica.working_memory.hold(out), changed_slots: command.slots() }
+                }
                 LocalResult::Failed(result) => *result,
-                LocalResult::NotHere if may_block => {
+                LocalResult::NotHere if may_block && job::halt() != Some(Halt::Postponed) => {
                     let error = QuorumError::TooFewForWrite { reachable: 0, needed: self.coordinator.quorum().write };
                     failed(&error, Reason::Unavailable)
                 }
@@ -329,6 +332,9 @@ impl UpdateEngine {
                     continue;
                 }
             };
+            if may_block {
+                job::end_request();
+            }
             let began = update.arrived_at;
             timer.spent_until(Phase::Work, Instant::now());
             timer.measure_call(|| self.send_result(update, result, began));

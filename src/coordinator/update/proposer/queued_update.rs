@@ -11,6 +11,7 @@ use crate::coordinator::update::request::RequestId;
 use crate::coordinator::update::{KeyListings, Update};
 use crate::replica::TimedResult;
 use crate::ring::NodeNumber;
+use crate::util::lanes::Owner;
 use crate::util::phases::Phase;
 use crate::version::Hlc;
 
@@ -91,6 +92,15 @@ impl QueuedUpdate {
     /// Notes that it leaves the round that calls this, if one does, and then `waits_for` something.
     pub(in crate::coordinator::update) fn begin_wait(&mut self, waits_for: Phase) {
         self.timing.begin_wait(self.arrived_at, waits_for);
+    }
+
+    /// With whose other work it takes turns if it is slow.
+    pub(in crate::coordinator::update) fn owner(&self) -> Owner {
+        match &self.reply_to {
+            ReplyTo::Batch(results, _) => Owner::Batch(Arc::as_ptr(results).addr()),
+            ReplyTo::Peer(node, _) => Owner::Peer(node.0),
+            ReplyTo::Session(_) | ReplyTo::Discard => Owner::Unknown,
+        }
     }
 
     /// The node of its client, unless that is this one.

@@ -36,7 +36,7 @@ pub(in crate::coordinator::update) async fn request(
             break;
         }
     }
-    let (pending, done) = replica.forwarded.begin(proposer);
+    let (pending, done) = replica.forwarded.begin(proposer, false);
     let (update, mut message) = (Update::repair(key.clone()), PeerMessage::new());
     push_update(&mut message, pending.id, update.protocol, &update.to_words());
     let is_accepted =

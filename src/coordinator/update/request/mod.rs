@@ -315,6 +315,11 @@ impl Update {
         !matches!(self.action, Action::Query(_) | Action::Repair | Action::Settle | Action::Decide(_))
     }
 
+    /// Whether it is a command that only reads, on its way to its value.
+    pub(super) fn is_query(&self) -> bool {
+        matches!(self.action, Action::Query(_))
+    }
+
     /// The members of a series, or else the update itself.
     #[must_use]
     pub fn members(&self) -> &[Self] {

@@ -72,6 +72,8 @@ pub enum ServerRequest<'a> {
     Pace(PaceReport),
     /// Asks which peers the receiver finds suspect or down: `RLINKS`.
     Links,
+    /// Asks how many bytes a result may add to the keys of the receiver: `RROOM`.
+    Room,
     /// The receiver passes a message on to the subscribers at a node that the sender cannot reach:
     /// `RRELAY node CHANNELS|SHARD channel message`.
     Relay(NodeNumber, Message<'a>),
@@ -107,6 +109,7 @@ impl<'a> ServerRequest<'a> {
             Self::Sentinel(json) => encode_words(&[b"RSENTINEL"], &[json], out),
             Self::Pace(report) => report.encode(out),
             Self::Links => encode_words(&[b"RLINKS"], &[], out),
+            Self::Room => encode_words(&[b"RROOM"], &[], out),
             Self::Relay(node, message) => {
                 begin_request(&[b"RRELAY"], 4, out);
                 bulk_number(node.0.into(), out);
@@ -140,6 +143,7 @@ impl<'a> ServerRequest<'a> {
             ("RSENTINEL", [json]) => Ok(Self::Sentinel(json)),
             ("RPACE", [cause, millis]) => PaceReport::parse(cause, millis).map(Self::Pace),
             ("RLINKS", []) => Ok(Self::Links),
+            ("RROOM", []) => Ok(Self::Room),
             ("RRELAY", [node, kind, channel, payload]) => {
                 Ok(Self::Relay(NodeNumber(number_of("node", node)?), publish::parse_message(kind, channel, payload)?))
             }

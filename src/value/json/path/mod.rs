@@ -109,6 +109,50 @@ impl Path {
         select::all(&self.segments, root, budget)
     }
 
+    /// Shows `visit` the values that it selects, until that returns false. They are not kept, so they may be any number.
+    fn for_each<'a>(
+        &self,
+        root: JsonValue<'a>,
+        budget: &mut Budget,
+        mut visit: impl FnMut(JsonValue<'a>, &mut Budget) -> Result<bool, JsonError>,
+    ) -> Result<(), JsonError> {
+        select::walk(&self.segments, (root, root), budget, &mut |value, _, _, budget| visit(value, budget))
+    }
+
+    /// The first value that it selects.
+    pub(crate) fn first<'a>(
+        &self,
+        root: JsonValue<'a>,
+        budget: &mut Budget,
+    ) -> Result<Option<JsonValue<'a>>, JsonError> {
+        let mut first = None;
+        self.for_each(root, budget, |value, _| {
+            first = Some(value);
+            Ok(false)
+        })?;
+        Ok(first)
+    }
+
+    /// The text of an array of the values that it selects. It ends with the value that takes it to `bytes_max`.
+    pub(crate) fn array_text(
+        &self,
+        root: JsonValue<'_>,
+        bytes_max: usize,
+        budget: &mut Budget,
+    ) -> Result<Vec<u8>, JsonError> {
+        let mut array = Vec::new();
+        self.for_each(root, budget, |value, budget| {
+            if let JsonValue::Text(text) = value {
+                array.reserve(text.len() + 2);
+            }
+            array.push(if array.is_empty() { b'[' } else { b',' });
+            value.write(&mut array, budget)?;
+            Ok(array.len() < bytes_max)
+        })?;
+        array.extend_from_slice(if array.is_empty() { b"[]" } else { b"]" });
+        Ok(array)
+    }
+
     /// The values that it selects without its last step.
     ///
     /// # Errors

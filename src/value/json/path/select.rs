@@ -25,9 +25,31 @@ fn first<'a>(
     (root, value): (JsonValue<'a>, JsonValue<'a>),
     budget: &mut Budget,
 ) -> Result<Matches<'a>, JsonError> {
-    let mut walk = Walk { root, budget, location: Location::new(), found: Matches::default(), count };
+    let mut found = Matches::default();
+    walk(segments, (root, value), budget, &mut |value, location, is_member, budget| {
+        // A filter asks for two matches at most, and drops them at once.
+        if found.len() >= 2 {
+            budget.reserve(2 * size_of::<Match<'_>>() + size_of_val(&**location))?;
+        }
+        found.0.push(Match { value, location: location.clone(), is_member });
+        Ok(found.len() < count)
+    })?;
+    Ok(found)
+}
+
+/// Is shown a value, its location and whether an object holds it. Returns whether the walk goes on.
+type Visitor<'a, 'b> = dyn FnMut(JsonValue<'a>, &Location, bool, &mut Budget) -> Result<bool, JsonError> + 'b;
+
+/// Shows the `visitor` what these segments select from a value of the document with this root.
+pub(super) fn walk<'a>(
+    segments: &[Segment],
+    (root, value): (JsonValue<'a>, JsonValue<'a>),
+    budget: &mut Budget,
+    visitor: &mut Visitor<'a, '_>,
+) -> Result<(), JsonError> {
+    let mut walk = Walk { root, budget, location: Location::new(), visitor };
     match walk.visit(segments, value, false) {
-        Ok(()) | Err(Stop::Enough) => Ok(walk.found),
+        Ok(()) | Err(Stop::Enough) => Ok(()),
         Err(Stop::Failed(error)) => Err(*error),
     }
 }
@@ -49,16 +71,15 @@ struct Walk<'a, 'b> {
     root: JsonValue<'a>,
     budget: &'b mut Budget,
     location: Location,
-    found: Matches<'a>,
-    count: usize,
+    visitor: &'b mut Visitor<'a, 'b>,
 }
 
 impl<'a> Walk<'a, '_> {
     fn visit(&mut self, segments: &[Segment], value: JsonValue<'a>, is_member: bool) -> Result<(), Stop> {
         let Some((segment, rest)) = segments.split_first() else {
             self.budget.spend(CHILD_STEPS * (2 + self.location.len()))?;
-            self.found.0.push(Match { value, location: self.location.clone(), is_member });
-            return if self.found.len() < self.count { Ok(()) } else { Err(Stop::Enough) };
+            let goes_on = (self.visitor)(value, &self.location, is_member, self.budget)?;
+            return if goes_on { Ok(()) } else { Err(Stop::Enough) };
         };
         if matches!(value.json_type(), JsonType::Array | JsonType::Object) {
             segment.selectors.iter().try_for_each(|selector| self.select(selector, rest, value))?;
@@ -134,17 +155,16 @@ impl<'a> Walk<'a, '_> {
         self.budget.spend(array.lookup_steps() + CHILD_STEPS * positions.len())?;
         let elements = positions.clone().zip(array.children_from(positions.start).map(|(_, element)| element));
         let distance = usize::try_from(step.unsigned_abs()).unwrap_or(usize::MAX);
-        let taken: Vec<_> = match step {
-            0 => return Ok(()),
-            1.. => elements.step_by(distance).collect(),
+        match step {
+            0 => Ok(()),
+            1.. => elements.step_by(distance).try_for_each(|element| self.enter(rest, element, false)),
             _ => {
-                let mut taken: Vec<_> =
+                self.budget.reserve(positions.len() / distance * size_of::<(usize, JsonValue<'_>)>())?;
+                let taken: Vec<_> =
                     elements.skip(positions.len().saturating_sub(1) % distance).step_by(distance).collect();
-                taken.reverse();
-                taken
+                taken.into_iter().rev().try_for_each(|element| self.enter(rest, element, false))
             }
-        };
-        taken.into_iter().try_for_each(|element| self.enter(rest, element, false))
+        }
     }
 
     fn passes(&mut self, filter: &Filter, current: JsonValue<'a>) -> Result<bool, JsonError> {

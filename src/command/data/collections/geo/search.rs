@@ -9,6 +9,7 @@ use crate::command::data::collections::destination;
 use crate::command::data::collections::replies::{Replies, check_size};
 use crate::command::data::collections::sorted_set::{open, store_entries};
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -29,7 +30,9 @@ pub(super) fn search(context: &mut UpdateContext<'_>, form: Form) -> Result<(), 
     let rank_of = |limit: f64| set.count_below_score(limit, false);
     let cells = area.cells().into_iter().map(geohash::Cell::scores);
     let ranks: Vec<_> = cells.map(|scores| rank_of(scores.start)..rank_of(scores.end)).collect();
-    Work::Elements(ranks.iter().map(Range::len).sum()).announce(context)?;
+    let candidates = ranks.iter().map(Range::len).sum();
+    Work::Elements(candidates).announce(context)?;
+    reserve::building(context, || 2 * candidates * size_of::<Match<'_>>())?;
     let matches = select(members_within(&set, ranks, area), &query);
     if let Some(name) = query.destination {
         let score = |found: &Match<'_>| if query.stores_distances { found.meters / query.unit } else { found.score };

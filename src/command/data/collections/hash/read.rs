@@ -76,7 +76,7 @@ pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandE
     }
     let (sample, with_values) = Sample::parse_with(&context.args[2..], "WITHVALUES")?;
     let hash = open_whole(context)?;
-    sample.work(hash.len()).announce(context)?;
+    sample.announce(context, hash.len())?;
     let entries = select(&sample.indices(hash.len())?, hash.iter(), |position| hash.get_at(position));
     if !with_values {
         context.array(entries.len());

@@ -4,9 +4,11 @@ use smallvec::SmallVec;
 
 use crate::command::data::collections::replies::Replies;
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::{QUICK_STEPS, Work};
 use crate::handler::UpdateContext;
+use crate::value::Value;
 use crate::value::json::{Budget, Document, Edits, JsonError, JsonType, JsonValue, Match, Path, Text};
 
 /// The path of a command that names none. It is the legacy root with either protocol, as client libraries expect.
@@ -24,7 +26,7 @@ pub(super) fn run(
     context: &mut UpdateContext<'_>,
     handler: fn(&mut Call<'_, '_>) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    let budget = if context.must_be_quick() { Budget::up_to(QUICK_STEPS as u64) } else { Budget::default() };
+    let budget = if context.must_be_quick() { Budget::up_to(QUICK_STEPS as u64) } else { Budget::of_job() };
     let mut call = Call { context, budget };
     let result = handler(&mut call);
     if call.budget.is_used_up() {
@@ -122,11 +124,20 @@ impl<'a> Call<'_, 'a> {
     }
 
     /// Applies edits to the document of the only key, if there are any.
-    pub(super) fn apply(&mut self, document: Document<'_>, edits: Edits<'_>) -> Result<(), JsonError> {
+    pub(super) fn apply(&mut self, document: Document<'_>, edits: Edits<'_>) -> Result<(), CommandError> {
         if !edits.is_empty() {
-            self.context.store(0, document.apply(edits)?);
+            let value = self.edited(document, edits)?;
+            self.context.store(0, value);
         }
         Ok(())
+    }
+
+    /// A document after these edits; `None` if they delete it.
+    pub(super) fn edited(&mut self, document: Document<'_>, edits: Edits<'_>) -> Result<Option<Value>, CommandError> {
+        let bytes = edits.inserted_bytes();
+        reserve::building(self.context, || bytes)?;
+        reserve::write(self.context, bytes, bytes)?;
+        Ok(document.apply(edits)?)
     }
 
     /// Lets `edit` decide for each value of the type `wanted` that a path selects, and applies all edits. A legacy path has to

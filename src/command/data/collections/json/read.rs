@@ -9,6 +9,7 @@ use crate::codec::Protocol;
 use crate::command::data::collections::arguments::is;
 use crate::command::data::collections::replies::{REPLY_BYTES_MAX, Replies, check_reply_bytes, check_size};
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::value::json::{self, Budget, Format, JsonType, JsonValue, Path};
 
@@ -60,21 +61,11 @@ fn selected<'a>(
     root: JsonValue<'a>,
     budget: &mut Budget,
 ) -> Result<Option<Cow<'a, [u8]>>, CommandError> {
-    let matches = path.select(root, budget)?;
     if only_first {
-        return Ok(matches.first().map(|first| first.value.text(budget)).transpose()?);
+        return Ok(path.first(root, budget)?.map(|first| first.text(budget)).transpose()?);
     }
-    let first_bytes =
-        if let Some(JsonValue::Text(text)) = matches.first().map(|first| first.value) { text.len() } else { 0 };
-    let mut array = Vec::with_capacity(first_bytes + 2);
-    array.push(b'[');
-    for found in matches.iter() {
-        check_reply_bytes(array.len())?;
-        found.value.write(&mut array, budget)?;
-        array.push(b',');
-    }
-    array.pop_if(|last| *last == b',');
-    array.push(b']');
+    let array = path.array_text(root, REPLY_BYTES_MAX, budget)?;
+    check_reply_bytes(array.len())?;
     Ok(Some(array.into()))
 }
 
@@ -93,6 +84,7 @@ fn object_of_paths(
         object.push(if object.is_empty() { b'{' } else { b',' });
         json::write_string(&mut object, &String::from_utf8_lossy(name));
         object.push(b':');
+        reserve::building(call.context, || value.len())?;
         object.extend_from_slice(&value);
     }
     object.push(b'}');

@@ -30,7 +30,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
         _ => return Err(CommandError::Syntax),
     };
     let (path, text) = (call.path(args[2])?, call.text(args[3])?);
-    let value = with_value(call.open(0)?, (&path, &text), condition, &mut call.budget)?;
+    let value = with_value(call.open(0)?, (&path, &text), condition, call)?;
     reply_if_written(call, value);
     Ok(())
 }
@@ -49,8 +49,9 @@ fn with_value(
     document: Option<Document<'_>>,
     (path, text): (&Path, &Text),
     condition: Condition,
-    budget: &mut Budget,
+    call: &mut Call<'_, '_>,
 ) -> Result<Option<Value>, CommandError> {
+    let budget = &mut call.budget;
     let excluded = if document.is_some() { Condition::IfMissing } else { Condition::IfPresent };
     let document = match document {
         _ if path.is_root() => return Ok((condition != excluded).then(|| text.to_value())),
@@ -70,7 +71,7 @@ fn with_value(
             edits.add(&object, name, text, budget)?;
         }
     }
-    Ok(if edits.is_empty() { None } else { document.apply(edits)? })
+    Ok(if edits.is_empty() { None } else { call.edited(document, edits)? })
 }
 
 fn not_at_root() -> CommandError {
@@ -109,7 +110,7 @@ pub(super) fn mset(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
             Entry::Occupied(place) => Some(Document::open(written[*place.get()].1.as_ref())?),
             Entry::Vacant(_) => call.open(position)?,
         };
-        let value = with_value(document, (&path, &text), Condition::Always, &mut call.budget)?;
+        let value = with_value(document, (&path, &text), Condition::Always, call)?;
         let value = value.ok_or_else(|| missing_path(path_text))?;
         let place = *place.or_insert(written.len());
         match written.get_mut(place) {

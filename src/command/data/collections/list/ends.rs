@@ -9,7 +9,9 @@ use crate::command::data::collections::arguments::{self, MultiPop, is};
 use crate::command::data::collections::parse_timeout;
 use crate::command::data::collections::replies::Replies;
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
+use crate::command::request::work::Work;
 use crate::database;
 use crate::handler::UpdateContext;
 use crate::value::List;
@@ -179,6 +181,9 @@ fn move_element(context: &mut UpdateContext<'_>, from: End, to: End) -> Result<(
         context.null();
         return Ok(());
     };
+    Work::Bytes(element.len()).announce(context)?;
+    reserve::building(context, || element.len())?;
+    reserve::write(context, element.len(), 0)?;
     let mut source = original.clone();
     source.remove_range(positions);
     if context.keys[0] == context.keys[1] {

@@ -7,6 +7,7 @@ use crate::command::data::collections::arguments::{at_least, is};
 use crate::command::data::collections::destination;
 use crate::command::data::collections::replies::Replies;
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -23,11 +24,17 @@ pub(super) enum Operation {
 impl Operation {
     /// The result is built anew, so that its encoding and order depend on its own members and not on those of an
     /// operand.
-    fn apply(self, sets: &mut [Set<'_>]) -> Set<'static> {
+    fn apply(self, context: &mut UpdateContext<'_>, first_key: usize) -> Result<Set<'static>, CommandError> {
+        let mut sets = operands(context, first_key, self)?;
         match self {
-            Self::Intersection => common_members(sets).collect(),
-            Self::Union => sets.iter().flat_map(Set::iter).collect(),
-            Self::Difference => difference(sets),
+            Self::Intersection => collect(context, &mut common_members(&mut sets)),
+            Self::Union => collect(context, &mut sets.iter().flat_map(Set::iter)),
+            Self::Difference => {
+                // The parts of the first set that lose a member are copied.
+                let first = context.current[first_key];
+                reserve::building(context, || first.map_or(0, |first| first.value.memory_len()))?;
+                collect(context, &mut difference(&sets).iter())
+            }
         }
     }
 
@@ -44,8 +51,21 @@ impl Operation {
     }
 }
 
+fn collect(
+    context: &mut UpdateContext<'_>,
+    members: &mut dyn Iterator<Item = &[u8]>,
+) -> Result<Set<'static>, CommandError> {
+    let mut set = Set::default();
+    for member in members {
+        if set.insert(member) {
+            reserve::building(context, || member.len() + reserve::ELEMENT_BYTES)?;
+        }
+    }
+    Ok(set)
+}
+
 /// Each step goes through the smaller of its two sets, so that neither many small operands nor a huge one are slow.
-fn difference(sets: &[Set<'_>]) -> Set<'static> {
+fn difference<'a>(sets: &[Set<'a>]) -> Set<'a> {
     let mut rest = sets[0].clone();
     for other in &sets[1..] {
         let smaller = if other.len() < rest.len() { other.clone() } else { rest.clone() };
@@ -53,7 +73,7 @@ fn difference(sets: &[Set<'_>]) -> Set<'static> {
             rest.remove(member);
         }
     }
-    rest.iter().collect()
+    rest
 }
 
 /// The members of the smallest set that are in all others.
@@ -65,6 +85,7 @@ fn common_members<'a>(sets: &'a mut [Set<'_>]) -> impl Iterator<Item = &'a [u8]>
 /// SINTER key \[key ...\].
 pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let mut sets = operands(context, 0, Operation::Intersection)?;
+    reserve::building(context, || sets.iter().map(Set::len).min().unwrap_or(0) * size_of::<&[u8]>())?;
     let members: Vec<_> = common_members(&mut sets).collect();
     context.set(members.len());
     context.bulks(members)
@@ -72,17 +93,16 @@ pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 
 /// SUNION or SDIFF key \[key ...\].
 pub(super) fn reply(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
-    let result = operation.apply(&mut operands(context, 0, operation)?);
+    let result = operation.apply(context, 0)?;
     context.set(result.len());
     context.bulks(result.iter())
 }
 
 /// SINTERSTORE, SUNIONSTORE or SDIFFSTORE destination key \[key ...\]. The destination loses its type and its expiry.
 pub(super) fn store(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
-    let result = operation.apply(&mut operands(context, 1, operation)?);
+    let result = operation.apply(context, 1)?;
     context.length(result.len());
-    destination::replace(context, 0, result.into_value());
-    Ok(())
+    destination::replace(context, 0, result.into_value())
 }
 
 /// SINTERCARD numkeys key \[key ...\] \[LIMIT limit\].

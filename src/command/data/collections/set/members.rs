@@ -98,7 +98,7 @@ pub(super) fn srandmember(context: &mut UpdateContext<'_>) -> Result<(), Command
         context.optional_bulk(random_member(&set));
         return Ok(());
     };
-    sample.work(set.len()).announce(context)?;
+    sample.announce(context, set.len())?;
     let members = select(&sample.indices(set.len())?, set.iter(), |position| set.get_at(position));
     context.array(members.len());
     context.bulks(members)

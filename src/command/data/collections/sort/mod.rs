@@ -15,6 +15,7 @@ pub(crate) use specs::COMMANDS;
 use super::replies::Replies;
 use super::{destination, double};
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -47,6 +48,8 @@ fn sort_elements<'e>(
     elements: impl ExactSizeIterator<Item = &'e [u8]>,
 ) -> Result<(), CommandError> {
     Work::Elements(elements.len()).announce(context)?;
+    // The elements, and two lists of them with their weights.
+    reserve::building(context, || elements.len() * 3 * reserve::ELEMENT_BYTES)?;
     let mut elements: Vec<_> = elements.collect();
     if let Some(by) = options.by {
         let Some(weights) = look_up(context, &[by], &elements)? else { return Ok(()) };
@@ -94,9 +97,10 @@ fn ordered_by<'e, W: PartialOrd>(weights: Vec<W>, elements: &[&'e [u8]], is_desc
 fn store(context: &mut UpdateContext<'_>, name: &[u8], results: &[Named<'_>]) -> Result<(), CommandError> {
     let mut list = List::default();
     for result in results {
-        list.push_back(result.as_deref().unwrap_or_default());
+        let element = result.as_deref().unwrap_or_default();
+        reserve::building(context, || element.len() + reserve::ELEMENT_BYTES)?;
+        list.push_back(element);
     }
     context.length(results.len());
-    destination::replace(context, destination::position(context, name)?, list.into_value());
-    Ok(())
+    destination::replace(context, destination::position(context, name)?, list.into_value())
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use foldhash::{HashMap, HashSet};
 
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::work::Work;
 use crate::database::Database;
 use crate::handler::UpdateContext;
@@ -13,6 +14,8 @@ use crate::value::{Hash, StringRef, ValueRef};
 
 /// The maximum memory for the keys and values that patterns name. Elements times patterns has no other bound.
 const LOOKUP_BYTES_MAX: usize = 512 << 20;
+/// About what it takes to read a further key, beside its name.
+const KEY_BYTES: usize = 200;
 
 /// What a pattern names; `None` if the key or field does not exist, or the key has another type.
 pub(super) type Named<'a> = Option<Cow<'a, [u8]>>;
@@ -69,6 +72,7 @@ pub(super) fn look_up<'a: 'e, 'e>(
                 match known.get(&*key) {
                     Some(current) => current.and_then(|current| read(current.value, field, context.now)),
                     None => {
+                        reserve::building(context, || key.len() + KEY_BYTES)?;
                         missing.insert(key);
                         None
                     }
@@ -82,6 +86,8 @@ pub(super) fn look_up<'a: 'e, 'e>(
                 "ERR SORT would read more than {LOOKUP_BYTES_MAX} bytes; use fewer elements or patterns"
             )));
         }
+        let copied = if let Some(Cow::Owned(copy)) = &named { copy.len() } else { 0 };
+        reserve::building(context, || copied + reserve::ELEMENT_BYTES)?;
         found.push(named);
     }
     context.more_keys.extend(missing);

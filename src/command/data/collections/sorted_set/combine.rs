@@ -8,6 +8,7 @@ use super::{reply_entries, store_entries};
 use crate::command::data::collections::arguments::{at_least, integer, is};
 use crate::command::data::collections::double;
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -56,6 +57,8 @@ pub(super) fn combine(
         context.length(query.entries(operation).take(query.limit).count());
         return Ok(());
     }
+    // A union has a table of its members beside their list.
+    reserve::building(context, || walked.iter().map(Input::len).sum::<usize>() * 2 * reserve::ELEMENT_BYTES)?;
     let mut entries: Vec<Entry<'_>> = query.entries(operation).collect();
     entries.sort_unstable_by(|one, other| (one.1, one.0).partial_cmp(&(other.1, other.0)).unwrap_or(Ordering::Equal));
     if output == Output::Store {

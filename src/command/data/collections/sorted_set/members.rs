@@ -90,7 +90,7 @@ pub(super) fn zrandmember(context: &mut UpdateContext<'_>) -> Result<(), Command
     }
     let (sample, with_scores) = Sample::parse_with(&context.args[2..], "WITHSCORES")?;
     let set = open(context, 0)?;
-    sample.work(set.len()).announce(context)?;
+    sample.announce(context, set.len())?;
     let ranks = sample.indices(set.len())?;
     let entries = select(&ranks, set.iter(), |rank| set.get_at(rank));
     // Redis returns a whole sorted set from its highest score down.

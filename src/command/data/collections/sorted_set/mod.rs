@@ -15,6 +15,7 @@ pub(crate) use specs::COMMANDS;
 
 use super::replies::{Replies, check_size};
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -40,11 +41,12 @@ pub(super) fn store_entries<'e>(
     for (member, score) in entries {
         bytes += member.len();
         Work::Bytes(bytes).announce(context)?;
+        // Each of its two trees has the member.
+        reserve::building(context, || 2 * (member.len() + reserve::ELEMENT_BYTES))?;
         set.insert(member, score);
     }
     context.length(set.len());
-    super::destination::replace(context, position, set.into_value());
-    Ok(())
+    super::destination::replace(context, position, set.into_value())
 }
 
 /// Replies with `count` members, or with as many pairs of a member and its score.

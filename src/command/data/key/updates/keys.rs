@@ -6,8 +6,8 @@ use foldhash::HashSet;
 use crate::codec::reply;
 use crate::command::data::collections::replies::{Replies, check_reply_bytes};
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
-use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
 use crate::value::StringRef;
 
@@ -41,11 +41,14 @@ pub(crate) fn get_all(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     if strings.len() > 1 {
         check_reply_bytes(bytes)?;
     }
-    Work::Pass(bytes).announce(context)?;
+    reserve::reply(context, bytes)?;
     context.array(strings.len());
     for string in strings {
         match string {
-            Some(string) => reply::string(context.out, string),
+            Some(string) => {
+                reserve::reply(context, string.len())?;
+                reply::string(context.out, string);
+            }
             None => context.null(),
         }
     }

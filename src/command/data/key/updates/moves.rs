@@ -11,12 +11,13 @@ use crate::command::catalog::spec::{EventList, KeyEvent};
 use crate::command::data::key::qualify::{parse_database, parse_qualified_copy};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::database::name_of;
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::time::UnixMs;
-use crate::value::Value;
+use crate::value::{Value, ValueRef};
 
 /// The word for no expiry.
 const NEVER: Bytes = Bytes::from_static(b"-");
@@ -31,7 +32,7 @@ const COLLECTION_PREFIX: &[u8] = b"c";
 /// RENAME key newkey.
 pub(crate) fn rename(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.current[0].ok_or(CommandError::NoSuchKey)?;
-    move_unless_same(context, current);
+    move_unless_same(context, current)?;
     context.ok();
     Ok(())
 }
@@ -41,17 +42,30 @@ pub(crate) fn rename_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
     let current = context.current[0].ok_or(CommandError::NoSuchKey)?;
     let is_free = context.current[1].is_none();
     if is_free {
-        move_unless_same(context, current);
+        move_unless_same(context, current)?;
     }
     context.integer(i64::from(is_free));
     Ok(())
 }
 
-fn move_unless_same(context: &mut UpdateContext<'_>, current: CurrentValue<'_>) {
+fn move_unless_same(context: &mut UpdateContext<'_>, current: CurrentValue<'_>) -> Result<(), CommandError> {
     if context.args[1] != context.args[2] {
-        context.put(1, current.value.to_value(), current.expires_at);
+        put_copy(context, current, 0)?;
         context.delete(0);
     }
+    Ok(())
+}
+
+/// Gives the second key this value, by which the keys grow by so many bytes.
+fn put_copy(context: &mut UpdateContext<'_>, source: CurrentValue<'_>, growth: usize) -> Result<(), CommandError> {
+    let bytes = source.value.byte_len();
+    if !matches!(source.value, ValueRef::Tree(_)) {
+        Work::Pass(bytes).announce(context)?;
+        reserve::building(context, || bytes)?;
+    }
+    reserve::write(context, bytes, growth)?;
+    context.put(1, source.value.to_value(), source.expires_at);
+    Ok(())
 }
 
 /// COPY source destination [DB destination-db] [REPLACE].
@@ -62,7 +76,7 @@ pub(crate) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     }
     let current = context.current[0].filter(|_| replace || context.current[1].is_none());
     if let Some(current) = current {
-        context.put(1, current.value.to_value(), current.expires_at);
+        put_copy(context, current, reserve::growth(context, 1, current.value.memory_len()))?;
     }
     context.integer(i64::from(current.is_some()));
     Ok(())
@@ -104,6 +118,7 @@ pub(crate) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
             if current.value.as_string().is_none() {
                 Work::Bytes(current.value.byte_len()).announce(context)?;
             }
+            reserve::building(context, || current.value.byte_len())?;
             let expiry = current.expires_at.map_or(0, |at| at.0);
             let kind = if current.value.as_string().is_some() { 0 } else { COLLECTION_BIT };
             let mut held = (expiry | kind).to_be_bytes().to_vec();
@@ -179,7 +194,7 @@ pub(crate) fn move_key(context: &mut UpdateContext<'_>) -> Result<(), CommandErr
         _ if destination == context.keys[0] => return Err(CommandError::SameObject),
         [Some(_)] => context.more_keys.push(destination),
         [Some(source), None] => {
-            context.put(1, source.value.to_value(), source.expires_at);
+            put_copy(context, source, 0)?;
             context.delete(0);
             context.integer(1);
         }

@@ -2,6 +2,7 @@
 
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -23,6 +24,7 @@ pub(crate) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     // A compressed element may take only a few bytes.
     Work::Elements(context.args[3].len() / 16).announce(context)?;
     let value = decode(context.args[3])?;
+    reserve::write(context, value.as_ref().byte_len(), reserve::growth(context, 0, value.as_ref().memory_len()))?;
     let expires_at = match ttl {
         0 => None,
         at if options.is_absolute => Some(UnixMs(at)),

@@ -33,8 +33,7 @@ pub(super) struct Match {
 impl<'a> LcsTable<'a> {
     /// Starts a comparison. [`Self::matches`] works only if `with_matches` is set.
     pub(super) fn new(one: &'a [u8], other: &'a [u8], with_matches: bool) -> Result<Self, CommandError> {
-        let bytes = (one.len() + 1).saturating_mul(other.len() + 1).saturating_mul(size_of::<u32>());
-        if bytes > BYTES_MAX {
+        if is_too_large(one.len(), other.len()) {
             return Err(CommandError::LcsTooLarge);
         }
         let (longer, shorter) = (one.len().max(other.len()), one.len().min(other.len()));
@@ -120,6 +119,18 @@ impl<'a> LcsTable<'a> {
 
 fn words_per_row(columns: usize) -> usize {
     columns.div_ceil(64)
+}
+
+/// The most memory of a comparison of strings with these lengths; 0 if they are refused as too long.
+pub(super) fn memory_for(one: usize, other: usize) -> usize {
+    if is_too_large(one, other) {
+        return 0;
+    }
+    one + other + one.max(other) * words_per_row(one.min(other)) * size_of::<u64>()
+}
+
+fn is_too_large(one: usize, other: usize) -> bool {
+    (one + 1).saturating_mul(other + 1).saturating_mul(size_of::<u32>()) > BYTES_MAX
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::command::data::string::bits;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::request::reserve;
 use crate::command::request::updates::{CurrentString, UpdateContextExt};
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -48,6 +49,8 @@ pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError
         }
     } else {
         Work::Pass(length.saturating_mul(sources.len())).announce(context)?;
+        reserve::building(context, || if operation == BitOp::One { length } else { 0 })?;
+        reserve::value(context, 0, length)?;
         context.put(0, operation.combine(sources, length), None);
     }
     context.length(length);

@@ -1,6 +1,7 @@
 //! What the commands that change a part of a string have in common.
 
 use crate::command::errors::CommandError;
+use crate::command::request::reserve;
 use crate::command::request::updates::{UpdateContextExt, check_length};
 use crate::command::request::work::Work;
 use crate::handler::UpdateContext;
@@ -21,7 +22,11 @@ pub(super) fn announce(
     end: usize,
 ) -> Result<(), CommandError> {
     check_length(end)?;
-    Work::Pass(string.bytes_to_copy(end)).announce(context)
+    let copied = string.bytes_to_copy(end);
+    Work::Pass(copied).announce(context)?;
+    reserve::building(context, || copied)?;
+    let added = end.saturating_sub(string.get().len());
+    reserve::write(context, added, added)
 }
 
 #[cfg(test)]

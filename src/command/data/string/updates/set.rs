@@ -10,6 +10,7 @@ use crate::command::data::key::expiry::{
 };
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
 use crate::time::UnixMs;
@@ -177,6 +178,7 @@ pub(crate) fn get_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError
         return Ok(());
     };
     let expires_at = options.expiry(context.now)?.resolve(current.expires_at);
+    reserve::reply(context, current.value.len())?;
     reply::string(context.out, current.value);
     if expires_at != current.expires_at {
         context.expire(0, expires_at);
@@ -197,7 +199,10 @@ fn is_met(condition: Option<SetCondition<'_>>, context: &mut UpdateContext<'_>) 
 /// Replies with the key's string, or nil.
 fn reply_value(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     match context.string()? {
-        Some(current) => reply::string(context.out, current.value),
+        Some(current) => {
+            reserve::reply(context, current.value.len())?;
+            reply::string(context.out, current.value);
+        }
         None => context.null(),
     }
     Ok(())

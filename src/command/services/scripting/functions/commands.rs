@@ -17,6 +17,7 @@ use crate::command::services::scripting::running_function;
 use crate::rdb::{self, RdbError};
 use crate::script::{self, Library};
 use crate::util::glob::{Case, Glob};
+use crate::util::lanes::Lane;
 use crate::util::task::off_thread;
 
 /// The name of the only engine.
@@ -134,7 +135,7 @@ async fn load_library(source: Bytes) -> Result<Library, CommandError> {
     if source.len() > BYTES_MAX {
         return Err(table::too_large());
     }
-    off_thread(move || script::load_library(&source)).await.map_err(CommandError::Script)
+    off_thread(Lane::Reads, move || script::load_library(&source)).await.map_err(CommandError::Script)
 }
 
 /// The libraries in a payload of FUNCTION DUMP.
@@ -142,7 +143,7 @@ async fn load_payload(payload: Bytes) -> Result<Vec<Library>, CommandError> {
     if payload.len() > BYTES_MAX {
         return Err(table::too_large());
     }
-    let sources = off_thread(move || rdb::libraries_in(&payload)).await.map_err(|error| match error {
+    let sources = off_thread(Lane::Reads, move || rdb::libraries_in(&payload)).await.map_err(|error| match error {
         RdbError::Checksum => CommandError::PayloadVersionOrChecksum,
         RdbError::UnknownType(_) => CommandError::text("ERR given type is not a function"),
         RdbError::Io(_) | RdbError::NotRdb | RdbError::Truncated | RdbError::Invalid(_) => {

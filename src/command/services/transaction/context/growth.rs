@@ -8,8 +8,9 @@ use crate::handler::CurrentValue;
 use crate::node::Memory;
 use crate::store::key_memory;
 use crate::time::UnixMs;
+use crate::util::working_memory::{Need, SMALL_BYTES};
 
-/// The memory of the changed keys of one run, on a node that has a limit.
+/// The memory of the changed keys of one run.
 pub(super) struct Growth<'a> {
     memory: &'a Memory,
     /// Before the run, and now.
@@ -36,8 +37,10 @@ impl<'a> Growth<'a> {
         self.after -= std::mem::replace(&mut copy.counted_bytes, counted) as usize;
     }
 
-    /// Whether there is room for the changes so far, and for a transaction of so many keys.
-    pub(super) fn fits(&self, keys: usize) -> bool {
-        self.after <= self.before || self.memory.fits_transaction(keys, self.after - self.before)
+    /// What the changes so far need, in a transaction of so many keys; `None` if they add nothing, or need little.
+    pub(super) fn need(&self, keys: usize) -> Option<Need> {
+        let growth = self.after.checked_sub(self.before).filter(|&growth| growth > 0)?;
+        let bytes = self.memory.transaction_bytes(keys) + growth;
+        (bytes > SMALL_BYTES).then_some(Need { bytes, growth })
     }
 }

@@ -10,11 +10,36 @@ use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
 use crate::coordinator::RunScope;
 use crate::database::Database;
 use crate::handler::Interruption;
+use crate::util::job::{self, Use};
 use crate::util::stopwatch::{Counted, Stopwatch};
+use crate::util::working_memory::{Need, SMALL_BYTES, WorkingMemory};
 
 use super::TransactionContext;
 
-impl TransactionContext<'_> {
+/// A message is also in the entry of the ledger, and in the requests to other nodes.
+const MESSAGE_COPIES: usize = 3;
+
+impl<'a> TransactionContext<'a> {
+    pub(super) fn memory(&self) -> Option<&'a WorkingMemory> {
+        self.scope.map(|scope| &scope.replica.working_memory)
+    }
+
+    /// Reserves the memory of the changes, messages and listings so far, and returns how much that is. Without room, the run is stopped.
+    #[inline(never)]
+    pub(super) fn reserve_changes(&mut self) -> Need {
+        let mut need = self.growth.as_ref().and_then(|growth| growth.need(self.keys.all.len())).unwrap_or_default();
+        need.bytes += MESSAGE_COPIES * self.published_bytes + self.listed_bytes;
+        let fits = match self.memory() {
+            _ if need.bytes <= SMALL_BYTES => return Need::default(),
+            Some(memory) if !self.may_block() => memory.admit_quick_work(need),
+            _ => job::reserve(Use::Changes, need.bytes).and_then(|()| job::reserve_growth(need.growth)).is_ok(),
+        };
+        if !fits {
+            self.time_out();
+        }
+        need
+    }
+
     pub(super) fn may_block(&self) -> bool {
         self.scope.is_none_or(|scope| scope.may_block)
     }
@@ -36,8 +61,11 @@ impl TransactionContext<'_> {
         limit.saturating_sub(self.stopwatch.get_or_insert_with(|| Stopwatch::start(counted)).time())
     }
 
-    /// The same for a run that has guesses, after a check of these if one is due. A wrong one leaves no time.
+    /// The same for a run that has guesses, after a check of these if one is due. A wrong one leaves no time, and neither does the end of its turn.
     pub(in crate::command) fn revised_time_left(&mut self) -> Option<Duration> {
+        if job::check_turn().is_err() {
+            return Some(Duration::ZERO);
+        }
         Some(if self.scope?.guesses?.may_go_on() { self.time_left() } else { Duration::ZERO })
     }
 
@@ -46,14 +74,15 @@ impl TransactionContext<'_> {
         if self.may_block() { Counted::Elapsed } else { Counted::Processor }
     }
 
-    /// Stops a transaction that has kept a thread from serving its clients for too long. On any other it has no limit.
+    /// Stops a transaction that has kept a thread from serving its clients for too long. On any other it only has to take turns.
     pub(in crate::command::services::transaction) fn check_time(&mut self) {
-        if !self.may_block() && self.time_left().is_zero() {
+        let is_over = if self.may_block() { job::check_turn().is_err() } else { self.time_left().is_zero() };
+        if is_over {
             self.time_out();
         }
     }
 
-    /// Stops the run, because no time is left.
+    /// Stops the run, because no time is left or there is no room.
     pub(in crate::command) fn time_out(&mut self) {
         self.interruption = Some(Interruption::TooSlow);
     }

@@ -170,13 +170,13 @@ impl Proposal {
 
     /// Ends with the outputs of the updates, if any update is left.
     fn succeed(&mut self) -> Next {
-        let Some(Workspace { outputs, messages, replies, .. }) = self.computation.latest.take() else {
+        let replies = self.computation.latest.as_mut().map(Workspace::take_replies).unwrap_or_default();
+        let Some(Workspace { outputs, messages, .. }) = self.computation.latest.take() else {
             return Next::Reply(Vec::new());
         };
         if !self.proof.has_own_publication {
             self.computation.unrecorded_messages = messages;
         }
-        let replies = Bytes::from(replies);
         let result = |(Output { reply, changed_slots, further_keys, .. }, update): (Output, &QueuedUpdate)| {
             let versions = self.versions_of(update.command.keys.iter().chain(&further_keys));
             if let Action::Decide(doubt) = update.command.action

@@ -57,6 +57,7 @@ use crate::pubsub::OwnedMessage;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::util::admission::{Admission, Ticket};
+use crate::util::job::Job;
 use crate::util::phases::Phase as TimedPhase;
 use crate::version::Version;
 
@@ -92,6 +93,8 @@ pub(in crate::coordinator::update) struct Proposal {
     next_written: usize,
     /// Set once a limit of keys has let it begin. A slow one has none, since its script may run for seconds.
     charge: Option<Ticket>,
+    /// Set once a slow one has had a thread.
+    pub(in crate::coordinator::update) job: Option<Job>,
 }
 
 /// What is kept from one computation of the updates to the next.
@@ -170,6 +173,7 @@ impl Proposal {
             proof: Proof::default(),
             awaited: 0,
             next_written: 0,
+            job: None,
         }
     }
 
@@ -234,7 +238,7 @@ impl Proposal {
         matches!(self.purpose, Purpose::Settle(_))
     }
 
-    pub(super) fn updates(&self) -> &[QueuedUpdate] {
+    pub(in crate::coordinator::update) fn updates(&self) -> &[QueuedUpdate] {
         &self.updates
     }
 

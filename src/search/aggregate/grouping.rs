@@ -1,0 +1,127 @@
+//! GROUPBY. It keeps no row, only what its reducers need for each group.
+
+use foldhash::{HashMap, HashSet};
+
+use super::partial::Partial;
+use super::reducer::Reducer;
+use crate::search::cell::Cell;
+use crate::search::error::Result;
+use crate::search::rows::{Row, RowBytes, Rows, check_bytes};
+use crate::search::work::{SORTING_STEPS, Work};
+use crate::util::sort;
+
+/// The steps for finding the group of a row, and for each of its reducers.
+const ROW_STEPS: usize = 100;
+
+/// What the first steps of an aggregation have left of some shards.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Reduced {
+    /// If they are groups, each has the cells that it is grouped by, and the rank of its first row.
+    pub(crate) rows: Rows,
+    /// For each group, one for each reducer.
+    pub(crate) partials: Vec<Vec<Partial>>,
+}
+
+impl Reduced {
+    /// About its memory.
+    pub(crate) fn byte_len(&self) -> usize {
+        self.rows.byte_len() + self.partials.iter().flatten().map(Partial::byte_len).sum::<usize>()
+    }
+}
+
+/// The groups of the rows so far, in the order of their first rows.
+pub(in crate::search) struct Grouping<'a> {
+    columns: &'a [usize],
+    reducers: &'a [Reducer],
+    groups: Vec<(Row, Vec<Partial>)>,
+    /// By the identities of their cells.
+    positions: HashMap<Vec<u8>, usize>,
+    /// The identities of the distinct values, each behind the numbers of its group and its reducer.
+    seen: HashSet<Vec<u8>>,
+    identity: Vec<u8>,
+    bytes: RowBytes,
+}
+
+impl<'a> Grouping<'a> {
+    pub(super) fn new(columns: &'a [usize], reducers: &'a [Reducer]) -> Self {
+        let (groups, positions, seen, identity, bytes) = Default::default();
+        Self { columns, reducers, groups, positions, seen, identity, bytes }
+    }
+
+    /// The position of the group with these cells. If there is none, the caller has to append it.
+    fn find<'c>(&mut self, cells: impl Iterator<Item = &'c Cell>) -> Option<usize> {
+        self.identity.clear();
+        cells.for_each(|cell| cell.write_identity(&mut self.identity));
+        let known = self.positions.get(&self.identity).copied();
+        if known.is_none() {
+            self.positions.insert(self.identity.clone(), self.groups.len());
+        }
+        known
+    }
+
+    pub(super) fn add(&mut self, row: &Row, work: &mut Work<'_>) -> Result<()> {
+        let cells = self.columns.iter().map(|&column| &row.cells[column]);
+        let position = self.find(cells.clone()).unwrap_or(self.groups.len());
+        let Self { reducers, groups, seen, identity, bytes, .. } = self;
+        work.spend(ROW_STEPS + identity.len())?;
+        if position == groups.len() {
+            let first = Row { rank: row.rank.clone(), cells: cells.cloned().collect(), ..Row::default() };
+            bytes.add(first.byte_len() + identity.len() + reducers.len() * size_of::<Partial>())?;
+            groups.push((first, reducers.iter().map(Partial::new).collect()));
+        }
+        for (number, (reducer, partial)) in reducers.iter().zip(&mut groups[position].1).enumerate() {
+            let read_bytes = if let Reducer::Of(column, _) = reducer { row.cells[*column].byte_len() } else { 0 };
+            work.spend(ROW_STEPS + read_bytes)?;
+            let (gained, lost) = partial.add(reducer, row, &mut |value| {
+                identity.clear();
+                identity.extend((position * reducers.len() + number).to_ne_bytes());
+                value.write_identity(identity);
+                !seen.contains(identity) && seen.insert(identity.clone())
+            });
+            bytes.add(gained)?;
+            bytes.remove(lost);
+        }
+        Ok(())
+    }
+
+    pub(super) fn into_reduced(self) -> Reduced {
+        let total = self.groups.len() as u64;
+        let (rows, partials) = self.groups.into_iter().unzip();
+        Reduced { rows: Rows { total, rows }, partials }
+    }
+
+    /// One row for each group of all shards.
+    pub(in crate::search) fn merge(mut self, parts: Vec<Reduced>, work: &mut Work<'_>) -> Result<Rows> {
+        check_bytes(parts.iter().map(Reduced::byte_len).sum())?;
+        for (row, partials) in parts.into_iter().flat_map(|part| part.rows.rows.into_iter().zip(part.partials)) {
+            work.spend(SORTING_STEPS + partials.iter().map(Partial::byte_len).sum::<usize>())?;
+            let Some(position) = self.find(row.cells.iter()) else {
+                self.groups.push((row, partials));
+                continue;
+            };
+            let (first, known) = &mut self.groups[position];
+            if row.rank.order_of_writes(&first.rank).is_lt() {
+                *first = row;
+            }
+            for ((known, other), reducer) in known.iter_mut().zip(partials).zip(self.reducers) {
+                known.merge(reducer, other);
+            }
+        }
+        sort::by(&mut self.groups, |one, other| one.0.rank.order_of_writes(&other.0.rank));
+        self.finish(work)
+    }
+
+    /// One row for each group.
+    pub(super) fn finish(self, work: &mut Work<'_>) -> Result<Rows> {
+        drop((self.positions, self.seen));
+        let finish = |(Row { mut cells, .. }, partials): (Row, Vec<Partial>)| {
+            cells.reserve_exact(partials.len());
+            for (partial, reducer) in partials.into_iter().zip(self.reducers) {
+                work.spend(partial.byte_len())?;
+                cells.push(partial.finish(reducer));
+            }
+            Ok(Row { cells, ..Row::default() })
+        };
+        Ok(Rows { total: self.groups.len() as u64, rows: self.groups.into_iter().map(finish).collect::<Result<_>>()? })
+    }
+}
