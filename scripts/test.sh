@@ -31,7 +31,7 @@ export RUST_BACKTRACE=0
 UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-level=0)
 
 # The test binaries that --quick does not build.
-LONG_TESTS=(under_load quorum simulation)
+LONG_TESTS=(under_load quorum simulation memory)
 # The tests that run the seeds of the simulation.
 SEEDS_TESTS=_hold_under_random_
 # Tests of real nodes spend much of their time waiting, so two can share a core. The maximum bounds the memory of their clusters.
@@ -193,7 +193,7 @@ run_later_stages() {
         RINGKV_BIN=$(release_binary)
         export RINGKV_BIN
     fi
-    start_background_tests simulated-tests --test quorum --test simulation -- --skip "$SEEDS_TESTS"
+    start_background_tests simulated-tests --test quorum --test simulation --test memory -- --skip "$SEEDS_TESTS"
     start_background_tests seeds --test simulation "$SEEDS_TESTS"
     stage image "$ROOT/scripts/image.sh"
     stage smoke "$ROOT/scripts/smoke.sh"

@@ -90,6 +90,11 @@ impl Client {
         ClientReply::of(self.pipeline(&commands).await.pop().flatten())
     }
 
+    /// The connection itself, for replies that are too large to be kept.
+    pub(crate) fn into_socket(self) -> MemorySocket {
+        self.socket
+    }
+
     /// Looks to the node as if the client had left, but what the node has sent by then can still be read.
     pub(crate) async fn leave(&mut self) {
         self.socket.shutdown().await.unwrap();
