@@ -5,12 +5,12 @@ use std::sync::Arc;
 use memchr::memmem;
 use ringkv::command::catalog::spec::Flags;
 use ringkv::peer::MemorySocket;
-use ringkv::version::Version;
+use ringkv::store::StoredRecord;
 use tokio::io::AsyncReadExt;
 
 use crate::allocator::measure;
 use crate::examples::{LIBRARY, SCRIPT, encode, examples, fillings, spec_of, words_of};
-use crate::support::cluster::TestCluster;
+use crate::support::cluster::{TestCluster, slot};
 use crate::{MARGIN, ask, figure, set_key_limit, start};
 
 /// All repetitions of an example of two megabytes together exceed the margin.
@@ -94,11 +94,27 @@ async fn change_limit(cluster: &TestCluster, bytes: usize) {
     cluster.sleep_ms(if cluster.indices().len() > 3 { 300 } else { 110 }).await;
 }
 
+/// The live record of a key at each of its replicas.
+fn copies_of(cluster: &TestCluster, key: &str) -> impl Iterator<Item = Option<StoredRecord>> {
+    cluster.replicas_of(key).into_iter().map(move |node| {
+        let node = cluster.node(node);
+        node.replica().store.read(slot(key), key.as_bytes(), node.replica().wall.now(), |it| it.live().cloned())
+    })
+}
+
+/// Whether all replicas have the value and the expiry of this record. A key may be written again unchanged, under a new version.
+fn has_content(cluster: &TestCluster, key: &str, expected: &StoredRecord) -> bool {
+    let content = |record: &StoredRecord| (record.to_value(), record.expires_at());
+    copies_of(cluster, key).all(|copy| {
+        copy.is_some_and(|copy| copy.version() == expected.version() || content(&copy) == content(expected))
+    })
+}
+
 /// A cluster with the keys of the examples.
 struct Trials {
     cluster: Arc<TestCluster>,
-    /// Each key, the requests that make it, and its version after these.
-    keys: Vec<(&'static str, Vec<u8>, Option<Version>)>,
+    /// Each key, the requests that make it, and its record after these.
+    keys: Vec<(&'static str, Vec<u8>, Option<StoredRecord>)>,
     limit: usize,
 }
 
@@ -130,10 +146,11 @@ impl Trials {
             replies.iter().all(|reply| !reply.as_ref().unwrap().starts_with('-')),
             "a full node refuses deletes: {replies:?}"
         );
-        let current =
-            |key| cluster.replicas_of(key).into_iter().map(|node| cluster.version_at(node, key)).max().flatten();
-        let changed: Vec<_> =
-            self.keys.iter_mut().filter(|(key, _, version)| version.is_none() || *version != current(*key)).collect();
+        let changed: Vec<_> = self
+            .keys
+            .iter_mut()
+            .filter(|(key, _, filled)| !filled.as_ref().is_some_and(|filled| has_content(cluster, key, filled)))
+            .collect();
         let has_changes = !changed.is_empty();
         if has_changes {
             change_limit(cluster, usize::MAX / 4).await;
@@ -145,9 +162,9 @@ impl Trials {
                 cluster.indices().all(|node| !cluster.node(node).local().refuses_writes())
             })
             .await;
-        for (key, requests, version) in changed {
+        for (key, requests, filled) in changed {
             assert_eq!(send(cluster, &[[&encode(&["DEL", key])[..], requests].concat()]).await, [""; 0], "{key}");
-            *version = current(*key);
+            *filled = copies_of(cluster, key).flatten().max_by_key(StoredRecord::version);
         }
         change_limit(cluster, self.limit).await;
         has_changes
