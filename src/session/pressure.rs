@@ -4,6 +4,8 @@ use crate::command::{Client, Pressure, RequestBatch, Server, SessionState};
 
 /// A longer request, or queue of a transaction, takes turns with others while memory is short, and is refused if it does not fit.
 const LONG_INPUT_BYTES: usize = 128 << 10;
+/// Without room, a command of up to this fraction of its transaction is still read to its end, so that it can be refused.
+const QUEUE_DIVISOR: usize = 4;
 
 /// Waits until more may be read of a client whose next request has so many bytes by now. False if that cannot fit.
 /// Without `incomplete_bytes`, its input has been read already.
@@ -20,10 +22,14 @@ pub(super) async fn wait_for_input_room(
         turns.end(client.id);
         return true;
     };
+    // A transaction fails at its next command, and keeps its connection, unless that command is long beside its queue.
+    let may_end_command = bytes <= LONG_INPUT_BYTES.max(state.queued_bytes() / QUEUE_DIVISOR);
+    if may_end_command && state.is_queue_out_of_room() {
+        return true;
+    }
     let fits = turns.wait(client.id, &server.replica.working_memory).await;
-    // A transaction of short commands fails at its next one, and keeps its connection.
     state.set_queue_fits(fits);
-    fits || bytes <= LONG_INPUT_BYTES
+    fits || may_end_command
 }
 
 /// Names a client whose requests were refused, and slows down one that writes faster than keys are evicted.

@@ -40,6 +40,11 @@ pub(in crate::command) use watch::Watch;
 const COMMANDS_PER_BATCH_MAX: usize = 1024;
 
 impl SessionState {
+    /// Whether the next command of its transaction is refused for lack of working memory.
+    pub(crate) fn is_queue_out_of_room(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.is_out_of_room)
+    }
+
     /// Notes whether the queue of its transaction, if it has one, fits into the working memory.
     pub(crate) fn set_queue_fits(&mut self, fits: bool) {
         if let Some(transaction) = &mut self.transaction {
