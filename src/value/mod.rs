@@ -215,6 +215,14 @@ impl<'a> ValueRef<'a> {
         }
     }
 
+    /// The length of a string or of a small collection, or the mean size of the entries of a large one, in constant time.
+    pub(crate) fn element_len(self) -> usize {
+        match self {
+            Self::Tree(value) if value.kind != Kind::String => self.byte_len() / value.trees[0].len().max(1),
+            _ => self.byte_len(),
+        }
+    }
+
     /// The length of a string, or about the size of an encoded collection, in constant time. Equal values have equal sizes.
     #[must_use]
     #[inline]

@@ -10,6 +10,7 @@ mod bulk;
 mod commands;
 mod examples;
 mod indexes;
+mod pipelines;
 #[path = "../support/mod.rs"]
 mod support;
 

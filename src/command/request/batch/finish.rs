@@ -43,6 +43,7 @@ impl RequestBatch {
         if self.replies.is_empty() {
             return;
         }
+        self.expected_replies.finish(updated.iter().map(|result| result.bytes().len()));
         if self.large_replies > 0 {
             let bytes = updated.iter().map(|result| result.bytes().len()).sum();
             self.read_window.adapt(std::mem::take(&mut self.large_replies), bytes, OPERATIONS_MAX);

@@ -5,6 +5,7 @@
 //! position and the number of operations whose outcomes it is made from. When all operations have completed,
 //! [`RequestBatch::finish`] puts the replies together.
 
+pub(in crate::command) mod expected_replies;
 mod finish;
 pub(in crate::command) mod joined;
 pub(in crate::command) mod long_command;
@@ -115,6 +116,7 @@ pub struct RequestBatch {
     pub(crate) order: UpdateOrder,
     /// How many of them may have large replies.
     large_replies: usize,
+    pub(in crate::command) expected_replies: expected_replies::ExpectedReplies,
     /// The slots of the keys that they name.
     updated_slots: SmallVec<[Slot; 4]>,
     /// The request that the next batch continues, with keys in place of names.

@@ -6,6 +6,7 @@ use crate::codec::Protocol;
 use crate::command::admin::client::tracked_commands::is_reported_read;
 use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::errors::CommandError;
+use crate::command::request::batch::expected_replies;
 use crate::command::request::context::{Context, Flow};
 use crate::coordinator::{Action, Keys, LocalResult, Traits, Update, UpdateRef};
 use crate::handler::UpdateContext;
@@ -141,7 +142,11 @@ impl Context<'_> {
         match route(kind, Place::Cluster, self.batch.earlier(|| Some(&slots))) {
             route @ (Route::WithBatch | Route::AfterOperations) if may_follow => {
                 let flow = self.join_batch(self.to_update(spec, slot, positions), route);
-                if spec.flags.contains(Flags::WRITE) { flow } else { self.count_large_reply() }
+                if spec.flags.contains(Flags::WRITE) || self.count_large_reply() == Flow::Next {
+                    flow
+                } else {
+                    Flow::Yield
+                }
             }
             _ => Flow::Barrier,
         }
@@ -206,13 +211,22 @@ impl Context<'_> {
         true
     }
 
+    /// Counts the reply that an update is expected to have. Returns whether the batch has to end with it.
+    #[inline(never)]
+    fn expects_too_much(&mut self, update: &Update) -> bool {
+        self.batch.requests_left > 1
+            && expected_replies::stored_bytes(self.batch.timer.current().id, update, &self.server.replica, self.now)
+                .is_some_and(|bytes| self.batch.expected_replies.add(bytes))
+    }
+
     /// Adds an update to the batch. One that was too slow to run at once ends the batch, so that it starts soon.
     #[inline]
     pub(in crate::command) fn join_batch(&mut self, update: Update, route: Route) -> Flow {
         self.batch.order.waits |=
             route == Route::AfterOperations || update.traits.contains(Traits::PUSH) && self.batch.has_writes();
+        let has_large_replies = self.server.node.memory.limit() > 0 && self.expects_too_much(&update);
         self.batch.push_update_with_reply(update);
-        let is_full = self.server.coordinator.throttle.is_full_batch(self.batch.updates());
+        let is_full = has_large_replies || self.server.coordinator.throttle.is_full_batch(self.batch.updates());
         if route == Route::Now || is_full { Flow::Yield } else { Flow::Next }
     }
 }
