@@ -257,6 +257,8 @@ pub enum Mutation {
     DecisionWaitsBehindClaim,
     /// A request gives up although the work that it waits for goes on.
     DeadlineIgnoresProgress,
+    /// The keys of a claim travel as a Bloom filter.
+    ClaimHasOtherKeys,
     /// Clients that are woken together pop in any order.
     WaveIsUnordered,
     /// A write of a strict connection takes effect before a message that stands before it in its pipeline.
@@ -553,6 +555,7 @@ impl Mutation {
         Self::ClaimIsNotPassedOn,
         Self::DecisionWaitsBehindClaim,
         Self::DeadlineIgnoresProgress,
+        Self::ClaimHasOtherKeys,
         Self::WaveIsUnordered,
         Self::WriteOvertakesMessage,
         Self::SeriesGoesOnBehindWaiter,

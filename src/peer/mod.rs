@@ -86,6 +86,8 @@ pub use messages::reply::{PeerReply, ReplyError};
 pub use messages::request::PeerRequest;
 pub use messages::scan::{PeerScanReply, PeerScanRequest, ScannedKey};
 pub(crate) use messages::server::LinkReport;
+pub use messages::server::claimed_keys::KeyEncoding;
+pub(crate) use messages::server::claimed_keys::{ClaimedKeys, KeyHash};
 pub use messages::server::{
     BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, ScriptRequest,
     ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,

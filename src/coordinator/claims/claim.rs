@@ -4,16 +4,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::filter::KeyFilter;
 use super::table::ClaimId;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ClaimRequest, Health, PeerMessage, PeerReply, ServerRequest};
+use crate::peer::{ClaimRequest, ClaimedKeys, Health, KeyEncoding, PeerMessage, PeerReply, Release, ServerRequest};
 use crate::replica::FanOut;
 use crate::ring::NodeNumber;
 use crate::timeouts::{CLAIM_RENEWALS, RENEWALS_PER_TIMEOUT};
@@ -27,7 +25,8 @@ const UNDER_WAY_ROUND_TRIPS: usize = 4;
 pub(in crate::coordinator) struct Claim<C: Deref<Target = ConsistentHashingKvStore>> {
     coordinator: C,
     id: ClaimId,
-    keys: Mutex<KeyFilter>,
+    /// Its keys, and how many parts have been sent since it has got them.
+    keys: Mutex<(ClaimedKeys, usize)>,
 }
 
 /// A claim that a task renews, for a request that is too busy to do so.
@@ -60,8 +59,10 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Claim<C> {
     }
 
     /// Gives it these keys. [`Self::announce`] or [`Self::confirm`] has to follow.
-    pub(in crate::coordinator) fn set_keys(&self, keys: &mut dyn ExactSizeIterator<Item = &[u8]>) {
-        *self.keys.lock() = KeyFilter::of(keys);
+    pub(in crate::coordinator) fn set_keys(&self, keys: &mut dyn Iterator<Item = &[u8]>) {
+        let is_exact = self.coordinator.replica.all_have(Release::V0_5) && !is_on(Mutation::ClaimHasOtherKeys);
+        *self.keys.lock() =
+            (ClaimedKeys::of(keys, if is_exact { KeyEncoding::Hashes } else { KeyEncoding::Filter }), 0);
     }
 
     /// Returns when the nodes that answer in time have it, and this node's clock is above all that they have stamped before.
@@ -99,25 +100,34 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Claim<C> {
         }
     }
 
-    /// Tells all nodes of it. Returns the messages whose responses are worth waiting for.
+    /// Tells all nodes of it: of all its keys at first, and then of one part after the other.
+    /// Returns the messages whose responses are worth waiting for.
     pub(in crate::coordinator) fn announce(&self) -> FanOut {
-        announce(&self.coordinator, self.id, &self.keys.lock())
+        let (keys, sent) = &mut *self.keys.lock();
+        loop {
+            let part = keys.parts().get(*sent % keys.parts().len().max(1)).map_or(&[][..], |part| part);
+            let messages = announce(&self.coordinator, self.id, keys.encoding, part);
+            *sent += 1;
+            if *sent >= keys.parts().len() {
+                return messages;
+            }
+        }
     }
 }
 
 impl<C: Deref<Target = ConsistentHashingKvStore>> Drop for Claim<C> {
     fn drop(&mut self) {
-        announce(&self.coordinator, self.id, &KeyFilter::default());
+        announce(&self.coordinator, self.id, KeyEncoding::default(), &[]);
     }
 }
 
-/// Tells all nodes of the present keys of a claim. Returns the messages whose responses are worth waiting for.
-fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: &KeyFilter) -> FanOut {
+/// Tells all nodes of a part of a claim. Returns the messages whose responses are worth waiting for.
+fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, encoding: KeyEncoding, keys: &[u8]) -> FanOut {
     let ConsistentHashingKvStore { replica, peers, .. } = coordinator;
-    note(coordinator, id, keys.clone(), false);
+    note(coordinator, id, (encoding, keys), false);
     let is_unreached = |&node: &NodeNumber| node != replica.number && peers.health(node) != Health::Alive;
     let unreached = replica.topology.numbers().filter(is_unreached).collect();
-    let message = message_of(ClaimRequest { age: id.age, serial: id.serial, filter: &keys.0, unreached });
+    let message = message_of(ClaimRequest { age: id.age, serial: id.serial, keys, encoding, unreached });
     let is_awaited = |node: &NodeNumber| !is_unreached(node) && !replica.slow_nodes.contains(*node);
     let (awaited, others): (Vec<_>, Vec<_>) = coordinator.linked_nodes().partition(is_awaited);
     drop(FanOut::to_all(&**peers, others, &message));
@@ -130,9 +140,9 @@ fn renewal_interval(coordinator: &ConsistentHashingKvStore) -> Duration {
 
 /// Serves `RCLAIM` of the peer `from`.
 pub(crate) fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, request: &ClaimRequest<'_>) -> PeerReply {
-    let (replica, &ClaimRequest { age, serial, filter, ref unreached }) = (&coordinator.replica, request);
+    let (replica, &ClaimRequest { age, serial, keys, encoding, ref unreached }) = (&coordinator.replica, request);
     if !unreached.is_empty() && !is_on(Mutation::ClaimIsNotPassedOn) {
-        let message = message_of(ClaimRequest { age, serial, filter, unreached: Vec::new() });
+        let message = message_of(ClaimRequest { age, serial, keys, encoding, unreached: Vec::new() });
         // If it is lost, the next renewal brings it, or the claim expires.
         drop(FanOut::to_all(
             &*coordinator.peers,
@@ -142,22 +152,21 @@ pub(crate) fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, re
     }
     // If its age is too far ahead, the requests of this node count as older.
     let _ = replica.clock.observe(age.hlc(), replica.wall.now());
-    let noted =
-        note(coordinator, ClaimId { age, serial }, KeyFilter(Bytes::copy_from_slice(filter)), from != age.node());
+    let noted = note(coordinator, ClaimId { age, serial }, (encoding, keys), from != age.node());
     let has_earlier_writes = coordinator.stamp_lock.lock().oldest().is_some_and(|oldest| oldest <= noted);
     let clock = replica.next_id();
     if has_earlier_writes { PeerReply::Unstable(clock) } else { PeerReply::Integer(clock.hlc().0) }
 }
 
 /// Notes a claim here, or its end if it has no keys. Returns this node's clock at the time when it first arrived.
-fn note(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: KeyFilter, is_passed_on: bool) -> Hlc {
+fn note(coordinator: &ConsistentHashingKvStore, id: ClaimId, part: (KeyEncoding, &[u8]), is_passed_on: bool) -> Hlc {
     let ConsistentHashingKvStore { replica, claims, .. } = coordinator;
     let expires_at = Instant::now() + renewal_interval(coordinator) * CLAIM_RENEWALS;
-    if keys.is_empty() {
+    if part.1.is_empty() {
         claims.end(|table| table.end(id, is_passed_on.then_some(expires_at)));
         return Hlc::default();
     }
-    claims.change(|table| table.note(id, keys, expires_at, replica.clock.last()))
+    claims.change(|table| table.note(id, part, expires_at, replica.clock.last()))
 }
 
 fn message_of(request: ClaimRequest<'_>) -> PeerMessage {

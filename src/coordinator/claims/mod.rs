@@ -9,7 +9,6 @@
 //! `docs/internals/claims.md` has the reasons.
 
 mod claim;
-mod filter;
 mod table;
 mod waiting;
 

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use super::filter::{KeyFilter, KeyHash};
+use crate::peer::{ClaimedKeys, KeyEncoding, KeyHash};
 use crate::ring::NodeNumber;
 use crate::util::vec_map::VecMap;
 use crate::version::{Hlc, Version};
@@ -22,8 +22,8 @@ pub(super) struct ClaimId {
 pub(super) struct ClaimTable(VecMap<ClaimId, Entry>);
 
 struct Entry {
-    /// Empty if the claim has ended.
-    keys: KeyFilter,
+    /// `None` if the claim has ended.
+    keys: Option<ClaimedKeys>,
     expires_at: Instant,
     /// This node's clock when the claim arrived.
     noted: Hlc,
@@ -34,25 +34,24 @@ impl ClaimTable {
         self.0.is_empty()
     }
 
-    /// Notes a claim or its renewal, unless it has ended. Returns what `clock` was when it first arrived.
-    pub(super) fn note(&mut self, id: ClaimId, keys: KeyFilter, expires_at: Instant, clock: Hlc) -> Hlc {
-        if let Some(known) = self.0.get_mut(&id) {
-            if !known.keys.is_empty() {
-                (known.keys, known.expires_at) = (keys, expires_at);
-            }
-            return known.noted;
+    /// Notes a part of a claim and renews that, unless it has ended. Returns what `clock` was when it first arrived.
+    pub(super) fn note(&mut self, id: ClaimId, part: (KeyEncoding, &[u8]), expires_at: Instant, clock: Hlc) -> Hlc {
+        if self.0.get(&id).is_none() && self.0.len() < CLAIMS_MAX {
+            self.0.insert(id, Entry { keys: Some(ClaimedKeys::default()), expires_at, noted: clock });
         }
-        if self.0.len() < CLAIMS_MAX {
-            self.0.insert(id, Entry { keys, expires_at, noted: clock });
+        let Some(known) = self.0.get_mut(&id) else { return clock };
+        if let Some(keys) = &mut known.keys {
+            keys.add(part.0, part.1);
+            known.expires_at = expires_at;
         }
-        clock
+        known.noted
     }
 
     /// Ends a claim. If copies of it may still arrive on other links, they are ignored until `remembered_until`.
     pub(super) fn end(&mut self, id: ClaimId, remembered_until: Option<Instant>) {
         self.0.remove(&id);
-        if let Some(expires_at) = remembered_until {
-            self.note(id, KeyFilter::default(), expires_at, Hlc::default());
+        if let Some(expires_at) = remembered_until.filter(|_| self.0.len() < CLAIMS_MAX) {
+            self.0.insert(id, Entry { keys: None, expires_at, noted: Hlc::default() });
         }
     }
 
@@ -67,22 +66,24 @@ impl ClaimTable {
 
     /// The claims that are older than a request of this `age`, or all for a new one, each with its expiry.
     pub(super) fn older_than(&self, age: Option<Version>) -> OlderClaims {
-        let older = self.0.iter().filter(|(id, entry)| age.is_none_or(|age| id.age < age) && !entry.keys.is_empty());
-        OlderClaims(older.map(|(_, entry)| (entry.keys.clone(), entry.expires_at)).collect())
+        let older = self.0.iter().filter(|(id, _)| age.is_none_or(|age| id.age < age));
+        OlderClaims(older.filter_map(|(id, entry)| Some((entry.keys.clone()?, (id.age, entry.expires_at)))).collect())
     }
 }
 
-/// A copy of some claims, so that many keys can be looked up without the lock of the table.
-pub(super) struct OlderClaims(Vec<(KeyFilter, Instant)>);
+/// A copy of some claims, oldest first, so that many keys can be looked up without the lock of the table.
+pub(super) struct OlderClaims(Vec<(ClaimedKeys, (Version, Instant))>);
 
 impl OlderClaims {
-    /// The expiry of a claim that has one of these keys.
-    pub(super) fn find(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> Option<Instant> {
-        if self.0.is_empty() {
-            return None;
+    /// The age and the expiry of the oldest claim that has one of these keys.
+    pub(super) fn find(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> Option<(Version, Instant)> {
+        let mut oldest = self.0.len();
+        while oldest > 0
+            && let Some(key) = keys.next().map(KeyHash::of)
+        {
+            oldest = self.0[..oldest].iter().position(|(keys, _)| keys.contains(key)).unwrap_or(oldest);
         }
-        let claim_of = |key| self.0.iter().find(|(keys, _)| keys.may_contain(key));
-        keys.map(KeyHash::of).find_map(claim_of).map(|(_, expires_at)| *expires_at)
+        Some(self.0.get(oldest)?.1)
     }
 }
 
@@ -97,8 +98,9 @@ mod tests {
         ClaimId { age: Version::new(Hlc(time), NodeNumber(node), Incarnation::FIRST), serial: 0 }
     }
 
-    fn filter(key: &str) -> KeyFilter {
-        KeyFilter::of(&mut [key.as_bytes()].into_iter())
+    fn part(key: &str) -> (KeyEncoding, &'static [u8]) {
+        let keys = ClaimedKeys::of(&mut [key.as_bytes()].into_iter(), KeyEncoding::Hashes);
+        (keys.encoding, keys.parts()[0].to_vec().leak())
     }
 
     fn waits(table: &ClaimTable, key: &str, age: Option<Version>) -> bool {
@@ -108,7 +110,7 @@ mod tests {
     #[test]
     fn a_request_waits_only_for_older_claims_of_its_keys() {
         let mut table = ClaimTable::default();
-        table.note(id(5, 1), filter("a"), Instant::now(), Hlc(9));
+        table.note(id(5, 1), part("a"), Instant::now(), Hlc(9));
         assert!(waits(&table, "a", None) && waits(&table, "a", Some(id(6, 0).age)));
         assert!(!waits(&table, "a", Some(id(5, 1).age)) && !waits(&table, "a", Some(id(4, 2).age)));
         assert!(!waits(&table, "b", None));
@@ -119,10 +121,10 @@ mod tests {
         let (mut table, start) = (ClaimTable::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         for (node, key) in [(1, "a"), (2, "b"), (3, "c")] {
-            table.note(id(5, node), filter(key), at(1), Hlc(9));
+            table.note(id(5, node), part(key), at(1), Hlc(9));
         }
-        assert_eq!(table.note(id(5, 1), filter("a"), at(2), Hlc(20)), Hlc(9));
-        table.note(id(5, 2), filter("b"), at(2), Hlc(20));
+        assert_eq!(table.note(id(5, 1), part("a"), at(2), Hlc(20)), Hlc(9));
+        table.note(id(5, 2), part("b"), at(2), Hlc(20));
         table.expire(at(1));
         table.end_all_of(NodeNumber(2));
         assert_eq!(["a", "b", "c"].map(|key| waits(&table, key, None)), [true, false, false]);
@@ -132,7 +134,7 @@ mod tests {
     fn a_late_copy_does_not_bring_back_a_claim_that_has_ended() {
         let (mut table, later) = (ClaimTable::default(), Instant::now() + Duration::from_secs(1));
         table.end(id(5, 1), Some(later));
-        table.note(id(5, 1), filter("a"), later, Hlc(9));
+        table.note(id(5, 1), part("a"), later, Hlc(9));
         assert!(!waits(&table, "a", None));
         table.expire(later);
         assert!(table.is_empty());
@@ -142,7 +144,7 @@ mod tests {
     fn the_next_claim_of_a_request_is_not_taken_for_a_late_copy() {
         let (mut table, later) = (ClaimTable::default(), Instant::now() + Duration::from_secs(1));
         table.end(id(5, 1), Some(later));
-        table.note(ClaimId { serial: 1, ..id(5, 1) }, filter("a"), later, Hlc(9));
+        table.note(ClaimId { serial: 1, ..id(5, 1) }, part("a"), later, Hlc(9));
         assert!(waits(&table, "a", None));
     }
 
@@ -150,9 +152,9 @@ mod tests {
     fn claims_beyond_the_limit_are_ignored() {
         let mut table = ClaimTable::default();
         for time in 0..CLAIMS_MAX as u64 {
-            table.note(id(time, 1), filter("a"), Instant::now(), Hlc(0));
+            table.note(id(time, 1), part("a"), Instant::now(), Hlc(0));
         }
-        table.note(id(0, 2), filter("b"), Instant::now(), Hlc(0));
+        table.note(id(0, 2), part("b"), Instant::now(), Hlc(0));
         assert!(!waits(&table, "b", None));
     }
 }

@@ -37,7 +37,7 @@ impl Claims {
         age: Version,
     ) -> Option<impl Future<Output = ()> + use<'a>> {
         let ended = self.ended.notified();
-        let expires_at = self.find(keys, Some(age))?;
+        let (_, expires_at) = self.find(keys, Some(age))?;
         Some(async move { _ = timeout_at(expires_at, ended).await })
     }
 
@@ -60,7 +60,7 @@ impl Claims {
     }
 
     #[cold]
-    fn find(&self, keys: &mut dyn Iterator<Item = &[u8]>, age: Option<Version>) -> Option<Instant> {
+    fn find(&self, keys: &mut dyn Iterator<Item = &[u8]>, age: Option<Version>) -> Option<(Version, Instant)> {
         self.change(|table| table.older_than(age)).find(keys)
     }
 }

@@ -1,13 +1,15 @@
 //! `RCLAIM`, by which a request that has lost to others makes later ones wait: see `coordinator/claims`.
 
+use super::claimed_keys::{HASH_BYTES, KeyEncoding};
 use crate::codec::reply;
 use crate::peer::messages::wire::{ParseError, begin_request, bulk_number, bulk_version, number_of, parse_version};
 use crate::ring::NodeNumber;
 use crate::version::Version;
 
 const SERIAL: &[u8] = b"SERIAL";
+const HASHES: &[u8] = b"HASHES";
 
-/// Makes, renews or ends a claim: `RCLAIM age filter [SERIAL serial] [node ..]`. The reply is the receiver's clock: a number, or the version in
+/// Makes, renews or ends a claim: `RCLAIM age keys [HASHES] [SERIAL serial] [node ..]`. The reply is the receiver's clock: a number, or the version in
 /// `WITHHELD` while writes are under way that the receiver began before the claim.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClaimRequest<'a> {
@@ -15,8 +17,10 @@ pub struct ClaimRequest<'a> {
     pub age: Version,
     /// Tells apart the claims that one request makes in turn. It is 0 if the message has none.
     pub serial: u64,
-    /// The Bloom filter of its keys. It is empty when the claim ends.
-    pub filter: &'a [u8],
+    /// A part of its keys. It is empty when the claim ends.
+    pub keys: &'a [u8],
+    /// How that is encoded.
+    pub encoding: KeyEncoding,
     /// The nodes that the sender does not reach. The receiver passes the request on to them.
     pub unreached: Vec<NodeNumber>,
 }
@@ -24,9 +28,17 @@ pub struct ClaimRequest<'a> {
 impl<'a> ClaimRequest<'a> {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let has_serial = self.serial != 0;
-        begin_request(&[b"RCLAIM"], 2 + 2 * usize::from(has_serial) + self.unreached.len(), out);
+        let has_hashes = self.encoding == KeyEncoding::Hashes;
+        begin_request(
+            &[b"RCLAIM"],
+            2 + usize::from(has_hashes) + 2 * usize::from(has_serial) + self.unreached.len(),
+            out,
+        );
         bulk_version(self.age, out);
-        reply::bulk(out, self.filter);
+        reply::bulk(out, self.keys);
+        if has_hashes {
+            reply::bulk(out, HASHES);
+        }
         if has_serial {
             reply::bulk(out, SERIAL);
             bulk_number(self.serial, out);
@@ -36,12 +48,16 @@ impl<'a> ClaimRequest<'a> {
         }
     }
 
-    pub(super) fn parse(age: &[u8], filter: &'a [u8], rest: &[&[u8]]) -> Result<Self, ParseError> {
+    pub(super) fn parse(age: &[u8], keys: &'a [u8], rest: &[&[u8]]) -> Result<Self, ParseError> {
+        let (encoding, rest) = match rest {
+            [HASHES, rest @ ..] if keys.len().is_multiple_of(HASH_BYTES) => (KeyEncoding::Hashes, rest),
+            _ => (KeyEncoding::Filter, rest),
+        };
         let (serial, nodes) = match rest {
             [SERIAL, serial, nodes @ ..] => (number_of("serial", serial)?, nodes),
             nodes => (0, nodes),
         };
         let unreached = nodes.iter().map(|node| number_of("node", node).map(NodeNumber)).collect::<Result<_, _>>()?;
-        Ok(Self { age: parse_version(age)?, serial, filter, unreached })
+        Ok(Self { age: parse_version(age)?, serial, keys, encoding, unreached })
     }
 }

@@ -1,6 +1,7 @@
 //! The requests that are not about records: they concern the receiver's clients, its scripts, its delays, or the tables
 //! that all nodes share. They are served whatever epochs the two nodes are in.
 
+pub(in crate::peer) mod claimed_keys;
 mod claims;
 mod clients;
 mod links;
@@ -129,7 +130,7 @@ impl<'a> ServerRequest<'a> {
             ("RFREQ", [key]) => Ok(Self::Frequency(key)),
             ("RSCRIPT", _) => ScriptRequest::parse(args).map(Self::Script),
             ("RBARRIER", _) => BarrierRequest::parse(args).map(Self::Barrier),
-            ("RCLAIM", [age, filter, rest @ ..]) => ClaimRequest::parse(age, filter, rest).map(Self::Claim),
+            ("RCLAIM", [age, keys, rest @ ..]) => ClaimRequest::parse(age, keys, rest).map(Self::Claim),
             ("RFOLLOW", _) => FollowRequest::parse(args).map(Self::Follow),
             ("RUSERS", [lines]) => Ok(Self::Users(lines)),
             ("RFUNCTIONS", [offer]) => Ok(Self::Functions(offer)),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::codec::Protocol;
+use crate::peer::KeyEncoding;
 use crate::peer::messages::golden::{CLAIMS, LINKS, SERVER, SETTINGS, WAVES, bytes_of, lines};
 use crate::peer::messages::golden_tests::{assert_golden_requests, version};
 use crate::peer::{Health, PeerRequest};
@@ -54,13 +55,15 @@ fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
 
 #[test]
 fn claims_keep_their_golden_bytes() {
-    let claim = |serial, filter, unreached| {
-        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { age: version(9), serial, filter, unreached }))
+    let claim = |serial, keys: &'static [u8], unreached| {
+        let encoding = if keys.len() == 8 { KeyEncoding::Hashes } else { KeyEncoding::Filter };
+        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { age: version(9), serial, keys, encoding, unreached }))
     };
     let requests = vec![
         ("make", claim(0, b"\x00\xff", vec![NodeNumber(0), NodeNumber(3)])),
         ("end", claim(0, b"", Vec::new())),
         ("with-serial", claim(7, b"\x00\xff", vec![NodeNumber(3)])),
+        ("with-hashes", claim(0, b"12345678", Vec::new())),
     ];
     assert_golden_requests(CLAIMS, "claim:", requests);
 }

@@ -1,0 +1,136 @@
+//! The keys of a claim as they travel: their sorted hashes, in parts. The bytes are the same at all nodes, so the hash is fixed.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(super) const HASH_BYTES: usize = 8;
+/// A renewal repeats one part, so this bounds its size.
+const PART_KEYS_MAX: usize = 4096;
+/// Further parts are ignored. These hold more keys than a transaction can have.
+const PARTS_MAX: usize = 1024;
+/// The sizes of a Bloom filter, and the bits that a key sets in it.
+const FILTER_BYTES_PER_KEY: usize = 2;
+const FILTER_BYTES_MIN: usize = 128;
+const FILTER_BYTES_MAX: usize = 256 << 10;
+const FILTER_BITS_SET: u32 = 3;
+
+/// How the keys of a claim are encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum KeyEncoding {
+    /// Ascending hashes, each with its highest byte first.
+    Hashes,
+    /// A Bloom filter, which is all that 0.4.0 knows. It also matches one in 200 of the other keys.
+    #[default]
+    Filter,
+}
+
+/// A key as claims see it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct KeyHash(u64);
+
+impl KeyHash {
+    pub(crate) fn of(key: &[u8]) -> Self {
+        Self(xxh3_64(key))
+    }
+
+    /// Its bits in a filter of so many bytes, each as the position of a byte and a mask.
+    fn bits(self, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
+        (0..FILTER_BITS_SET).map(move |number| {
+            let bit = self.0.rotate_left(21 * number) % (8 * bytes as u64);
+            (usize::try_from(bit / 8).expect("it is below a length"), 1 << (bit % 8))
+        })
+    }
+}
+
+/// The keys of a claim, as far as their parts have arrived. A filter is one part.
+#[derive(Clone, Default)]
+pub(crate) struct ClaimedKeys {
+    pub(crate) encoding: KeyEncoding,
+    /// In ascending order. None is empty, and none overlaps another.
+    parts: Arc<Vec<Bytes>>,
+}
+
+impl ClaimedKeys {
+    pub(crate) fn of(keys: &mut dyn Iterator<Item = &[u8]>, encoding: KeyEncoding) -> Self {
+        let mut hashes: Vec<_> = keys.map(KeyHash::of).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        let encode = |part: &[KeyHash]| part.iter().flat_map(|hash| hash.0.to_be_bytes()).collect();
+        let parts = match encoding {
+            KeyEncoding::Hashes => hashes.chunks(PART_KEYS_MAX).map(encode).collect(),
+            KeyEncoding::Filter => vec![filter_of(&hashes)],
+        };
+        Self { encoding, parts: Arc::new(parts) }
+    }
+
+    pub(crate) fn parts(&self) -> &[Bytes] {
+        &self.parts
+    }
+
+    /// Adds a part, in place of those that it overlaps.
+    pub(crate) fn add(&mut self, encoding: KeyEncoding, part: &[u8]) {
+        let is_extended = encoding == KeyEncoding::Hashes && self.encoding == encoding;
+        self.encoding = encoding;
+        let parts = Arc::make_mut(&mut self.parts);
+        let (first, last) = (hashes_in(part).first(), hashes_in(part).last());
+        parts.retain(|known| is_extended && (hashes_in(known).last() < first || hashes_in(known).first() > last));
+        if !part.is_empty() && parts.len() < PARTS_MAX {
+            parts.insert(parts.partition_point(|known| hashes_in(known).last() < first), Bytes::copy_from_slice(part));
+        }
+    }
+
+    pub(crate) fn contains(&self, key: KeyHash) -> bool {
+        if self.encoding == KeyEncoding::Filter {
+            return self.parts.iter().any(|filter| key.bits(filter.len()).all(|(at, mask)| filter[at] & mask != 0));
+        }
+        let hash = key.0.to_be_bytes();
+        let part = self.parts.get(self.parts.partition_point(|part| hashes_in(part).last() < Some(&hash)));
+        part.is_some_and(|part| hashes_in(part).binary_search(&hash).is_ok())
+    }
+}
+
+fn hashes_in(part: &[u8]) -> &[[u8; HASH_BYTES]] {
+    part.as_chunks().0
+}
+
+fn filter_of(hashes: &[KeyHash]) -> Bytes {
+    let mut bytes = vec![0; (hashes.len() * FILTER_BYTES_PER_KEY).clamp(FILTER_BYTES_MIN, FILTER_BYTES_MAX)];
+    for hash in hashes {
+        hash.bits(bytes.len()).for_each(|(position, mask)| bytes[position] |= mask);
+    }
+    bytes.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_bring_all_keys_in_any_order_and_only_a_filter_has_others() {
+        for (encoding, others_max) in [(KeyEncoding::Hashes, 0), (KeyEncoding::Filter, 100)] {
+            let mut received = ClaimedKeys::default();
+            assert!(!received.contains(KeyHash::of(b"k")));
+            for count in [2, 5_000, 100_000] {
+                let keys: Vec<_> = (0..count).map(|number| format!("item:{number}")).collect();
+                let sent = ClaimedKeys::of(&mut keys.iter().map(String::as_bytes), encoding);
+                for part in sent.parts().iter().rev().chain(&sent.parts()[..1]) {
+                    received.add(encoding, part);
+                }
+                let has = |key: &String| received.contains(KeyHash::of(key.as_bytes()));
+                assert!(keys.iter().all(has));
+                let others = (0..10_000).map(|number| format!("other:{number}")).filter(has).count();
+                assert!(others <= others_max, "{others} beside {count} keys");
+            }
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_a_key_are_those_that_other_nodes_expect() {
+        let part = |encoding| ClaimedKeys::of(&mut [b"".as_slice()].into_iter(), encoding).parts()[0].clone();
+        let set: Vec<_> = part(KeyEncoding::Filter).into_iter().enumerate().filter(|(_, byte)| *byte != 0).collect();
+        assert_eq!(set, [(24, 4), (26, 1), (28, 8)]);
+        assert_eq!(part(KeyEncoding::Hashes)[..], 0x2d06_8005_38d3_94c2_u64.to_be_bytes());
+    }
+}
