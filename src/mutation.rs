@@ -257,6 +257,8 @@ pub enum Mutation {
     DecisionWaitsBehindClaim,
     /// A request gives up although the work that it waits for goes on.
     DeadlineIgnoresProgress,
+    /// Pushes and trims of lists with different replicas travel as one series.
+    PipelineIsDistributedTransaction,
     /// The keys of a claim travel as a Bloom filter.
     ClaimHasOtherKeys,
     /// Clients that are woken together pop in any order.
@@ -555,6 +557,7 @@ impl Mutation {
         Self::ClaimIsNotPassedOn,
         Self::DecisionWaitsBehindClaim,
         Self::DeadlineIgnoresProgress,
+        Self::PipelineIsDistributedTransaction,
         Self::ClaimHasOtherKeys,
         Self::WaveIsUnordered,
         Self::WriteOvertakesMessage,

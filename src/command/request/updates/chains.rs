@@ -7,6 +7,7 @@
 //! One order holds across chains: whoever pops an element finds what its connection has written before it, such as the job
 //! to which an id belongs. So a push waits until the updates before it have reached their replicas, unless these are in its
 //! series or are pushes themselves. Where pushes and other updates would keep waiting for each other, all are one chain.
+//! If that would be a distributed transaction, an update of keys that the batch has pushed to counts as a push instead.
 //!
 //! With a blocking command, too, all updates are one chain. It ends before such a command that has to be served on its own.
 
@@ -19,6 +20,7 @@ use smallvec::SmallVec;
 use super::stages::Order;
 use crate::codec::split_array;
 use crate::coordinator::{Action, Traits, Update};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 
@@ -125,12 +127,33 @@ fn take_turns_with_pushes(updates: &[Update], chains: &[usize]) -> bool {
     turns > 1
 }
 
+/// Lets no push wait for the updates of keys to which earlier ones have pushed, such as LTRIM after LPUSH.
+fn extend_pushes(updates: &mut [Update]) {
+    let mut pushed = HashSet::default();
+    for Update { keys, traits, .. } in updates {
+        if traits.contains(Traits::PUSH) || keys.iter().all(|key| pushed.contains(key)) {
+            *traits |= Traits::PUSH;
+            pushed.extend(keys.iter());
+        }
+    }
+}
+
 impl Chains {
     /// Sorts updates into chains. They form series only if all nodes `know_series`.
-    pub(super) fn new(updates: Vec<Update>, order: Order, know_series: bool) -> Self {
+    pub(super) fn new(
+        mut updates: Vec<Update>,
+        order: Order,
+        know_series: bool,
+        have_same_replicas: impl FnOnce(&[Update]) -> bool,
+    ) -> Self {
         let (mut chains, mut numbers, results) = (Vec::new(), find_chains(&updates, order), vec![None; updates.len()]);
         if know_series && take_turns_with_pushes(&updates, &numbers) {
-            numbers.fill(0);
+            if !have_same_replicas(&updates) && !is_on(Mutation::PipelineIsDistributedTransaction) {
+                extend_pushes(&mut updates);
+            }
+            if take_turns_with_pushes(&updates, &numbers) {
+                numbers.fill(0);
+            }
         }
         for (position, update) in updates.into_iter().enumerate() {
             if numbers[position] == position {
@@ -274,10 +297,12 @@ mod tests {
         Update::new(Action::Command(vec![Bytes::from(*keys)]), names, traits, Protocol::Resp2)
     }
 
-    /// The pieces that are sent together, step by step, if series of more than `members_max` are refused.
+    /// The pieces that are sent together, step by step, if series of more than `members_max` are refused. Only `z` has other replicas.
     fn steps(updates: &[&'static str], know_series: bool, members_max: usize) -> Vec<String> {
-        let (mut chains, mut steps) =
-            (Chains::new(updates.iter().map(update).collect(), Order::ByKey, know_series), Vec::new());
+        let (mut chains, mut steps) = (
+            Chains::new(updates.iter().map(update).collect(), Order::ByKey, know_series, |_| !updates.contains(&"z")),
+            Vec::new(),
+        );
         let names = |piece: &Update| -> Vec<String> {
             piece.members().iter().map(|member| String::from_utf8_lossy(&member.words()[0]).into_owned()).collect()
         };
@@ -330,6 +355,12 @@ mod tests {
     fn pushes_and_other_updates_that_would_take_turns_travel_together() {
         assert_eq!(steps(&["q!", "q", "r!", "r", "s!", "s"], true, 9), ["q!+q+r!+r+s!+s"]);
         assert_eq!(steps(&["q!", "q", "r!"], true, 9), ["q!+q", "wait for 1", "r!"]);
+    }
+
+    #[test]
+    fn lists_with_different_replicas_are_pushed_to_and_trimmed_side_by_side() {
+        assert_eq!(steps(&["q!", "q", "r!", "r", "z!", "z"], true, 9), ["q!+q r!+r z!+z"]);
+        assert_eq!(steps(&["a", "q!", "q", "r!", "r", "z!", "z"], true, 9), ["a", "wait for 1", "q!+q r!+r z!+z"]);
     }
 
     #[test]

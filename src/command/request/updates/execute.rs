@@ -135,9 +135,7 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
 
 async fn run_in_stages(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
     let has_runs = !engine.coordinator.replica.orders_pipelines() || is_on(Mutation::OrderedUpdatesFormRuns);
-    let stages = stages(&updates, has_runs, |updates| {
-        engine.coordinator.have_same_replicas(updates.iter().flat_map(Update::slots))
-    });
+    let stages = stages(&updates, has_runs, |updates| have_same_replicas(engine, updates));
     let mut results = Vec::with_capacity(updates.len());
     let mut updates = updates.into_iter();
     let mut written = Vec::new();
@@ -164,7 +162,9 @@ async fn wait_before_push(engine: &UpdateEngine, slots: Vec<Slot>) {
 }
 
 async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Order) -> Vec<UpdateResult> {
-    let mut chains = Chains::new(updates, order, !engine.coordinator.replica.topology.is_unreplicated());
+    let mut chains = Chains::new(updates, order, !engine.coordinator.replica.topology.is_unreplicated(), |updates| {
+        have_same_replicas(engine, updates)
+    });
     let mut last_written = Vec::new();
     loop {
         let Step { mut awaited, pieces } = chains.next_step();
@@ -186,4 +186,8 @@ async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Ord
         }
         chains.complete(results);
     }
+}
+
+fn have_same_replicas(engine: &UpdateEngine, updates: &[Update]) -> bool {
+    engine.coordinator.have_same_replicas(updates.iter().flat_map(Update::slots))
 }
