@@ -257,6 +257,8 @@ pub enum Mutation {
     DecisionWaitsBehindClaim,
     /// A request gives up although the work that it waits for goes on.
     DeadlineIgnoresProgress,
+    /// Long replies stay in their entries, so that a full ledger drops the entries of others for them.
+    RepliesPushOutEntries,
     /// Pushes and trims of lists with different replicas travel as one series.
     PipelineIsDistributedTransaction,
     /// The keys of a claim travel as a Bloom filter.
@@ -557,6 +559,7 @@ impl Mutation {
         Self::ClaimIsNotPassedOn,
         Self::DecisionWaitsBehindClaim,
         Self::DeadlineIgnoresProgress,
+        Self::RepliesPushOutEntries,
         Self::PipelineIsDistributedTransaction,
         Self::ClaimHasOtherKeys,
         Self::WaveIsUnordered,

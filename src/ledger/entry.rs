@@ -41,7 +41,7 @@ pub(crate) struct KeyUse<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Receipt<'a> {
     pub(crate) id: Version,
-    /// Empty if it was too long to be stored.
+    /// Empty if it was too long to be stored, or is no longer needed.
     pub(crate) reply: &'a [u8],
 }
 

@@ -75,6 +75,16 @@ impl<'a, 'e> History<'a, 'e> {
                 history.pass(entry);
             }
         }
+        // One replica may have had room for a reply for which another had none.
+        for entry in entries {
+            for receipt in &entry.receipts {
+                if let Some(known @ (_, [])) = history.receipts.get_mut(&receipt.id)
+                    && known.0.ballot == entry.ballot
+                {
+                    *known = (entry, receipt.reply);
+                }
+            }
+        }
         history
     }
 

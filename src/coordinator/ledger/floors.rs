@@ -14,7 +14,7 @@ use super::serve::floor;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::writes::in_flight_writes::BatchId;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{LedgerRequest, PeerReply};
+use crate::peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest, Release};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -55,22 +55,36 @@ struct KnownFloor {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
+    tokio::join!(biased; follow_floors(&coordinator), report_answers(&coordinator));
+}
+
+/// Tells the peers which long replies they need not keep. If that is lost, the floors drop these.
+async fn report_answers(coordinator: &ConsistentHashingKvStore) {
+    let replica = &coordinator.replica;
+    loop {
+        let mut message = PeerMessage::new();
+        message.push(&PeerRequest::Ledger(LedgerRequest::Answered(replica.store.ledger.answers_to_report().await)));
+        for node in coordinator.linked_nodes().filter(|&node| replica.peer_has(node, Release::V0_5)) {
+            drop(coordinator.peers.exchange(node, message.clone()));
+        }
+    }
+}
+
+async fn follow_floors(coordinator: &ConsistentHashingKvStore) {
     let replica = &coordinator.replica;
     let mut known = BTreeMap::<NodeNumber, KnownFloor>::new();
-    let mut last_room = usize::MAX;
+    let mut charge = replica.working_memory.charge(0);
     loop {
         let request_timeout = replica.config.request_timeout();
         sleep(request_timeout / ROUNDS_PER_TIMEOUT).await;
-        let own = floor(&coordinator);
-        let room = coordinator.node.memory.ledger_room();
-        if std::mem::replace(&mut last_room, room) != room {
-            replica.store.ledger.set_bytes_max(room);
-        }
+        let own = floor(coordinator);
+        replica.store.ledger.set_bytes_max(coordinator.node.memory.ledger_room());
+        charge.resize(coordinator.node.memory.ledger_excess());
         let is_wanted = coordinator.peer_floors.take_wanted();
         if replica.store.ledger.bytes() == 0 {
             known.retain(|&node, _| !replica.is_linked(node));
             if is_wanted {
-                ask_directly(&coordinator, own).await;
+                ask_directly(coordinator, own).await;
             }
             continue;
         }
@@ -79,7 +93,7 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
         for node in peers(replica) {
             known.entry(node).or_default().asked_at.get_or_insert(began);
         }
-        let (direct, passed_on) = tokio::join!(biased; ask_directly(&coordinator, own), ask_for_unlinked(&coordinator));
+        let (direct, passed_on) = tokio::join!(biased; ask_directly(coordinator, own), ask_for_unlinked(coordinator));
         for (node, floor) in passed_on.into_iter().chain(direct) {
             known.insert(node, KnownFloor { floor, asked_at: None, last_request_at: None });
         }

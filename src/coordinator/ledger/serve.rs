@@ -38,6 +38,10 @@ pub(crate) fn serve(
             Err(drift) => PeerReply::Drift(drift.to_string()),
         },
         LedgerRequest::Floors => PeerReply::Text(coordinator.peer_floors.pass_on()),
+        LedgerRequest::Answered(ref ids) => {
+            store.ledger.release_replies(ids);
+            PeerReply::Ok
+        }
         LedgerRequest::Lost => PeerReply::Integer(replica.sent_results.last_lost(from)),
         LedgerRequest::Publish { ballot, messages } => deliver(coordinator, from, ballot, messages),
     }

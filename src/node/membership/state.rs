@@ -273,7 +273,11 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
             | PeerRequest::Heartbeat
             | PeerRequest::Publish(_)
             | PeerRequest::Ledger(
-                LedgerRequest::Publish { .. } | LedgerRequest::Floor(_) | LedgerRequest::Floors | LedgerRequest::Lost
+                LedgerRequest::Publish { .. }
+                    | LedgerRequest::Floor(_)
+                    | LedgerRequest::Floors
+                    | LedgerRequest::Lost
+                    | LedgerRequest::Answered(_)
             )
             | PeerRequest::Subscriptions(_)
             | PeerRequest::Update(UpdateRequest::ForwardResult { .. } | UpdateRequest::Stop(_))

@@ -55,8 +55,10 @@ const SLOTS_BYTES: usize = 1 << 20;
 const SLOTS_DIVISOR: usize = 1024;
 /// The keys may fill a limit up to this size alone, or a small one would leave them nothing.
 const KEYS_ONLY_BYTES: usize = 32 << 20;
-/// The ledger may take this fraction of the limit from the keys. Beyond that it gets only the room that they leave.
+/// The ledger may take this fraction of the limit from the keys. Beyond that it gets the room that they leave, and at least
+/// the second fraction of the allowance.
 const LEDGER_DIVISOR: usize = 32;
+const LEDGER_ALLOWANCE_DIVISOR: usize = 4;
 /// Tombstones that have to stay count beyond so many bytes: at most half of the limit, and at least a sixteenth.
 const FREE_TOMBSTONE_BYTES: usize = 16 << 20;
 
@@ -356,7 +358,17 @@ impl Memory {
     pub(crate) fn ledger_room(&self) -> usize {
         match self.key_limit() {
             0 => usize::MAX,
-            limit => limit.saturating_sub(self.replica.store.used_bytes()).max(limit / LEDGER_DIVISOR),
+            limit => {
+                limit.saturating_sub(self.replica.store.used_bytes()).max(self.allowance() / LEDGER_ALLOWANCE_DIVISOR)
+            }
+        }
+    }
+
+    /// What the ledger takes beyond its share of the limit. That is working memory.
+    pub(crate) fn ledger_excess(&self) -> usize {
+        match self.key_limit() {
+            0 => 0,
+            limit => self.replica.store.ledger.bytes().saturating_sub(limit / LEDGER_DIVISOR),
         }
     }
 

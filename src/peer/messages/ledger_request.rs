@@ -13,6 +13,7 @@ const MARK: &[u8] = b"MARK";
 const FLOOR: &[u8] = b"FLOOR";
 const FLOORS: &[u8] = b"FLOORS";
 const LOST: &[u8] = b"LOST";
+const ANSWERED: &[u8] = b"ANSWERED";
 const PUBLISH: &[u8] = b"PUBLISH";
 
 /// One of these requests.
@@ -38,6 +39,8 @@ pub enum LedgerRequest<'a> {
     Floors,
     /// Asks a proposer for the highest number of a forwarded update whose result may not have reached the sender: `RLEDGER LOST`.
     Lost,
+    /// Says that the sender has the replies to these requests: `RLEDGER ANSWERED version*`. Not for 0.4.0.
+    Answered(Vec<Version>),
     /// Delivers the messages of an attempt, unless they were delivered before: `RLEDGER PUBLISH ballot messages`.
     Publish {
         /// The ballot of the attempt.
@@ -72,6 +75,12 @@ impl<'a> LedgerRequest<'a> {
             }
             Self::Floor(clock) => encode_words(&[NAME, FLOOR], &[clock.0.to_string().as_bytes()], out),
             Self::Floors => encode_words(&[NAME, FLOORS], &[], out),
+            Self::Answered(ids) => {
+                for &id in ids {
+                    put_version(id, &mut items);
+                }
+                encode_words(&[NAME, ANSWERED], &[&items], out);
+            }
             Self::Lost => encode_words(&[NAME, LOST], &[], out),
             Self::Publish { ballot, messages } => encode_words(&[NAME, PUBLISH], &[&ballot.to_text(), messages], out),
         }
@@ -91,6 +100,7 @@ impl<'a> LedgerRequest<'a> {
                 .ok_or_else(wrong),
             [FLOOR, clock] => Ok(Self::Floor(Hlc(number_of("reading of a clock", clock)?))),
             [FLOORS] => Ok(Self::Floors),
+            [ANSWERED, ids] => take_all(ids, take_version).map(Self::Answered).ok_or_else(wrong),
             [LOST] => Ok(Self::Lost),
             [PUBLISH, ballot, messages] => Ok(Self::Publish { ballot: parse_version(ballot)?, messages }),
             _ => Err(wrong()),

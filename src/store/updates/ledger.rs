@@ -11,8 +11,10 @@ use bytes::Bytes;
 use foldhash::HashSet;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+use tokio::sync::Notify;
 
-use crate::ledger::{Entry, Excerpt};
+use super::long_replies::{LongReplies, SHORT_REPLY_BYTES_MAX};
+use crate::ledger::{Entry, Excerpt, Receipt};
 use crate::mutation::{Mutation, is_on};
 use crate::version::{Hlc, Version};
 
@@ -20,6 +22,8 @@ use crate::version::{Hlc, Version};
 const LEDGER_BYTES_MAX: usize = 128 << 20;
 /// An entry that takes more than this fraction of it is kept without its replies, so that it does not push all others out.
 const ENTRY_DIVISOR: usize = 4;
+/// Long replies take this fraction of it at most.
+const REPLIES_DIVISOR: usize = 2;
 /// How many locks the rows are spread over.
 const SHARDS: usize = 256;
 /// A page of the whole ledger ends with the shard with which it has so many bytes.
@@ -42,6 +46,8 @@ pub struct Ledger {
     bytes: AtomicUsize,
     bytes_max: AtomicUsize,
     forgotten: AtomicU64,
+    long_replies: Mutex<LongReplies>,
+    report_is_due: Notify,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +68,8 @@ struct Row {
 struct HeldEntry {
     state: AtomicU8,
     is_mark: bool,
+    /// The bytes of the replies that it has come with and does not hold itself.
+    long_bytes: u32,
     ballot: Version,
     /// The hash of its first key.
     first_hash: u64,
@@ -106,7 +114,7 @@ impl Row {
 impl ShownEntries {
     fn add(&mut self, entry: &Arc<HeldEntry>) {
         if entry.enter(SHOWN) && self.addresses.insert(Arc::as_ptr(entry).addr()) {
-            self.bytes += entry.bytes.len();
+            self.bytes += entry.bytes.len() + entry.long_bytes as usize;
             self.entries.push(Arc::clone(entry));
         }
     }
@@ -119,6 +127,8 @@ impl Ledger {
             bytes: AtomicUsize::new(0),
             bytes_max: LEDGER_BYTES_MAX.into(),
             forgotten: AtomicU64::new(0),
+            long_replies: Mutex::default(),
+            report_is_due: Notify::new(),
         }
     }
 
@@ -158,6 +168,10 @@ impl Ledger {
         if entry.ballot.hlc() <= self.forgotten() {
             return;
         }
+        let shortened = (bytes.len() > SHORT_REPLY_BYTES_MAX).then(|| self.keep_long_replies(entry)).flatten();
+        let whole_len = bytes.len();
+        let bytes = shortened.as_deref().unwrap_or(bytes);
+        let long_bytes = u32::try_from(whole_len - bytes.len()).unwrap_or(u32::MAX);
         // Each copy of one of its keys brings it again. The row of the last key is the last to be added.
         if let [first, .., last] = &entry.keys[..]
             && was_shown
@@ -172,13 +186,77 @@ impl Ledger {
         let bytes = if is_too_long { entry.without_replies().to_vec().into() } else { SmallVec::from_slice(bytes) };
         let mut hashes = entry.keys.iter().map(|key| hash(key.name)).peekable();
         let first_hash = *hashes.peek().expect("an entry has a key");
-        let held = Arc::new(HeldEntry { state, is_mark: entry.is_mark, ballot: entry.ballot, first_hash, bytes });
+        let held =
+            Arc::new(HeldEntry { state, long_bytes, is_mark: entry.is_mark, ballot: entry.ballot, first_hash, bytes });
         for hash in hashes {
             self.insert_row(Row { time: entry.ballot.hlc(), hash, entry: Arc::clone(&held) }, was_shown);
         }
         if self.bytes() > self.bytes_max.load(Ordering::Relaxed) {
             self.make_room();
         }
+    }
+
+    /// Stores the long replies of an entry, if it has any, and returns its bytes without them.
+    #[inline(never)]
+    fn keep_long_replies(&self, entry: &Entry<'_>) -> Option<Vec<u8>> {
+        let is_long = |receipt: &Receipt<'_>| receipt.reply.len() > SHORT_REPLY_BYTES_MAX;
+        if !entry.receipts.iter().any(is_long) || is_on(Mutation::RepliesPushOutEntries) {
+            return None;
+        }
+        let mut short = entry.clone();
+        let bytes_max = self.bytes_max.load(Ordering::Relaxed) / REPLIES_DIVISOR;
+        self.change_replies(|replies| {
+            for receipt in short.receipts.iter_mut().filter(|receipt| is_long(receipt)) {
+                replies.insert(receipt.id, entry.ballot, std::mem::take(&mut receipt.reply), bytes_max);
+            }
+        });
+        Some(short.to_vec())
+    }
+
+    /// The bytes of an entry with those of its long replies that are still here.
+    fn with_long_replies(&self, held: &HeldEntry) -> Bytes {
+        let Some(entry) = (held.long_bytes > 0).then(|| Entry::decode(&held.bytes)).flatten() else {
+            return Bytes::copy_from_slice(&held.bytes);
+        };
+        let long: Vec<_> =
+            entry.receipts.iter().map(|receipt| self.long_replies.lock().get(receipt.id, held.ballot)).collect();
+        let receipts = entry.receipts.iter().zip(&long);
+        let receipts =
+            receipts.map(|(receipt, long)| Receipt { reply: long.as_deref().unwrap_or(receipt.reply), ..*receipt });
+        let Entry { is_mark, ballot, messages, .. } = entry;
+        Entry { is_mark, ballot, keys: entry.keys.iter().copied().collect(), receipts: receipts.collect(), messages }
+            .to_vec()
+            .into()
+    }
+
+    fn change_replies<T>(&self, change: impl FnOnce(&mut LongReplies) -> T) -> T {
+        let mut replies = self.long_replies.lock();
+        let before = replies.bytes();
+        let result = change(&mut replies);
+        self.bytes.fetch_add(replies.bytes().wrapping_sub(before), Ordering::Relaxed);
+        result
+    }
+
+    /// Notes that this node has the reply to its request `id`, so that no ledger needs it any more.
+    #[inline]
+    pub(crate) fn note_answer(&self, id: Version, reply: &[u8]) {
+        if reply.len() > SHORT_REPLY_BYTES_MAX
+            && self
+                .change_replies(|replies| replies.release_own(id, reply.len(), self.bytes_max.load(Ordering::Relaxed)))
+        {
+            self.report_is_due.notify_one();
+        }
+    }
+
+    /// Waits until the other nodes should be told of such requests, and returns their ids.
+    pub(crate) async fn answers_to_report(&self) -> Vec<Version> {
+        self.report_is_due.notified().await;
+        self.long_replies.lock().take_unreported()
+    }
+
+    /// Drops the long replies of the requests that another node has reported.
+    pub(crate) fn release_replies(&self, ids: &[Version]) {
+        self.change_replies(|replies| ids.iter().for_each(|&id| replies.release(id)));
     }
 
     fn insert_row(&self, row: Row, was_shown: bool) {
@@ -243,7 +321,7 @@ impl Ledger {
 
     /// The excerpt with these entries, by their ballots.
     pub(in crate::store) fn excerpt(&self, shown: &ShownEntries) -> Excerpt {
-        let mut entries: Vec<Bytes> = shown.entries.iter().map(|entry| Bytes::copy_from_slice(&entry.bytes)).collect();
+        let mut entries: Vec<Bytes> = shown.entries.iter().map(|entry| self.with_long_replies(entry)).collect();
         entries.sort_unstable();
         // Read last, so that it covers what was dropped while the entries were collected.
         Excerpt { forgotten: self.forgotten(), entries, ..Excerpt::default() }
@@ -262,6 +340,7 @@ impl Ledger {
                 shard.shrink_to(capacity);
             }
         }
+        self.change_replies(|replies| replies.drop_below(time));
     }
 
     /// Drops the oldest eighth of the time that the entries span, until they fit.
@@ -330,6 +409,32 @@ mod tests {
             ledger.show(hash, at(2), &mut shown);
             assert_eq!(shown.entries.len(), (2..=5).filter(|&step| hash.is_multiple_of(step)).count(), "{hash}");
         }
+    }
+
+    #[test]
+    fn long_replies_push_out_no_entry_and_go_when_they_are_answered() {
+        let ledger = Ledger::new();
+        ledger.set_bytes_max(100_000);
+        let add_with_reply = |time, bytes| {
+            let reply = vec![b'r'; bytes];
+            let mut entry = Entry { ballot: at(time), ..Entry::default() };
+            entry.keys.push(KeyUse::written(b"k", at(0)));
+            entry.receipts.push(Receipt { id: at(time), reply: &reply });
+            ledger.insert(&entry, &entry.to_vec(), false, |_| 1);
+        };
+        let kept = || -> Vec<_> {
+            ledger.page(0).entries.iter().map(|entry| Entry::decode(entry).unwrap().receipts[0].reply.len()).collect()
+        };
+        for (time, bytes) in (1..).zip([4, 20_000, 20_000, 90_000, 1000]) {
+            add_with_reply(time, bytes);
+        }
+        assert_eq!(kept(), [4, 20_000, 0, 0, 1000]);
+        ledger.release_replies(&[at(2), at(6)]);
+        add_with_reply(6, 20_000);
+        add_with_reply(7, 20_000);
+        assert_eq!(kept(), [4, 0, 0, 0, 1000, 0, 20_000]);
+        ledger.drop_below(Hlc(8));
+        assert_eq!(ledger.bytes(), 0);
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod intent_lists;
 pub(super) mod intents;
 pub(super) mod large_intents;
 pub(super) mod ledger;
+mod long_replies;
 mod min_ballots;
 mod peek;
 pub(super) mod promise;

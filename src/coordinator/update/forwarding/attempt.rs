@@ -14,7 +14,7 @@ use crate::coordinator::deadline::Deadline;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::recovery::decision::Decision;
-use crate::coordinator::update::request::result::{KILLED, fenced, refused_with};
+use crate::coordinator::update::request::result::{KILLED, fenced, note_answer, refused_with};
 use crate::coordinator::update::request::words;
 use crate::coordinator::update::request::{RequestId, Traits, Update};
 use crate::coordinator::update::{UpdateEngine, recovery};
@@ -116,6 +116,9 @@ pub(in crate::coordinator::update) async fn run(
                 proposers[*proposer].wait((update, pending.id), &mut sent.result, until).await
             }
         };
+        if let Some(result) = &result {
+            note_answer(&engine.replica, sent.id, result);
+        }
         match (sent.id, result) {
             (Some(id), result @ (None | Some(UpdateResult::Unknown { .. }))) => in_doubt.push((sent, id, result)),
             (_, result) => forwarding.answered(sent.position, node, conclude(engine, update, node, result)),

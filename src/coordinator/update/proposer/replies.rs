@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::update::forwarding::batch_results::Resolution;
+use crate::coordinator::update::request::result::note_answer;
 use crate::peer::{NodeCommunicator, PeerMessage, PeerRequest, Reason, UpdateRequest, UpdateResult};
 use crate::replica::{Replica, TimedResult};
 use crate::ring::{NodeNumber, Slot};
@@ -64,6 +65,7 @@ impl PeerReplies {
         }
         match std::mem::replace(&mut update.reply_to, ReplyTo::Discard) {
             ReplyTo::Batch(results, position) => {
+                note_answer(replica, update.id, &result);
                 let resolution = match result.is_done() {
                     true => Resolution::Ended(result),
                     false => Resolution::Returned(Box::new((update.command.clone(), update.id, result))),

@@ -3,8 +3,10 @@
 use bytes::Bytes;
 
 use super::Action;
+use super::RequestId;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::peer::{Reason, UpdateResult};
+use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::version::Hlc;
 
@@ -56,4 +58,12 @@ pub(in crate::coordinator::update) fn assigned_to(proposer: NodeNumber) -> Updat
 pub(in crate::coordinator::update) fn too_much_at_once() -> UpdateResult {
     let message = "ERR not done: these commands cannot be carried out together".into();
     UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, message }
+}
+
+/// Notes that this node has the result of its request `id`. If that is a reply, no decision will ask for it.
+#[inline]
+pub(in crate::coordinator::update) fn note_answer(replica: &Replica, id: Option<RequestId>, result: &UpdateResult) {
+    if let (Some(id), UpdateResult::Done { reply, .. }) = (id, result) {
+        replica.store.ledger.note_answer(id.version, reply);
+    }
 }
