@@ -257,6 +257,8 @@ pub enum Mutation {
     DecisionWaitsBehindClaim,
     /// A request gives up although the work that it waits for goes on.
     DeadlineIgnoresProgress,
+    /// Work on other keys extends the deadline of a request that may be stuck.
+    AnyProgressExtendsDeadline,
     /// Long replies stay in their entries, so that a full ledger drops the entries of others for them.
     RepliesPushOutEntries,
     /// Pushes and trims of lists with different replicas travel as one series.
@@ -559,6 +561,7 @@ impl Mutation {
         Self::ClaimIsNotPassedOn,
         Self::DecisionWaitsBehindClaim,
         Self::DeadlineIgnoresProgress,
+        Self::AnyProgressExtendsDeadline,
         Self::RepliesPushOutEntries,
         Self::PipelineIsDistributedTransaction,
         Self::ClaimHasOtherKeys,

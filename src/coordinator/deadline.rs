@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::replica::Replica;
 use crate::time::UnixMs;
@@ -17,6 +19,8 @@ use crate::version::Hlc;
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Deadline {
     set_at: Option<Instant>,
+    /// The last sign of progress that has counted for it.
+    last_progress: Option<Instant>,
 }
 
 impl Deadline {
@@ -32,11 +36,23 @@ impl Deadline {
         Some(clock_before(replica, failing_for))
     }
 
-    /// Whether the request has to give up. Sets the deadline, unless it is set.
-    pub(crate) fn has_passed(&mut self, replica: &Replica) -> bool {
-        let last_progress = replica.progress.last().filter(|_| !is_on(Mutation::DeadlineIgnoresProgress));
-        let ends_at = ends_at(self.set(), last_progress, replica.config.request_timeout());
-        Instant::now() >= ends_at
+    /// Whether the request for these keys has to give up. Sets the deadline, unless it is set.
+    ///
+    /// While all keys have their quorums, each request can succeed, and may be waiting for any work by way of others. Otherwise it may
+    /// be stuck, and only work on its own keys counts.
+    pub(crate) fn has_passed<'k>(
+        &mut self,
+        coordinator: &ConsistentHashingKvStore,
+        keys: impl IntoIterator<Item = &'k Bytes>,
+    ) -> bool {
+        let replica = &coordinator.replica;
+        let progress = match coordinator.blocked_by_dead_nodes() {
+            _ if is_on(Mutation::DeadlineIgnoresProgress) => None,
+            Some(_) if !is_on(Mutation::AnyProgressExtendsDeadline) => replica.progress_on(&mut keys.into_iter()),
+            _ => replica.progress.last(),
+        };
+        self.last_progress = self.last_progress.max(progress);
+        Instant::now() >= ends_at(self.set(), self.last_progress, replica.config.request_timeout())
     }
 }
 

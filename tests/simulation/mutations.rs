@@ -165,6 +165,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ClaimIsNotPassedOn
         | Mutation::DecisionWaitsBehindClaim
         | Mutation::DeadlineIgnoresProgress
+        | Mutation::AnyProgressExtendsDeadline
         | Mutation::RepliesPushOutEntries
         | Mutation::PipelineIsDistributedTransaction
         | Mutation::ClaimHasOtherKeys

@@ -168,7 +168,8 @@ impl Batch<'_> {
             }
             let holds_up_pause = !coordinator.replica.topology.gives_permits()
                 && began.elapsed() >= request_timeout * PAUSED_REREAD_TIMEOUTS;
-            if holds_up_pause || deadline.has_passed(&coordinator.replica) {
+            if holds_up_pause || deadline.has_passed(coordinator, undecided.iter().map(|&at| &self.operations[at].key))
+            {
                 return;
             }
             if began.elapsed() >= request_timeout

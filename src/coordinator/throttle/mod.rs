@@ -183,8 +183,8 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
             let is_waited_for = !replica.slow_nodes.contains(node) && !replica.is_peer_syncing(node);
             has_lagging_replica |= is_waited_for && lags(&link, *shortest, request_timeout);
         }
-        // All work is late under overload. But without a quorum, more time would not help.
-        if throttle.waiting() > 0 && coordinator.blocked_by_dead_nodes().is_none() {
+        // All work is late under overload.
+        if throttle.waiting() > 0 {
             replica.progress.note();
         }
         let travel = (round_trip * PERIOD_ROUND_TRIPS).min(request_timeout / 2);

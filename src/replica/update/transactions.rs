@@ -155,6 +155,13 @@ impl Replica {
         self.progress.note_renewal(ballot.node());
     }
 
+    /// When a large transaction with one of these keys was last known to be at work.
+    pub(crate) fn progress_on(&self, keys: &mut dyn Iterator<Item = &Bytes>) -> Option<Instant> {
+        let intents = self.store.large_intents();
+        let renewed_at = keys.take_while(|_| intents.any()).filter_map(|key| intents.renewed_at(key)).max()?;
+        Instant::now().checked_sub(Duration::from_millis(self.wall.now().0.abs_diff(renewed_at.0)))
+    }
+
     /// Tells a coordinator whether the ack of its write is still deferred.
     pub(crate) fn deferred_ack(&self, key: &[u8], version: Version, now: UnixMs) -> PeerReply {
         if !self.may_ack(Slot::of_key(key)) {

@@ -195,6 +195,12 @@ impl LargeIntents<'_> {
         }
     }
 
+    /// When the last one that has this key was renewed.
+    pub(crate) fn renewed_at(self, key: &[u8]) -> Option<UnixMs> {
+        let lists = self.0.intents.lists.lock();
+        lists.standing(self.0.hashed(key).hash).filter_map(|(_, intent)| Some(intent.large.as_ref()?.renewed_at)).max()
+    }
+
     /// Forgets the incomplete intents that `is_abandoned` names, by ballot, beginning and number of keys.
     pub fn drop_incomplete(self, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) {
         for ballot in self.0.intents.large_ballots() {

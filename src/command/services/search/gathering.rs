@@ -117,7 +117,11 @@ impl<'a> Gathering<'a> {
         let (coordinator, replica) = (&self.indexes.coordinator, &self.indexes.coordinator.replica);
         let version = self.indexes.definitions.read().get(&self.index.name).map(|(version, _)| version);
         if replica.topology.epoch != self.topology.epoch || version != Some(self.index.version) {
-            return Err(if self.deadline.has_passed(replica) { self.no_quorum(reason) } else { Unserved::Outdated });
+            return Err(if self.deadline.has_passed(coordinator, []) {
+                self.no_quorum(reason)
+            } else {
+                Unserved::Outdated
+            });
         }
         let mut nodes = coordinator.in_sync_nodes(&[]);
         require_quorum(self.topology, &nodes)?;
@@ -132,7 +136,7 @@ impl<'a> Gathering<'a> {
     /// Waits a little before all searchers are tried again, unless the request has to give up.
     async fn pause(&mut self, reason: Option<&String>) -> Result<(), Unserved> {
         let coordinator = &self.indexes.coordinator;
-        if self.deadline.has_passed(&coordinator.replica) {
+        if self.deadline.has_passed(coordinator, []) {
             return Err(self.no_quorum(reason));
         }
         sleep(coordinator.silence().check_interval()).await;

@@ -57,7 +57,7 @@ impl Indexes {
             require_quorum(&replica.topology, &nodes)?;
             nodes.retain(|node| *node == replica.number || heard.contains(node));
             match require_quorum(&replica.topology, &nodes) {
-                Err(_) if !deadline.has_passed(replica) => sleep(coordinator.silence().check_interval()).await,
+                Err(_) if !deadline.has_passed(coordinator, []) => sleep(coordinator.silence().check_interval()).await,
                 result => return result,
             }
         }

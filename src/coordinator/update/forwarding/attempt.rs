@@ -83,7 +83,7 @@ pub(in crate::coordinator::update) async fn run(
     deadline: &mut Deadline,
 ) {
     let kills = engine.replica.limits.kills();
-    // No claim helps against a transaction that lacks its quorum, and the waits for such claims would extend each other's deadlines.
+    // No claim helps against a transaction that lacks its quorum.
     let starved_since =
         deadline.starved_since(&engine.replica).filter(|_| engine.coordinator.blocked_by_dead_nodes().is_none());
     let (sent, mut proposers) = send(engine, updates, targets, starved_since).await;

@@ -114,7 +114,8 @@ impl UpdateEngine {
         while !forwarding.has_ended() {
             let targets = forwarding.next_attempt(&self.view(updates));
             attempt::run(self, updates, targets, &mut forwarding, deadline).await;
-            forwarding.end_attempt(|| deadline.has_passed(&self.replica));
+            forwarding
+                .end_attempt(|| deadline.has_passed(&self.coordinator, updates.iter().flat_map(|update| &update.keys)));
         }
         forwarding.into_results()
     }

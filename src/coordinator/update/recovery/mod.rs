@@ -95,7 +95,7 @@ async fn repeat(
     for repetition in FIRST_PAUSE.. {
         let left: Vec<usize> =
             (0..updates.len()).filter(|&position| may_repeat(engine, &updates[position], &results[position])).collect();
-        if left.is_empty() || deadline.has_passed(&engine.replica) {
+        if left.is_empty() || deadline.has_passed(&engine.coordinator, left.iter().flat_map(|&at| &updates[at].keys)) {
             break;
         }
         sleep(pause(repetition, request_timeout)).await;
