@@ -13,6 +13,11 @@ const ALL: u16 = (1 << 10) - 1;
 pub struct EventClasses(pub u16);
 
 impl EventClasses {
+    /// Whether commands may publish events, and not only expiry and eviction.
+    pub(crate) fn concern_commands(self) -> bool {
+        LETTERS.bytes().enumerate().any(|(bit, letter)| self.0 & (1 << bit) != 0 && !b"KExe".contains(&letter))
+    }
+
     /// Whether the class with this letter is among them.
     #[must_use]
     pub fn contains(self, letter: char) -> bool {

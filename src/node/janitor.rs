@@ -41,8 +41,7 @@ pub async fn run(local: Arc<Node>) {
         replica.value_cache.sweep(replica.wall.now());
         let captured = replica.store.observers().set_capture_room(local.memory.capture_room());
         replica.value_cache.shrink_to(local.memory.cache_room().saturating_sub(captured));
-        replica.key_proposers.sweep(replica.wall.now());
-        replica.assignments.sweep(Instant::now());
+        replica.assignments.sweep(replica.config.request_timeout(), Instant::now());
         from = expire(replica, from).await;
     }
 }

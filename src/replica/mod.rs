@@ -58,7 +58,6 @@ use peers::clocks::Clocks;
 use peers::contact::PeerInfo;
 use repair::shared::SharedSlots;
 use update::assignments::Assignments;
-use update::key_proposers::KeyProposers;
 use update::lagging_keys::LaggingKeys;
 use update::progress::Progress;
 use update::promise_pauses::PromisePauses;
@@ -115,8 +114,6 @@ pub struct Replica {
     pub working_memory: WorkingMemory,
     /// Values of keys that this node proposes and does not keep.
     pub value_cache: ValueCache,
-    /// The keys that nodes have announced as such.
-    pub(crate) key_proposers: KeyProposers,
     pub(crate) assignments: Assignments,
     lagging_keys: LaggingKeys,
     resolved_ballots: ResolvedBallots,
@@ -183,8 +180,7 @@ impl Replica {
             ordered_pipelines: config.ordered_pipelines.into(),
             working_memory: WorkingMemory::default(),
             value_cache: ValueCache::default(),
-            key_proposers: KeyProposers::default(),
-            assignments: Assignments::new(config.request_timeout()),
+            assignments: Assignments::default(),
             resolved_ballots: ResolvedBallots::default(),
             lagging_keys: LaggingKeys::default(),
             promise_pauses: PromisePauses::new(&config, clocks.last_step().clone()),

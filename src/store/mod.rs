@@ -84,7 +84,6 @@ use slot_cell::SlotCell;
 use updates::fences::{Fences, LedgerView};
 use updates::intents::Intents;
 use updates::promise::Promises;
-use updates::transaction_slots::TransactionSlots;
 use writes::commit::{CommitRules, SlotContext};
 use writes::copy::CopyOrigin;
 use writes::dirty::DirtySlots;
@@ -133,7 +132,6 @@ pub struct LocalKvStore {
     fences: Fences,
     /// The keys that blocked clients wait for.
     pub awaited_keys: AwaitedKeys,
-    transaction_slots: TransactionSlots,
     commit_rules: CommitRules,
     hash_state: RandomState,
     flushes: FlushTracker,
@@ -163,7 +161,6 @@ impl LocalKvStore {
             ledger: Ledger::new(),
             fences: Fences::new(),
             awaited_keys: AwaitedKeys::default(),
-            transaction_slots: TransactionSlots::new(),
             commit_rules: CommitRules::new(&options),
             hash_state: RandomState::default(),
             flushes: FlushTracker::default(),

@@ -52,7 +52,7 @@ use crate::util::phases;
 
 use crate::version::Version;
 use forwarding::Target;
-use forwarding::assigner::Assigner;
+use forwarding::assigner::{Assigner, allows_one_round};
 use forwarding::batch_results::{BatchResults, Resolution};
 use forwarding::recent_proposers::RecentProposers;
 use forwarding::rewrites::Rewrites;
@@ -186,9 +186,10 @@ impl UpdateEngine {
     fn propose_own(self: &Arc<Self>, updates: Vec<Update>, results: &Arc<BatchResults>) -> (Vec<usize>, Vec<Update>) {
         let replica = &*self.replica;
         let arrived_at = Instant::now();
-        let Some(assigner) = Assigner::new(&self.coordinator, arrived_at) else {
+        if !allows_one_round(replica) {
             return ((0..updates.len()).collect(), updates);
-        };
+        }
+        let assigner = Assigner::new(&self.coordinator, arrived_at);
         let now = replica.wall.now_at(arrived_at);
         let mut own = Vec::with_capacity(updates.len());
         let mut others = (Vec::new(), Vec::new());

@@ -24,15 +24,17 @@ const LIFETIME_DIVISOR: u32 = 2;
 /// is still at work, the next updates would go to other nodes, and all would refuse each other.
 const DISTRIBUTED_FACTOR: u32 = 4;
 
+/// That of a key in a value cache lasts as long as the cache keeps a value that is not used.
+const CACHED_LIFETIME: Duration = Duration::from_mins(1);
 /// An assignment is busy if it has so many updates in its lifetime. As many are counted before it moves.
 const BUSY_UPDATES: u32 = 16;
 
-/// Further keys are not assigned.
+/// Further keys are not assigned. Cached ones leave half of that to the others.
 const KEYS_MAX: usize = 65_536;
 
 /// The assignments that one node knows.
+#[derive(Default)]
 pub(crate) struct Assignments {
-    lifetime: Duration,
     hasher: RandomState,
     /// So that nothing is locked while there is none.
     has_any: AtomicBool,
@@ -50,7 +52,8 @@ struct Table {
 #[derive(Clone, Copy)]
 struct Assignment {
     id: Version,
-    noted_at: Instant,
+    /// From when on it is renewed.
+    due_at: Instant,
     expires_at: Instant,
     /// Whether a node has since assigned the key under a larger id, and so does not know of this one.
     is_contested: bool,
@@ -70,16 +73,17 @@ pub(crate) enum Upkeep {
     MoveTo(NodeNumber),
 }
 
-impl Assignments {
-    pub(in crate::replica) fn new(request_timeout: Duration) -> Self {
-        Self {
-            lifetime: request_timeout / LIFETIME_DIVISOR,
-            hasher: RandomState::default(),
-            has_any: AtomicBool::new(false),
-            table: Mutex::default(),
-        }
-    }
+/// How long an assignment lasts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Term {
+    Short,
+    /// Transactions of its keys may be distributed.
+    Distributed,
+    /// Its proposer caches values that it does not keep. It would have to fetch them again after each update at a replica.
+    Cached,
+}
 
+impl Assignments {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         !self.has_any.load(Ordering::Relaxed)
@@ -90,14 +94,28 @@ impl Assignments {
     }
 
     /// Assigns these keys, except for those that have a smaller id.
-    pub(crate) fn note(&self, id: Version, keys: &[&[u8]], is_fully_replicated: bool, now: Instant) {
-        let expires_at = now + self.lifetime * if is_fully_replicated { 1 } else { DISTRIBUTED_FACTOR };
+    pub(crate) fn note(&self, id: Version, keys: &[&[u8]], term: Term, request_timeout: Duration, now: Instant) {
+        let lifetime = request_timeout / LIFETIME_DIVISOR;
+        let (lasts, keys_max) = match term {
+            Term::Short => (lifetime, KEYS_MAX),
+            Term::Distributed => (lifetime * DISTRIBUTED_FACTOR, KEYS_MAX),
+            Term::Cached => (CACHED_LIFETIME, KEYS_MAX / 2),
+        };
+        let new = Assignment { id, due_at: now + lifetime / 2, expires_at: now + lasts, is_contested: false };
         let mut table = self.table.lock();
         for &key in keys {
             let assignment = match self.get(&table, key, now) {
+                Some(known) if (known.id.node(), known.id.incarnation()) == (id.node(), id.incarnation()) => {
+                    Assignment {
+                        id: id.min(known.id),
+                        expires_at: new.expires_at.max(known.expires_at),
+                        is_contested: known.id < id,
+                        ..new
+                    }
+                }
                 Some(known) if known.id < id => Assignment { is_contested: true, ..known },
-                None if table.keys.len() >= KEYS_MAX => continue,
-                _ => Assignment { id, noted_at: now, expires_at, is_contested: false },
+                None if table.keys.len() >= keys_max => continue,
+                _ => new,
             };
             table.keys.insert(self.hasher.hash_one(key), assignment);
         }
@@ -111,15 +129,22 @@ impl Assignments {
     }
 
     /// Counts updates under this node's assignment `id`, by the nodes of their clients.
-    pub(crate) fn count(&self, id: Version, client_nodes: impl Iterator<Item = NodeNumber>, now: Instant) -> Upkeep {
+    pub(crate) fn count(
+        &self,
+        id: Version,
+        client_nodes: impl Iterator<Item = NodeNumber>,
+        request_timeout: Duration,
+        now: Instant,
+    ) -> Upkeep {
+        let lifetime = request_timeout / LIFETIME_DIVISOR;
         let mut table = self.table.lock();
         let uses = table.uses.entry(id).or_insert_with(|| Uses { since: now, by_client_node: VecMap::new() });
         client_nodes.for_each(|node| *uses.by_client_node.get_or_insert_default(node) += 1);
         let total: u32 = uses.by_client_node.values().sum();
         let elapsed = now.saturating_duration_since(uses.since);
-        let is_busy = total > 1 && elapsed * BUSY_UPDATES <= self.lifetime * total;
+        let is_busy = total > 1 && elapsed * BUSY_UPDATES <= lifetime * total;
         let upkeep = if is_busy { Upkeep::Renew } else { Upkeep::LetExpire };
-        if total < BUSY_UPDATES || elapsed < self.lifetime / 4 {
+        if total < BUSY_UPDATES || elapsed < lifetime / 4 {
             return upkeep;
         }
         uses.since = now;
@@ -131,17 +156,13 @@ impl Assignments {
     /// Those of these keys about which nodes disagree with `id`, and if it `is_renewed`, those that are due for that.
     pub(crate) fn outdated<'k>(&self, id: Version, keys: &'k [Bytes], is_renewed: bool, now: Instant) -> Vec<&'k [u8]> {
         self.select(keys, now, |known| {
-            known.is_some_and(|known| known.id != id || known.is_contested || is_renewed && self.is_due(known, now))
+            known.is_some_and(|known| known.id != id || known.is_contested || is_renewed && now >= known.due_at)
         })
     }
 
-    /// Those of these keys that are not assigned for half a lifetime more.
-    pub(crate) fn expiring<'k>(&self, keys: &'k [Bytes], now: Instant) -> Vec<&'k [u8]> {
-        self.select(keys, now, |known| known.is_none_or(|known| self.is_due(known, now)))
-    }
-
-    fn is_due(&self, assignment: Assignment, now: Instant) -> bool {
-        now >= assignment.noted_at + self.lifetime / 2
+    /// Those of these keys that are not assigned under `id` for half a lifetime more.
+    pub(crate) fn expiring<'k>(&self, id: Version, keys: &'k [Bytes], now: Instant) -> Vec<&'k [u8]> {
+        self.select(keys, now, |known| known.is_none_or(|known| known.id != id || now >= known.due_at))
     }
 
     fn select<'k>(
@@ -155,11 +176,12 @@ impl Assignments {
     }
 
     /// Forgets the assignments that have expired.
-    pub(crate) fn sweep(&self, now: Instant) {
+    pub(crate) fn sweep(&self, request_timeout: Duration, now: Instant) {
+        let lifetime = request_timeout / LIFETIME_DIVISOR;
         let mut table = self.table.lock();
         table.keys.retain(|_, known| now < known.expires_at);
         table.uses.retain(|_, uses| {
-            now < uses.since + self.lifetime * uses.by_client_node.values().sum::<u32>().clamp(1, BUSY_UPDATES)
+            now < uses.since + lifetime * uses.by_client_node.values().sum::<u32>().clamp(1, BUSY_UPDATES)
         });
         if table.keys.is_empty() {
             *table = Table::default();
@@ -173,28 +195,39 @@ mod tests {
     use super::*;
     use crate::version::{Hlc, Incarnation};
 
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
     fn id(time: u64, node: u16) -> Version {
         Version::new(Hlc(time), NodeNumber(node), Incarnation::FIRST)
     }
 
     fn setup() -> (Assignments, impl Fn(u64) -> Instant) {
         let began = Instant::now();
-        (Assignments::new(Duration::from_secs(1)), move |ms| began + Duration::from_millis(ms))
+        (Assignments::default(), move |ms| began + Duration::from_millis(ms))
     }
 
     #[test]
     fn the_smallest_id_holds_until_it_expires() {
         let (table, at) = setup();
         let keys = ["a", "b", "c", "d"].map(Bytes::from);
-        table.note(id(1, 2), &[b"a", b"b"], true, at(0));
-        table.note(id(2, 0), &[b"b", b"c"], true, at(100));
+        table.note(id(1, 2), &[b"a", b"b"], Term::Short, TIMEOUT, at(0));
+        table.note(id(2, 0), &[b"b", b"c"], Term::Short, TIMEOUT, at(100));
         assert_eq!(table.find(&keys[1..], at(100)), Some(id(1, 2)));
         assert_eq!(table.outdated(id(1, 2), &keys, true, at(100)), [b"b", b"c"]);
         assert_eq!(table.outdated(id(1, 2), &keys, true, at(250)), [b"a", b"b", b"c"]);
-        assert_eq!(table.expiring(&keys, at(250)), [b"a", b"b", b"d"]);
+        assert_eq!(table.expiring(id(2, 0), &keys[1..], at(250)), [b"b", b"d"]);
         assert_eq!(table.find(&keys, at(500)), Some(id(2, 0)));
-        table.sweep(at(600));
+        table.sweep(TIMEOUT, at(600));
         assert!(table.is_empty());
+    }
+
+    #[test]
+    fn an_assignment_lasts_by_the_present_timeout_and_no_renewal_shortens_it() {
+        let (table, at) = setup();
+        table.note(id(1, 2), &[b"cached"], Term::Cached, TIMEOUT, at(0));
+        table.note(id(1, 2), &[b"cached", b"kept"], Term::Short, 8 * TIMEOUT, at(0));
+        let holds = |ms| ["cached", "kept"].map(|key| table.find(&[key.into()], at(ms)).is_some());
+        assert_eq!([3999, 4000, 60_000].map(holds), [[true, true], [true, false], [false, false]]);
     }
 
     #[test]
@@ -206,8 +239,9 @@ mod tests {
             ([1, 1, 0, 1], 10, Upkeep::MoveTo(NodeNumber(1))),
         ] {
             let (table, at) = setup();
-            let count =
-                |(number, node): (u64, u16)| table.count(id(1, 0), [NodeNumber(node)].into_iter(), at(number * gap_ms));
+            let count = |(number, node): (u64, u16)| {
+                table.count(id(1, 0), [NodeNumber(node)].into_iter(), TIMEOUT, at(number * gap_ms))
+            };
             let upkeeps: Vec<_> = (0..16).zip(nodes.into_iter().cycle()).map(count).collect();
             assert_eq!(upkeeps[15], expected, "{nodes:?}");
         }

@@ -3,7 +3,6 @@
 pub(super) mod assignments;
 mod conditional;
 pub(super) mod forwarded;
-pub(super) mod key_proposers;
 pub(super) mod lagging_keys;
 pub(super) mod limits;
 pub(super) mod progress;

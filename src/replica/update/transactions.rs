@@ -7,6 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::assignments::Term;
 use super::forwarded::SettleCause;
 use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
@@ -74,21 +75,25 @@ impl Replica {
                 PeerReply::Ok
             }
             TransactionRequest::Announce { ballot, keys } => {
-                self.key_proposers.note(&keys, ballot, now);
+                self.assign(ballot, &keys, true);
                 PeerReply::Ok
             }
             TransactionRequest::Assign { id, keys } => {
-                self.assignments.note(id, &keys, self.topology.is_fully_replicated(), Instant::now());
+                self.assign(id, &keys, false);
                 PeerReply::Ok
             }
             TransactionRequest::Ask { version, key } => self.deferred_ack(key, version, now),
         }
     }
 
-    /// The node that has last announced a key, unless it has restarted since and so has lost the value.
-    #[inline]
-    pub(crate) fn key_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
-        self.key_proposers.ballot_of(key).filter(|&ballot| self.check_incarnation(ballot).is_ok()).map(Version::node)
+    /// Notes an assignment of keys. If they `are_cached` at its proposer, it lasts longer.
+    pub(crate) fn assign(&self, id: Version, keys: &[&[u8]], are_cached: bool) {
+        let term = match self.topology.is_fully_replicated() {
+            _ if are_cached => Term::Cached,
+            true => Term::Short,
+            false => Term::Distributed,
+        };
+        self.assignments.note(id, keys, term, self.config.request_timeout(), Instant::now());
     }
 
     /// Forgets the intent of a transaction of which all or no writes are certain to stay, unless settling needs its keys.

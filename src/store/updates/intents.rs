@@ -177,7 +177,6 @@ impl LocalKvStore {
     }
 
     fn add_intent(&self, (ballot, settles): (Version, bool), keys: IntentKeys, is_restored: bool, now: UnixMs) {
-        self.transaction_slots.note(keys.names().map(Slot::of_key), now);
         self.intents.change(|lists| {
             let known = lists.remove(ballot);
             let refused_for = match &known {

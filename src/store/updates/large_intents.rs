@@ -136,7 +136,6 @@ impl LargeIntents<'_> {
         let keys = self.0.intent_keys(keys);
         let Some(missing) = total.checked_sub(before.saturating_add(keys.len())) else { return PartResult::OutOfOrder };
         self.0.promises.min_ballots.keep_by_key(true);
-        self.0.transaction_slots.note(keys.names().map(Slot::of_key), now);
         self.0.intents.change(|lists| {
             match lists.by_ballot.get(&ballot) {
                 None if before == 0 => {

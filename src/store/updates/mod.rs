@@ -17,5 +17,4 @@ mod peek;
 pub(super) mod promise;
 mod promise_table;
 mod reservations;
-pub(super) mod transaction_slots;
 pub(super) mod value_cache;

@@ -1,13 +1,15 @@
 //! When keys are assigned to a proposer, and to which one. `replica/update/assignments.rs` has the table.
 //!
-//! A node proposes its own clients' updates unless their keys are assigned to another one. Keys are assigned when updates of
-//! them conflict, and when the order of their messages or deltas matters.
+//! An update goes to the node to which its keys are assigned. Otherwise its client's node proposes it, or else the ring chooses. Keys are
+//! assigned when updates of them conflict, when the order of their messages or deltas matters, and when a proposer caches them.
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::codec::LARGE_BULK_BYTES;
+use crate::config::EventClasses;
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::update::proposer::queue::UpdateGroup;
 use crate::coordinator::update::request::Update;
 use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
 use crate::replica::{Replica, Upkeep};
@@ -23,6 +25,8 @@ pub(in crate::coordinator::update) struct Assigner<'a> {
     coordinator: &'a ConsistentHashingKvStore,
     replica: &'a Replica,
     now: Instant,
+    /// Whether a client's node proposes. Two rounds would conflict too often, and with events each write would need an assignment.
+    pub(super) prefers_own: bool,
     changes: PeerMessage,
 }
 
@@ -37,26 +41,32 @@ fn first_of(keys: &[Bytes]) -> &[Bytes] {
 }
 
 impl<'a> Assigner<'a> {
-    /// `None` if each key has a fixed proposer. With keyspace events, every write would need an assignment.
-    pub(in crate::coordinator::update) fn new(coordinator: &'a ConsistentHashingKvStore, now: Instant) -> Option<Self> {
+    pub(in crate::coordinator::update) fn new(coordinator: &'a ConsistentHashingKvStore, now: Instant) -> Self {
         let replica = &*coordinator.replica;
-        let is_used = allows_one_round(replica) && coordinator.node.subscriptions.events.active().is_none();
-        is_used.then(|| Self { coordinator, replica, now, changes: PeerMessage::new() })
+        let has_events = coordinator.node.subscriptions.events.active().is_some_and(EventClasses::concern_commands);
+        Self {
+            coordinator,
+            replica,
+            now,
+            prefers_own: allows_one_round(replica) && !has_events,
+            changes: PeerMessage::new(),
+        }
     }
 
-    /// The proposer of an update of this node's clients. `None` leaves it to the replicas of its first key.
+    /// The proposer of an update of this node's clients. `None` leaves it to the ring.
     #[inline]
     pub(in crate::coordinator::update) fn proposer_of(&self, update: &Update) -> Option<NodeNumber> {
         let own = self.replica.number;
         let keys = first_of(&update.keys);
         let has_copy = |slot| self.coordinator.is_replica(slot) && self.replica.may_serve_reads(slot);
         let may_propose = || {
-            update.has_effect()
+            self.prefers_own
+                && update.has_effect()
                 && (has_copy(update.slot) || keys.iter().skip(1).any(|key| has_copy(Slot::of_key(key))))
                 && !self.is_behind(own, keys)
                 && self.coordinator.is_well_linked(own, keys)
         };
-        self.assigned(keys).map(Version::node).or_else(|| self.announced(keys)).or_else(|| may_propose().then_some(own))
+        self.assigned(keys).map(Version::node).or_else(|| may_propose().then_some(own))
     }
 
     /// The assignment that holds for these keys, unless its proposer is in trouble or has restarted.
@@ -68,12 +78,6 @@ impl<'a> Assigner<'a> {
         let id = self.replica.assignments.find(first_of(keys), self.now)?;
         (self.is_fit(id.node(), keys) && self.coordinator.incarnation_of(id.node()) == Some(id.incarnation()))
             .then_some(id)
-    }
-
-    /// A node that has some of these keys in its value cache.
-    #[inline]
-    fn announced(&self, keys: &[Bytes]) -> Option<NodeNumber> {
-        keys.iter().filter_map(|key| self.replica.key_proposer(key)).min().filter(|&node| self.is_fit(node, keys))
     }
 
     /// Whether other nodes should send `node` updates of these keys.
@@ -99,21 +103,17 @@ impl<'a> Assigner<'a> {
         self.replica.behind.all().into_iter().any(|(slot, behind)| behind == node && has_slot(slot))
     }
 
-    /// Notes that a group of updates from the clients of these nodes begins here. Returns the node to which its keys are assigned.
+    /// Notes that a group begins here. Returns the node to which its keys are assigned.
     #[inline]
-    pub(in crate::coordinator::update) fn note_group(
-        &mut self,
-        keys: &[Bytes],
-        client_nodes: impl Iterator<Item = NodeNumber>,
-    ) -> Option<NodeNumber> {
-        let id = self.assigned(keys)?;
-        let keys = first_of(keys);
-        if id.node() == self.replica.number {
-            match self.replica.assignments.count(id, client_nodes, self.now) {
+    pub(in crate::coordinator::update) fn note_group(&mut self, group: &UpdateGroup) -> Option<NodeNumber> {
+        let id = self.assigned(&group.keys)?;
+        let keys = first_of(&group.keys);
+        let Replica { number, assignments, config, .. } = self.replica;
+        if id.node() == *number {
+            let client_nodes = group.updates.iter().map(|update| update.forwarded_by().unwrap_or(*number));
+            match assignments.count(id, client_nodes, config.request_timeout(), self.now) {
                 Upkeep::MoveTo(node) if self.may_move_to(node, keys) => self.assign_all(self.new_id(node, keys)?, keys),
-                upkeep => {
-                    self.assign(id, self.replica.assignments.outdated(id, keys, upkeep != Upkeep::LetExpire, self.now));
-                }
+                upkeep => self.assign(id, assignments.outdated(id, keys, upkeep != Upkeep::LetExpire, self.now)),
             }
         }
         Some(id.node())
@@ -125,7 +125,8 @@ impl<'a> Assigner<'a> {
         let now = replica.wall.now_at(self.now);
         let elsewhere = keys.iter().filter(|key| !replica.topology.replicas(Slot::of_key(key)).contains(node));
         let bytes = |key: &Bytes| Some(replica.likely_record(Slot::of_key(key), key, now)?.value()?.byte_len());
-        self.is_fit(node, keys)
+        self.prefers_own
+            && self.is_fit(node, keys)
             && elsewhere.clone().count() < keys.len()
             && elsewhere.filter_map(bytes).sum::<usize>() < LARGE_BULK_BYTES
     }
@@ -137,24 +138,36 @@ impl<'a> Assigner<'a> {
         let by_ring = || {
             self.replica.topology.replicas(Slot::of_key(&keys[0])).iter().copied().find(|&node| self.is_fit(node, keys))
         };
-        let id = self.assigned(keys).or_else(|| self.new_id(self.announced(keys).or_else(by_ring)?, keys))?;
+        let id = self.assigned(keys).or_else(|| self.new_id(by_ring()?, keys))?;
         self.assign_all(id, keys);
         Some(id.node())
     }
 
     /// Has the next updates of these keys proposed here, so that their messages and deltas follow those of this one on the same links.
     pub(in crate::coordinator::update) fn keep_order(&mut self, keys: &[Bytes]) {
-        let own = self.replica.number;
         let keys = first_of(keys);
-        match self.assigned(keys) {
-            Some(id) if id.node() == own => self.assign(id, self.replica.assignments.expiring(keys, self.now)),
-            None if self.is_fit(own, keys)
-                && let Some(id) = self.new_id(own, keys) =>
-            {
-                self.assign_all(id, keys);
-            }
-            Some(_) | None => {}
+        // The ring sends all updates of one key to the same node.
+        if (self.prefers_own || keys.len() > 1)
+            && let Some(id) = self.own_id(keys)
+        {
+            self.assign(id, self.replica.assignments.expiring(id, keys, self.now));
         }
+    }
+
+    /// The same for as long as the value cache has these keys.
+    pub(in crate::coordinator::update) fn keep_cached(&mut self, keys: &[Bytes]) {
+        let Some(ballot) = self.own_id(keys) else { return };
+        let keys: Vec<_> = keys.iter().map(|key| &key[..]).collect();
+        self.replica.assign(ballot, &keys, true);
+        self.changes.push(&PeerRequest::Transaction(TransactionRequest::Announce { ballot, keys }));
+    }
+
+    /// The id under which this node has these keys, or can take them.
+    fn own_id(&self, keys: &[Bytes]) -> Option<Version> {
+        let own = self.replica.number;
+        self.assigned(keys)
+            .or_else(|| self.new_id(own, keys).filter(|_| self.is_fit(own, keys)))
+            .filter(|id| id.node() == own)
     }
 
     /// An id for `node` that is smaller than those which the keys have.
@@ -173,7 +186,7 @@ impl<'a> Assigner<'a> {
     fn assign(&mut self, id: Version, mut keys: Vec<&[u8]>) {
         keys.retain(|key| !is_commit_record(key));
         if !keys.is_empty() {
-            self.replica.assignments.note(id, &keys, self.replica.topology.is_fully_replicated(), self.now);
+            self.replica.assign(id, &keys, false);
             self.changes.push(&PeerRequest::Transaction(TransactionRequest::Assign { id, keys }));
         }
     }

@@ -1,9 +1,7 @@
 //! Shows `update/forwarding/mod.rs` the proposers as this node sees them, and makes the attempts that it asks for.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 use tokio::time::Instant;
 
 use super::assigner::Assigner;
@@ -16,7 +14,6 @@ use crate::coordinator::update::request::result::{failed, refused};
 use crate::coordinator::update::{Update, UpdateEngine};
 use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::ascending_slots;
 use crate::version::Version;
 
 /// A message waits for no update that is older than this fraction of `request_timeout`.
@@ -25,13 +22,8 @@ const RECENT_DIVISOR: u32 = 10;
 /// The proposers as this node sees them during one attempt.
 struct View<'a> {
     engine: &'a UpdateEngine,
-    /// `None` if each key has a fixed proposer.
-    assigner: Option<Assigner<'a>>,
-    /// The slots that were in transactions lately. Looked up once, so that all updates of a slot get the same proposer.
-    in_transactions: SmallVec<[Slot; 4]>,
-    /// The same for the keys that a proposer has announced.
-    announced: BTreeMap<&'a Bytes, NodeNumber>,
-    /// The same for the slow nodes.
+    assigner: Assigner<'a>,
+    /// The slow nodes. They are looked up once, so that all updates of a slot get the same proposer.
     slow: SmallVec<[NodeNumber; 4]>,
     /// The same for the replicas that are behind on a large value.
     behind: Vec<(Slot, NodeNumber)>,
@@ -50,20 +42,13 @@ impl Proposers for View<'_> {
         {
             return Some(self.own());
         }
-        if let Some(assigner) = &self.assigner {
-            let is_behind = |node| self.behind.contains(&(update.slot, node));
-            let by_ring = || self.engine.preferred_proposer(update.slot, false, refused_by, &self.slow, is_behind);
-            return assigner.proposer_of(update).filter(|node| !refused_by.contains(node)).or_else(by_ring);
-        }
-        let slots = update.slots();
-        let is_shared = slots.len() > 1 || self.in_transactions.binary_search(&update.slot).is_ok();
-        let is_behind = |node| self.behind.iter().any(|(slot, behind)| *behind == node && slots.contains(slot));
-        let replica = slots
-            .iter()
-            .filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by, &self.slow, is_behind))
-            .min()?;
-        let announced = update.keys.iter().filter_map(|key| self.announced.get(key)).copied();
-        Some(announced.filter(|&node| !refused_by.contains(&node) && !is_behind(node)).fold(replica, Ord::min))
+        self.assigner.proposer_of(update).filter(|node| !refused_by.contains(node)).or_else(|| {
+            let slots = if self.assigner.prefers_own { smallvec![update.slot] } else { update.slots() };
+            let is_behind = |node| self.behind.iter().any(|(slot, behind)| *behind == node && slots.contains(slot));
+            let first =
+                |&slot| self.engine.preferred_proposer(slot, slots.len() > 1, refused_by, &self.slow, is_behind);
+            slots.iter().filter_map(first).min()
+        })
     }
 
     fn is_linked(&self, node: NodeNumber) -> bool {
@@ -112,7 +97,7 @@ impl UpdateEngine {
         deadline: &mut Deadline,
     ) -> Vec<UpdateResult> {
         while !forwarding.has_ended() {
-            let targets = forwarding.next_attempt(&self.view(updates));
+            let targets = forwarding.next_attempt(&self.view());
             attempt::run(self, updates, targets, &mut forwarding, deadline).await;
             forwarding
                 .end_attempt(|| deadline.has_passed(&self.coordinator, updates.iter().flat_map(|update| &update.keys)));
@@ -122,8 +107,7 @@ impl UpdateEngine {
 
     /// The proposer for a wave of pops of a key whose wait queue this node keeps.
     pub(crate) fn proposer_of_wave(&self, key: &Bytes) -> NodeNumber {
-        let assigned = Assigner::new(&self.coordinator, Instant::now())
-            .and_then(|assigner| assigner.assigned(std::slice::from_ref(key)));
+        let assigned = Assigner::new(&self.coordinator, Instant::now()).assigned(std::slice::from_ref(key));
         assigned.map_or(self.replica.number, Version::node)
     }
 
@@ -133,27 +117,16 @@ impl UpdateEngine {
         let now = Instant::now();
         // A replica may have refused a write that has met others, but the updates of assigned keys meet in one queue.
         let sender =
-            carrier.and_then(|update| Some(Assigner::new(&self.coordinator, now)?.assigned(&update.keys)?.node()));
+            carrier.and_then(|update| Some(Assigner::new(&self.coordinator, now).assigned(&update.keys)?.node()));
         let mut proposers =
             self.recent_proposers.of(updated, own, self.replica.config.request_timeout() / RECENT_DIVISOR, now);
         proposers.retain(|&node| Some(node) != sender);
         proposers
     }
 
-    fn view<'a>(&'a self, updates: &'a [Update]) -> View<'a> {
-        let replica = &*self.replica;
+    fn view(&self) -> View<'_> {
         let assigner = Assigner::new(&self.coordinator, Instant::now());
-        let with_fixed_proposers = if assigner.is_some() { &[] } else { updates };
-        let is_shared = |&slot: &Slot| replica.store.was_in_transaction(slot, replica.wall.now());
-        let keys = with_fixed_proposers.iter().flat_map(|update| &update.keys);
-        View {
-            engine: self,
-            assigner,
-            in_transactions: ascending_slots(with_fixed_proposers.iter().map(|update| update.slot).filter(is_shared)),
-            announced: keys.filter_map(|key| Some((key, self.announced_proposer(key)?))).collect(),
-            slow: replica.slow_nodes.all(),
-            behind: replica.behind.all(),
-        }
+        View { engine: self, assigner, slow: self.replica.slow_nodes.all(), behind: self.replica.behind.all() }
     }
 
     /// Sends forwarded updates. A proposer that has announced its stop counts as down, so they go to the next one.
@@ -199,15 +172,6 @@ impl UpdateEngine {
     fn may_stand_in(&self, slot: Slot) -> bool {
         let Self { coordinator, replica, .. } = self;
         coordinator.quorum().replicas > 1 && (!coordinator.is_replica(slot) || replica.may_serve_reads(slot))
-    }
-
-    /// The node that has announced that it proposes the transactions of a key, if it can be reached and is not slow.
-    fn announced_proposer(&self, key: &Bytes) -> Option<NodeNumber> {
-        self.replica.key_proposer(key).filter(|&node| {
-            self.is_linked(node)
-                && !self.replica.slow_nodes.contains(node)
-                && self.coordinator.is_well_linked(node, std::slice::from_ref(key))
-        })
     }
 
     /// Whether `node` is this one, or a member with a link that is not silent.

@@ -165,7 +165,7 @@ fn take_two_rounds(engine: &UpdateEngine, group: UpdateGroup) {
 /// If a group's keys are assigned to another node, sends the first attempts of this node's clients there. The others stay,
 /// since their nodes may be unable to reach it.
 #[inline]
-fn give_way(engine: &UpdateEngine, group: &mut UpdateGroup, proposer: Option<NodeNumber>) {
+fn move_to(engine: &UpdateEngine, group: &mut UpdateGroup, proposer: Option<NodeNumber>) {
     let Some(other) = proposer.filter(|&node| node != engine.replica.number) else { return };
     let result = assigned_to(other);
     for update in std::mem::take(&mut group.updates) {
@@ -219,18 +219,12 @@ impl<'a> Round<'a> {
                 engine.replica.store.prefetch_writes(next.map(|update| (update.slot, &update.keys[0][..])));
             }
             let queued = &mut self.computed.queued[number];
-            if let Some(assigner) = &mut assigner {
-                let client_nodes =
-                    queued.updates.iter().map(|update| update.forwarded_by().unwrap_or(engine.replica.number));
-                let proposer = assigner.note_group(&queued.keys, client_nodes);
-                give_way(engine, queued, proposer);
-            }
+            let proposer = assigner.note_group(queued);
+            move_to(engine, queued, proposer);
             if !queued.updates.is_empty()
                 && let Some(group) = computation.add(number, &mut self.computed)
             {
-                if let Some(assigner) = &mut assigner
-                    && (group.messages.is_some() || group.keys(&self.computed).iter().any(|key| key.is_large))
-                {
+                if group.messages.is_some() || group.keys(&self.computed).iter().any(|key| key.is_large) {
                     assigner.keep_order(&self.computed.queued[number].keys);
                 }
                 self.groups.push(group);
@@ -300,7 +294,7 @@ impl<'a> Round<'a> {
                 Decision::Commit => committed += self.answer(place),
                 Decision::FallBack => self.fall_back(
                     place,
-                    assigner.get_or_insert_with(|| Assigner::new(&engine.coordinator, Instant::now())).as_mut(),
+                    assigner.get_or_insert_with(|| Assigner::new(&engine.coordinator, Instant::now())),
                 ),
                 _ => self.answer_unknown(place),
             }
@@ -417,7 +411,7 @@ impl<'a> Round<'a> {
 
     /// Has a group that has had no effect take two rounds, or go to the node to which its keys are assigned.
     #[cold]
-    fn fall_back(&mut self, place: usize, assigner: Option<&mut Assigner<'_>>) {
+    fn fall_back(&mut self, place: usize, assigner: &mut Assigner<'_>) {
         let engine = &**self.engine;
         let group = &self.groups[place];
         let mut queued = std::mem::take(&mut self.computed.queued[group.queued]);
@@ -426,8 +420,8 @@ impl<'a> Round<'a> {
         if let Some(first) = queued.updates.first().filter(|_| group.is_refused) {
             engine.replica.activity.note_conflict(first.key_names());
         }
-        if let Some(assigner) = assigner.filter(|_| group.is_refused) {
-            give_way(engine, &mut queued, assigner.note_conflict(&keys));
+        if group.is_refused {
+            move_to(engine, &mut queued, assigner.note_conflict(&keys));
         }
         let waits_for = if group.is_refused { Phase::Conflicts } else { Phase::Queue };
         queued.updates.iter_mut().for_each(|update| update.begin_wait(waits_for));

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::cluster_view::ClusterView;
 use super::compute::slow;
-use super::forwarding::assigner::allows_one_round;
+use super::forwarding::assigner::{Assigner, allows_one_round};
 use super::recovery::refresh::Refreshes;
 use super::recovery::repair;
 use super::request::RequestId;
@@ -68,7 +68,10 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         if allows_one_round(&engine.replica) {
             threads.on_any(|| one_round::schedule(&engine));
         } else {
-            groups.append(&mut engine.queues.next(engine.group_keys_max()));
+            let mut assigner = Assigner::new(&engine.coordinator, Instant::now());
+            groups.extend(
+                engine.queues.next(engine.group_keys_max()).into_iter().inspect(|group| _ = assigner.note_group(group)),
+            );
         }
         for (keys, cause) in unsettled {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());

@@ -130,14 +130,6 @@ impl ConsistentHashingKvStore {
         self.tell_participants(participants, TransactionRequest::Release { ballot, keys });
     }
 
-    /// Asks all nodes to send the updates of these keys here, where a transaction under `ballot` has used them.
-    pub(super) fn announce_keys(&self, ballot: Version, keys: Vec<&[u8]>) {
-        let replica = &self.replica;
-        replica.key_proposers.note(&keys, ballot, replica.wall.now());
-        let nodes: Vec<_> = replica.topology.numbers().collect();
-        self.tell_participants(&nodes, TransactionRequest::Announce { ballot, keys });
-    }
-
     pub(super) fn tell_participants(&self, participants: &[NodeNumber], request: TransactionRequest<'_>) {
         let request = PeerRequest::Transaction(request);
         for &node in participants.iter().filter(|&&node| node != self.replica.number) {

@@ -70,12 +70,8 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
         Effect::Repair(key, lacking) => {
             engine.replica.forwarded.repair(&key, Repair { lacking, proposer: engine.replica.number });
         }
-        Effect::Announce { ballot, keys } => coordinator.announce_keys(ballot, borrowed(&keys)),
-        Effect::Assign(keys) => {
-            if let Some(mut assigner) = Assigner::new(coordinator, Instant::now()) {
-                assigner.note_conflict(&keys);
-            }
-        }
+        Effect::KeepCached(keys) => Assigner::new(coordinator, Instant::now()).keep_cached(&keys),
+        Effect::Assign(keys) => _ = Assigner::new(coordinator, Instant::now()).note_conflict(&keys),
     }
 }
 
@@ -150,12 +146,8 @@ impl Host for UpdateEngine {
         self.replica.store.large_intents().contains(ballot)
     }
 
-    fn was_in_transaction(&self, slot: Slot, now: UnixMs) -> bool {
-        self.replica.store.was_in_transaction(slot, now)
-    }
-
     fn assigned_proposer(&self, keys: &[Bytes]) -> Option<NodeNumber> {
-        Assigner::new(&self.coordinator, Instant::now())?.assigned(keys).map(Version::node)
+        Assigner::new(&self.coordinator, Instant::now()).assigned(keys).map(Version::node)
     }
 
     fn peer_state(&self, node: NodeNumber) -> PeerState {
@@ -170,10 +162,6 @@ impl Host for UpdateEngine {
 
     fn takes_updates(&self, node: NodeNumber) -> bool {
         self.can_forward_to(node)
-    }
-
-    fn is_slow(&self, node: NodeNumber) -> bool {
-        self.replica.slow_nodes.contains(node)
     }
 
     fn is_open_write(&self, key: &[u8], version: Version) -> bool {

@@ -326,9 +326,7 @@ impl Round<'_> {
         if arrivals.is_empty() && late_arrival.is_none() {
             self.answer(answers);
         } else {
-            if let Some(mut assigner) = Assigner::new(&self.engine.coordinator, Instant::now()) {
-                assigner.keep_order(&keys);
-            }
+            Assigner::new(coordinator, Instant::now()).keep_order(&keys);
             let answers = answers.collect();
             self.steps.push(task::boxed(async move {
                 for arrival in arrivals {

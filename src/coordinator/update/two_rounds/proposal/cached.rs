@@ -46,14 +46,13 @@ pub(super) fn cache_writes(proposal: &mut Proposal, context: &mut StepContext<'_
             cache.put(Record::new(&key.name, value.as_ref(), expires_at), key.version(proposal.kind.ballot()), now);
         }
     }
-    if proposal.settles() {
+    if proposal.settles() || proposal.kind.ballot().is_none() {
         return;
     }
-    let Some(ballot) = proposal.kind.ballot() else { return };
     let announced = proposal.keys.iter().filter(|key| key.uses_cache && cache.takes_announcement(&key.name, now));
     let keys: Vec<Bytes> = announced.map(|key| key.name.clone()).collect();
     if !keys.is_empty() {
-        context.effects.push(Effect::Announce { ballot, keys });
+        context.effects.push(Effect::KeepCached(keys));
     }
 }
 

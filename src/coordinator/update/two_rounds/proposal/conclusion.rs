@@ -248,7 +248,7 @@ impl Proposal {
             let reason = above.filter(is_intent).and_then(|_| context.host.blocked_by_dead_nodes());
             return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended));
         }
-        let other = above.filter(|_| !self.stays())?.node();
+        above.filter(|_| !self.stays())?;
         if self.updates.iter().all(|update| update.may_forward) {
             return Some((reverted(NOT_PROPOSER), Reason::Unavailable));
         }
@@ -258,7 +258,6 @@ impl Proposal {
             Some(node) if node != context.cluster.own && self.attempts.last_conflict.is_some() && self.may_move() => {
                 node
             }
-            _ if self.gives_way_to(other, assigned.is_some(), context) => other,
             _ => return None,
         };
         Some((reverted(CONTENDED), Reason::InUseAt(proposer)))

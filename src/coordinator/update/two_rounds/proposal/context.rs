@@ -74,9 +74,6 @@ pub(in crate::coordinator::update) trait Host {
     /// Whether it has one of a large transaction.
     fn is_large_intent(&self, ballot: Version) -> bool;
 
-    /// Whether a key of this slot was in a transaction lately.
-    fn was_in_transaction(&self, slot: Slot, now: UnixMs) -> bool;
-
     /// The node to which these keys are assigned.
     fn assigned_proposer(&self, keys: &[Bytes]) -> Option<NodeNumber>;
 
@@ -85,9 +82,6 @@ pub(in crate::coordinator::update) trait Host {
 
     /// Whether updates can be forwarded to a node, which needs the links in both directions.
     fn takes_updates(&self, node: NodeNumber) -> bool;
-
-    /// Whether a node, which may be this one, is often late.
-    fn is_slow(&self, node: NodeNumber) -> bool;
 
     /// Whether a reply may rely on this version of a key only after W replicas have marked it.
     fn is_open_write(&self, key: &[u8], version: Version) -> bool;
@@ -145,8 +139,8 @@ pub(in crate::coordinator::update) enum Effect {
     Settle(Vec<Bytes>),
     /// This replica lacks the large value of a key in this version, and has to fetch it.
     Repair(Bytes, Version),
-    /// All nodes are asked to send the updates of these keys here.
-    Announce { ballot: Version, keys: Vec<Bytes> },
+    /// These keys are assigned to this node, whose value cache has them.
+    KeepCached(Vec<Bytes>),
     /// Another update of these keys was in the way, so they are assigned to one proposer.
     Assign(Vec<Bytes>),
 }

@@ -304,10 +304,6 @@ impl Host for TestNode {
         false
     }
 
-    fn was_in_transaction(&self, _: Slot, _: UnixMs) -> bool {
-        false
-    }
-
     fn assigned_proposer(&self, _: &[Bytes]) -> Option<NodeNumber> {
         None
     }
@@ -318,10 +314,6 @@ impl Host for TestNode {
 
     fn takes_updates(&self, node: NodeNumber) -> bool {
         self.down != Some(node)
-    }
-
-    fn is_slow(&self, _: NodeNumber) -> bool {
-        false
     }
 
     fn is_open_write(&self, _: &[u8], version: Version) -> bool {
@@ -481,7 +473,7 @@ fn show_effect(effect: &Effect) -> String {
         Effect::Release { keys, .. } => format!("release {}", show_keys(keys)),
         Effect::Settle(keys) => format!("ask to settle {}", show_keys(keys)),
         Effect::Repair(key, _) => format!("repair {}", text(key)),
-        Effect::Announce { keys, .. } => format!("announce {}", show_keys(keys)),
+        Effect::KeepCached(keys) => format!("keep {}", show_keys(keys)),
         Effect::Assign(keys) => format!("assign {}", show_keys(keys)),
     }
 }

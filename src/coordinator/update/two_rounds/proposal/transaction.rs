@@ -19,10 +19,6 @@ use crate::ring::{NodeNumber, Slot};
 use crate::store::{is_commit_record, is_large_record};
 use crate::version::Version;
 
-/// Updates go to the proposer that is in their way once their pause has grown to this fraction of `request_timeout`.
-const GIVE_WAY_DIVISOR: u32 = 200;
-/// To one with a higher number they go only after this fraction of it, or two proposers would keep swapping updates.
-const GIVE_WAY_TO_ANY_DIVISOR: u32 = 4;
 /// For this fraction of `request_timeout`, a transaction waits until the same replicas have promised all its writes.
 const COMMON_PROMISES_DIVISOR: u32 = 4;
 
@@ -209,27 +205,6 @@ impl Proposal {
     pub(super) fn needs_steps(&self, writes: &TransactionWrites) -> bool {
         self.kind.uses_commit_record() && self.settles()
             || writes.writes.iter().any(|write| is_commit_record(&write.key))
-    }
-
-    /// Whether the updates should go to `other`, whose ballot is in their way. Transactions bring keys to other
-    /// proposers than their own, and a former proposer may have updates left. A busy one would never leave a gap; its queue is fair.
-    pub(super) fn gives_way_to(&self, other: NodeNumber, is_assigned: bool, context: &StepContext<'_>) -> bool {
-        let cluster = &context.cluster;
-        let has_tried_long =
-            self.attempts.time_used(context.now.instant) >= cluster.request_timeout() / GIVE_WAY_TO_ANY_DIVISOR;
-        let has_several_proposers = !cluster.topology.is_fully_replicated()
-            && self.keys.iter().any(|key| context.host.was_in_transaction(key.slot, context.now.wall));
-        let rank = |node| (context.host.is_slow(node), node);
-        let is_time = match has_several_proposers {
-            true => !is_assigned && rank(other) < rank(cluster.own) || has_tried_long,
-            // Plain writes would be in the way at any proposer.
-            false => has_tried_long && !self.attempts.was_overtaken,
-        };
-        is_time
-            && other != cluster.own
-            && self.attempts.next_pause >= cluster.request_timeout() / GIVE_WAY_DIVISOR
-            && self.updates.iter().all(|update| !matches!(update.reply_to, super::ReplyTo::Discard))
-            && context.host.takes_updates(other)
     }
 
     /// Notes the result of the steps of a distributed transaction.
