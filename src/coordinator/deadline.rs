@@ -33,7 +33,8 @@ impl Deadline {
     pub(super) fn starved_since(self, replica: &Replica) -> Option<Hlc> {
         let limit = replica.config.request_timeout() * STARVED_TIMEOUTS;
         let failing_for = Some(self.set_at?.elapsed()).filter(|&time| time >= limit)?;
-        Some(clock_before(replica, failing_for))
+        let elapsed_ms = failing_for.as_millis().try_into().unwrap_or(u64::MAX);
+        Some(Hlc::first_of(UnixMs(replica.next_id().hlc().wall().0.saturating_sub(elapsed_ms))))
     }
 
     /// Whether the request for these keys has to give up. Sets the deadline, unless it is set.
@@ -54,12 +55,6 @@ impl Deadline {
         self.last_progress = self.last_progress.max(progress);
         Instant::now() >= ends_at(self.set(), self.last_progress, replica.config.request_timeout())
     }
-}
-
-/// The time on this node's clock that is so long ago.
-pub(super) fn clock_before(replica: &Replica, elapsed: Duration) -> Hlc {
-    let elapsed_ms = elapsed.as_millis().try_into().unwrap_or(u64::MAX);
-    Hlc::first_of(UnixMs(replica.next_id().hlc().wall().0.saturating_sub(elapsed_ms)))
 }
 
 /// The time begins anew with each sign of progress, up to a limit.

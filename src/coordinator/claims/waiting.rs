@@ -59,8 +59,13 @@ impl Claims {
         result
     }
 
+    /// The age and the expiry of the oldest claim for which such a request has to wait.
     #[cold]
-    fn find(&self, keys: &mut dyn Iterator<Item = &[u8]>, age: Option<Version>) -> Option<(Version, Instant)> {
-        self.change(|table| table.older_than(age)).find(keys)
+    pub(in crate::coordinator) fn find(
+        &self,
+        keys: &mut dyn Iterator<Item = &[u8]>,
+        age: Option<Version>,
+    ) -> Option<(Version, Instant)> {
+        self.has_any.load(Ordering::Relaxed).then(|| self.change(|table| table.older_than(age)).find(keys))?
     }
 }

@@ -269,7 +269,7 @@ impl UpdateEngine {
             return None;
         }
         let now = Instant::now();
-        let mut proposal = Proposal::new(group, request_timeout, now);
+        let mut proposal = Proposal::new(group, now);
         if is_alone {
             proposal.become_slow(now);
         }
@@ -299,7 +299,7 @@ impl UpdateEngine {
         let charge = Some(self.settled_keys.charge(keys.len()));
         let group =
             UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![settling_update(keys)], charge };
-        retries.push(self, Proposal::new(group, self.replica.config.request_timeout(), Instant::now()));
+        retries.push(self, Proposal::new(group, Instant::now()));
     }
 
     /// Whether all these keys still have intents here that nobody is settling. A slow attempt is taken for abandoned until

@@ -214,7 +214,7 @@ impl KeyQueues {
     }
 
     /// Whether an update that finishes other requests may be waiting for these keys, itself or behind one with further keys.
-    pub(super) fn hold_up_finishing<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
+    pub(in crate::coordinator::update) fn hold_up_finishing<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
         let state = self.0.lock();
         let may_be_needed = |ticket: &Ticket| {
             let Waiting { update, keys, .. } = &state.waiting[ticket];

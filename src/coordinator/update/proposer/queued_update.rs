@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::timing::Timing;
+use crate::coordinator::Action;
 use crate::coordinator::update::forwarding::batch_results::BatchResults;
 use crate::coordinator::update::request::RequestId;
 use crate::coordinator::update::{KeyListings, Update};
@@ -92,6 +93,12 @@ impl QueuedUpdate {
     /// Notes that it leaves the round that calls this, if one does, and then `waits_for` something.
     pub(in crate::coordinator::update) fn begin_wait(&mut self, waits_for: Phase) {
         self.timing.begin_wait(self.arrived_at, waits_for);
+    }
+
+    /// Since when its request has been failing, if that is starved or in doubt.
+    pub(in crate::coordinator::update) fn failing_since(&self) -> Option<Hlc> {
+        let doubt = if let Action::Decide(doubt) = self.command.action { Some(doubt.id.hlc()) } else { None };
+        doubt.into_iter().chain(self.starved_since).min()
     }
 
     /// With whose other work it takes turns if it is slow.

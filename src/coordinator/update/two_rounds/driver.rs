@@ -146,6 +146,14 @@ impl Host for UpdateEngine {
         self.replica.store.large_intents().contains(ballot)
     }
 
+    fn oldest_claim(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> Option<Version> {
+        Some(self.coordinator.claims.find(keys, None)?.0)
+    }
+
+    fn hold_up_finishing(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> bool {
+        self.queues.hold_up_finishing(keys)
+    }
+
     fn assigned_proposer(&self, keys: &[Bytes]) -> Option<NodeNumber> {
         Assigner::new(&self.coordinator, Instant::now()).assigned(keys).map(Version::node)
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::context::StepContext;
-use crate::coordinator::claims::RenewedClaim;
 use crate::ring::NodeNumber;
 use crate::version::Version;
 
@@ -13,18 +12,6 @@ use crate::version::Version;
 /// `request_timeout`. The pause grows each time and is random, so that two proposers do not keep meeting.
 const PAUSE_DIVISOR_FIRST: u32 = 1000;
 const PAUSE_DIVISOR_MIN: u32 = 20;
-
-/// The place of a proposal among the requests that compete for its keys.
-#[derive(Default)]
-pub(in crate::coordinator::update) struct Priority {
-    /// When it first waited for a claim, or made one.
-    pub age: Option<Version>,
-    pub claim: Option<RenewedClaim>,
-    /// If it is starved: until when it waits for older claims in any case.
-    pub patient_until: Option<Instant>,
-    /// How often keys had been added when it last claimed them.
-    pub(super) claimed_extensions: Option<usize>,
-}
 
 /// What a proposal remembers of its attempts so far.
 pub(super) struct Attempts {
@@ -35,28 +22,35 @@ pub(super) struct Attempts {
     pub(super) last_conflict: Option<Version>,
     /// The pause before the next attempt.
     pub(super) pause: Duration,
-    /// The longest pause after the next conflict.
-    pub(super) next_pause: Duration,
     /// How many attempts have failed because another request was in the way.
     pub(super) losses: u32,
-    /// Whether the last of these was out of reach: see `conclusion.rs`.
+    /// Whether the last of these cannot share its rounds, because it is large or its proposer has no link.
     pub(super) is_rival_out_of_reach: bool,
     /// Whether an attempt has found a plain write above its ballot.
     pub(super) was_overtaken: bool,
+    /// Its age among the claims, and when it first waited or claimed.
+    pub(super) age: Option<(Version, Instant)>,
+    /// How often keys had been added when it last claimed them.
+    pub(super) claimed_extensions: Option<usize>,
 }
 
 impl Attempts {
-    pub(super) fn new(request_timeout: Duration, now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             count: 0,
             began: now,
             last_conflict: None,
             pause: Duration::ZERO,
-            next_pause: request_timeout / PAUSE_DIVISOR_FIRST,
             losses: 0,
             is_rival_out_of_reach: false,
             was_overtaken: false,
+            age: None,
+            claimed_extensions: None,
         }
+    }
+
+    pub(super) fn has_claimed(&self) -> bool {
+        self.claimed_extensions.is_some()
     }
 
     /// The time that counts toward the time limit.
@@ -72,8 +66,8 @@ impl Attempts {
         if let Some(above) = conflict {
             // If that version is too far ahead, the next ballot is below it, and time runs out.
             let _ = context.clock.observe(above.hlc(), context.now.wall);
-            self.pause = jittered(self.next_pause, above, context.cluster.own);
-            self.next_pause = (self.next_pause * 2).min(context.cluster.request_timeout() / PAUSE_DIVISOR_MIN);
+            let divisor = PAUSE_DIVISOR_FIRST.unbounded_shr(self.losses - 1).max(PAUSE_DIVISOR_MIN);
+            self.pause = jittered(context.cluster.request_timeout() / divisor, above, context.cluster.own);
         }
     }
 }

@@ -5,27 +5,20 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cached::cache_writes;
+use super::contention::{self, Event, Role, Situation, Step};
 use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::QuorumError;
-use crate::coordinator::claims::{QUICK_LOSSES_MAX, RenewedClaim};
 use crate::coordinator::cluster::publish::are_large;
 use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::compute::workspace::{Output, Workspace};
 use crate::coordinator::update::forwarding::assigner::ASSIGNED_KEYS_MAX;
-use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo};
+use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::request::Action;
 use crate::coordinator::update::request::result::{CONTENDED, failed, fenced};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::pubsub::OwnedMessage;
-use crate::version::{Hlc, Version};
-
-/// A large transaction gets so many attempts, however long they take.
-const LARGE_ATTEMPTS_MIN: usize = 8;
-
-/// Quick updates that meet go to one proposer, where they share their rounds. Claims would only make them take turns, so they are
-/// the last resort: it comes when the pause after a loss would reach its limit.
-const LOSSES_MAX: u32 = 6;
+use crate::version::Version;
 
 /// The error of updates that gave way, because another node is their preferred proposer.
 const NOT_PROPOSER: &str = "other updates of the key were in the way, which its proposer would have put in order";
@@ -62,64 +55,71 @@ impl Proposal {
             }
             self.end_attempt();
         }
+        let rival = self.conflicting_ballot();
+        let host = context.host;
         self.attempts.is_rival_out_of_reach =
-            self.conflicting_ballot().is_some_and(|rival| is_out_of_reach(rival, context));
-        if let Some((error, reason)) = self.failure(context)
+            rival.is_some_and(|rival| host.is_large_intent(rival) || !host.takes_updates(rival.node()));
+        let keys: Vec<_> = self.keys.iter().take(ASSIGNED_KEYS_MAX).map(|key| key.name.clone()).collect();
+        let assigned = host.assigned_proposer(&keys).filter(|&node| node != context.cluster.own);
+        let time_used = self.attempts.time_used(context.now.instant);
+        let step = self.step_after(Event::Failed { has_lost: rival.is_some(), time_used, assigned }, context);
+        if let Some((error, reason)) = self.failure(step, context)
             && !self.has_more_to_settle(context)
         {
             return self.fail(context, &error, reason);
         }
-        if self.conflicting_ballot().is_some() && self.may_move() && !self.stays() {
-            context.effects.push(Effect::Assign(self.keys_to_assign()));
-        }
+        context.effects.extend((step == Step::Assign).then_some(Effect::Assign(keys)));
         // Without its keys, the next attempt could not confirm it.
         self.computation.latest.take_if(|computed| !computed.has_keys());
-        self.attempts.plan_retry(self.conflicting_ballot(), context);
+        self.attempts.plan_retry(rival, context);
         Next::Retry
     }
 
-    /// Whether it has to claim its keys before the next attempt.
-    pub(in crate::coordinator::update) fn needs_claim(&self) -> bool {
-        let losses_max = match self.attempts.is_rival_out_of_reach {
-            _ if self.is_slow() || self.is_large() => 0,
-            true => QUICK_LOSSES_MAX,
-            false => LOSSES_MAX,
-        };
-        // Updates wait for settling in any case.
-        let has_lost_to_updates = self.attempts.losses > losses_max && !self.settles();
-        (self.attempts.was_overtaken || has_lost_to_updates || self.starved_since().is_some())
-            && self.priority.claimed_extensions != Some(self.computation.extensions)
-            && !self.updates.is_empty()
-            && !is_on(Mutation::KeysAreNotClaimed)
+    /// What it does before its next attempt, and its age among the claims. `None`: it makes that attempt.
+    pub(in crate::coordinator::update) fn next_step(&mut self, context: &StepContext<'_>) -> Option<(Step, Version)> {
+        let StepContext { now, clock, host, .. } = *context;
+        let event = host.oldest_claim(&mut self.key_names()).map_or(Event::Free, |oldest| Event::Claimed {
+            age: Duration::from_millis(clock.tick(now.wall).wall().0.saturating_sub(oldest.hlc().wall().0)),
+            is_older: self.attempts.age.is_none_or(|(age, _)| oldest < age),
+            holds_up: host.hold_up_finishing(&mut self.key_names()) && !is_on(Mutation::DecisionWaitsBehindClaim),
+            waited: self.attempts.age.map_or(Duration::ZERO, |(_, since)| now.instant - since),
+        });
+        let step = Some(self.step_after(event, context)).filter(|&step| step != Step::Attempt)?;
+        let (age, _) = *self.attempts.age.get_or_insert_with(|| {
+            let lost_at = self.updates.iter().filter_map(QueuedUpdate::failing_since).min();
+            let time = lost_at.unwrap_or_else(|| clock.tick(now.wall));
+            (Version::new(time, context.cluster.own, context.incarnation), now.instant)
+        });
+        Some((step, age))
     }
 
-    /// Since when the oldest of its starved requests has been failing.
-    pub(in crate::coordinator::update) fn starved_since(&self) -> Option<Hlc> {
-        let oldest = self.updates.iter().filter_map(|update| update.starved_since).min();
-        oldest.filter(|_| !is_on(Mutation::StarvedUpdateDoesNotClaim))
+    fn step_after(&self, event: Event, context: &StepContext<'_>) -> Step {
+        let role = match self.updates.first().map(|update| &update.command.action) {
+            _ if self.settles() => Role::Settling,
+            Some(Action::Decide(_)) => Role::Decision,
+            _ if self.updates.iter().all(|update| update.command.action.finishes_others()) => Role::Upkeep,
+            _ if self.updates.iter().all(|update| update.may_forward) => Role::StandIn,
+            _ => Role::Request,
+        };
+        let situation = Situation {
+            role,
+            is_slow: self.is_slow(),
+            is_large: self.is_large(),
+            is_starved: self.updates.iter().any(|update| update.starved_since.is_some())
+                && !is_on(Mutation::StarvedUpdateDoesNotClaim),
+            may_claim: self.attempts.claimed_extensions != Some(self.computation.extensions) && !self.is_empty(),
+            attempts: &self.attempts,
+            request_timeout: context.cluster.request_timeout(),
+        };
+        contention::next_step(&situation, event)
     }
 
     /// Notes that it has claimed its present keys. From now on its prepares give way to nobody, and a pause would only hold
     /// up the requests that wait for it.
-    pub(in crate::coordinator::update) fn note_claim(&mut self, claim: RenewedClaim) {
-        self.priority.claim = Some(claim);
+    pub(in crate::coordinator::update) fn note_claim(&mut self) {
         self.attempts.pause = Duration::ZERO;
-        self.priority.claimed_extensions = Some(self.computation.extensions);
+        self.attempts.claimed_extensions = Some(self.computation.extensions);
         self.keys.iter_mut().for_each(|key| key.flags.force = true);
-    }
-
-    /// The id of the oldest request that it decides.
-    pub(in crate::coordinator::update) fn oldest_doubt(&self) -> Option<Version> {
-        let doubt = |update: &QueuedUpdate| match update.command.action {
-            Action::Decide(doubt) => Some(doubt.id),
-            _ => None,
-        };
-        self.updates.iter().filter_map(doubt).min()
-    }
-
-    /// Whether all its updates are work on which earlier requests may depend.
-    pub(in crate::coordinator::update) fn finishes_others(&self) -> bool {
-        self.updates.iter().all(|update| update.command.action.finishes_others())
     }
 
     /// Whether replicas have asked for further keys to be settled with its own. Their intents may be why the attempt has failed,
@@ -217,7 +217,7 @@ impl Proposal {
     }
 
     /// The error with which the updates end at this proposer, if they do.
-    fn failure(&self, context: &StepContext<'_>) -> Option<(QuorumError, Reason)> {
+    fn failure(&self, step: Step, context: &StepContext<'_>) -> Option<(QuorumError, Reason)> {
         let needed = context.cluster.topology.quorum.write;
         let reverted = |reason: &str| QuorumError::Reverted { acks: 0, needed, reason: Some(reason.to_owned()) };
         let is_written = |key: &ProposalKey| key.is_changed && matches!(key.state, KeyState::Done);
@@ -234,51 +234,21 @@ impl Proposal {
         if self.keys.iter().any(|key| context.host.has_withdrawn_from(&key.name)) {
             return Some((reverted(BEHIND), Reason::Unavailable));
         }
-        // A prepare that only needs force is repeated even if that is late: once for each key.
-        let above = self.conflicting_ballot();
-        let request_timeout = context.cluster.request_timeout();
-        let timeout = if above.is_some() { request_timeout } else { 2 * request_timeout };
-        let has_attempts_left = self.is_large() && self.attempts.count < LARGE_ATTEMPTS_MIN;
-        if self.attempts.time_used(context.now.instant) >= timeout && !has_attempts_left {
-            // Only an intent stays in the way under one ballot. That of this attempt is about to be resolved.
-            let is_intent = |&above: &Version| {
-                Some(above) == self.attempts.last_conflict
-                    || Some(above) != self.kind.ballot() && context.host.has_intent(above)
-            };
-            let reason = above.filter(is_intent).and_then(|_| context.host.blocked_by_dead_nodes());
-            return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended));
-        }
-        above.filter(|_| !self.stays())?;
-        if self.updates.iter().all(|update| update.may_forward) {
-            return Some((reverted(NOT_PROPOSER), Reason::Unavailable));
-        }
-        let assigned = context.host.assigned_proposer(&self.keys_to_assign());
-        // The first conflict may be one that a larger ballot ends.
-        let proposer = match assigned {
-            Some(node) if node != context.cluster.own && self.attempts.last_conflict.is_some() && self.may_move() => {
-                node
+        match step {
+            Step::Return => {
+                // Only an intent stays in the way under one ballot. That of this attempt is about to be resolved.
+                let is_intent = |&above: &Version| {
+                    Some(above) == self.attempts.last_conflict
+                        || Some(above) != self.kind.ballot() && context.host.has_intent(above)
+                };
+                let reason =
+                    self.conflicting_ballot().filter(is_intent).and_then(|_| context.host.blocked_by_dead_nodes());
+                Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended))
             }
-            _ => return None,
-        };
-        Some((reverted(CONTENDED), Reason::InUseAt(proposer)))
-    }
-
-    /// Whether it stays at this proposer, and relies on a claim. At another one it would be a new request.
-    fn stays(&self) -> bool {
-        self.attempts.is_rival_out_of_reach || self.priority.claim.is_some() && self.is_slow()
-    }
-
-    /// Whether its updates could go to another proposer, and might fare better there. Plain writes would be in the way at any,
-    /// and a slow update would run once more.
-    fn may_move(&self) -> bool {
-        !self.attempts.was_overtaken
-            && !self.is_slow()
-            && !self.is_large()
-            && self.updates.iter().all(|update| !matches!(update.reply_to, ReplyTo::Discard))
-    }
-
-    fn keys_to_assign(&self) -> Vec<Bytes> {
-        self.keys.iter().take(ASSIGNED_KEYS_MAX).map(|key| key.name.clone()).collect()
+            Step::Move(None) => Some((reverted(NOT_PROPOSER), Reason::Unavailable)),
+            Step::Move(Some(proposer)) => Some((reverted(CONTENDED), Reason::InUseAt(proposer))),
+            Step::Attempt | Step::Assign | Step::Claim | Step::Wait => None,
+        }
     }
 
     /// The version or ballot that was in the way; `None` if the prepares only need force.
@@ -294,9 +264,4 @@ impl Proposal {
         });
         conflicts.max()
     }
-}
-
-/// Whether an update cannot share its rounds with the one under this ballot, because that is large or its proposer has no link.
-fn is_out_of_reach(rival: Version, context: &StepContext<'_>) -> bool {
-    context.host.is_large_intent(rival) || !context.host.takes_updates(rival.node())
 }

@@ -74,6 +74,12 @@ pub(in crate::coordinator::update) trait Host {
     /// Whether it has one of a large transaction.
     fn is_large_intent(&self, ballot: Version) -> bool;
 
+    /// The age of the oldest claim that has one of these keys.
+    fn oldest_claim(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> Option<Version>;
+
+    /// Whether work that finishes earlier requests is queued for these keys.
+    fn hold_up_finishing(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> bool;
+
     /// The node to which these keys are assigned.
     fn assigned_proposer(&self, keys: &[Bytes]) -> Option<NodeNumber>;
 

@@ -5,6 +5,7 @@
 //!
 //! | step | what the proposal does | what the caller does next |
 //! |---|---|---|
+//! | [`Proposal::next_step`] | looks at its losses and at the claims | claims its keys or waits, if it has to |
 //! | [`Proposal::find_keys`] | predicts which keys it needs | goes on, unless it has become slow or empty |
 //! | [`Proposal::begin_attempt`] | chooses the [`Kind`] of the attempt | sends the prepares, at once or in [`Parts`] |
 //! | [`Proposal::complete`] | notes the result of each prepare | goes on after the last one |
@@ -21,6 +22,9 @@ mod attempts;
 mod cached;
 mod compute;
 mod conclusion;
+mod contention;
+#[cfg(test)]
+mod contention_tests;
 mod context;
 mod key;
 mod kind;
@@ -42,6 +46,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::ledger::review::Review;
 use crate::coordinator::update::compute::time_readings::TimeReadings;
 use crate::coordinator::update::compute::workspace::Workspace;
@@ -61,12 +66,13 @@ use crate::util::job::Job;
 use crate::util::phases::Phase as TimedPhase;
 use crate::version::Version;
 
+pub(in crate::coordinator::update) use contention::Step;
 pub(in crate::coordinator::update) use context::{Effect, Host, KeysToSettle, Moment, PeerState, StepContext};
 pub(in crate::coordinator::update) use key::KeyVersions;
 pub(in crate::coordinator::update) use large::Parts;
 use proof::Proof;
 
-use attempts::{Attempts, Priority};
+use attempts::Attempts;
 use key::{KeyState, ProposalKey, Rewrite};
 use kind::{Kind, Pace, Phase, Purpose, Settlement};
 
@@ -85,7 +91,7 @@ pub(in crate::coordinator::update) struct Proposal {
     began_alone: bool,
     computation: Computation,
     attempts: Attempts,
-    pub(in crate::coordinator::update) priority: Priority,
+    pub(in crate::coordinator::update) claim: Option<RenewedClaim>,
     proof: Proof,
     /// How many operations of the current phase are not done.
     awaited: usize,
@@ -134,7 +140,7 @@ pub(in crate::coordinator::update) enum Next {
 }
 
 impl Proposal {
-    pub(in crate::coordinator::update) fn new(group: UpdateGroup, request_timeout: Duration, now: Instant) -> Self {
+    pub(in crate::coordinator::update) fn new(group: UpdateGroup, now: Instant) -> Self {
         let UpdateGroup { keys, updates, charge } = group;
         let mut members = updates.iter().flat_map(|update| update.command.members());
         let needs_value = !members.all(|member| member.traits.contains(Traits::IGNORES_VALUES));
@@ -168,8 +174,8 @@ impl Proposal {
             charge: charge.filter(|_| updates[0].company != Company::Slow),
             updates,
             computation: Computation::default(),
-            attempts: Attempts::new(request_timeout, now),
-            priority: Priority::default(),
+            attempts: Attempts::new(now),
+            claim: None,
             proof: Proof::default(),
             awaited: 0,
             next_written: 0,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::Step;
 use super::large::Part;
 use super::{Effect, Host, KeysToSettle, Kind, Moment, Next, Parts, PeerState, Proposal, StepContext};
 use crate::clock::HybridClock;
@@ -46,6 +47,14 @@ pub(super) struct TestNode {
     pub(super) down: Option<NodeNumber>,
     /// The version of a plain write that its coordinator has not finished.
     pub(super) open_write: Option<u64>,
+    /// The node to which all keys are assigned.
+    pub(super) assigned: Option<NodeNumber>,
+    /// The age of another node's claim of all keys.
+    pub(super) claim: Option<u64>,
+    /// Whether a decision is queued behind the proposal.
+    pub(super) has_queued_decision: bool,
+    /// Changes each update before it is proposed.
+    pub(super) mark: fn(&mut QueuedUpdate),
     topology: Topology,
     now: Moment,
     clock: HybridClock,
@@ -76,6 +85,10 @@ impl TestNode {
             traits: Traits::empty(),
             down: None,
             open_write: None,
+            assigned: None,
+            claim: None,
+            has_queued_decision: false,
+            mark: |_| {},
             topology: topology_of(count),
             now,
             clock,
@@ -87,7 +100,7 @@ impl TestNode {
     pub(super) fn play(self, transcript: &str) {
         let mut lines = transcript.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let group = self.group(lines.next().unwrap().strip_prefix("> ").unwrap());
-        let proposal = Proposal::new(group, self.cluster().request_timeout(), self.now.instant);
+        let proposal = Proposal::new(group, self.now.instant);
         let mut player = Player {
             node: self,
             proposal,
@@ -119,6 +132,7 @@ impl TestNode {
             let id = update.has_effect().then(|| RequestId::new(parse_version(&(group.updates.len() + 1).to_string())));
             group.updates.push(QueuedUpdate::new(update, ReplyTo::Discard).with_id(id));
         }
+        group.updates.iter_mut().for_each(self.mark);
         group.keys.sort();
         group.keys.dedup();
         group
@@ -148,6 +162,13 @@ impl Player {
     }
 
     fn begin_attempt(&mut self) {
+        while let Some((step, age)) = self.step(|proposal, context| proposal.next_step(context)) {
+            if step == Step::Wait {
+                return self.output.push_back("wait".to_owned());
+            }
+            self.output.push_back(format!("claim with age {}", age.hlc().0));
+            self.proposal.note_claim();
+        }
         assert!(self.step(Proposal::find_keys));
         self.step(|proposal, context| proposal.begin_attempt(context));
         let time = self.node.clock.tick(self.node.now.wall);
@@ -188,6 +209,9 @@ impl Player {
     fn take(&mut self, input: &str) {
         if let Some(millis) = input.strip_suffix(" ms pass") {
             self.node.now.instant += Duration::from_millis(millis.parse().unwrap());
+        } else if let Some(state) = input.strip_prefix("the claim ") {
+            self.node.claim.take_if(|_| state == "ends");
+            self.begin_attempt();
         } else if let Some(end) = input.strip_prefix("the review ") {
             self.proposal.reviewed(self.ballot, (end == "succeeds").then(Excerpt::default).as_ref());
             self.advance();
@@ -304,8 +328,16 @@ impl Host for TestNode {
         false
     }
 
+    fn oldest_claim(&self, _: &mut dyn Iterator<Item = &[u8]>) -> Option<Version> {
+        self.claim.map(|age| parse_version(&age.to_string()))
+    }
+
+    fn hold_up_finishing(&self, _: &mut dyn Iterator<Item = &[u8]>) -> bool {
+        self.has_queued_decision
+    }
+
     fn assigned_proposer(&self, _: &[Bytes]) -> Option<NodeNumber> {
-        None
+        self.assigned
     }
 
     fn peer_state(&self, node: NodeNumber) -> PeerState {

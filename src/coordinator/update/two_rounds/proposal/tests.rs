@@ -63,12 +63,14 @@ fn after_a_conflict_the_update_is_computed_again_under_a_larger_ballot() {
           ballot 11: no transaction
           prepare k
         > k refused for 20
+          assign k
           retry after a pause
           ballot 21: no transaction
           prepare k
         > k is 5@20
           write k=6
         > refused for 30
+          assign k
           retry after a pause
           ballot 31: no transaction
           prepare k
@@ -89,8 +91,9 @@ fn a_ballot_that_a_plain_write_has_overtaken_is_followed_by_one_above_that_write
           prepare k
         > k is 5@20
           retry after a pause
-          ballot 21: no transaction
-          prepare k
+          claim with age 21
+          ballot 22: no transaction
+          prepare k!
         ",
     );
 }
@@ -104,6 +107,7 @@ fn conflicts_end_the_update_at_its_time_limit() {
           prepare k
         > 999 ms pass
         > k refused for 20
+          assign k
           retry after a pause
           ballot 21: no transaction
           prepare k
@@ -158,6 +162,7 @@ fn a_transaction_on_the_same_replicas_is_one_write() {
           prepare a b
         > a is 5@3, b refused for 20
           resolve 11
+          assign a b
           retry after a pause
           ballot 21: transaction at nodes 0 1 2
           prepare a b
@@ -246,6 +251,7 @@ fn the_commit_record_does_not_count_toward_the_limit_of_keys() {
           prepare a b record
         > a is 5@3, b refused for 20, record is absent
           resolve 12
+          assign a b record
           retry after a pause
           ballot 21: distributed transaction at nodes 0 1 2 3
           prepare a b record
@@ -355,10 +361,11 @@ fn a_large_transaction_whose_record_is_refused_is_computed_anew() {
         > refused for 9
           resolve 12
           retry after a pause
-          ballot 14: large transaction at nodes 0 1 2
-          prepare a record, after 0 of 4 keys
+          claim with age 13
+          ballot 15: large transaction at nodes 0 1 2
+          prepare a! record!, after 0 of 4 keys
         > a is absent, record is absent
-          prepare b c, after 2 of 4 keys
+          prepare b! c!, after 2 of 4 keys
         > b is 7@9, c is absent
           review entry
         > the review succeeds
@@ -388,8 +395,9 @@ fn a_part_that_is_not_confirmed_ends_the_attempt() {
         > b is absent, c is 1@4; not confirmed
           resolve 12
           retry after a pause
-          ballot 14: large transaction at nodes 0 1 2
-          prepare a record, after 0 of 5 keys
+          claim with age 13
+          ballot 15: large transaction at nodes 0 1 2
+          prepare a! record!, after 0 of 5 keys
         ",
     );
 }
@@ -406,6 +414,7 @@ fn a_reply_relies_on_an_open_plain_write_only_once_that_is_marked() {
         > k is 5@3
         review mark:k
         > the review fails
+        assign k
         retry after a pause
         ballot 12: no transaction
         prepare k
