@@ -127,6 +127,12 @@ async fn run_in_cluster(engine: &Arc<UpdateEngine>, update: Update) -> UpdateRes
 /// Carries out the updates of one client's batch and returns their results. Those that have a key in common take effect in
 /// order.
 pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
+    if let [only] = &updates[..]
+        && engine.only_reads(only)
+        && let Some(reply) = Box::pin(engine.read_by_script(only)).await
+    {
+        return vec![UpdateResult::unchanged(reply)];
+    }
     if are_independent(&updates) && updates.first().and_then(in_steps::move_of).is_none() {
         return engine.update(updates).await;
     }

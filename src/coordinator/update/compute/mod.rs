@@ -5,6 +5,7 @@ pub(super) mod executor;
 pub(super) mod guesses;
 pub(super) mod key_set;
 pub(super) mod local;
+mod read_only;
 mod run;
 pub(super) mod slow;
 pub(super) mod time_readings;

@@ -17,6 +17,9 @@ use crate::coordinator::update::request::result::KILLED;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::coordinator::update::two_rounds::round::Retries;
 use crate::coordinator::update::{LocalResult, Update};
+use crate::handler::CurrentValue;
+use crate::store::StoredRecord;
+use crate::time::UnixMs;
 use crate::util::job::{self, Halt, Job};
 use crate::util::lanes::{Lane, Owner};
 use crate::util::phases::Phase;
@@ -67,19 +70,15 @@ impl UpdateEngine {
     /// # Errors
     /// It needs these keys, as far as this node's own copies show. Nothing was done.
     pub async fn update_without_keys(self: &Arc<Self>, command: &Update) -> Result<Bytes, Vec<Bytes>> {
-        let (mut result, mut out) = self.run_without_keys(command, false);
-        let needs_slow_run = match self.replica.topology.is_unreplicated() || result.more_keys.is_empty() {
+        let is_slow = |result: &RunResult| match self.replica.topology.is_unreplicated() || result.more_keys.is_empty()
+        {
             true => result.is_too_slow(),
             // The proposer of its first keys finds the others.
             false => may_fail_on_guess(&self.coordinator, &[], &result.more_keys),
         };
-        if needs_slow_run {
-            let (engine, command) = (Arc::clone(self), command.clone());
-            let job = Job::new(&self.replica.working_memory, Lane::Updates, Owner::current());
-            (result, out) = job.complete(move || engine.run_without_keys(&command, true)).await;
-        }
+        let (result, reply) = self.run_unqueued(command, &[], self.replica.wall.now(), is_slow).await;
         if result.is_killed() {
-            return Ok(reply::encoded_error(&KILLED));
+            return Ok(reply);
         }
         if !result.more_keys.is_empty() {
             return Err(result.more_keys);
@@ -88,13 +87,32 @@ impl UpdateEngine {
         if self.coordinator.would_arrive_late(&result.messages) {
             self.coordinator.arrival_of_messages().await;
         }
-        Ok(self.replica.working_memory.hold(out))
+        Ok(reply)
+    }
+
+    /// Runs an update on these records of its keys, and once more on another thread if it `is_slow`. Nothing is written.
+    pub(super) async fn run_unqueued(
+        self: &Arc<Self>,
+        command: &Update,
+        records: &[Option<StoredRecord>],
+        now: UnixMs,
+        is_slow: impl FnOnce(&RunResult) -> bool,
+    ) -> (RunResult, Bytes) {
+        let (mut result, mut out) = self.run_on_records(command, records, now, false);
+        if is_slow(&result) {
+            let (engine, command, records) = (Arc::clone(self), command.clone(), records.to_vec());
+            let job = Job::new(&self.replica.working_memory, Lane::Updates, Owner::current());
+            (result, out) = job.complete(move || engine.run_on_records(&command, &records, now, true)).await;
+        }
+        let reply =
+            if result.is_killed() { reply::encoded_error(&KILLED) } else { self.replica.working_memory.hold(out) };
+        (result, reply)
     }
 
     /// Carries out an update that uses no key and runs no script, and appends its reply to `out`. If the reply has to wait for its
     /// messages, it is left to [`Self::update_without_keys`].
     pub fn update_without_keys_now(&self, command: &Update, out: &mut Vec<u8>) -> LocalResult {
-        let (result, reply) = self.run_without_keys(command, true);
+        let (result, reply) = self.run_on_records(command, &[], self.replica.wall.now(), true);
         if self.coordinator.would_arrive_late(&result.messages) {
             return LocalResult::NotHere;
         }
@@ -103,17 +121,26 @@ impl UpdateEngine {
         LocalResult::Done
     }
 
-    fn run_without_keys(&self, command: &Update, may_block: bool) -> (RunResult, Vec<u8>) {
-        let (listings, now) = (&KeyListings::default(), self.replica.wall.now());
+    fn run_on_records(
+        &self,
+        command: &Update,
+        records: &[Option<StoredRecord>],
+        now: UnixMs,
+        may_block: bool,
+    ) -> (RunResult, Vec<u8>) {
+        let listings = &KeyListings::default();
+        let current: Vec<_> = records.iter().map(|record| CurrentValue::of(record.as_ref()?)).collect();
         let guesses = (may_block && command.is_open() && !self.replica.topology.is_unreplicated())
             .then(|| Guesses::new(&self.coordinator, false, now));
         let scope = RunScope { guesses: guesses.as_ref(), ..self.scope(may_block, listings) };
         loop {
             let mut out = Vec::new();
-            let mut result = command.with_ref(|update| self.run_on(update, &[], scope, now, &mut out));
+            let mut result = command.with_ref(|update| self.run_on(update, &current, scope, now, &mut out));
             if result.is_killed()
                 || job::halt() == Some(Halt::Postponed)
-                || scope.guesses.is_none_or(|guesses| guesses.end_run(&[], &mut result.more_keys, &mut result.peeked))
+                || scope
+                    .guesses
+                    .is_none_or(|guesses| guesses.end_run(&command.keys, &mut result.more_keys, &mut result.peeked))
             {
                 return (result, out);
             }
