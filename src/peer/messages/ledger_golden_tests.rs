@@ -35,7 +35,7 @@ fn ledger_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("floor", LedgerRequest::Floor(Hlc(8))),
         ("floors", LedgerRequest::Floors),
         ("lost", LedgerRequest::Lost),
-("answered", LedgerRequest::Answered(vec![version(5)])),
+        ("answered", LedgerRequest::Answered(vec![version(5)])),
         ("publish", LedgerRequest::Publish { ballot: version(9), messages: MESSAGES }),
     ];
     requests.map(|(name, request)| (name, PeerRequest::Ledger(request))).into()

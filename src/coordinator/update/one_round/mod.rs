@@ -11,6 +11,10 @@ mod group;
 mod missed_keys;
 mod peers;
 mod round;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
 mod votes;
 
 pub(super) use missed_keys::MissedKeys;
