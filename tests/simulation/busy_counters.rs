@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
+use crate::bystanders::{Bystanders, Conditions};
 use crate::checker::Violation;
 use crate::overlapping_intents::break_link;
 use crate::support::cluster::{ClientReply, Setup, TestCluster};
@@ -68,6 +69,9 @@ pub(crate) async fn run(seed: u64, history: &History) -> Result<(), Violation> {
     let load_ms = LOAD_TIMEOUTS * cluster.config.request_timeout_ms;
     let failing_node = (seed % 4 >= 2).then(|| random.usize(cluster.indices()));
     let live_nodes: Vec<_> = cluster.indices().filter(|&node| Some(node) != failing_node).collect();
+    let conditions = Conditions::at_distance(&cluster, delay_ms, !seed.is_multiple_of(4));
+    let bystanders =
+        Bystanders::start(&cluster, &Conditions { failing: failing_node.into_iter().collect(), ..conditions });
     let mut clients = JoinSet::new();
     for _ in 0..client_count {
         let key = random.choice(COUNTERS).unwrap();
@@ -83,6 +87,7 @@ pub(crate) async fn run(seed: u64, history: &History) -> Result<(), Violation> {
         (Some(node), true) => cluster.isolate(node),
     }
     let counts = clients.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+    bystanders.stop().await?;
     check_that_writes_end(&cluster, &live_nodes).await?;
     check_counts(&cluster, live_nodes[0], &counts).await
 }

@@ -2,6 +2,7 @@
 
 use ringkv::mutation::Mutation;
 
+use crate::bystanders::{Bystanders, Conditions};
 use crate::checker::Violation;
 use crate::overlapping_intents::{Clients, break_link};
 use crate::runner::{self, Search};
@@ -26,8 +27,10 @@ pub(crate) async fn run(seed: u64, avoids_broken_links: bool, history: &History)
     if seed % 2 == 1 {
         break_link(&cluster, &mut random);
     }
+    let bystanders = Bystanders::start(&cluster, &Conditions::at_distance(&cluster, delay_ms, seed % 2 == 1));
     let clients = Clients::start(&cluster, last_key, &mut random);
     cluster.sleep_ms(LOAD_TIMEOUTS * cluster.config.request_timeout_ms).await;
+    bystanders.stop().await?;
     clients.stop(&cluster).await.first().map_or(Ok(()), |error| Err(format!("an error with a quorum up:\n{error}")))
 }
 

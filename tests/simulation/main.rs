@@ -13,6 +13,7 @@
 
 mod blocking_scenarios;
 mod busy_counters;
+mod bystanders;
 #[path = "../support/checker/mod.rs"]
 mod checker;
 mod clients;
@@ -23,6 +24,7 @@ mod exclusion_scenarios;
 mod fault_injector;
 mod field_scenarios;
 mod fixed_scenarios;
+mod heavy_neighbours;
 mod jobs;
 mod large_transaction_scenarios;
 mod ledger_scenarios;
@@ -160,6 +162,11 @@ fn busy_keys_hold_under_random_distances() {
 #[test]
 fn busy_counters_hold_under_random_distances() {
     search_or_replay(Search::BusyCounters, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "busy_counters_hold");
+}
+
+#[test]
+fn bystanders_hold_under_random_neighbours() {
+    search_or_replay(Search::HeavyNeighbours, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "bystanders_hold");
 }
 
 /// The first seed, and one seed for so many of those of the random faults.

@@ -12,6 +12,13 @@ use crate::{env_number, fixed_scenarios, schedule_seeds, theme};
 /// Seeds after which a mutation counts as not caught.
 const SEEDS: u64 = 1_000;
 
+const HARMS_TO_BYSTANDERS: [Mutation; 4] = [
+    Mutation::ClaimHasOtherKeys,
+    Mutation::PipelineIsDistributedTransaction,
+    Mutation::RepliesPushOutEntries,
+    Mutation::AnyProgressExtendsDeadline,
+];
+
 /// The themes that are about a rule, by words of their names.
 #[expect(clippy::too_many_lines, reason = "it is a table with a row for each mutation")]
 fn themes_of(mutation: Mutation) -> &'static [&'static str] {
@@ -224,6 +231,11 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
     }
 }
 
+/// The search that notices a mutation without a scenario.
+fn search_of(mutation: Mutation) -> Search {
+    if HARMS_TO_BYSTANDERS.contains(&mutation) { Search::HeavyNeighbours } else { Search::Faults }
+}
+
 /// Breaks the rule that `RINGKV_MUTATION` names, if any, on this thread.
 pub(crate) fn set_from_environment() {
     if let Some(mutation) = requested_mutation() {
@@ -259,14 +271,17 @@ fn each_fixed_scenario_fails_under_its_mutation() {
 
 /// These rules have no scenario, since a few random seeds notice them.
 #[test]
-fn seeds_catch_the_mutations_of_faulty_links() {
+fn seeds_catch_the_mutations_of_faulty_links_and_of_bystanders() {
     use Mutation::{BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing};
-    for mutation in [BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing] {
-        let failure = first_failure(Search::Faults, 0, 50, || break_rule(mutation), |_| {});
+    for mutation in [BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing]
+        .into_iter()
+        .chain(HARMS_TO_BYSTANDERS)
+    {
+        let failure = first_failure(search_of(mutation), 0, 100, || break_rule(mutation), |_| {});
         let failure = failure.unwrap_or_else(|| panic!("no seed notices {mutation:?}"));
         print(&format!("{mutation:?}: seed {}, {}", failure.seed, failure.failed_check()));
         theme::select_themes(themes_of(mutation));
-        assert_eq!(run(Search::Faults, failure.seed).verdict, Ok(()), "it fails without {mutation:?}, too");
+        assert_eq!(run(search_of(mutation), failure.seed).verdict, Ok(()), "it fails without {mutation:?}, too");
     }
 }
 
@@ -282,7 +297,7 @@ fn every_mutation_is_caught_and_nothing_else() {
             print(&format!("{:<24} fixed       {failed_check}", format!("{mutation:?}")));
             continue;
         }
-        let Some(failure) = first_failure(Search::Faults, 0, seeds, || break_rule(mutation), |_| {}) else {
+        let Some(failure) = first_failure(search_of(mutation), 0, seeds, || break_rule(mutation), |_| {}) else {
             print(&format!("{:<24} not caught by {seeds} seeds", format!("{mutation:?}")));
             survivors.push(mutation);
             continue;
@@ -295,7 +310,7 @@ fn every_mutation_is_caught_and_nothing_else() {
         };
         unbroken();
         assert_eq!(
-            run(Search::Faults, failure.seed).verdict,
+            run(search_of(mutation), failure.seed).verdict,
             Ok(()),
             "seed {} fails without any mutation",
             failure.seed

@@ -40,6 +40,8 @@ pub(crate) enum Search {
     DistantNodes { avoids_broken_links: bool },
     /// Many clients of two counters at distant nodes, one of which may fail.
     BusyCounters,
+    /// Bystanders beside large requests, long replies and stuck transactions.
+    HeavyNeighbours,
 }
 
 /// The result of one seed.
@@ -72,6 +74,7 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
                 runtime.block_on(crate::distant_nodes::run(seed, avoids_broken_links, history))
             }
             Search::BusyCounters => runtime.block_on(crate::busy_counters::run(seed, history)),
+            Search::HeavyNeighbours => runtime.block_on(crate::heavy_neighbours::run(seed, history)),
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }
     }));

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use crate::bystanders::{Bystanders, Conditions};
 use crate::fault_injector::single_failures::{self, Outage};
 use ringkv::config::Consistency;
 use ringkv::peer::FaultRates;
@@ -140,7 +141,7 @@ impl Simulation {
             has_undecided_flush: AtomicBool::default(),
         });
         simulation.prepare().await;
-        simulation.run_under_faults(&mut rng).await;
+        simulation.run_under_faults(&mut rng).await?;
         if let Some(total) = simulation.wrong_total.get().filter(|_| simulation.keeps_total()) {
             return Err(format!("transactions took effect in part:\n{total}"));
         }
@@ -198,11 +199,16 @@ impl Simulation {
     }
 
     /// Runs the clients while faults are injected.
-    async fn run_under_faults(self: &Arc<Self>, rng: &mut SeededRng) {
+    async fn run_under_faults(self: &Arc<Self>, rng: &mut SeededRng) -> Result<(), Violation> {
         if let Some(fault) = self.scenario.theme.lasting_fault() {
             fault(&mut FaultInjector::new(Arc::clone(self), rng.fork()));
             self.cluster.sleep_ms(3 * self.cluster.config.request_timeout_ms).await;
         }
+        // In the other themes, the faults themselves may make any client wait or fail.
+        let bystanders = (self.scenario.theme.is_healthy() || self.scenario.theme.has_faulty_links()).then(|| {
+            let conditions = Conditions::at_distance(&self.cluster, 90, self.scenario.theme.has_faulty_links());
+            Bystanders::start(&self.cluster, &Conditions { pause: Duration::from_millis(200), ..conditions })
+        });
         let count = usize::try_from(self.scenario.clients).expect("a few");
         let clients: Vec<_> =
             (0..count).map(|number| tokio::spawn(SimClient::new(Arc::clone(self), rng.fork(), number).run())).collect();
@@ -214,6 +220,10 @@ impl Simulation {
         // The task was aborted; only a panic is an error.
         if let Err(error) = fault_injector.await {
             assert!(error.is_cancelled(), "{error}");
+        }
+        match bystanders {
+            Some(bystanders) => bystanders.stop().await,
+            None => Ok(()),
         }
     }
 

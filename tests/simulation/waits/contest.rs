@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::requests::{PART_KEYS, Request, WithSlowScript};
+use crate::bystanders::{Bystanders, Conditions};
 use crate::checker::Violation;
 use crate::support::cluster::client::Client;
 use crate::support::cluster::{Setup, TestCluster, index};
@@ -93,6 +94,11 @@ impl Contest {
         }
         let round_trip = Duration::from_millis(2 * self.far_ms);
         let limit = TIMES_ALONE * alone.iter().sum::<Duration>() + ROUND_TRIPS_MORE * round_trip;
+        let failure_time = if self.fault == Fault::None { Duration::ZERO } else { 2 * round_trip };
+        let bystanders = Bystanders::start(
+            &cluster,
+            &Conditions { round_trip, failure_time, pause: limit / 40, failing: Vec::new() },
+        );
         let unfinished = Arc::new(AtomicUsize::new(self.clients.len()));
         let compete = |&(node, request): &(usize, Request)| {
             tokio::spawn(compete(cluster.connect(node), (node, request), limit, Arc::clone(&unfinished)))
@@ -102,7 +108,7 @@ impl Contest {
         for (client, alone) in clients.into_iter().zip(alone) {
             waits.push(Waits { alone, longest: client.await.unwrap()? });
         }
-        Ok(waits)
+        bystanders.stop().await.map(|()| waits)
     }
 }
 

@@ -1,0 +1,98 @@
+//! Clients that pipeline over keys of their own, beside those that a search is about. They must neither wait for these nor fail by them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::checker::Violation;
+use crate::support::cluster::TestCluster;
+
+/// How many keys each has, and how many of them a pipeline sets or updates.
+const KEYS: usize = 160;
+const SET_KEYS: usize = 40;
+const UPDATED_KEYS: usize = 4;
+/// The round trips of these two pipelines. An update may be forwarded, and take two rounds.
+const ROUND_TRIPS_MAX: [u32; 2] = [2, 4];
+
+/// What the cluster of the bystanders is like.
+#[derive(Clone)]
+pub(crate) struct Conditions {
+    pub(crate) round_trip: Duration,
+    /// How much longer a pipeline may take because a node or a link fails.
+    pub(crate) failure_time: Duration,
+    /// The pause after each pipeline.
+    pub(crate) pause: Duration,
+    /// The nodes that may fail. They have no bystander, and no key needs them.
+    pub(crate) failing: Vec<usize>,
+}
+
+impl Conditions {
+    /// Those of a long run in which each message takes so long.
+    pub(crate) fn at_distance(cluster: &TestCluster, delay_ms: u64, has_failure: bool) -> Self {
+        let round_trip = Duration::from_millis(2 * delay_ms);
+        let request_timeout = cluster.config.request_timeout();
+        // A failure has to be noticed, and its requests decided and repeated. Beyond a quarter of the timeout, nodes seem to fail.
+        let may_fail = has_failure || round_trip >= request_timeout / 4;
+        let failure_time = if may_fail { 2 * request_timeout + 16 * round_trip } else { Duration::ZERO };
+        Self { round_trip, failure_time, pause: 2 * request_timeout, failing: Vec::new() }
+    }
+}
+
+pub(crate) struct Bystanders {
+    tasks: JoinSet<Result<(), Violation>>,
+    stop: CancellationToken,
+}
+
+impl Bystanders {
+    /// Starts one at the first node that does not fail, and one at the last.
+    pub(crate) fn start(cluster: &Arc<TestCluster>, conditions: &Conditions) -> Self {
+        let stop = CancellationToken::new();
+        let mut nodes = cluster.running().into_iter().filter(|node| !conditions.failing.contains(node));
+        let nodes = [nodes.next(), nodes.next_back()].into_iter().flatten();
+        Self {
+            tasks: nodes.map(|node| run(Arc::clone(cluster), node, conditions.clone(), stop.clone())).collect(),
+            stop,
+        }
+    }
+
+    pub(crate) async fn stop(self) -> Result<(), Violation> {
+        self.stop.cancel();
+        self.tasks.join_all().await.into_iter().collect()
+    }
+}
+
+/// Whether at most one replica of a key is among these nodes.
+pub(crate) fn keeps_quorum(cluster: &TestCluster, key: &str, failing: &[usize]) -> bool {
+    cluster.replicas_of(key).iter().filter(|node| failing.contains(node)).count() < 2
+}
+
+async fn run(
+    cluster: Arc<TestCluster>,
+    node: usize,
+    conditions: Conditions,
+    stop: CancellationToken,
+) -> Result<(), Violation> {
+    let names = (0..).map(|number| format!("{{bystander:{node}:{number}}}"));
+    let keys: Vec<_> = names.filter(|key| keeps_quorum(&cluster, key, &conditions.failing)).take(KEYS).collect();
+    let mut keys = keys.iter().cycle();
+    let mut client = cluster.connect(node);
+    while !stop.is_cancelled() {
+        let sets: Vec<_> = keys.by_ref().take(SET_KEYS).map(|key| format!("SET {key} 1")).collect();
+        let updates = keys.by_ref().take(UPDATED_KEYS).map(|key| format!("INCR {key}count")).collect();
+        for (commands, round_trips) in [sets, updates].into_iter().zip(ROUND_TRIPS_MAX) {
+            let began = Instant::now();
+            let replies = client.pipeline(&commands).await;
+            if let Some(error) = replies.iter().find(|reply| reply.as_ref().is_none_or(|text| text.starts_with('-'))) {
+                return Err(format!("a bystander fails:\n{} at node {node}: {error:?}", commands[0]));
+            }
+            if began.elapsed() > conditions.round_trip * round_trips + conditions.failure_time {
+                return Err(format!("a bystander waits:\n{} at node {node}: {:?}", commands[0], began.elapsed()));
+            }
+            stop.run_until_cancelled(sleep(conditions.pause)).await;
+        }
+    }
+    Ok(())
+}
