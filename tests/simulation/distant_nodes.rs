@@ -1,11 +1,8 @@
 //! Clients of distant nodes read and write the same one or two keys, also while a link is down. None may get an error.
 
-use ringkv::mutation::Mutation;
-
 use crate::bystanders::{Bystanders, Conditions};
 use crate::checker::Violation;
 use crate::overlapping_intents::{Clients, break_link};
-use crate::runner::{self, Search};
 use crate::support::cluster::Setup;
 use crate::support::history::History;
 
@@ -32,64 +29,4 @@ pub(crate) async fn run(seed: u64, avoids_broken_links: bool, history: &History)
     cluster.sleep_ms(LOAD_TIMEOUTS * cluster.config.request_timeout_ms).await;
     bystanders.stop().await?;
     clients.stop(&cluster).await.first().map_or(Ok(()), |error| Err(format!("an error with a quorum up:\n{error}")))
-}
-
-/// The scenario that fails if this rule is broken.
-pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
-    Some(match mutation {
-        Mutation::StarvedClaimIsPassed => an_update_is_not_interrupted_by_the_refreshes_that_its_promises_cause,
-        Mutation::ClaimOfReadExpires => the_claim_of_a_read_lasts_as_long_as_its_attempt,
-        Mutation::StarvedUpdateDoesNotClaim => an_update_that_loses_at_each_proposer_gets_its_turn,
-        Mutation::DistantProposerIsGivenUp => a_starved_update_waits_for_a_suspect_proposer,
-        _ => return None,
-    })
-}
-
-/// Each scenario has seeds that fail without its rule. If a change of timing outdates them, `RINGKV_MUTATION` finds new ones
-/// with `RINGKV_SIM_AVOIDS_BROKEN_LINKS=0`. These rules matter while the nodes at a broken link go on proposing.
-fn assert_pass(seeds: &[u64]) {
-    for &seed in seeds {
-        assert_eq!(
-            runner::run(Search::DistantNodes { avoids_broken_links: false }, seed).verdict,
-            Ok(()),
-            "seed {seed}"
-        );
-    }
-}
-
-#[test]
-fn refreshes_do_not_interrupt_each_other() {
-    assert_pass(&[10, 36, 53, 157, 360, 953]);
-}
-
-#[test]
-fn an_update_is_not_interrupted_by_the_refreshes_that_its_promises_cause() {
-    assert_pass(&[363, 1203, 1457]);
-}
-
-#[test]
-fn the_claim_of_a_read_lasts_as_long_as_its_attempt() {
-    assert_pass(&[2, 55]);
-}
-
-#[test]
-fn an_update_that_loses_at_each_proposer_gets_its_turn() {
-    assert_pass(&[59, 127, 189, 191, 389]);
-}
-
-#[test]
-fn a_starved_update_waits_for_a_suspect_proposer() {
-    assert_pass(&[289, 394]);
-}
-
-/// Two nodes without a link claim the key for their decisions at about the same time.
-#[test]
-fn starved_decisions_take_turns() {
-    assert_pass(&[941]);
-}
-
-/// The proposer has no link back, and is suspect by the time that it says so.
-#[test]
-fn a_starved_update_learns_that_a_suspect_proposer_refuses_it() {
-    assert_pass(&[939]);
 }

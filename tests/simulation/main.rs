@@ -48,6 +48,7 @@ mod settling_scenarios;
 mod shared_key_scenarios;
 mod shared_keys;
 mod simulation;
+mod starvation_scenarios;
 mod strict_scenarios;
 #[path = "../support/mod.rs"]
 mod support;
