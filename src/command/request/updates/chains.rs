@@ -49,8 +49,8 @@ struct Chain {
 
 /// An update that was sent.
 enum Piece {
-    /// The one at this position, which is kept if it may block.
-    Single(usize, Option<Box<Update>>),
+    /// The one of this chain at this position, which is kept if it may block.
+    Single(usize, usize, Option<Box<Update>>),
     Series {
         chain: usize,
         positions: Vec<usize>,
@@ -199,7 +199,7 @@ impl Chains {
                 self.sent.push(Piece::Series { chain: number, positions, members });
             } else if let Some((position, update)) = positions.into_iter().zip(updates).next() {
                 let blocking = update.traits.contains(Traits::BLOCKS).then(|| Box::new(update.clone()));
-                self.sent.push(Piece::Single(position, blocking));
+                self.sent.push(Piece::Single(number, position, blocking));
                 step.pieces.push(update);
             }
         }
@@ -211,9 +211,16 @@ impl Chains {
     /// Notes the results of the pieces, in their order.
     pub(super) fn complete(&mut self, results: Vec<UpdateResult>) {
         for (piece, result) in self.sent.drain(..).zip(results) {
+            // It has waited until its deadline. If each further piece did so, the client would get no reply in time.
+            if let UpdateResult::NotDone { reason: Reason::Contended, .. } = result {
+                let (Piece::Single(chain, ..) | Piece::Series { chain, .. }) = piece;
+                for (position, _) in self.all[chain].waiting.drain(..) {
+                    self.results[position] = Some(result.clone());
+                }
+            }
             match (piece, result) {
-                (Piece::Single(_, Some(update)), result) if update.blocks_after(result.bytes()) => self.all.clear(),
-                (Piece::Single(position, _), result) => self.results[position] = Some(result),
+                (Piece::Single(_, _, Some(update)), result) if update.blocks_after(result.bytes()) => self.all.clear(),
+                (Piece::Single(_, position, _), result) => self.results[position] = Some(result),
                 (
                     Piece::Series { chain, positions, members },
                     UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, .. },
@@ -366,6 +373,18 @@ mod tests {
     #[test]
     fn a_series_that_is_too_much_is_halved() {
         assert_eq!(steps(&["a", "a", "b", "a", "a", "a"], true, 2), ["a+a+a+a+a b", "a+a", "a+a", "a"]);
+    }
+
+    #[test]
+    fn a_chain_ends_with_the_first_piece_that_passes_its_deadline() {
+        let mut chains = Chains::new(["a", "b", "a", "b"].iter().map(update).collect(), Order::ByKey, false, |_| true);
+        let late = UpdateResult::NotDone { reason: Reason::Contended, message: Bytes::new() };
+        let done = UpdateResult::unchanged("");
+        for results in [vec![late.clone(), done.clone()], vec![done.clone()]] {
+            assert_eq!(chains.next_step().pieces.len(), results.len());
+            chains.complete(results);
+        }
+        assert_eq!(chains.into_results(), [late.clone(), done.clone(), late, done]);
     }
 
     #[test]
