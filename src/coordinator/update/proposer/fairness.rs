@@ -9,11 +9,6 @@ use crate::coordinator::update::two_rounds::driver;
 use crate::coordinator::update::two_rounds::proposal::{Proposal, Step};
 use crate::util::phases::Phase;
 
-/// Whether the next attempt of a proposal has to be preceded by [`await_turn`].
-pub(super) fn must_await_turn(engine: &UpdateEngine, proposal: &mut Proposal) -> bool {
-    driver::step(engine, |context| proposal.next_step(context)).is_some()
-}
-
 /// Claims and waits for as long as the proposal asks for that. This time does not count toward its time limit.
 pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
     let coordinator = &engine.coordinator;

@@ -42,6 +42,7 @@ use crate::timeouts::REPLY_TIMEOUTS;
 use crate::util::job::{self, Halt};
 use crate::util::phases::{Phase, PhaseTimer, PhaseTimes};
 use crate::util::task;
+use crate::util::vec_map::VecMap;
 use crate::version::Version;
 use queue::UpdateGroup;
 use queued_update::{QueuedUpdate, ReplyTo};
@@ -82,48 +83,18 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
                 tasks.spawn(task::boxed(async move { engine.settle(keys, cause, &retries).await }));
             }
         }
-        let mut started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
-        let mut queued = retries.take();
-        for proposals in [&mut started, &mut queued] {
-            let proposals: &mut Vec<Proposal> = proposals;
-            for mut proposal in proposals.extract_if(.., |proposal| fairness::must_await_turn(&engine, proposal)) {
-                let (engine, retries) = (Arc::clone(&engine), retries.clone());
-                tasks.spawn(task::boxed(async move {
-                    fairness::await_turn(&engine, &mut proposal).await;
-                    retries.push(&engine, proposal);
-                }));
-            }
+        let started = groups.into_iter().filter_map(|group| Some((engine.start_proposal(group)?, false)));
+        let queued = retries.take().into_iter().map(|proposal| (proposal, true));
+        // A round waits for the longest pause of its proposals, and for the parts of a large one.
+        let mut rounds = VecMap::<_, Vec<Proposal>>::new();
+        for (proposal, was_queued) in started.chain(queued) {
+            let Some(proposal) = spawn_alone(&engine, proposal, was_queued, &retries, &mut tasks) else { continue };
+            let is_large = ClusterView::of(&engine.replica).is_large(proposal.key_count());
+            rounds.get_or_insert_default((proposal.pause().as_micros().checked_ilog2(), is_large)).push(proposal);
         }
-        for mut proposal in
-            queued.extract_if(.., |proposal| proposal.needs_admission() && !engine.open_keys.admits(None))
-        {
+        for (_, proposals) in rounds {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
-            tasks.spawn(task::boxed(async move {
-                let began = Instant::now();
-                proposal.begin_wait(Phase::Throttle);
-                let turn = engine.wait_for_open_keys(None).await;
-                proposal.extend_time_limit(began.elapsed());
-                Box::pin(engine.run_round(vec![proposal], &retries, Some(turn))).await;
-            }));
-        }
-        let (at_once, later) = queued.into_iter().partition(|proposal| proposal.pause().is_zero());
-        for proposals in [started, at_once, later] {
-            let mut proposals: Vec<Proposal> = proposals;
-            for mut proposal in proposals.extract_if(.., |proposal| proposal.has_values_to_fetch()) {
-                let (engine, retries) = (Arc::clone(&engine), retries.clone());
-                tasks.spawn(task::boxed(async move {
-                    proposal.begin_wait(Phase::Peer);
-                    driver::fetch_values(&engine, &mut proposal).await;
-                    retries.push(&engine, proposal);
-                }));
-            }
-            for proposal in proposals.extract_if(.., |proposal| proposal.is_slow()) {
-                tasks.spawn(task::boxed(slow::propose(Arc::clone(&engine), proposal, retries.clone())));
-            }
-            if !proposals.is_empty() {
-                let (engine, retries) = (Arc::clone(&engine), retries.clone());
-                threads.on_any(|| _ = tasks.spawn(async move { engine.run_round(proposals, &retries, None).await }));
-            }
+            threads.on_any(|| _ = tasks.spawn(async move { engine.run_round(proposals, &retries, None).await }));
         }
         for (key, repair) in engine.replica.forwarded.begin_repairs() {
             tasks.spawn(task::boxed(repair::request(Arc::clone(&engine), key, repair)));
@@ -140,6 +111,42 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         // Tasks that have ended must not pile up while updates keep arriving.
         while tasks.try_join_next().is_some() {}
     }
+}
+
+/// Gives a proposal a task of its own if it has to wait for something, or is slow. Returns one that can share a round.
+fn spawn_alone(
+    engine: &Arc<UpdateEngine>,
+    mut proposal: Proposal,
+    was_queued: bool,
+    retries: &Retries,
+    tasks: &mut JoinSet<()>,
+) -> Option<Proposal> {
+    let (engine, retries) = (Arc::clone(engine), retries.clone());
+    tasks.spawn(if driver::step(&engine, |context| proposal.next_step(context)).is_some() {
+        task::boxed(async move {
+            fairness::await_turn(&engine, &mut proposal).await;
+            retries.push(&engine, proposal);
+        })
+    } else if was_queued && proposal.needs_admission() && !engine.open_keys.admits(None) {
+        task::boxed(async move {
+            let began = Instant::now();
+            proposal.begin_wait(Phase::Throttle);
+            let turn = engine.wait_for_open_keys(None).await;
+            proposal.extend_time_limit(began.elapsed());
+            Box::pin(engine.run_round(vec![proposal], &retries, Some(turn))).await;
+        })
+    } else if proposal.has_values_to_fetch() {
+        task::boxed(async move {
+            proposal.begin_wait(Phase::Peer);
+            driver::fetch_values(&engine, &mut proposal).await;
+            retries.push(&engine, proposal);
+        })
+    } else if proposal.is_slow() {
+        task::boxed(slow::propose(engine, proposal, retries))
+    } else {
+        return Some(proposal);
+    });
+    None
 }
 
 /// Sends replies once they no longer wait for the disk. If that fails, they count as lost.
