@@ -174,9 +174,7 @@ impl Proposal {
             }
             return false;
         }
-        if self.wait_for_common_promises(context, needed) {
-            return false;
-        }
+
         if let Some(key) = self.keys.iter_mut().find(|key| key.lacks_value(needed)) {
             key.flags.needs_value = true;
             key.state = KeyState::Unstable;

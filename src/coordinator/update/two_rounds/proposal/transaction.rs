@@ -19,9 +19,6 @@ use crate::ring::{NodeNumber, Slot};
 use crate::store::{is_commit_record, is_large_record};
 use crate::version::Version;
 
-/// For this fraction of `request_timeout`, a transaction waits until the same replicas have promised all its writes.
-const COMMON_PROMISES_DIVISOR: u32 = 4;
-
 impl Proposal {
     /// Chooses the kind of the next attempt, and adds or removes the key of its commit record to match.
     pub(super) fn choose_kind(&mut self, context: &StepContext<'_>) -> Kind {
@@ -174,31 +171,6 @@ impl Proposal {
         let PrepareFlags { force, needs_value, .. } = self.keys[0].flags;
         let flags = PrepareFlags { force, needs_value, ..PrepareFlags::TENTATIVE };
         insert_keys(&mut self.keys, names, flags);
-    }
-
-    /// Ends the attempt if its writes are accepted together, but too few replicas are known to have promised them all. Each
-    /// of the others might refuse one, and a read at this node would keep them from being reverted. Replicas that were not
-    /// waited for may have promised as well, so after a while the writes are sent all the same. Returns whether it has ended.
-    pub(super) fn wait_for_common_promises(&mut self, context: &StepContext<'_>, needed: usize) -> bool {
-        let Some(ballot) = self.kind.ballot() else { return false };
-        let written = self.keys.iter().filter_map(|key| match &key.state {
-            KeyState::Seen { prepared, .. } if key.must_be_written(prepared, needed) => Some((key, prepared)),
-            _ => None,
-        });
-        let promised = written.clone().map(|(key, prepared)| promised_by(&context.cluster, key.slot, prepared));
-        let common = promised.reduce(|common, nodes| common.into_iter().filter(|node| nodes.contains(node)).collect());
-        let must_wait = common.is_some_and(|nodes| nodes.len() < usize::from(context.cluster.topology.quorum.write))
-            && !self.settles()
-            && !written.clone().any(|(key, _)| key.is_commit_record())
-            && self.attempts.time_used(context.now.instant)
-                < context.cluster.request_timeout() / COMMON_PROMISES_DIVISOR;
-        if must_wait {
-            for key in &mut self.keys {
-                key.state = KeyState::Contested(ballot);
-                key.flags.force = true;
-            }
-        }
-        must_wait
     }
 
     /// Whether these writes cannot be accepted at once.
