@@ -186,7 +186,6 @@ async fn send<'a>(
                 let (sender, result) = oneshot::channel();
                 let mut update = QueuedUpdate::new(update.clone(), ReplyTo::Session(sender)).with_id(id);
                 update.starved_since = starved_since;
-                update.may_forward = target == Target::StandIn { may_forward: true };
                 match place_in_wave {
                     Some(place) => engine.fill_place(place, Some(update)),
                     None => own.push(update),

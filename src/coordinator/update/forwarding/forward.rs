@@ -8,6 +8,7 @@ use super::assigner::Assigner;
 use super::attempt;
 use super::{Forwarding, Proposers};
 use crate::coordinator::QuorumError;
+use crate::coordinator::Traits;
 use crate::coordinator::deadline::Deadline;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::request::result::{failed, refused};
@@ -35,14 +36,11 @@ impl Proposers for View<'_> {
     }
 
     fn preferred(&self, update: &Update, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
+        let stand_in = || Some(self.own()).filter(|own| !refused_by.contains(own) && self.may_stand_in(update.slot));
         // Forwarding it would take one message, behind which the link would stand still.
-        if ClusterView::of(&self.engine.replica).has_large_arguments(update)
-            && !refused_by.contains(&self.own())
-            && self.may_stand_in(update.slot)
-        {
-            return Some(self.own());
-        }
-        self.assigner.proposer_of(update).filter(|node| !refused_by.contains(node)).or_else(|| {
+        let large = ClusterView::of(&self.engine.replica).has_large_arguments(update).then(stand_in).flatten();
+        let chosen = large.or_else(|| self.assigner.proposer_of(update).filter(|node| !refused_by.contains(node)));
+        chosen.or_else(|| update.traits.contains(Traits::PROPOSE_LOCALLY).then(stand_in)?).or_else(|| {
             let slots = if self.assigner.prefers_own { smallvec![update.slot] } else { update.slots() };
             let is_behind = |node| self.behind.iter().any(|(slot, behind)| *behind == node && slots.contains(slot));
             let first =

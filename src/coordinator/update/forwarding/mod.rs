@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::request::{Traits, Update};
+use super::request::Update;
 use crate::peer::{Place, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 
@@ -37,8 +37,7 @@ pub(super) trait Proposers {
 pub(super) enum Target {
     /// To this proposer, which may be this node.
     Proposer(NodeNumber),
-    /// This node stands in. It gives way to other updates if there is a preferred proposer.
-    StandIn { may_forward: bool },
+
     /// To the proposer of its wave, where it has this place.
     Wave(NodeNumber, Place),
 }
@@ -105,37 +104,11 @@ impl<'a> Forwarding<'a> {
     /// `named` are the proposers in whose hands the keys of some slots were.
     fn target_of(&self, update: &Update, named: &[(Slot, NodeNumber)], proposers: &impl Proposers) -> Option<Target> {
         let other = named.iter().find(|(slot, _)| *slot == update.slot).map(|(_, other)| *other);
-        match other {
-            Some(other) if proposers.is_linked(other) && !self.refused_by.contains(&other) => {
-                return Some(Target::Proposer(other));
-            }
-            // Any proposer that reaches it would send the update there again. This node claims the keys instead.
-            Some(other)
-                if !proposers.is_linked(other)
-                    && !self.refused_by.contains(&proposers.own())
-                    && proposers.may_stand_in(update.slot) =>
-            {
-                return Some(Target::StandIn { may_forward: false });
-            }
-            _ => {}
-        }
-        let preferred = proposers.preferred(update, &self.refused_by);
-        let stands_in = update.traits.contains(Traits::PROPOSE_LOCALLY)
-            && preferred != Some(proposers.own())
-            && !self.refused_by.contains(&proposers.own())
-            && proposers.may_stand_in(update.slot)
-            && self.all_propose_locally(update.slot);
-        if stands_in {
-            Some(Target::StandIn { may_forward: preferred.is_some() })
-        } else {
-            preferred.map(Target::Proposer)
-        }
-    }
-
-    /// Whether this node may propose the updates of `slot`: all or none, since they have to keep their order.
-    fn all_propose_locally(&self, slot: Slot) -> bool {
-        let mut updates = self.updates.iter().filter(|update| update.slot == slot);
-        updates.all(|update| update.traits.contains(Traits::PROPOSE_LOCALLY))
+        // Any proposer that reaches the other one would send the update there again. This node claims the keys instead.
+        let stand_in = || proposers.may_stand_in(update.slot).then(|| proposers.own());
+        let next = other.and_then(|other| if proposers.is_linked(other) { Some(other) } else { stand_in() });
+        let next = next.filter(|node| !self.refused_by.contains(node));
+        next.or_else(|| proposers.preferred(update, &self.refused_by)).map(Target::Proposer)
     }
 
     /// Notes that a proposer has certainly not accepted an update.
@@ -166,8 +139,7 @@ impl<'a> Forwarding<'a> {
     }
 
     /// Ends an attempt whose updates were all rejected or answered. Those that were not done get another one,
-    /// unless it `is_late`, or a later update of their keys has been carried out: they would take effect after it. For
-    /// deletions the order makes no difference.
+    /// unless it `is_late`, or a later update of their keys has been carried out: they would take effect after it.
     pub(super) fn end_attempt(&mut self, is_late: impl FnOnce() -> bool) {
         if self.left.is_empty() && self.returned.is_empty() {
             return;
@@ -181,8 +153,8 @@ impl<'a> Forwarding<'a> {
             return;
         }
         let mut done = BTreeSet::<&Bytes>::new();
-        for (position, Update { slot, keys, .. }) in self.updates.iter().enumerate().rev() {
-            let is_in_order = || !keys.iter().any(|key| done.contains(key)) || self.all_propose_locally(*slot);
+        for (position, Update { keys, .. }) in self.updates.iter().enumerate().rev() {
+            let is_in_order = || !keys.iter().any(|key| done.contains(key));
             if returned.binary_search(&position).is_ok() && is_in_order() {
                 self.left.push(position);
             } else if self.results[position].is_some() && !self.left.contains(&position) {
@@ -260,7 +232,7 @@ mod tests {
             (Some(not_done(Reason::Unavailable)), false, Some(to(1))),
             (Some(not_done(Reason::Unavailable)), true, None),
             (Some(not_done(Reason::InUseAt(NodeNumber(2)))), false, Some(to(2))),
-            (Some(not_done(Reason::InUseAt(NodeNumber(7)))), false, Some(Target::StandIn { may_forward: false })),
+            (Some(not_done(Reason::InUseAt(NodeNumber(7)))), false, Some(to(2))),
             (Some(not_done(Reason::UnknownScript)), false, Some(to(0))),
             (None, false, Some(to(1))),
             (None, true, Some(to(1))),
@@ -288,13 +260,5 @@ mod tests {
         }
         assert_eq!(forwarding.next_attempt(&ThreeNodes), []);
         assert_eq!(forwarding.into_results(), [not_done(Reason::Unavailable)]);
-    }
-
-    #[test]
-    fn a_node_stands_in_for_all_updates_of_a_slot_or_for_none() {
-        let deletion = Update { traits: Traits::PROPOSE_LOCALLY, ..command("a") };
-        let first = |updates: &[Update]| Forwarding::new(updates, vec![None; 2]).next_attempt(&ThreeNodes)[0].1;
-        assert_eq!(first(&[deletion.clone(), deletion.clone()]), Target::StandIn { may_forward: true });
-        assert_eq!(first(&[deletion, command("a")]), to(0));
     }
 }

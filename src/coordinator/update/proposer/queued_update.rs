@@ -22,8 +22,6 @@ pub(in crate::coordinator::update) struct QueuedUpdate {
     pub(in crate::coordinator::update) reply_to: ReplyTo,
     pub(in crate::coordinator::update) arrived_at: Instant,
     pub(in crate::coordinator::update) timing: Timing,
-    /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
-    pub(in crate::coordinator::update) may_forward: bool,
     /// Set if its client's node has it decided when in doubt.
     pub(in crate::coordinator::update) id: Option<RequestId>,
     /// If its request is starved: since when that has been failing.
@@ -62,7 +60,6 @@ impl QueuedUpdate {
             reply_to,
             arrived_at,
             timing: Timing::default(),
-            may_forward: false,
             id: None,
             starved_since: None,
             company: Company::Any,

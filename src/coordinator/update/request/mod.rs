@@ -69,7 +69,7 @@ bitflags! {
         const OPEN = 1;
         /// It names no key, and its keys are those that a trial run has found.
         const FOUND_KEYS = 1 << 1;
-        /// Its coordinator is its proposer, unless another update is in the way. Then it depends on no single other node,
+        /// Its coordinator is its proposer, unless its keys are assigned. Then it depends on no single other node,
         /// like a plain write. Not for keys that many clients update at the same time.
         const PROPOSE_LOCALLY = 1 << 2;
         /// Its keys share a slot, and may be written one by one if they are too many or too large for a transaction.

@@ -20,9 +20,6 @@ use crate::peer::{Reason, UpdateResult};
 use crate::pubsub::OwnedMessage;
 use crate::version::Version;
 
-/// The error of updates that gave way, because another node is their preferred proposer.
-const NOT_PROPOSER: &str = "other updates of the key were in the way, which its proposer would have put in order";
-
 /// The error of updates that have to go to another proposer, because this one lacks their value.
 const BEHIND: &str = "a replica is still being sent the value of the key";
 
@@ -98,7 +95,6 @@ impl Proposal {
             _ if self.settles() => Role::Settling,
             Some(Action::Decide(_)) => Role::Decision,
             _ if self.updates.iter().all(|update| update.command.action.finishes_others()) => Role::Upkeep,
-            _ if self.updates.iter().all(|update| update.may_forward) => Role::StandIn,
             _ => Role::Request,
         };
         let situation = Situation {
@@ -245,8 +241,7 @@ impl Proposal {
                     self.conflicting_ballot().filter(is_intent).and_then(|_| context.host.blocked_by_dead_nodes());
                 Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended))
             }
-            Step::Move(None) => Some((reverted(NOT_PROPOSER), Reason::Unavailable)),
-            Step::Move(Some(proposer)) => Some((reverted(CONTENDED), Reason::InUseAt(proposer))),
+            Step::Move(proposer) => Some((reverted(CONTENDED), Reason::InUseAt(proposer))),
             Step::Attempt | Step::Assign | Step::Claim | Step::Wait => None,
         }
     }

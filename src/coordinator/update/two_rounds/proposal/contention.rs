@@ -21,8 +21,8 @@ pub(in crate::coordinator::update) enum Step {
     Attempt,
     /// The same, and its keys are assigned to one proposer.
     Assign,
-    /// Its updates go to this proposer, or else to the one for which this node stands in.
-    Move(Option<NodeNumber>),
+    /// Its updates go to this proposer.
+    Move(NodeNumber),
     Claim,
     /// It waits for an older claim.
     Wait,
@@ -30,12 +30,10 @@ pub(in crate::coordinator::update) enum Step {
     Return,
 }
 
-/// What its updates are for. Earlier requests may depend on all but the first two.
+/// What its updates are for. Earlier requests may depend on all but the first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Request,
-    /// Requests that another node would propose, but that must not depend on it.
-    StandIn,
     Decision,
     /// A refresh or a repair.
     Upkeep,
@@ -77,7 +75,6 @@ pub(super) fn next_step(situation: &Situation<'_>, event: Event) -> Step {
     // Updates wait for settling in any case.
     let keeps_losing = attempts.was_overtaken || is_starved || attempts.losses > losses_max && role != Role::Settling;
     let may_give_up = !is_large || attempts.count >= LARGE_ATTEMPTS_MIN;
-    let finishes_others = !matches!(role, Role::Request | Role::StandIn);
     match event {
         Event::Failed { has_lost: true, time_used, .. } if may_give_up && time_used >= request_timeout => Step::Return,
         // A prepare that only needs force is repeated even if that is late.
@@ -85,17 +82,16 @@ pub(super) fn next_step(situation: &Situation<'_>, event: Event) -> Step {
         Event::Failed { has_lost: false, .. } => Step::Attempt,
         // At another proposer it would be a new request, without its claim.
         Event::Failed { .. } if attempts.is_rival_out_of_reach || attempts.has_claimed() && is_slow => Step::Attempt,
-        Event::Failed { .. } if role == Role::StandIn => Step::Move(None),
         // Plain writes would be in the way at any proposer, and a slow update would run once more.
         Event::Failed { .. } if attempts.was_overtaken || is_heavy || role == Role::Settling => Step::Attempt,
         // The first conflict may be one that a larger ballot ends.
-        Event::Failed { assigned: node @ Some(_), .. } if attempts.last_conflict.is_some() => Step::Move(node),
+        Event::Failed { assigned: Some(node), .. } if attempts.last_conflict.is_some() => Step::Move(node),
         Event::Failed { .. } => Step::Assign,
         _ if keeps_losing && may_claim && !is_on(Mutation::KeysAreNotClaimed) => Step::Claim,
         // The request of a decision has lost already.
         Event::Claimed { .. } if role == Role::Decision && !attempts.has_claimed() => Step::Claim,
         Event::Free | Event::Claimed { is_older: false, .. } => Step::Attempt,
-        Event::Claimed { holds_up: false, .. } if !finishes_others => Step::Wait,
+        Event::Claimed { holds_up: false, .. } if role == Role::Request => Step::Wait,
         // The request of the claim may depend on this one. But decisions and refreshes could interrupt it without an end.
         Event::Claimed { age, waited, .. } => {
             let passes_starved = matches!(role, Role::Decision | Role::Upkeep)

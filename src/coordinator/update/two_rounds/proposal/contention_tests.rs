@@ -27,21 +27,6 @@ fn an_update_moves_to_the_assigned_proposer_after_its_second_loss() {
 }
 
 #[test]
-fn a_node_that_stands_in_leaves_the_update_after_its_first_loss() {
-    let mut node = TestNode::one_of(3);
-    node.mark = |update| update.may_forward = true;
-    node.play(
-        "
-        > incr k
-          ballot 11: no transaction
-          prepare k
-        > k refused for 20
-          reply not done: Unavailable
-        ",
-    );
-}
-
-#[test]
 fn the_assigned_proposer_claims_as_the_last_resort() {
     let mut node = TestNode::one_of(3);
     node.assigned = Some(NodeNumber(0));
