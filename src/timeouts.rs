@@ -18,6 +18,8 @@ pub(crate) const PAUSED_REREAD_TIMEOUTS: u32 = PAUSE_WAIT_TIMEOUTS - 1;
 pub(crate) const REPLY_TIMEOUTS: u32 = 4;
 /// A request begins further attempts for so long after its first one, or after the last sign of progress.
 pub(crate) const DEADLINE_TIMEOUTS: u32 = 10;
+/// The manual asks for a timeout of so many round trips. Between nodes that are further apart, deadlines count with such a timeout.
+pub(crate) const ROUND_TRIPS_PER_TIMEOUT: u32 = 4;
 /// A request that has been failing for so long is starved. It claims its keys, and waits for a proposer that is merely suspect.
 pub(crate) const STARVED_TIMEOUTS: u32 = 2;
 /// Where a request is starved, an update waits so long for older claims even if these may depend on it.

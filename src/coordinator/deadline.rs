@@ -12,7 +12,7 @@ use super::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::replica::Replica;
 use crate::time::UnixMs;
-use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX, STARVED_TIMEOUTS};
+use crate::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX, ROUND_TRIPS_PER_TIMEOUT, STARVED_TIMEOUTS};
 use crate::version::Hlc;
 
 /// The moment after which a request begins no further attempt.
@@ -53,7 +53,8 @@ impl Deadline {
             _ => replica.progress.last(),
         };
         self.last_progress = self.last_progress.max(progress);
-        Instant::now() >= ends_at(self.set(), self.last_progress, replica.config.request_timeout())
+        let timeout = replica.config.request_timeout().max(coordinator.longest_round_trip() * ROUND_TRIPS_PER_TIMEOUT);
+        Instant::now() >= ends_at(self.set(), self.last_progress, timeout)
     }
 }
 

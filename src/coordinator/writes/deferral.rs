@@ -76,6 +76,11 @@ impl ConsistentHashingKvStore {
         Some((response.replies.pop()?, response.incarnation))
     }
 
+    pub(in crate::coordinator) fn longest_round_trip(&self) -> Duration {
+        let links = self.linked_nodes().filter_map(|node| self.peers.status(node));
+        links.map(|link| link.round_trip).max().unwrap_or_default()
+    }
+
     /// Why a transaction stays undecided, if the nodes that are down leave some keys without a quorum.
     pub(in crate::coordinator) fn blocked_by_dead_nodes(&self) -> Option<String> {
         let (topology, is_down) = (&self.replica.topology, |node| self.incarnation_of(node).is_none());

@@ -193,8 +193,7 @@ impl Host for UpdateEngine {
     }
 
     fn is_settled_elsewhere(&self, requested: &[Bytes]) -> bool {
-        let links = self.replica.topology.numbers().filter_map(|node| self.coordinator.peers.status(node));
-        let round_trip = links.map(|link| link.round_trip).max().unwrap_or_default();
+        let round_trip = self.coordinator.longest_round_trip();
         self.replica.is_settled_elsewhere(requested, round_trip) && !is_on(Mutation::SettlingIsInterrupted)
     }
 
