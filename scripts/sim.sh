@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Runs the simulation with many seeds on all cores, in an optimised build.
+# Runs every search of the simulation with many seeds on all cores, in an optimised build.
 #
 # Usage: scripts/sim.sh [SEEDS] [FIRST_SEED]
 #
-# Runs 5000 seeds by default, from seed 0 on, and shows its progress. If a seed fails, prints the first such seed with its complete
-# event log and exits with 1. To replay one seed:
-#   RINGKV_SIM_SEED=n cargo test --test simulation promises
+# Runs 5000 seeds of each by default, from seed 0 on, and shows its progress. If a seed fails, prints the first such seed with its complete
+# event log and the command that replays it, and exits with 1.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -24,8 +23,8 @@ export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true
 cargo test --quiet --release --test simulation --no-run
 
 say "sim.sh: seeds $first to $((first + seeds - 1))"
-export RINGKV_SIM_FIRST=$first RINGKV_SIM_SEEDS=$seeds RUST_BACKTRACE=0
-if ! cargo test --quiet --release --test simulation promises; then
+export RINGKV_SIM_FIRST=$first RINGKV_SIM_SEEDS=$seeds RINGKV_SEARCH_SEEDS=$seeds RINGKV_SCHEDULE_SEEDS=$seeds RUST_BACKTRACE=0
+if ! cargo test --quiet --release --test simulation -- --test-threads 1 _hold_under_random_ overlapping_intents; then
     exit 1
 fi
 say "sim.sh: all $seeds seeds hold"

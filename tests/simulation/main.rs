@@ -170,9 +170,10 @@ fn bystanders_hold_under_random_neighbours() {
     search_or_replay(Search::HeavyNeighbours, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "bystanders_hold");
 }
 
-/// The first seed, and one seed for so many of those of the random faults.
+/// The first seed, and one seed for so many of those of the random faults, unless `RINGKV_SEARCH_SEEDS` gives their number.
 fn share_of_seeds(divisor: u64) -> (u64, u64) {
-    (env_number("RINGKV_SIM_FIRST").unwrap_or(0), env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS) / divisor)
+    let share = env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS) / divisor;
+    (env_number("RINGKV_SIM_FIRST").unwrap_or(0), env_number("RINGKV_SEARCH_SEEDS").unwrap_or(share))
 }
 
 /// Runs these seeds, or the one of `RINGKV_SIM_SEED`. The `filter` selects the calling test.
