@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::table::ClaimId;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ClaimRequest, ClaimedKeys, Health, KeyEncoding, PeerMessage, PeerReply, Release, ServerRequest};
+use crate::peer::{ClaimRequest, ClaimedKeys, Health, KeyEncoding, PeerReply, Release, ServerRequest};
 use crate::replica::FanOut;
 use crate::ring::NodeNumber;
 use crate::timeouts::{CLAIM_RENEWALS, RENEWALS_PER_TIMEOUT};
@@ -127,7 +127,8 @@ fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, encoding: KeyEn
     note(coordinator, id, (encoding, keys), false);
     let is_unreached = |&node: &NodeNumber| node != replica.number && peers.health(node) != Health::Alive;
     let unreached = replica.topology.numbers().filter(is_unreached).collect();
-    let message = message_of(ClaimRequest { age: id.age, serial: id.serial, keys, encoding, unreached });
+    let message =
+        ServerRequest::Claim(ClaimRequest { age: id.age, serial: id.serial, keys, encoding, unreached }).into();
     let is_awaited = |node: &NodeNumber| !is_unreached(node) && !replica.slow_nodes.contains(*node);
     let (awaited, others): (Vec<_>, Vec<_>) = coordinator.linked_nodes().partition(is_awaited);
     drop(FanOut::to_all(&**peers, others, &message));
@@ -142,7 +143,7 @@ fn renewal_interval(coordinator: &ConsistentHashingKvStore) -> Duration {
 pub(crate) fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, request: &ClaimRequest<'_>) -> PeerReply {
     let (replica, &ClaimRequest { age, serial, keys, encoding, ref unreached }) = (&coordinator.replica, request);
     if !unreached.is_empty() && !is_on(Mutation::ClaimIsNotPassedOn) {
-        let message = message_of(ClaimRequest { age, serial, keys, encoding, unreached: Vec::new() });
+        let message = ServerRequest::Claim(ClaimRequest { age, serial, keys, encoding, unreached: Vec::new() }).into();
         // If it is lost, the next renewal brings it, or the claim expires.
         drop(FanOut::to_all(
             &*coordinator.peers,
@@ -167,8 +168,4 @@ fn note(coordinator: &ConsistentHashingKvStore, id: ClaimId, part: (KeyEncoding,
         return Hlc::default();
     }
     claims.change(|table| table.note(id, part, expires_at, replica.clock.last()))
-}
-
-fn message_of(request: ClaimRequest<'_>) -> PeerMessage {
-    ServerRequest::Claim(request).into()
 }

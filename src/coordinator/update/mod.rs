@@ -64,7 +64,7 @@ use proposer::queued_update::{QueuedUpdate, ReplyTo};
 use proposer::replies::UpdateReply;
 use proposer::waves::Waves;
 use recovery::settling::Settling;
-use recovery::{finish_returned, forward_first_to, forward_until_done};
+use recovery::{finish_returned, forward_until_done};
 use request::RequestId;
 
 pub use compute::executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
@@ -151,7 +151,7 @@ impl UpdateEngine {
         if !others.is_empty() {
             // The first attempts of this node's own updates may end much later.
             let mut deadline = deadline;
-            let forwarded = Box::pin(forward_until_done(self, &others, &mut deadline)).await;
+            let forwarded = Box::pin(forward_until_done(self, &others, Vec::new(), &mut deadline)).await;
             for (position, result) in positions.into_iter().zip(forwarded) {
                 results.set(position, Resolution::Ended(result));
             }
@@ -219,7 +219,8 @@ impl UpdateEngine {
         let mut updates = [update];
         let rewrites = Rewrites::plan(&self.coordinator, &mut updates);
         let _floor = FloorGuard::new(&self.coordinator);
-        let results = forward_first_to(self, &updates, vec![Some(Target::Wave(proposer, place))]).await;
+        let target = Some(Target::Wave(proposer, place));
+        let results = forward_until_done(self, &updates, vec![target], &mut Deadline::default()).await;
         rewrites.finish(results).pop().unwrap_or_else(|| self.unknown_outcome(proposer))
     }
 

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::assigner::Assigner;
 use super::attempt;
-use super::{Forwarding, Proposers};
+use super::{Forwarding, Proposers, Target};
 use crate::coordinator::QuorumError;
 use crate::coordinator::Traits;
 use crate::coordinator::deadline::Deadline;
@@ -64,21 +64,19 @@ impl Proposers for View<'_> {
 }
 
 impl UpdateEngine {
-    /// As [`Self::update`], at the keys' preferred proposers.
+    /// Sends updates to their proposers, unless their keys cannot be updated at once. Their first attempts may have these `targets`.
     pub(in crate::coordinator::update) async fn forward(
         &self,
         updates: &[Update],
+        targets: Vec<Option<Target>>,
         deadline: &mut Deadline,
     ) -> Vec<UpdateResult> {
-        self.make_attempts(updates, self.begin_forwarding(updates), deadline).await
-    }
-
-    /// Refuses the updates whose keys cannot be updated at once, and leaves the others to the first attempt.
-    pub(in crate::coordinator::update) fn begin_forwarding<'a>(&self, updates: &'a [Update]) -> Forwarding<'a> {
         let refusal = |update: &Update| {
             Some(refused(&self.coordinator.check_transaction(&update.slots()).err()?, &update.action))
         };
-        Forwarding::new(updates, updates.iter().map(refusal).collect())
+        let mut forwarding = Forwarding::new(updates, updates.iter().map(refusal).collect());
+        forwarding.first_targets = targets;
+        self.make_attempts(updates, forwarding, deadline).await
     }
 
     /// The replica of a slot that is asked first for its values.

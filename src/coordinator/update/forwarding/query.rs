@@ -11,7 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Target;
-use crate::coordinator::update::recovery::forward_first_to;
+use crate::coordinator::Deadline;
+use crate::coordinator::update::recovery::forward_until_done;
 use crate::coordinator::update::request::Query;
 use crate::coordinator::update::request::result::failed;
 use crate::coordinator::update::{Action, Executor, Update, UpdateEngine};
@@ -59,7 +60,7 @@ impl UpdateEngine {
             let forwarded: Vec<_> = left.iter().map(|(_, query, outcomes)| with_version(query, outcomes)).collect();
             let holders =
                 left.iter().map(|(_, query, outcomes)| self.holder_of_most(query, outcomes).map(Target::Proposer));
-            let answers = forward_first_to(self, &forwarded, holders.collect()).await;
+            let answers = forward_until_done(self, &forwarded, holders.collect(), &mut Deadline::default()).await;
             for ((place, ..), result) in left.iter().zip(answers) {
                 results[*place] = result;
             }

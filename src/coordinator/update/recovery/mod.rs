@@ -40,22 +40,11 @@ const FIRST_PAUSE: u32 = 3;
 pub(super) async fn forward_until_done(
     engine: &UpdateEngine,
     updates: &[Update],
+    first_targets: Vec<Option<Target>>,
     deadline: &mut Deadline,
 ) -> Vec<UpdateResult> {
-    let results = engine.forward(updates, deadline).await;
+    let results = engine.forward(updates, first_targets, deadline).await;
     repeat(engine, updates, results, deadline).await
-}
-
-/// The same for updates whose first attempts may have these targets.
-pub(super) async fn forward_first_to(
-    engine: &UpdateEngine,
-    updates: &[Update],
-    targets: Vec<Option<Target>>,
-) -> Vec<UpdateResult> {
-    let (mut forwarding, mut deadline) = (engine.begin_forwarding(updates), Deadline::default());
-    forwarding.first_targets = targets;
-    let results = engine.make_attempts(updates, forwarding, &mut deadline).await;
-    repeat(engine, updates, results, &mut deadline).await
 }
 
 /// The same for updates that this node has proposed under these ids, with these results.
@@ -101,7 +90,8 @@ async fn repeat(
         sleep(pause(repetition, request_timeout)).await;
         phases::spent(Phase::Conflicts);
         let repeated: Vec<Update> = left.iter().map(|&position| updates[position].clone()).collect();
-        for (position, result) in left.into_iter().zip(Box::pin(engine.forward(&repeated, deadline)).await) {
+        for (position, result) in left.into_iter().zip(Box::pin(engine.forward(&repeated, Vec::new(), deadline)).await)
+        {
             if let UpdateResult::NotDone { reason: Reason::Fenced(_), .. } =
                 std::mem::replace(&mut results[position], result)
             {
@@ -180,7 +170,9 @@ pub(super) fn decide<'a>(
         let decidable = doubts.into_iter().enumerate().filter(is_decidable);
         let (positions, updates): (Vec<_>, Vec<_>) =
             decidable.map(|(position, (key, doubt))| (position, Update::decision(key, doubt))).unzip();
-        for (position, result) in positions.into_iter().zip(forward_until_done(engine, &updates, deadline).await) {
+        for (position, result) in
+            positions.into_iter().zip(forward_until_done(engine, &updates, Vec::new(), deadline).await)
+        {
             decisions[position] = Decision::of(&result);
         }
         for decision in &decisions {

@@ -38,11 +38,7 @@ impl Refreshes {
 
 /// If it fails, the next copy that is refused asks for another one.
 async fn refresh(engine: Arc<UpdateEngine>, key: Bytes) {
-    let updates = [Update::refresh(key)];
-    let mut forwarding = engine.begin_forwarding(&updates);
-    if is_on(Mutation::ReplicaProposesItsRefresh) {
-        forwarding.first_targets = vec![Some(Target::Proposer(engine.replica.number))];
-    }
-    let results = engine.make_attempts(&updates, forwarding, &mut Deadline::default()).await;
+    let target = is_on(Mutation::ReplicaProposesItsRefresh).then_some(Target::Proposer(engine.replica.number));
+    let results = engine.forward(&[Update::refresh(key)], vec![target], &mut Deadline::default()).await;
     tracing::debug!(?results, "asked for the refresh of a key");
 }

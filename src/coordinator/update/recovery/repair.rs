@@ -46,7 +46,7 @@ pub(in crate::coordinator::update) async fn request(
             .await
             .ok()
             .and_then(|done| Some(done.ok()?.0)),
-        false => engine.forward(&[update], &mut Deadline::default()).await.pop(),
+        false => engine.forward(&[update], Vec::new(), &mut Deadline::default()).await.pop(),
     };
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);

@@ -64,7 +64,8 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
             coordinator.resolve_transaction(&transaction.participants, ballot, has_settled);
         }
         Effect::Release { transaction, ballot, keys } => {
-            coordinator.release_settled_keys(&transaction.participants, ballot, borrowed(&keys));
+            let keys = keys.iter().map(|key| &key[..]).collect();
+            coordinator.release_settled_keys(&transaction.participants, ballot, keys);
         }
         Effect::Settle(keys) => engine.replica.forwarded.refresh(keys),
         Effect::Repair(key, lacking) => {
@@ -73,10 +74,6 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
         Effect::KeepCached(keys) => Assigner::new(coordinator, Instant::now()).keep_cached(&keys),
         Effect::Assign(keys) => _ = Assigner::new(coordinator, Instant::now()).note_conflict(&keys),
     }
-}
-
-fn borrowed(keys: &[Bytes]) -> Vec<&[u8]> {
-    keys.iter().map(|key| &key[..]).collect()
 }
 
 /// The operations that prepare the keys of a proposal at these positions.
