@@ -221,3 +221,17 @@ async fn large_documents_and_results_cross_the_links() {
     let reply = ask(&cluster, 1, "FT.SEARCH items * LIMIT 0 20").await;
     assert_eq!(reply.lines().filter(|line| *line == blob).count(), 20);
 }
+
+#[tokio::test(start_paused = true)]
+async fn older_clients_find_the_items_of_info_by_position_and_can_drop_an_index() {
+    let cluster = with_items(three(), 2).await;
+    let info = ask(&cluster, 1, "FT.INFO items").await;
+    let from_eighth: Vec<_> =
+        info.lines().skip_while(|&line| line != "+num_docs").filter(|&line| line != "$1").collect();
+    assert_eq!(
+        [9, 42, 43, 45, 47].map(|position| from_eighth[position - 8]),
+        [":2", "+percent_indexed", "1", "*0", "*0"]
+    );
+    assert_eq!(ask(&cluster, 1, "FT.DROPINDEX items \"\"").await, "+OK");
+    assert_eq!(ask(&cluster, 1, "DBSIZE").await, ":2");
+}

@@ -52,7 +52,11 @@ pub(in crate::command) fn dispatch(context: &mut Context<'_>, id: CommandId) -> 
         return Err(CommandError::text("Cannot create index on db != 0"));
     }
     // A definition is kept for long, and the buffer of the request is not.
-    let words: Vec<Bytes> = request.args().skip(1).map(Bytes::copy_from_slice).collect();
+    let mut words: Vec<Bytes> = request.args().skip(1).map(Bytes::copy_from_slice).collect();
+    // redis-py 4.6 to 5.3 sends an empty word in place of DD.
+    if id == CommandId::FtDropIndex && matches!(&words[..], [_, option] if option.is_empty()) {
+        words.pop();
+    }
     Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
         infallible(async move {
             let caller = (server, &**client, &*state);

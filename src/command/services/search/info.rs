@@ -1,4 +1,4 @@
-//! The reply to FT.INFO. Libraries rebuild schemas from it, partly by position, so the order is that of Redis Stack 7.4.
+//! The reply to FT.INFO. Libraries rebuild schemas from it, partly by position, so the order is the one that node-redis 4 expects.
 
 use bytes::Bytes;
 
@@ -9,8 +9,17 @@ use crate::codec::{Protocol, reply};
 use crate::search::{Definition, Field, FieldKind, number_text};
 use crate::value::Kind;
 
+/// The statistics of Redis' inner structures. They have no values here, and keep the later items in their places.
+#[rustfmt::skip]
+const FOREIGN_STATISTICS: [&str; 14] = [
+    "max_doc_id", "num_terms", "num_records", "inverted_sz_mb", "vector_index_sz_mb", "total_inverted_index_blocks",
+    "offset_vectors_sz_mb", "doc_table_size_mb", "sortable_values_size_mb", "key_table_size_mb", "records_per_doc_avg",
+    "bytes_per_record_avg", "offsets_per_term_avg", "offset_bits_per_record_avg",
+];
+
 /// A part of the reply.
 enum Item {
+    Null,
     Text(Bytes),
     Count(u64),
     /// RESP2 has its text.
@@ -44,12 +53,20 @@ pub(super) fn write(index: &Defined, parts: &[Description], own: State, protocol
         ("index_definition", describe(definition)),
         ("attributes", Item::List(definition.fields.iter().map(|field| describe_field(field, protocol)).collect())),
         ("num_docs", Item::Count(documents)),
-        ("total_index_memory_sz_mb", Item::Number(own.memory as f64 / f64::from(1 << 20))),
+    ];
+    items.extend(FOREIGN_STATISTICS.map(|name| (name, Item::Null)));
+    items.extend([
         ("hash_indexing_failures", Item::Count(faults)),
         ("indexing", Item::Count((percent.is_some() && !is_dropped).into())),
         ("percent_indexed", Item::Number(f64::from(percent.unwrap_or(100)) / 100.0)),
-        ("open_keys", count(own.open_keys)),
-    ];
+        ("gc_stats", Item::Map(Vec::new())),
+        ("cursor_stats", Item::Map(Vec::new())),
+    ]);
+    if let Some(words) = definition.stop_words.chosen() {
+        items.push(("stopwords_list", Item::List(words.iter().map(|word| Item::Text(word.clone().into())).collect())));
+    }
+    items.push(("total_index_memory_sz_mb", Item::Number(own.memory as f64 / f64::from(1 << 20))));
+    items.push(("open_keys", count(own.open_keys)));
     let methods = definition.fields.iter().filter_map(|field| match &field.kind {
         FieldKind::Vector(options) => {
             let method = if options.graph.is_some() { "scan of sign bits, then exact distances" } else { "exact scan" };
@@ -58,9 +75,6 @@ pub(super) fn write(index: &Defined, parts: &[Description], own: State, protocol
         _ => None,
     });
     items.push(("vector_methods", Item::List(methods.collect())));
-    if let Some(words) = definition.stop_words.chosen() {
-        items.push(("stopwords_list", Item::List(words.iter().map(|word| Item::Text(word.clone().into())).collect())));
-    }
     let status = is_dropped.then(|| ("background indexing status", text("OOM failure")));
     let errors = [("indexing failures", Item::Count(faults)), ("last indexing error", text(&fault))];
     items.push((
@@ -118,6 +132,7 @@ fn describe_field(field: &Field, protocol: Protocol) -> Item {
 impl Item {
     fn write(&self, out: &mut Vec<u8>, protocol: Protocol) {
         match self {
+            Self::Null => reply::null(out, protocol),
             Self::Text(text) => reply::bulk(out, text),
             Self::Count(count) => reply::count(out, *count),
             Self::Number(number) if protocol == Protocol::Resp2 => reply::bulk(out, number_text(*number).as_bytes()),
