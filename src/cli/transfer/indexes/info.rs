@@ -12,17 +12,15 @@ const OPTIONS: [(&str, &str, &str); 7] = [
     ("SCORE_FIELD", "score_field", "__score"),
     ("PAYLOAD_FIELD", "payload_field", "__payload"),
 ];
-/// The options of a vector field, each with its name in FT.INFO.
-const VECTOR_OPTIONS: [(&str, &str); 6] = [
-    ("TYPE", "data_type"),
-    ("DIM", "dim"),
-    ("DISTANCE_METRIC", "distance_metric"),
-    ("M", "M"),
-    ("EF_CONSTRUCTION", "ef_construction"),
-    ("EF_RUNTIME", "ef_runtime"),
+/// The options of a vector field, each with its names in the FT.INFO of Redis and of valkey-search.
+const VECTOR_OPTIONS: [(&str, &[&str]); 6] = [
+    ("TYPE", &["data_type"]),
+    ("DIM", &["dim", "dimensions"]),
+    ("DISTANCE_METRIC", &["distance_metric"]),
+    ("M", &["M", "m"]),
+    ("EF_CONSTRUCTION", &["ef_construction"]),
+    ("EF_RUNTIME", &["ef_runtime"]),
 ];
-/// Every field begins with its identifier, its name and its type, each behind a word.
-const FIELD_HEAD: usize = 6;
 
 type Words = Vec<Vec<u8>>;
 
@@ -51,18 +49,32 @@ fn add_field(field: &[Reply], words: &mut Words) -> Option<()> {
     let named = |name| value_of(field, name).and_then(bytes_of);
     let kind = named("type")?;
     words.extend([named("identifier")?, "AS".into(), named("attribute")?, kind.clone()]);
-    let mut rest = field.get(FIELD_HEAD..)?.iter().filter_map(bytes_of);
+    let head = field.chunks(2).position(|pair| value_of(pair, "type").is_some())?;
+    let mut rest = field[2 * head + 2..].iter().filter_map(bytes_of).peekable();
     if kind == b"VECTOR" {
-        let options = VECTOR_OPTIONS.into_iter().filter_map(|(option, name)| Some([option.into(), named(name)?]));
-        words.extend(counted(named("algorithm")?, options.flatten().collect()));
+        // valkey-search has the options in nested lists.
+        let index = value_of(field, "index").and_then(items_of).unwrap_or_default();
+        let algorithm = value_of(index, "algorithm").and_then(items_of).unwrap_or_default();
+        let any_of = |names: &[&str]| {
+            names.iter().find_map(|name| {
+                [field, index, algorithm].into_iter().find_map(|pairs| bytes_of(value_of(pairs, name)?))
+            })
+        };
+        let options = VECTOR_OPTIONS.into_iter().filter_map(|(option, names)| Some([option.into(), any_of(names)?]));
+        words.extend(counted(any_of(&["algorithm", "name"])?, options.flatten().collect()));
         words.extend(rest.filter(|word| word == b"INDEXMISSING"));
         return Some(());
     }
     while let Some(word) = rest.next() {
-        let value = matches!(&word[..], b"WEIGHT" | b"SEPARATOR").then(|| rest.next()).flatten();
-        // A tag of a JSON document has no separator unless it is given one.
-        if value.as_ref().is_none_or(|value| !value.is_empty()) {
-            words.extend([word].into_iter().chain(value));
+        if let b"WEIGHT" | b"SEPARATOR" = &word[..] {
+            // A tag of a JSON document has no separator unless it is given one.
+            words
+                .extend(rest.next().filter(|value| !value.is_empty()).map(|value| [word, value]).into_iter().flatten());
+        } else if word == b"size" {
+            rest.next();
+        } else if rest.next_if(|value| value == b"0" || value == b"1").is_none_or(|value| value == b"1") {
+            // valkey-search has a number behind each flag, and underscores in some names.
+            words.push(word.into_iter().filter(|&byte| byte != b'_').collect());
         }
     }
     Some(())
@@ -111,6 +123,19 @@ mod tests {
             });
         }
         Reply::Array(items)
+    }
+
+    #[test]
+    fn the_fields_of_valkey_search_are_rebuilt() {
+        let info = "index_definition [ key_type HASH prefixes [ a: ] ] attributes [ \
+            [ identifier g attribute g user_indexed_memory 4 type TAG SEPARATOR , CASESENSITIVE 0 size 1 ] \
+            [ identifier h attribute h type TAG CASESENSITIVE 1 size 7 ] \
+            [ identifier v attribute v type VECTOR index [ dimensions 2 distance_metric L2 data_type FLOAT32 algorithm [ name HNSW m 8 ] ] ] ]";
+        assert_eq!(
+            String::from_utf8(words_of(&reply(&mut info.split_whitespace())).unwrap().join(&b' ')).unwrap(),
+            "ON HASH PREFIX 1 a: SCHEMA g AS g TAG SEPARATOR , h AS h TAG CASESENSITIVE \
+             v AS v VECTOR HNSW 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 M 8"
+        );
     }
 
     #[test]

@@ -51,7 +51,11 @@ pub(super) fn read(server: &mut Client, warnings: &Warnings) -> Result<Vec<Index
     let read_one = |name: &Reply| {
         let name = info::bytes_of(name).ok_or_else(|| server.unexpected("FT._LIST", name))?;
         let reply = server.call(0, &[b"FT.INFO", &name])?;
-        let words = info::words_of(&reply).ok_or_else(|| server.unexpected("FT.INFO", &reply))?;
+        if reply.error().is_some() {
+            return Err(server.unexpected("FT.INFO", &reply));
+        }
+        // Without words, it counts as an index that ringkv cannot have.
+        let words = info::words_of(&reply).unwrap_or_default();
         Ok(IndexDefinition { name, words, aliases: Vec::new() })
     };
     names.iter().map(read_one).collect()
@@ -64,6 +68,9 @@ pub(super) fn has_search(server: &mut Client) -> Result<bool, Failure> {
 
 /// Describes an index that ringkv cannot have.
 pub(super) fn check(index: &IndexDefinition) -> Result<(), String> {
+    if index.words.is_empty() {
+        return Err(describe(index, "its FT.INFO has an unknown form"));
+    }
     let words = index.words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
     Definition::parse(words).map(drop).map_err(|error| describe(index, &error.to_string()))
 }
