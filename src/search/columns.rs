@@ -37,6 +37,8 @@ pub(super) enum Source {
 pub(super) struct Columns {
     pub(super) names: Vec<Bytes>,
     pub(super) sources: Vec<Source>,
+    /// For each, whether a step of an aggregation reads it. It then has a JSON value with its type, and not as a reply shows it.
+    pub(super) are_read: Vec<bool>,
     /// Whether all fields of a document are wanted, too.
     pub(super) wants_content: bool,
 }
@@ -47,6 +49,7 @@ impl Columns {
         let position = position_or_add(&mut self.names, name)?;
         if position == self.sources.len() {
             self.sources.push(source);
+            self.are_read.push(false);
         }
         Ok(position)
     }

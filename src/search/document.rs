@@ -6,6 +6,7 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use super::arguments::parse_number;
+use super::cell::Cell;
 use super::definition::{Field, FieldKind};
 use super::vector::VectorOptions;
 use crate::store::StoredRecord;
@@ -28,6 +29,17 @@ pub(super) enum Values<'a> {
     Places(SmallVec<[Point; 1]>),
     /// Its elements, little-endian.
     Vector(Cow<'a, [u8]>),
+}
+
+/// What is made of the values that a path selects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// The text of the first.
+    First,
+    /// The same, but a number is one, unless it would lose digits before its point.
+    Typed,
+    /// The text of an array of all.
+    All,
 }
 
 /// What is wrong with a field. The document is not indexed then.
@@ -87,21 +99,31 @@ impl<'a> Document<'a> {
         if let Self::Hash(hash) = self { hash.get(name) } else { None }
     }
 
-    /// What a path selects, as a reply has it. That is the first value, or if it `shows_all` an array of them.
-    pub(super) fn selected(&self, path: &Path, shows_all: bool) -> Result<Option<Vec<u8>>, JsonError> {
+    /// What a path selects.
+    pub(super) fn selected(&self, path: &Path, form: Form) -> Result<Option<Cell>, JsonError> {
+        const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
         let Self::Json(document) = self else { return Ok(None) };
         let budget = &mut Budget::of_job();
         budget.allow_for(document.byte_len());
-        if shows_all {
-            return Ok(Some(path.array_text(document.root(), usize::MAX, budget)?).filter(|array| array != b"[]"));
+        if form == Form::All {
+            return Ok(Some(path.array_text(document.root(), usize::MAX, budget)?)
+                .filter(|array| array != b"[]")
+                .map(|array| Cell::Text(array.into())));
         }
         let Some(first) = path.first(document.root(), budget)? else { return Ok(None) };
-        Ok(match first.json_type() {
+        if form == Form::Typed
+            && let Some(number) = first.number().map(json::Number::to_f64)
+            && number.abs() < EXACT_MAX
+        {
+            return Ok(Some(Cell::Number(number)));
+        }
+        let text = match first.json_type() {
             JsonType::Null => None,
             JsonType::Boolean => Some(vec![b'0' + u8::from(first.is_true())]),
             JsonType::String => Some(first.string(budget)?.into_owned()),
             _ => Some(first.text(budget)?.into_owned()),
-        })
+        };
+        Ok(text.map(|text| Cell::Text(text.into())))
     }
 
     /// All fields of a hash, or a JSON document under the name `$`. If that `shows_all`, it is in an array.

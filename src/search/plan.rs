@@ -18,6 +18,7 @@ use super::words::Language;
 use super::work::{SORTING_STEPS, Work};
 use crate::util::job;
 use crate::util::sort;
+use crate::value::Kind;
 
 const DEFAULT_LIMIT: usize = 10;
 
@@ -104,6 +105,10 @@ impl Plan {
             Verb::Search => None,
             Verb::Aggregate => Some(Pipeline::parse(&clauses, names, &mut columns, options.has_scores)?),
         };
+        // The fields of a hash are in its row anyway.
+        if let Some((name, _)) = sorted_by.as_ref().filter(|_| columns.wants_content && definition.kind == Kind::Json) {
+            names.known(name).map(|source| columns.add(name, source)).transpose()?;
+        }
         let order = match (sorted_by, query.nearest) {
             (Some((name, is_descending)), _) => (sort_source(names, &name)?, is_descending),
             (None, Some((vector, _))) => (Source::Distance(vector), false),

@@ -13,7 +13,7 @@ use super::aggregate::{Reduced, Reduction};
 use super::cell::Cell;
 use super::columns::Source;
 use super::definition::Definition;
-use super::document::Document;
+use super::document::{Document, Form};
 use super::error::{Result, SearchError, invalid};
 use super::fields::Lookup;
 use super::ids::{DocumentId, bitmap_of};
@@ -26,6 +26,7 @@ use super::words::lower_case;
 use super::work::{SORTING_STEPS, Work};
 use crate::database::name_of;
 use crate::util::job;
+use crate::value::Kind;
 use crate::value::json::JsonError;
 
 /// The steps for comparing a document with the last one of a page.
@@ -198,9 +199,15 @@ fn load_cells(
     work: &mut Work<'_>,
 ) -> Result<usize> {
     let mut size = 0;
-    for (cell, source) in row.cells.iter_mut().zip(&plan.columns.sources) {
-        if let Some(loaded) = document_cell(definition, document, source, plan.options.dialect >= ARRAYS_DIALECT, work)?
-        {
+    for ((cell, source), &is_read) in row.cells.iter_mut().zip(&plan.columns.sources).zip(&plan.columns.are_read) {
+        let form = match source {
+            Source::Number(_) if is_read || definition.kind != Kind::Json => continue,
+            Source::Number(_) => Form::Typed,
+            _ if is_read => Form::Typed,
+            _ if plan.options.dialect >= ARRAYS_DIALECT => Form::All,
+            _ => Form::First,
+        };
+        if let Some(loaded) = document_cell(definition, document, source, form, work)? {
             bytes.add(loaded.byte_len())?;
             size += loaded.byte_len();
             *cell = loaded;
@@ -247,7 +254,7 @@ impl Reader<'_> {
             candidate.value = match source {
                 Source::Field(_) | Source::LowerCase(_) => {
                     let document = self.index.entry(candidate.id).open();
-                    document_cell(&self.index.definition, &document, source, false, work)?.unwrap_or_default()
+                    document_cell(&self.index.definition, &document, source, Form::First, work)?.unwrap_or_default()
                 }
                 _ => self.indexed_cell(source, &candidate, work)?,
             };
@@ -326,11 +333,11 @@ fn document_cell(
     definition: &Definition,
     document: &Document<'_>,
     source: &Source,
-    shows_all: bool,
+    form: Form,
     work: &mut Work<'_>,
 ) -> Result<Option<Cell>> {
     let (name, path) = match source {
-        Source::Field(field) | Source::LowerCase(field) => {
+        Source::Field(field) | Source::LowerCase(field) | Source::Number(field) => {
             (&definition.fields[*field].identifier[..], definition.fields[*field].path.as_ref())
         }
         Source::HashField(name) => (&name[..], None),
@@ -338,15 +345,15 @@ fn document_cell(
         _ => return Ok(None),
     };
     work.spend(OPENING_STEPS + path.map_or(0, |_| document.byte_len()))?;
-    let text = match path {
-        Some(path) => document.selected(path, shows_all).map_err(|error| unreadable(&error))?,
-        None => document.hash_field(name).map(<[u8]>::to_vec),
+    let cell = match path {
+        Some(path) => document.selected(path, form).map_err(|error| unreadable(&error))?,
+        None => document.hash_field(name).map(Cell::text),
     };
-    work.spend(text.as_ref().map_or(0, Vec::len))?;
-    Ok(text.map(|text| match source {
-        Source::LowerCase(_) => Cell::text(&lower_case(&text)),
-        _ => Cell::Text(text.into()),
-    }))
+    work.spend(cell.as_ref().map_or(0, Cell::byte_len))?;
+    Ok(match (source, cell) {
+        (Source::LowerCase(_), Some(Cell::Text(text))) => Some(Cell::text(&lower_case(&text))),
+        (_, cell) => cell,
+    })
 }
 
 fn unreadable(error: &JsonError) -> SearchError {

@@ -129,6 +129,14 @@ struct Scope<'a> {
 impl Scope<'_> {
     /// The position of a column that a step reads.
     fn find(&mut self, name: &Bytes) -> Result<usize> {
+        let position = self.find_or_load(name)?;
+        if self.grouped.is_none() {
+            self.loaded.are_read[position] = true;
+        }
+        Ok(position)
+    }
+
+    fn find_or_load(&mut self, name: &Bytes) -> Result<usize> {
         let present = self.grouped.as_ref().map_or(&self.loaded.names, |(names, _)| names);
         if let Some(position) = present.iter().position(|known| known == name) {
             return Ok(position);

@@ -100,7 +100,7 @@ impl Conditions<'_> {
             return Ok(Some(Condition::And(Vec::new())));
         }
         let mut words = Vec::from_iter(text::words(parser, fields)?);
-        while parser.settings.dialect == 1 && text::is_word_next(parser) {
+        while text::take_hyphen(parser) || parser.settings.dialect == 1 && text::is_word_next(parser) {
             words.extend(text::words(parser, fields)?);
         }
         Ok(joined(words, Condition::And))

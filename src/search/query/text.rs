@@ -30,6 +30,11 @@ pub(super) fn is_word_next(parser: &mut Parser<'_>) -> bool {
     word.first().is_some_and(|&byte| is_in_word(byte) || byte == b'$') && !word.starts_with(b"ismissing(")
 }
 
+/// Takes a hyphen between the last word and another one. It separates them as it does in a text, and negates nothing.
+pub(super) fn take_hyphen(parser: &mut Parser<'_>) -> bool {
+    parser.rest.get(1).copied().is_some_and(is_in_word) && parser.take_adjacent("-")
+}
+
 /// A word, a pattern or a phrase, to be found in these fields. `None` if the query itself spells it, and only with stop words.
 pub(super) fn words(parser: &mut Parser<'_>, fields: &[usize]) -> Result<Option<Condition>> {
     let (start, definition) = (parser.rest, parser.settings.definition);

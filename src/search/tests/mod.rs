@@ -2,6 +2,7 @@
 
 mod aggregations;
 mod errors;
+mod json;
 mod model;
 mod parameters;
 mod queries;

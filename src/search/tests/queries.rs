@@ -103,3 +103,17 @@ fn a_long_search_ends_when_its_owner_says_so() {
         Selection::new((&bench.index, &SHARDS), (&plan, &plan.page_after(0)), None, &mut Work::new(&|| false));
     assert_eq!(selection.err(), Some(SearchError::Interrupted));
 }
+
+#[test]
+fn a_hyphen_between_two_words_negates_nothing() {
+    let mut bench = Bench::new("SCHEMA t TEXT u TEXT");
+    bench.put_hash("both", &[("t", "free Wi-Fi")]);
+    bench.put_hash("apart", &[("t", "wi"), ("u", "fi")]);
+    bench.put_hash("one", &[("t", "wi")]);
+    for dialect in ["DIALECT 1", "DIALECT 2"] {
+        assert_eq!(
+            ["@t:wi-fi", "wi -fi", "-wi-fi"].map(|query| bench.keys(query, dialect)),
+            [["both"], ["one"], ["one"]]
+        );
+    }
+}

@@ -1,0 +1,32 @@
+//! What only JSON documents have: values with types, and several in one field.
+
+use super::{Bench, table_of, words};
+use crate::search::Verb;
+
+fn stocks() -> Bench {
+    let mut bench = Bench::new("ON JSON SCHEMA $.name AS name TAG $.sizes AS sizes NUMERIC");
+    bench.put_json("a", r#"{"name":"a","stock":9,"least":10,"sizes":[1,2],"id":9007199254740993}"#);
+    bench.put_json("b", r#"{"name":"b","stock":100,"least":20,"sizes":3,"id":0.123456789012345}"#);
+    bench
+}
+
+#[test]
+fn steps_get_numbers_as_numbers_in_each_dialect_and_other_columns_stay_as_they_are() {
+    let rows = |steps: &str| table_of(&stocks().run(Verb::Aggregate, &words(&format!("* {steps}"))).unwrap());
+    for dialect in [2, 3] {
+        for (steps, expected) in [
+            ("SORTBY 2 @stock DESC", "100, 9"),
+            ("LOAD 3 $.least AS least FILTER @stock<@least", "9 10"),
+            ("FILTER @name=='b' GROUPBY 0 REDUCE SUM 1 @stock", "100"),
+        ] {
+            assert_eq!(rows(&format!("DIALECT {dialect} LOAD 3 $.stock AS stock {steps}")), expected, "{steps}");
+        }
+    }
+    assert_eq!(rows("LOAD 2 @sizes $.id"), "[1,2] 9007199254740993, 3 0.123456789012345");
+    assert_eq!(rows("LOAD 3 $.id AS id FILTER @id>1"), "9007199254740993");
+}
+
+#[test]
+fn a_row_has_the_field_that_it_is_sorted_by() {
+    assert_eq!(table_of(&stocks().search("*", "SORTBY name DESC").unwrap()), "b, a");
+}
