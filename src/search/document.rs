@@ -27,7 +27,7 @@ pub(super) enum Values<'a> {
     Texts(SmallVec<[Cow<'a, [u8]>; 1]>),
     Numbers(SmallVec<[f64; 1]>),
     Places(SmallVec<[Point; 1]>),
-    /// Its elements, little-endian.
+    /// The elements of one vector after the other, little-endian.
     Vector(Cow<'a, [u8]>),
 }
 
@@ -49,7 +49,7 @@ pub(super) enum Fault {
     Number,
     #[error("is no longitude and latitude with a comma between them")]
     Place,
-    #[error("is not one vector of the type and the dimensions of the schema")]
+    #[error("is no vector of the type and the dimensions of the schema")]
     Vector,
     #[error("has a JSON type that does not fit the schema")]
     JsonType,
@@ -197,12 +197,15 @@ fn json_values<'a>(
 }
 
 fn json_vector(found: &[JsonValue<'_>], options: &VectorOptions) -> Option<Vec<u8>> {
-    let [array] = found else { return None };
     let mut bytes = Vec::with_capacity(options.byte_len());
-    for (_, element) in array.children_from(0).take(options.dimensions + 1) {
-        options.element.write(element.number()?.to_f64(), &mut bytes);
+    for array in found {
+        let end = bytes.len() + options.byte_len();
+        for (_, element) in array.children_from(0).take(options.dimensions + 1) {
+            options.element.write(element.number()?.to_f64(), &mut bytes);
+        }
+        (array.json_type() == JsonType::Array && bytes.len() == end).then_some(())?;
     }
-    (array.json_type() == JsonType::Array && bytes.len() == options.byte_len()).then_some(bytes)
+    Some(bytes)
 }
 
 fn parse_place(text: &[u8]) -> Result<Point, Fault> {

@@ -30,3 +30,19 @@ fn steps_get_numbers_as_numbers_in_each_dialect_and_other_columns_stay_as_they_a
 fn a_row_has_the_field_that_it_is_sorted_by() {
     assert_eq!(table_of(&stocks().search("*", "SORTBY name DESC").unwrap()), "b, a");
 }
+
+#[test]
+fn a_document_with_several_vectors_is_as_near_as_the_nearest() {
+    for algorithm in ["FLAT", "HNSW"] {
+        let mut bench =
+            Bench::new(&format!("ON JSON SCHEMA $[*] AS v VECTOR {algorithm} 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"));
+        bench.put_json("several", "[[9000],[2],[-3]]");
+        (10..2100).for_each(|number| bench.put_json(&number.to_string(), &format!("[[{number}]]")));
+        for query in ["*=>[KNN 2 @v $q AS d]", "@v:[VECTOR_RANGE 100 $q]=>{$yield_distance_as: d}"] {
+            assert_eq!(
+                table_of(&bench.search(query, "PARAMS 2 q \0\0\0\0 SORTBY d RETURN 2 __key d").unwrap()),
+                "several 4, 10 100"
+            );
+        }
+    }
+}

@@ -61,8 +61,13 @@ impl<'a> Target<'a> {
         Self { vector, metric: options.metric, sums, square: sums(vector, vector)[1] }
     }
 
+    /// The distance of the nearest of these vectors, which stand one after the other.
+    pub(super) fn distance_to(&self, others: &[u8]) -> f64 {
+        others.chunks(self.vector.len()).map(|other| self.distance_to_one(other)).fold(f64::INFINITY, f64::min)
+    }
+
     /// A vector of the length 0 has the cosine 0 with every other. What is no number counts as infinitely far.
-    pub(super) fn distance_to(&self, other: &[u8]) -> f64 {
+    fn distance_to_one(&self, other: &[u8]) -> f64 {
         let [sum, square] = (self.sums)(self.vector, other);
         let distance = match self.metric {
             Metric::L2 => sum,

@@ -50,7 +50,7 @@ pub(super) struct Vectors {
     pub(super) options: VectorOptions,
     /// The vectors of JSON documents.
     parsed: Vec<Option<Box<[u8]>>>,
-    parsed_count: usize,
+    parsed_bytes: usize,
     sketches: Option<Sketches>,
     /// How many of [`SKETCHED_AT`] the field has reached.
     times_sketched: usize,
@@ -66,7 +66,7 @@ pub(super) struct Nearest {
 
 impl Vectors {
     pub(super) fn new(options: VectorOptions) -> Self {
-        Self { options, parsed: Vec::new(), parsed_count: 0, sketches: None, times_sketched: 0 }
+        Self { options, parsed: Vec::new(), parsed_bytes: 0, sketches: None, times_sketched: 0 }
     }
 
     /// Adds a vector, which is kept if no record holds its bytes.
@@ -75,14 +75,14 @@ impl Vectors {
             sketches.insert(&self.options, id, &vector);
         }
         if let Cow::Owned(vector) = vector {
+            self.parsed_bytes += allocated(vector.len());
             *entry_of(&mut self.parsed, id, None) = Some(vector.into());
-            self.parsed_count += 1;
         }
     }
 
     pub(super) fn remove(&mut self, id: DocumentId) {
-        if self.parsed.get_mut(id as usize).and_then(Option::take).is_some() {
-            self.parsed_count -= 1;
+        if let Some(vector) = self.parsed.get_mut(id as usize).and_then(Option::take) {
+            self.parsed_bytes -= allocated(vector.len());
         }
     }
 
@@ -125,7 +125,7 @@ impl Vectors {
     ) -> Result<()> {
         let target = distance::Target::new(&self.options, wanted);
         for (position, &id) in ids.iter().enumerate() {
-            work.spend(self.measuring_steps())?;
+            work.spend(self.parsed(id).map_or_else(|| self.measuring_steps(), |all| FETCH_STEPS + all.len() / 8))?;
             if let Some(&later) = ids.get(position + PREFETCH_DISTANCE) {
                 source.prefetch(later);
             }
@@ -201,7 +201,7 @@ impl Vectors {
     }
 
     pub(super) fn memory(&self) -> usize {
-        let parsed = size_of_val(&*self.parsed) + self.parsed_count * allocated(self.options.byte_len());
+        let parsed = size_of_val(&*self.parsed) + self.parsed_bytes;
         parsed + self.sketches.as_ref().map_or(0, Sketches::memory)
     }
 }

@@ -82,6 +82,10 @@ impl VectorOptions {
     /// The elements of a vector. For the cosine, it is scaled to the length 1.
     #[expect(clippy::cast_possible_truncation, reason = "they are used only for estimates")]
     pub(super) fn floats(&self, vector: &[u8]) -> Vec<f32> {
+        // A document with several vectors gets no bound, and so is always measured.
+        if vector.len() > self.byte_len() {
+            return vec![f32::NAN; self.dimensions];
+        }
         let mut floats: Vec<f32> = match self.element {
             Element::Float32 => vector.as_chunks().0.iter().map(|&bytes| f32::from_le_bytes(bytes)).collect(),
             Element::Float64 => vector.as_chunks().0.iter().map(|&bytes| f64::from_le_bytes(bytes) as f32).collect(),
