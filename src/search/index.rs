@@ -159,7 +159,7 @@ impl Index {
         const QUICK_BYTES_MAX: usize = 32 << 10;
         const CHANGE_BYTES: usize = 100;
         let count = changes.len() as u64;
-        let renews_sketches = |field: &FieldIndex| matches!(&field.lookup, Lookup::Vectors(vectors) if vectors.needs_sketches(field.present.len() + count));
+        let renews_sketches = |field: &FieldIndex| matches!(&field.lookup, Lookup::Vectors(vectors) if vectors.may_need_sketches(field.present.len(), count));
         let size = |record: Option<&StoredRecord>| record.and_then(StoredRecord::value).map_or(0, ValueRef::byte_len);
         let mut sums = changes.scan(0, |sum, (key, new)| {
             *sum += CHANGE_BYTES + size(new) + size(self.id_of(key).map(|id| &self.entry(id).record));
@@ -335,9 +335,10 @@ impl Index {
 
     fn renew_sketches(&mut self) {
         for field in 0..self.fields.len() {
-            let FieldIndex { present, lookup: Lookup::Vectors(vectors) } = &self.fields[field] else { continue };
+            let FieldIndex { present, lookup: Lookup::Vectors(vectors) } = &mut self.fields[field] else { continue };
             if vectors.needs_sketches(present.len()) {
-                let sketches = vectors.compute_sketches(&self.vectors(field), present);
+                let source = self.vectors(field);
+                let sketches = source.vectors.compute_sketches(&source, &self.fields[field].present);
                 if let Lookup::Vectors(vectors) = &mut self.fields[field].lookup {
                     vectors.set_sketches(sketches);
                 }

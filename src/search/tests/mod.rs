@@ -93,6 +93,21 @@ impl Bench {
         self.run(Verb::Search, &[vec![Bytes::copy_from_slice(query.as_bytes())], words(options)].concat())
     }
 
+    /// The work of a search, in about half milliseconds.
+    fn work_of(&self, words: &[Bytes], times: usize) -> usize {
+        let plan = Plan::parse(&self.index.definition, Verb::Search, words).unwrap();
+        let checks = std::cell::Cell::new(0);
+        let count = || {
+            checks.set(checks.get() + 1);
+            true
+        };
+        let work = &mut Work::new(&count);
+        for _ in 0..times {
+            Selection::new((&self.index, &SHARDS), (&plan, &plan.page_after(0)), None, work).unwrap();
+        }
+        checks.get()
+    }
+
     /// The keys that a search finds, in their order.
     fn keys(&self, query: &str, options: &str) -> Vec<String> {
         keys_of(&self.search(query, options).unwrap_or_else(|error| panic!("{query}: {error}")))

@@ -138,3 +138,21 @@ fn vectors_that_are_no_numbers_come_last() {
         }
     }
 }
+
+#[test]
+fn a_search_costs_no_more_after_vectors_around_another_mean_and_a_range_no_more_than_in_a_flat_field() {
+    let all = vectors(3500, &mut Rng::with_seed(4));
+    let earlier: Vec<Vec<f32>> =
+        all[..1024].iter().map(|vector| vector.iter().map(|element| element - 50.0).collect()).collect();
+    let mut bench = filled("HNSW", "L2", &earlier);
+    for (number, vector) in all.iter().enumerate() {
+        bench.put_hash(&number.to_string(), &[("v", bytes_of(vector))]);
+    }
+    for (algorithm, query) in
+        [("HNSW", "*=>[KNN 10 @v $q AS d]"), ("FLAT", "@v:[VECTOR_RANGE 5 $q]=>{$yield_distance_as: d}")]
+    {
+        let [work, least] =
+            [&bench, &filled(algorithm, "L2", &all)].map(|bench| bench.work_of(&request(query, &all[0]), 30));
+        assert!(work <= least + 1, "{query}: {work}, {least}");
+    }
+}

@@ -51,7 +51,7 @@ pub(super) struct Vectors {
     /// The vectors of JSON documents.
     parsed: Vec<Option<Box<[u8]>>>,
     parsed_bytes: usize,
-    sketches: Option<Sketches>,
+    sketches: Option<Box<Sketches>>,
     /// How many of [`SKETCHED_AT`] the field has reached.
     times_sketched: usize,
 }
@@ -91,8 +91,23 @@ impl Vectors {
         self.parsed.get(id as usize)?.as_deref()
     }
 
-    /// Whether the field should get [new sketches](Self::set_sketches), now that it has so many vectors.
-    pub(super) fn needs_sketches(&self, count: u64) -> bool {
+    /// Whether a field with so many vectors may need [new sketches](Self::set_sketches) after so many `more` were added.
+    /// Their mean is checked whenever a third of them is new, so all sketches together cost four times as much as the first at most.
+    pub(super) fn may_need_sketches(&self, count: u64, more: u64) -> bool {
+        self.has_grown_to(count + more)
+            || self.sketches.as_deref().is_some_and(|sketches| {
+                sketches.recent_count() + more >= SKETCHED_AT[0].max(count.saturating_sub(more) / 3)
+            })
+    }
+
+    /// Whether it does need them now.
+    pub(super) fn needs_sketches(&mut self, count: u64) -> bool {
+        let has_grown = self.has_grown_to(count);
+        self.times_sketched += usize::from(has_grown);
+        has_grown || self.may_need_sketches(count, 0) && self.sketches.as_deref_mut().is_some_and(Sketches::take_drift)
+    }
+
+    fn has_grown_to(&self, count: u64) -> bool {
         SKETCHED_AT.get(self.times_sketched).is_some_and(|&due| count >= due)
     }
 
@@ -107,8 +122,7 @@ impl Vectors {
     }
 
     pub(super) fn set_sketches(&mut self, sketches: Sketches) {
-        self.sketches = Some(sketches);
-        self.times_sketched += 1;
+        self.sketches.insert(sketches.into()).take_drift();
     }
 
     pub(super) fn distance(&self, source: &impl VectorSource, id: DocumentId, wanted: &[u8]) -> f64 {
@@ -144,11 +158,14 @@ impl Vectors {
         distance: f64,
         work: &mut Work<'_>,
     ) -> Result<Vec<DocumentId>> {
-        let sketches = self.sketches.as_ref().filter(|sketches| sketches.is_exact());
-        work.spend_on_scan(candidates.len(), sketches.map_or_else(|| self.measuring_steps(), Sketches::steps))?;
+        let sketches = self.sketches.as_deref();
+        work.spend_on_scan(
+            candidates.len(),
+            sketches.map_or_else(|| self.measuring_steps(), |sketches| sketches.steps(true)),
+        )?;
         let mut ids = ids_of(candidates);
         if let Some(sketches) = sketches {
-            let mut bounds = sketches.lower_bounds(&self.options, wanted, &ids).into_iter();
+            let mut bounds = sketches.lower_bounds(&self.options, wanted, &ids, true).into_iter();
             ids.retain(|_| bounds.next().is_some_and(|bound| may_be_within(bound, distance)));
         }
         let mut found = Vec::new();
@@ -174,14 +191,17 @@ impl Vectors {
         let measured_min =
             measured_min.or(self.options.graph.map(|graph| graph.ef_runtime)).unwrap_or(0).max(2 * count);
         let is_large = candidates.len() > EXACT_CANDIDATES_MAX.max(2 * measured_min as u64);
-        let sketches = self.sketches.as_ref().filter(|_| is_large);
-        work.spend_on_scan(candidates.len(), sketches.map_or_else(|| self.measuring_steps(), Sketches::steps))?;
+        let sketches = self.sketches.as_deref().filter(|_| is_large);
+        work.spend_on_scan(
+            candidates.len(),
+            sketches.map_or_else(|| self.measuring_steps(), |sketches| sketches.steps(false)),
+        )?;
         let ids = ids_of(candidates);
         let Some(sketches) = sketches else {
             self.measure(source, (wanted, &ids), work, &mut |id, distance| best.offer(source, id, distance))?;
             return Ok(best.into_vec());
         };
-        let bounds = sketches.lower_bounds(&self.options, wanted, &ids);
+        let bounds = sketches.lower_bounds(&self.options, wanted, &ids, false);
         // The most promising candidates show how near the others have to be.
         let first_bound = smallest_bound(&bounds, measured_min);
         let (first, _) = sorted_between(&ids, &bounds, f32::NEG_INFINITY, first_bound);
@@ -202,7 +222,7 @@ impl Vectors {
 
     pub(super) fn memory(&self) -> usize {
         let parsed = size_of_val(&*self.parsed) + self.parsed_bytes;
-        parsed + self.sketches.as_ref().map_or(0, Sketches::memory)
+        parsed + self.sketches.as_deref().map_or(0, Sketches::memory)
     }
 }
 

@@ -16,15 +16,19 @@ use crate::search::ids::DocumentId;
 pub(in crate::search) struct Sketches {
     mean: Vec<f32>,
     mean_length: f32,
-    codes: Codes,
+    /// Their bounds never fail.
+    levels: Levels,
+    /// For the neighbours in an HNSW field. Their bounds seldom fail.
+    signs: Option<Signs>,
+    recent: Recent,
 }
 
-#[derive(Clone)]
-enum Codes {
-    /// For HNSW. The bound seldom fails.
-    Signs(Signs),
-    /// For FLAT. The bound never fails.
-    Levels(Levels),
+/// The rests of the vectors that were added lately: their number, their sum, and that of their squares.
+#[derive(Clone, Default)]
+struct Recent {
+    count: u64,
+    sum: Vec<f32>,
+    squares: f32,
 }
 
 impl Sketches {
@@ -36,15 +40,22 @@ impl Sketches {
             let share = ((before + 1) as f32).recip();
             mean.iter_mut().zip(vector).for_each(|(mean, element)| *mean += (element - *mean) * share);
         }
-        let codes = match options.graph {
-            Some(_) => Codes::Signs(Signs::new(options.dimensions)),
-            None => Codes::Levels(Levels::new(options.dimensions)),
-        };
-        Self { mean_length: inner_product(&mean, &mean).sqrt(), mean, codes }
+        let (levels, signs) = (Levels::new(options.dimensions), options.graph.map(|_| Signs::new(options.dimensions)));
+        Self { mean_length: inner_product(&mean, &mean).sqrt(), mean, levels, signs, recent: Recent::default() }
     }
 
-    pub(super) fn is_exact(&self) -> bool {
-        matches!(self.codes, Codes::Levels(_))
+    /// How many vectors were added since [`Self::take_drift`].
+    pub(super) fn recent_count(&self) -> u64 {
+        self.recent.count
+    }
+
+    /// Whether these lie around another mean, so that their sketches tell them apart badly.
+    #[expect(clippy::cast_precision_loss, reason = "it is an estimate")]
+    pub(super) fn take_drift(&mut self) -> bool {
+        /// The share of the mean square of the rests that is common to all of them.
+        const DRIFT_MAX: f32 = 0.1;
+        let Recent { count, sum, squares } = std::mem::take(&mut self.recent);
+        inner_product(&sum, &sum) > DRIFT_MAX * squares * count as f32
     }
 
     pub(super) fn insert(&mut self, options: &VectorOptions, id: DocumentId, vector: &[u8]) {
@@ -56,14 +67,26 @@ impl Sketches {
             Metric::InnerProduct => -inner_product(&rest, &self.mean),
         };
         let rounding = self.rounding(options, square);
-        match &mut self.codes {
-            Codes::Signs(signs) => signs.insert(id, rest, offset, square.sqrt()),
-            Codes::Levels(levels) => levels.insert(id, rest, offset - rounding),
+        if square.is_finite() {
+            self.recent.count += 1;
+            self.recent.squares += square;
+            self.recent.sum.resize(rest.len(), 0.0);
+            self.recent.sum.iter_mut().zip(&rest).for_each(|(sum, element)| *sum += element);
         }
+        if let Some(signs) = &mut self.signs {
+            signs.insert(id, rest.clone(), offset, square.sqrt());
+        }
+        self.levels.insert(id, rest, offset - rounding);
     }
 
     /// The lower bound of the distance of each of these documents. None is infinite, or no number.
-    pub(super) fn lower_bounds(&self, options: &VectorOptions, wanted: &[u8], ids: &[DocumentId]) -> Vec<f32> {
+    pub(super) fn lower_bounds(
+        &self,
+        options: &VectorOptions,
+        wanted: &[u8],
+        ids: &[DocumentId],
+        is_exact: bool,
+    ) -> Vec<f32> {
         let wanted = options.floats(wanted);
         let toward_mean = inner_product(&wanted, &self.mean);
         let mut rest = self.less_mean(wanted);
@@ -76,9 +99,9 @@ impl Sketches {
         for element in &mut rest {
             *element *= factor;
         }
-        let (mut bounds, offset) = match &self.codes {
-            Codes::Signs(signs) => (signs.lower_bounds(rest, ids), offset),
-            Codes::Levels(levels) => (levels.lower_bounds(rest, ids), offset - self.rounding(options, square)),
+        let (mut bounds, offset) = match self.signs.as_ref().filter(|_| !is_exact) {
+            Some(signs) => (signs.lower_bounds(rest, ids), offset),
+            None => (self.levels.lower_bounds(rest, ids), offset - self.rounding(options, square)),
         };
         for bound in &mut bounds {
             // A vector without a bound is always measured.
@@ -103,14 +126,11 @@ impl Sketches {
     }
 
     /// The steps for the bound of one document.
-    pub(super) fn steps(&self) -> usize {
-        2 + self.mean.len() / if self.is_exact() { 24 } else { 128 }
+    pub(super) fn steps(&self, is_exact: bool) -> usize {
+        2 + self.mean.len() / if is_exact || self.signs.is_none() { 24 } else { 128 }
     }
 
     pub(super) fn memory(&self) -> usize {
-        match &self.codes {
-            Codes::Signs(signs) => signs.memory(),
-            Codes::Levels(levels) => levels.memory(),
-        }
+        self.levels.memory() + self.signs.as_ref().map_or(0, Signs::memory)
     }
 }
