@@ -32,7 +32,7 @@ pub(crate) use cell::{Cell, number_text};
 pub(crate) use definition::{Definition, Field, FieldKind};
 pub(crate) use error::SearchError;
 pub(crate) use index::{Index, Shard, Summary};
-pub(crate) use plan::{Options, Outcome, Plan, Verb};
+pub(crate) use plan::{CursorOptions, Options, Outcome, Plan, Verb};
 pub(crate) use ranking::Statistics;
 pub(crate) use rows::{Page, Rank, Row, Rows};
 pub(crate) use selection::Selection;

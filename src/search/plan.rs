@@ -21,6 +21,8 @@ use crate::util::sort;
 use crate::value::Kind;
 
 const DEFAULT_LIMIT: usize = 10;
+/// No cursor stays longer.
+const DEFAULT_CURSOR: CursorOptions = CursorOptions { count: 1000, idle_max: Duration::from_mins(5) };
 
 #[rustfmt::skip]
 const LEFT_OUT: &[&str] = &[
@@ -49,18 +51,24 @@ pub(crate) struct Plan {
 }
 
 /// The options that are plain values.
-#[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub(crate) offset: usize,
     pub(crate) limit: usize,
     pub(crate) has_fields: bool,
     pub(crate) has_scores: bool,
     pub(crate) has_payloads: bool,
-    pub(crate) has_cursor: bool,
+    pub(crate) cursor: Option<CursorOptions>,
     pub(crate) timeout: Option<Duration>,
     pub(super) dialect: usize,
     language: Option<Language>,
+}
+
+/// How many rows a page has, and how long a cursor stays without a read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CursorOptions {
+    pub(crate) count: usize,
+    pub(crate) idle_max: Duration,
 }
 
 /// What a client is told.
@@ -235,7 +243,7 @@ impl<'a> Request<'a> {
             has_fields: true,
             has_scores: false,
             has_payloads: false,
-            has_cursor: false,
+            cursor: None,
             timeout: None,
             dialect: 1,
             language: Some(definition.language),
@@ -281,10 +289,13 @@ impl<'a> Request<'a> {
                 options.offset = arguments.count(option, 0..=ROWS_MAX)?;
                 options.limit = arguments.count(option, 0..=ROWS_MAX - options.offset)?;
             }
-            // All rows are in the first reply.
-            ("WITHCURSOR", Verb::Aggregate) => options.has_cursor = true,
-            ("COUNT" | "MAXIDLE", Verb::Aggregate) if options.has_cursor => {
-                _ = arguments.count(option, 0..=usize::MAX)?;
+            ("WITHCURSOR", Verb::Aggregate) => options.cursor = Some(DEFAULT_CURSOR),
+            ("COUNT" | "MAXIDLE", Verb::Aggregate) if let Some(cursor) = &mut options.cursor => {
+                match (option, arguments.count(option, 0..=usize::MAX)?) {
+                    (_, 0) => {}
+                    ("COUNT", count) => cursor.count = count,
+                    (_, millis) => cursor.idle_max = DEFAULT_CURSOR.idle_max.min(Duration::from_millis(millis as u64)),
+                }
             }
             (_, Verb::Aggregate) if let Some(clause) = aggregate::parse_clause(option, arguments)? => {
                 self.clauses.push(clause);

@@ -18,6 +18,7 @@ const EXCEPTED: &[(&str, &str)] = &[
     ("cluster command info latency memory|stats module ready role slowlog", "reports that do not grow with the keys"),
     ("pubsub|channels pubsub|numpat pubsub|shardchannels", "reports on names that count for their subscribers"),
     ("auth client hello quit quorum readonly readwrite reset select", "the setup of a connection"),
+    ("ft.cursor", "its rows are those of FT.AGGREGATE with WITHCURSOR"),
     ("discard exec multi", "each example is also sent in a transaction"),
     ("flushall flushdb time unwatch wait waitaof", "they keep nothing, and have short replies"),
     ("monitor", "its cost is unread output, which needs a real socket: see nodes/server/client_memory.rs"),

@@ -235,3 +235,33 @@ async fn older_clients_find_the_items_of_info_by_position_and_can_drop_an_index(
     assert_eq!(ask(&cluster, 1, "FT.DROPINDEX items \"\"").await, "+OK");
     assert_eq!(ask(&cluster, 1, "DBSIZE").await, ":2");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cursor_is_read_at_any_node_until_it_ends_is_deleted_or_expires() {
+    let cluster = with_items(five(), 10).await;
+    assert_eq!(ask(&cluster, 0, "FT.CREATE other SCHEMA t TAG").await, "+OK");
+    let open = async || ask(&cluster, 1, "FT.AGGREGATE items * LOAD 1 @__key WITHCURSOR COUNT 3 MAXIDLE 5000").await;
+    let id_in = |reply: &str| reply.rsplit(':').next().unwrap().to_owned();
+    let mut pages = vec![open().await];
+    let id = id_in(&pages[0]);
+    assert!(ask(&cluster, 0, &format!("FT.CURSOR READ other {id}")).await.starts_with("-Cursor not found"));
+    for (node, option) in [(0, ""), (1, "COUNT 2"), (4, "")] {
+        pages.push(ask(&cluster, node, &format!("FT.CURSOR READ items {id} {option}")).await);
+    }
+    let items = |page: &String| page.lines().filter_map(|line| line.strip_prefix("item:")).collect::<String>();
+    assert_eq!(pages.iter().map(items).collect::<Vec<_>>(), ["012", "345", "67", "89"]);
+    assert_eq!(id_in(&pages[3]), "0");
+
+    let idle = id_in(&open().await);
+    cluster.sleep_ms(5000).await;
+    let (deleted, lost) = (id_in(&open().await), id_in(&open().await));
+    assert_eq!(ask(&cluster, 2, &format!("FT.CURSOR DEL items {deleted}")).await, "+OK");
+    for id in [id, idle, deleted, (1_u64 << 52).to_string(), u64::MAX.to_string()] {
+        assert_eq!(
+            ask(&cluster, 2, &format!("FT.CURSOR READ items {id}")).await,
+            format!("-Cursor not found, id: {id}")
+        );
+    }
+    cluster.crash(1);
+    assert!(ask(&cluster, 2, &format!("FT.CURSOR READ items {lost}")).await.ends_with("repeat the aggregation"));
+}

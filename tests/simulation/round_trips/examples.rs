@@ -135,6 +135,7 @@ pub(super) const EXCEPTED: &[(&str, &str)] = &[
         "ft._list ft.aliasadd ft.aliasdel ft.aliasupdate ft.alter ft.create ft.dropindex ft.info",
         "the setup of an application, which is sent once for each index",
     ),
+    ("ft.cursor", "the reply to one read says whether another follows"),
     ("wait waitaof", "its purpose is that the commands behind it wait for the replicas"),
 ];
 

@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::definitions::{UNKNOWN_INDEX, UNKNOWN_INDEX_TO_DROP, valid_name};
 use super::gathering::{Gathering, Unserved};
-use super::messages::{Part, Request, Task};
+use super::messages::{Failure, Order, Part, Request, Task};
 use super::searcher::parse;
 use super::searching::{Attempts, Caller, find, wrong_part};
 use super::wire::Wire;
-use super::{follower, info, remote};
+use super::{cursors, follower, info, remote, searcher};
 use crate::codec::{Protocol, reply};
 use crate::command::admin::acl;
 use crate::command::catalog::spec::{Access, CommandId};
@@ -27,6 +27,7 @@ use crate::peer::UpdateResult;
 use crate::ring::{NodeNumber, Slot};
 use crate::search::{Definition, Verb};
 use crate::util::fsync::SmallFiles;
+use crate::util::lanes::Owner;
 
 /// A search counts as so many arguments of its batch at least. So up to 64 of a pipeline run at a time.
 const SEARCH_ARGUMENTS: usize = 16;
@@ -74,7 +75,9 @@ pub(in crate::command) fn dispatch(context: &mut Context<'_>, id: CommandId) -> 
 
 /// The word that names the index of a command.
 fn index_in(id: CommandId, words: &[Bytes]) -> &[u8] {
-    words.get(usize::from(matches!(id, CommandId::FtAliasAdd | CommandId::FtAliasUpdate))).map_or(&[], |word| word)
+    words
+        .get(usize::from(matches!(id, CommandId::FtCursor | CommandId::FtAliasAdd | CommandId::FtAliasUpdate)))
+        .map_or(&[], |word| word)
 }
 
 fn access_of(id: CommandId, words: &[Bytes]) -> Access {
@@ -91,6 +94,8 @@ async fn serve(
     let (indexes, protocol) = (&caller.0.indexes, caller.2.protocol);
     if id == CommandId::FtInfo {
         return describe(attempts.next(|| UNKNOWN_INDEX).await?, protocol).await;
+    } else if id == CommandId::FtCursor {
+        return serve_cursor(attempts.next(|| UNKNOWN_INDEX).await?, words, protocol).await;
     }
     indexes.catch_up_with_quorum().await?;
     let changed = match (id, words) {
@@ -152,6 +157,42 @@ async fn describe(mut gathering: Gathering<'_>, protocol: Protocol) -> Result<Ve
         gathering.gather(&Task::Describe, None).await?.into_iter().map(description_in).collect::<Result<_, _>>()?;
     let own = gathering.indexes.followed(&gathering.index.name).map(|own| *own.state.lock()).unwrap_or_default();
     Ok(info::write(&gathering.index, &parts, own, protocol))
+}
+
+/// FT.CURSOR. It is not repeated, since a page that was lost on its way would be missing unnoticed.
+async fn serve_cursor(
+    Gathering { indexes, index, topology, .. }: Gathering<'_>,
+    words: &[Bytes],
+    protocol: Protocol,
+) -> Result<Vec<u8>, Unserved> {
+    let number = |word: &Bytes| str::from_utf8(word).ok()?.parse::<usize>().ok();
+    let count = match words {
+        [verb, _, _] if is(verb, "DEL") => None,
+        [verb, _, _] if is(verb, "READ") => Some(0),
+        [verb, _, _, option, count] if is(verb, "READ") && is(option, "COUNT") => {
+            Some(number(count).ok_or(CommandError::NotAnInteger)?)
+        }
+        _ => return Err(CommandError::Syntax.into()),
+    };
+    let id = number(&words[2]).ok_or(CommandError::text("Bad cursor ID"))? as u64;
+    let task = Task::Cursor(id, count, protocol == Protocol::Resp3);
+    let order =
+        Order { epoch: topology.epoch, index: (index.name, index.version), shards: Vec::new(), waits: false, task };
+    let is_peer = |&node: &_| node != indexes.coordinator.replica.number && topology.member(node).is_some();
+    let part = match cursors::node_of(id).filter(is_peer) {
+        Some(node) => remote::ask(indexes, node, order).await,
+        None => searcher::serve(indexes, order, None, Owner::current()).await,
+    };
+    match part {
+        Ok(Part::Reply(reply)) => Ok(reply.into()),
+        Ok(_) => Err(wrong_part()),
+        Err(Failure::Refused(error)) => Err(CommandError::text(error).into()),
+        Err(_) => Err(CommandError::text(format!(
+            "{}; its node does not answer, so repeat the aggregation",
+            cursors::not_found(id)
+        ))
+        .into()),
+    }
 }
 
 /// Deletes the documents that an index has now, as DEL does. If that fails, the index stays, so the command can be repeated.

@@ -44,7 +44,7 @@ const COPIED_BYTES_PER_MICROSECOND: usize = 500;
 /// While long searches hold so many earlier copies, a change has to wait.
 const FORMER_COPIES_MAX: usize = 2;
 
-/// Gives each index a follower, and ends the logs that nobody reads, until the future is dropped.
+/// Gives each index a follower, and ends the logs and cursors that nobody reads, until the future is dropped.
 pub(super) async fn run_all(indexes: &Arc<Indexes>) {
     let mut generations = indexes.definitions.generation.subscribe();
     let mut followers: Vec<(Arc<Followed>, AbortOnDropHandle<()>)> = Vec::new();
@@ -66,7 +66,10 @@ pub(super) async fn run_all(indexes: &Arc<Indexes>) {
         tokio::select! {
             biased;
             _ = generations.changed() => {}
-            _ = expiry.tick() => indexes.logs.expire(&indexes.coordinator.replica),
+            _ = expiry.tick() => {
+                indexes.logs.expire(&indexes.coordinator.replica);
+                indexes.cursors.expire();
+            }
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
+use super::cursors::Cursors;
 use super::definitions::{Defined, Definitions, Entry};
 use super::followed::Followed;
 use super::logs::Logs;
@@ -27,6 +28,7 @@ pub(in crate::command) struct Indexes {
     followed: Mutex<(u64, BTreeMap<String, Arc<Followed>>)>,
     pub(super) logs: Logs,
     pub(super) results: Results,
+    pub(super) cursors: Arc<Cursors>,
     pub(super) started_at: UnixMs,
 }
 
@@ -39,6 +41,7 @@ impl Indexes {
             followed: Mutex::default(),
             logs: Logs::default(),
             results: Results::default(),
+            cursors: Arc::default(),
         }
     }
 

@@ -77,6 +77,8 @@ pub(super) enum Task {
     Rows(Search, Page, Option<Statistics>),
     /// The first steps of an aggregation. A node of 0.4.0 does not know it.
     Reduce(Search, Option<Statistics>),
+    /// The id of a cursor, the count of a read or none to delete it, and whether the client speaks RESP3. Nor does it know this.
+    Cursor(u64, Option<usize>, bool),
 }
 
 /// What a searcher has found for each kind of task.
@@ -86,6 +88,7 @@ pub(super) enum Part {
     Statistics(Statistics),
     Rows(Rows),
     Reduced(Reduced),
+    Reply(Bytes),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,8 +116,8 @@ wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
 wire_struct!(Answer: is_new, cursor, end, shown, definitions);
 wire_struct!(Order: epoch, index, shards, waits, task);
-wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics));
-wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced));
+wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics), 4 => Cursor(id, count, is_resp3));
+wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced), 4 => Reply(reply));
 wire_struct!(Description: summary, percent);
 wire_enum!(Failure: 0 => Refused(text), 1 => Outdated, 2 => Building, 3 => Unavailable(reason));
 
@@ -123,6 +126,7 @@ impl Part {
     pub(super) fn byte_len(&self) -> usize {
         match self {
             Self::Description(_) | Self::Statistics(_) => 0,
+            Self::Reply(reply) => reply.len(),
             Self::Rows(rows) => rows.byte_len(),
             Self::Reduced(reduced) => reduced.byte_len(),
         }

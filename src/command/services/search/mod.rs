@@ -11,10 +11,11 @@
 //! | `room.rs` | what a follower does when memory is short |
 //! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
 //! | `gathering.rs`, `remote.rs` | the client's node gives each shard to a searcher |
-//! | `searching.rs`, `replies.rs`, `info.rs` | FT.SEARCH, FT.AGGREGATE and FT.INFO |
+//! | `searching.rs`, `replies.rs`, `cursors.rs`, `info.rs` | FT.SEARCH, FT.AGGREGATE, FT.CURSOR and FT.INFO |
 //! | `messages.rs`, `wire.rs` | `RSEARCH` |
 
 mod commands;
+mod cursors;
 mod definitions;
 mod followed;
 mod follower;

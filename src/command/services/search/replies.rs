@@ -3,17 +3,17 @@
 use crate::codec::{Protocol, reply};
 use crate::search::{Cell, Options, Outcome, Row, Verb, number_text};
 
-pub(super) fn write(verb: Verb, options: &Options, outcome: &Outcome, protocol: Protocol) -> Vec<u8> {
+pub(super) fn write(verb: Verb, options: &Options, outcome: &Outcome, cursor: u64, protocol: Protocol) -> Vec<u8> {
     let mut reply = Reply { verb, options, outcome, protocol, out: Vec::with_capacity(256) };
-    if options.has_cursor {
+    if options.cursor.is_some() {
         reply::array(&mut reply.out, 2);
     }
     match protocol {
         Protocol::Resp2 => reply.write_array(),
         Protocol::Resp3 => reply.write_map(),
     }
-    if options.has_cursor {
-        reply::integer(&mut reply.out, 0);
+    if options.cursor.is_some() {
+        reply::count(&mut reply.out, cursor);
     }
     reply.out
 }

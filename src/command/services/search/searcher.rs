@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::followed::{Content, Followed, Refreshed};
 use super::indexes::Indexes;
 use super::messages::{Description, Failure, Order, Part, Search, Task};
+use crate::codec::Protocol;
 use crate::mutation::{Mutation, is_on};
 use crate::search::{Definition, Plan, Reduced, SearchError, Selection, Shard, Statistics, Work};
 use crate::util::job::{self, Job};
@@ -36,6 +37,10 @@ pub(super) async fn serve(
     plan: Option<Arc<Plan>>,
     owner: Owner,
 ) -> Result<Part, Failure> {
+    if let Task::Cursor(id, count, is_resp3) = order.task {
+        let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        return indexes.cursors.serve(order.index.1, id, count, protocol).map(|reply| Part::Reply(reply.into()));
+    }
     if !has_definition(indexes, &order) {
         indexes.catch_up().await;
     }
@@ -86,7 +91,7 @@ fn carry_out(
         }
         Task::Reduce(_, statistics) => Reduced::of((index, shards), plan, statistics.as_ref(), work).map(Part::Reduced),
         Task::Statistics(_) => Statistics::collect(index, plan, shards, work).map(Part::Statistics),
-        Task::Describe => unreachable!("it has no plan"),
+        Task::Describe | Task::Cursor(..) => unreachable!("it has no plan"),
     }
 }
 

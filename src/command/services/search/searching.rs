@@ -10,7 +10,6 @@ use tokio::time::timeout;
 
 use super::gathering::{Gathering, Unserved};
 use super::messages::{Part, Search, Task};
-use super::replies;
 use super::searcher::{at_length, parse};
 use crate::codec::Protocol;
 use crate::command::admin::acl;
@@ -91,8 +90,11 @@ impl<'a> Attempts<'a> {
 
 async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Protocol) -> Result<Bytes, Unserved> {
     let (plan, verb) = (parse(gathering.indexes, &gathering.index.definition, search).await?, search.0);
-    let memory = gathering.indexes.coordinator.replica.working_memory.clone();
-    let write = move |plan: &Plan, outcome| memory.hold(replies::write(verb, &plan.options, &outcome, protocol));
+    let replica = Arc::clone(&gathering.indexes.coordinator.replica);
+    let (cursors, index) = (Arc::clone(&gathering.indexes.cursors), gathering.index.version);
+    let write = move |plan: &Plan, outcome| {
+        replica.working_memory.hold(cursors.first_reply(&replica, index, (verb, &plan.options), outcome, protocol))
+    };
     let found = find(&mut gathering, search, &plan, write);
     match plan.options.timeout {
         Some(limit) => timeout(limit, found).await.map_err(|_| SearchError::Interrupted)?,

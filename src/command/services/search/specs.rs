@@ -41,6 +41,15 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .documented(Group::Search, "1.1.0", PER_MATCH)
         .flags(READ)
         .arguments(QUERY),
+    command(CommandId::FtCursor, "ft.cursor", -4, "Reads the next rows of an aggregation, or deletes its cursor.")
+        .documented(Group::Search, "1.1.0", "O(N), N being the number of rows")
+        .flags(READ)
+        .arguments(&[
+            Argument::string("action"),
+            INDEX,
+            Argument::integer("cursor"),
+            Argument::integer("count").token("COUNT").optional(),
+        ]),
     command(CommandId::FtInfo, "ft.info", 2, "Describes an index, and counts its documents.")
         .documented(Group::Search, "1.0.0", "O(1)")
         .flags(READ)
