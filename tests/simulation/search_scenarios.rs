@@ -238,3 +238,18 @@ async fn a_document_leaves_the_results_when_it_expires() {
     cluster.sleep_ms(201).await;
     assert_eq!(found(&cluster, node).await, NOTHING);
 }
+
+#[tokio::test(start_paused = true)]
+async fn documents_are_found_again_when_a_clock_that_was_ahead_is_set_right() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    create_index(&cluster).await;
+    cluster.call_all(0, &["HSET k v 1", "EXPIRE k 40"]).await;
+    cluster.sleep_ms(1500).await;
+    cluster.set_skew_ms(1, 55_000);
+    cluster.sleep_ms(3000).await;
+    assert_eq!(found(&cluster, 1).await, NOTHING);
+    cluster.set_skew_ms(1, 0);
+    cluster.sleep_ms(3000).await;
+    assert_eq!(found(&cluster, 1).await, ["k"]);
+    assert_eq!(cluster.call(1, "EXISTS k").await, ClientReply::value(":1"));
+}

@@ -34,6 +34,8 @@ use crate::version::Version;
 /// Without searches, a refresh begins so long after a change at this node, and otherwise after [`IDLE_INTERVAL`].
 const CHANGE_DELAY: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A smaller step of the clock is not worth a listing of all keys.
+const CLOCK_STEP_MS: u64 = 1000;
 /// So many documents that are due are read at a time.
 const DUE_KEYS_MAX: usize = 1024;
 /// So many absent keys are remembered within a refresh.
@@ -115,6 +117,8 @@ struct Follower {
     running: Option<Vec<Waiter>>,
     began_at: Option<Instant>,
     has_other_definitions: bool,
+    /// The latest time by which it has judged whether documents have expired.
+    judged_at: UnixMs,
     /// The keys that were read in the latest refresh and are no documents, with their versions.
     absent: HashMap<Bytes, Version>,
     room: Arc<IndexRoom>,
@@ -139,6 +143,7 @@ impl Follower {
             running: None,
             began_at: None,
             has_other_definitions: false,
+            judged_at: UnixMs(0),
             absent: HashMap::default(),
             room,
             drops,
@@ -223,6 +228,11 @@ impl Follower {
         (self.running, self.began_at, self.has_other_definitions) = (Some(waiters), Some(Instant::now()), false);
         self.absent = HashMap::default();
         self.evicted = self.indexes.coordinator.node.memory.indexes.evicted();
+        // The clock was set back, so documents that it has left out may be live. A new listing shows them.
+        if self.replica.wall.now().0 + CLOCK_STEP_MS < self.judged_at.0 {
+            self.judged_at = UnixMs(0);
+            (self.sources, self.asked) = (Sources::new(&self.replica.topology, self.replica.number), FanOut::default());
+        }
         self.sources.begin_refresh();
         self.ask_peers();
         if let Err(error) = self.read_due(self.replica.wall.now()).await {
@@ -352,6 +362,7 @@ impl Follower {
         let coordinator = Arc::clone(&self.indexes.coordinator);
         let found = read(&coordinator, keys, self.followed.definition.kind).await?;
         let (topology, now) = (&*coordinator.replica.topology, coordinator.replica.wall.now().max(not_before));
+        self.judged_at = self.judged_at.max(now);
         let with_shard = |found: Found| (topology.shards().of_slot(found.slot), found);
         let found: Vec<_> = found.into_iter().map(with_shard).collect();
         let changes = found.iter().map(|(_, found)| (&found.key[..], found.record.as_ref().map(|(record, _)| record)));
