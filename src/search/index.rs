@@ -16,6 +16,7 @@ use super::fields::MayGrow;
 use super::fields::{FieldIndex, Lookup};
 use super::ids::DocumentId;
 use super::vector::{VectorSource, Vectors};
+use super::words::differences;
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::util::prefetch::prefetch;
@@ -320,10 +321,20 @@ impl Index {
             let after = new.next().flatten();
             if before != after {
                 let memory_before = index.memory();
-                length -= before.map_or(0, |before| index.remove((&definition, field), id, &before));
-                let freed = memory_before.saturating_sub(index.memory());
-                let may_field_grow = &mut |bytes: usize| may_grow(added + bytes.saturating_sub(freed));
-                length += after.map_or(0, |after| index.insert((&definition, field), id, after, may_field_grow));
+                let mut replace = |before: Option<Values<'_>>, after: Option<Values<'_>>| {
+                    length -= before.map_or(0, |before| index.remove((&definition, field), id, &before));
+                    let freed = memory_before.saturating_sub(index.memory());
+                    let may_field_grow = &mut |bytes: usize| may_grow(added + bytes.saturating_sub(freed));
+                    length += after.map_or(0, |after| index.insert((&definition, field), id, after, may_field_grow));
+                };
+                match (before, after, &field.kind) {
+                    (Some(Values::Texts(before)), Some(Values::Texts(after)), FieldKind::Text { .. }) => {
+                        let [before, after] = differences(&before, &after)
+                            .map(|left| Some(Values::Texts(left.into_iter().map(Into::into).collect())));
+                        replace(before, after);
+                    }
+                    (before, after, _) => replace(before, after),
+                }
                 added += index.memory().saturating_sub(memory_before);
                 if !may_grow(added) {
                     break;

@@ -128,3 +128,24 @@ pub(super) fn lower_case(text: &[u8]) -> Cow<'_, [u8]> {
     }
     str::from_utf8(text).map_or_else(|_| text.to_ascii_lowercase(), |text| text.to_lowercase().into_bytes()).into()
 }
+
+/// What is left of two lists of texts without the words with which both begin, and those with which both end.
+pub(super) fn differences<'a>(one: &'a [Cow<'a, [u8]>], other: &'a [Cow<'a, [u8]>]) -> [Vec<&'a [u8]>; 2] {
+    let lists = [one, other];
+    let (head, tail) = common_ends(lists);
+    let lists = lists.map(|list| &list[head..list.len() - tail]);
+    let [[one], [other]] = lists else { return lists.map(|list| list.iter().map(|text| &**text).collect()) };
+    let (head, tail) = common_ends([&**one, other]);
+    // A separator stays at each cut, so no text becomes empty.
+    let is_cut = |pair: &[u8]| pair[0] != b'\\' && !is_in_word(pair[1]);
+    let head = one[..head].windows(2).rposition(is_cut).map_or(0, |before| before + 1);
+    let tail = one[one.len() - tail..].windows(2).position(is_cut).map_or(0, |before| tail - before - 2);
+    [one, other].map(|text| vec![&text[head..text.len() - tail]])
+}
+
+/// With how many equal items both begin, and with how many further ones they end.
+fn common_ends<T: PartialEq>([one, other]: [&[T]; 2]) -> (usize, usize) {
+    let is_equal = |(one, other): &(&T, &T)| one == other;
+    let head = one.iter().zip(other).take_while(is_equal).count();
+    (head, one[head..].iter().rev().zip(other[head..].iter().rev()).take_while(is_equal).count())
+}

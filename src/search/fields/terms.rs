@@ -161,14 +161,19 @@ impl Terms {
         false
     }
 
-    /// Removes all occurrences of a term in a document. Returns whether that was the last one with the term.
+    /// Removes one occurrence of a term in a document. Returns whether no document has the term any more.
     pub(super) fn remove(&mut self, term: &[u8], id: DocumentId) -> bool {
         let Some(posting) = self.postings.get_mut(term) else { return false };
-        if posting.documents.remove(id) {
+        if let Some(frequencies) = &mut posting.frequencies
+            && let Some(frequency) = frequencies.get_mut(&id)
+        {
+            *frequency -= 1;
+            if *frequency == 1 {
+                frequencies.remove(&id);
+                self.bytes -= FREQUENCY_BYTES;
+            }
+        } else if posting.documents.remove(id) {
             self.bytes -= DOCUMENT_BYTES;
-        }
-        if posting.frequencies.as_mut().is_some_and(|frequencies| frequencies.remove(&id).is_some()) {
-            self.bytes -= FREQUENCY_BYTES;
         }
         let is_last = posting.documents.is_empty();
         if is_last {

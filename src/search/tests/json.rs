@@ -46,3 +46,24 @@ fn a_document_with_several_vectors_is_as_near_as_the_nearest() {
         }
     }
 }
+
+#[test]
+fn an_index_of_edited_texts_equals_a_new_one() {
+    const SCHEMA: &str = "ON JSON SCHEMA $[*] AS t TEXT INDEXEMPTY";
+    let (mut edited, mut random) = (Bench::new(SCHEMA), fastrand::Rng::with_seed(1));
+    let mut texts = vec![String::new(); 2];
+    for _ in 0..500 {
+        texts.resize(if random.u8(..20) == 0 { random.usize(1..4) } else { texts.len() }, String::new());
+        let text = random.choice(&mut texts).unwrap();
+        let start = random.usize(..=text.len());
+        let end = text.len().min(start + random.usize(..4));
+        text.replace_range(start..end, random.choice(["", "x", "y ", " x", "\\", " xy,"]).unwrap());
+        let mut new = Bench::new(SCHEMA);
+        let [edited, new] = [&mut edited, &mut new].map(|bench| {
+            bench.put_json("k", &format!("{texts:?}"));
+            let score = |query| bench.search(query, "").unwrap().rows.first().map(|row| row.score);
+            (["x", "y", "xy", "x*", "\"\""].map(score), bench.index.entry(0).length, bench.index.fields[0].memory())
+        });
+        assert_eq!(edited, new, "{texts:?}");
+    }
+}
