@@ -125,6 +125,14 @@ impl Definition {
         Self::parse([&self.words, words].concat())
     }
 
+    /// Whether it is an earlier definition with further fields.
+    pub(crate) fn extends(&self, earlier: &Self) -> bool {
+        let added = self.words.strip_prefix(&earlier.words[..]);
+        self.fields
+            .get(earlier.fields.len())
+            .is_some_and(|next| added.and_then(<[Bytes]>::first) == Some(&next.identifier))
+    }
+
     fn parse_option(&mut self, arguments: &mut Arguments<'_>) -> Result<()> {
         let Some(word) = arguments.next() else { return invalid("No schema found") };
         match &*keyword(word) {

@@ -149,6 +149,14 @@ impl Plan {
         !self.scored_words().is_empty()
     }
 
+    /// Whether it uses only the first so many fields of the schema.
+    pub(crate) fn keeps_to(&self, fields: usize) -> bool {
+        let is_beyond = |source: &Source| matches!(*source, Source::Field(field) | Source::LowerCase(field) | Source::Number(field) if field >= fields);
+        !self.columns.sources.iter().chain([&self.order.0]).any(is_beyond)
+            && self.query.vectors.iter().all(|vector| vector.field < fields)
+            && self.query.condition.keeps_to(fields)
+    }
+
     /// About how often [`Self::finish`] may go through the bytes of the rows.
     pub(crate) fn passes(&self) -> usize {
         self.passes

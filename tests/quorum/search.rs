@@ -265,3 +265,21 @@ async fn a_cursor_is_read_at_any_node_until_it_ends_is_deleted_or_expires() {
     cluster.crash(1);
     assert!(ask(&cluster, 2, &format!("FT.CURSOR READ items {lost}")).await.ends_with("repeat the aggregation"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_old_index_serves_its_fields_while_an_altered_one_is_built() {
+    let cluster = with_items(three(), 0).await;
+    let writes: Vec<_> = (0..6000).map(|item| format!("HSET item:{item} name w{item} kind k{item} size 1")).collect();
+    cluster.call_all(0, &writes).await;
+    cluster.sleep_ms(2000).await;
+    cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), 10));
+    assert_eq!(ask(&cluster, 0, "FT.ALTER items SCHEMA ADD size NUMERIC").await, "+OK");
+    assert_eq!(ask(&cluster, 0, "HSET item:new kind k7 size 1").await, ":2");
+    let began = cluster.elapsed_ms();
+    let timed = async |query| {
+        (ask(&cluster, 0, &format!("FT.SEARCH items {query} LIMIT 0 0")).await, cluster.elapsed_ms() - began)
+    };
+    let (old, new) = tokio::join!(timed("@kind:{k7}"), timed("@size:[1]"));
+    assert_eq!([&old.0, &new.0], ["*1\r\n:2", "*1\r\n:6001"]);
+    assert!(old.1 <= 60 && new.1 > 60, "{old:?}, {new:?}");
+}

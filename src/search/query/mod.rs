@@ -107,6 +107,20 @@ impl Condition {
         }
     }
 
+    /// Whether it names only the first so many fields of the schema, apart from vectors.
+    pub(super) fn keeps_to(&self, fields: usize) -> bool {
+        match self {
+            Self::And(conditions) | Self::Or(conditions) => conditions.iter().all(|one| one.keeps_to(fields)),
+            Self::Not(condition) | Self::Optional(condition) => condition.keeps_to(fields),
+            Self::Words(words) => words.fields.iter().all(|&field| field < fields),
+            Self::Tags { field, .. }
+            | Self::Range { field, .. }
+            | Self::Radius { field, .. }
+            | Self::Missing { field } => *field < fields,
+            Self::Near { .. } => true,
+        }
+    }
+
     /// Multiplies the weights of its words.
     fn weigh(&mut self, factor: f64) {
         match self {

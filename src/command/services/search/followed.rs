@@ -24,6 +24,8 @@ pub(super) struct Followed {
     waiters: Mutex<Option<Vec<Waiter>>>,
     pub(super) has_waiters: Notify,
     pub(super) state: Mutex<State>,
+    /// The index from before FT.ALTER, which serves the searches of its fields until this one is built.
+    pub(super) former: Mutex<Option<Arc<Self>>>,
 }
 
 #[derive(Clone)]
@@ -77,6 +79,7 @@ impl Followed {
             waiters: Mutex::new(Some(Vec::new())),
             has_waiters: Notify::new(),
             state: Mutex::default(),
+            former: Mutex::default(),
         }
     }
 
@@ -100,6 +103,14 @@ impl Followed {
     /// Ends the waits for a refresh, now and from now on.
     pub(super) fn close(&self) {
         *self.waiters.lock() = None;
+    }
+
+    /// The index that can serve while one with this definition is built: this one, or the one that serves in its place.
+    pub(super) fn former_for(self: &Arc<Self>, definition: &Definition) -> Option<Arc<Self>> {
+        /// A smaller index is built before anybody notices.
+        const BYTES_MIN: usize = 1 << 20;
+        let built = if self.percent().is_none() { Some(Arc::clone(self)) } else { self.former.lock().clone() };
+        built.filter(|built| definition.extends(&built.definition) && built.state.lock().memory >= BYTES_MIN)
     }
 
     /// How far it is built, unless it is.

@@ -52,7 +52,7 @@ pub(super) async fn run_all(indexes: &Arc<Indexes>) {
     let mut followers: Vec<(Arc<Followed>, AbortOnDropHandle<()>)> = Vec::new();
     let mut expiry = interval(LEASE);
     loop {
-        let wanted = indexes.all_followed();
+        let wanted = indexes.with_formers();
         let is_wanted = |followed: &Arc<Followed>| wanted.iter().any(|other| Arc::ptr_eq(other, followed));
         for (followed, task) in followers.extract_if(.., |(followed, _)| !is_wanted(followed)).collect::<Vec<_>>() {
             task.abort();
@@ -68,6 +68,7 @@ pub(super) async fn run_all(indexes: &Arc<Indexes>) {
         tokio::select! {
             biased;
             _ = generations.changed() => {}
+            () = indexes.former_has_ended.notified() => {}
             _ = expiry.tick() => {
                 indexes.logs.expire(&indexes.coordinator.replica);
                 indexes.cursors.expire();
@@ -458,7 +459,11 @@ impl Follower {
         state.has_failed = outcome.is_err();
         state.is_out_of_memory &= outcome.is_err();
         let memory = state.memory;
+        let ends_former = state.is_built || state.is_out_of_memory;
         drop(state);
+        if ends_former && self.followed.former.lock().take().is_some() {
+            self.indexes.former_has_ended.notify_one();
+        }
         if outcome.is_ok() {
             self.room.count(memory);
             self.room.charge.lock().agree_with(self.evicted);

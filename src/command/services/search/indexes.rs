@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::cursors::Cursors;
@@ -26,6 +27,7 @@ pub(in crate::command) struct Indexes {
     pub(super) definitions: Arc<NamedTable<Entry>>,
     /// The indexes by their names, and the generation of the definitions that they agree with.
     followed: Mutex<(u64, BTreeMap<String, Arc<Followed>>)>,
+    pub(super) former_has_ended: Notify,
     pub(super) logs: Logs,
     pub(super) results: Results,
     pub(super) cursors: Arc<Cursors>,
@@ -39,6 +41,7 @@ impl Indexes {
             coordinator,
             definitions: Arc::default(),
             followed: Mutex::default(),
+            former_has_ended: Notify::new(),
             logs: Logs::default(),
             results: Results::default(),
             cursors: Arc::default(),
@@ -115,9 +118,18 @@ impl Indexes {
         self.up_to_date().1.values().cloned().collect()
     }
 
+    /// The same with the indexes that serve in their places.
+    pub(super) fn with_formers(&self) -> Vec<Arc<Followed>> {
+        self.all_followed()
+            .iter()
+            .flat_map(|new| [Some(Arc::clone(new)), new.former.lock().clone()])
+            .flatten()
+            .collect()
+    }
+
     /// The memory of all indexes, with the builds and copies that count as working memory.
     pub(in crate::command) fn memory(&self) -> usize {
-        self.all_followed()
+        self.with_formers()
             .iter()
             .map(|followed| followed.state.lock())
             .map(|state| state.memory + state.former_memory)
@@ -159,7 +171,16 @@ impl Indexes {
                 let is_same = before.get(&name).is_some_and(|old| old.definition.words == index.definition.words);
                 let kept = is_same.then(|| before.remove(&name)).flatten();
                 let epoch = self.coordinator.replica.topology.epoch;
-                followed.1.insert(name, kept.unwrap_or_else(|| Arc::new(Followed::new(index, epoch))));
+                let new = kept.unwrap_or_else(|| {
+                    let former = before.get(&name).and_then(|old| old.former_for(&index.definition));
+                    if before.get(&name).zip(former.as_ref()).is_some_and(|(old, former)| Arc::ptr_eq(old, former)) {
+                        before.remove(&name);
+                    }
+                    let new = Followed::new(index, epoch);
+                    *new.former.lock() = former;
+                    Arc::new(new)
+                });
+                followed.1.insert(name, new);
             }
             for old in before.values() {
                 old.close();

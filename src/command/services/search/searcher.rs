@@ -46,13 +46,20 @@ pub(super) async fn serve(
     }
     let followed =
         indexes.followed(&order.index.0).filter(|_| has_definition(indexes, &order)).ok_or(Failure::Outdated)?;
-    if !order.waits && followed.percent().is_some() {
-        return Err(Failure::Building);
-    }
+    let is_declined = |followed: &Followed| !order.waits && followed.percent().is_some();
     let (Task::Statistics(search) | Task::Rows(search, ..) | Task::Reduce(search, _)) = &order.task else {
+        if is_declined(&followed) {
+            return Err(Failure::Building);
+        }
         return describe(indexes, &followed, &order).await.map(Part::Description);
     };
     let plan = if let Some(plan) = plan { plan } else { parse(indexes, &followed.definition, search).await? };
+    let former = followed.former.lock().clone();
+    let former = former.filter(|former| former.percent().is_none() && plan.keeps_to(former.definition.fields.len()));
+    let followed = former.unwrap_or(followed);
+    if is_declined(&followed) {
+        return Err(Failure::Building);
+    }
     let (content, refreshed) = refreshed(indexes, &followed, &order).await?;
     let Order { mut shards, task, .. } = order;
     if is_on(Mutation::ShardsAreNotFiltered) {
