@@ -158,6 +158,11 @@ impl Definition {
 }
 
 impl Field {
+    /// Whether its texts are sorted as they are, and not in lower case.
+    pub(super) fn sorts_by_case(&self) -> bool {
+        self.has(Flags::UNF) || self.has(Flags::CASESENSITIVE)
+    }
+
     fn parse(identifier: &Bytes, document: Kind, arguments: &mut Arguments<'_>) -> Result<Self> {
         let name = if arguments.take("AS") { arguments.value("AS")? } else { identifier };
         let Some(type_name) = arguments.next() else {

@@ -15,6 +15,7 @@ use super::error::quoted;
 use super::fields::MayGrow;
 use super::fields::{FieldIndex, Lookup};
 use super::ids::DocumentId;
+use super::orders::Orders;
 use super::vector::{VectorSource, Vectors};
 use super::words::differences;
 use crate::store::StoredRecord;
@@ -47,6 +48,7 @@ pub(crate) struct Index {
     due: BTreeSet<(UnixMs, DocumentId)>,
     /// In the order of the schema.
     pub(super) fields: Vec<FieldIndex>,
+    pub(super) orders: Orders,
     /// The memory of the records that only the index holds.
     copied_bytes: usize,
     /// The key and the fault of the last document that could not be indexed.
@@ -98,6 +100,7 @@ impl Index {
     pub(crate) fn new(definition: Arc<Definition>) -> Self {
         Self {
             fields: definition.fields.iter().map(FieldIndex::new).collect(),
+            orders: Orders::new(&definition),
             definition,
             entries: Vec::new(),
             unused_ids: Vec::new(),
@@ -236,7 +239,7 @@ impl Index {
     /// About how much memory it takes, without the records that it shares with the store.
     pub(crate) fn memory(&self) -> usize {
         let documents = size_of_val(&*self.entries) + self.len() * DOCUMENT_BYTES + self.due.len() * DUE_BYTES;
-        documents + self.copied_bytes + self.fields.iter().map(FieldIndex::memory).sum::<usize>()
+        documents + self.copied_bytes + self.orders.memory() + self.fields.iter().map(FieldIndex::memory).sum::<usize>()
     }
 
     pub(super) fn entry(&self, id: DocumentId) -> &Entry {
@@ -273,6 +276,7 @@ impl Index {
         if entry.due_at != NEVER {
             self.due.insert((entry.due_at, id));
         }
+        self.orders.writes.insert((entry.written_at, id));
         self.copied_bytes += entry.copied_bytes();
         self.entries[id as usize] = Some(entry);
     }
@@ -283,6 +287,7 @@ impl Index {
         shard.documents.remove(id);
         shard.words -= u64::from(entry.length);
         self.due.remove(&(entry.due_at, id));
+        self.orders.writes.remove(&(entry.written_at, id));
         self.copied_bytes -= entry.copied_bytes();
         entry
     }
@@ -296,6 +301,7 @@ impl Index {
         may_grow: MayGrow<'_>,
     ) -> u32 {
         let definition = Arc::clone(&self.definition);
+        self.orders.set_texts(&definition, id, new.map(|(_, document)| document));
         let old = old.filter(|_| self.indexed.remove(id));
         let mut length = old.map_or(0, |old| old.length);
         let old = old.map(Entry::open);

@@ -81,7 +81,30 @@ impl<'a> Matcher<'a, '_> {
         })
     }
 
-    pub(super) fn find_words(&mut self, words: &Words, within: &RoaringBitmap) -> Result<RoaringBitmap> {
+    /// How many documents of a set have a term. Those with all words of a phrase count for it, so that none has to be read.
+    pub(super) fn count_holders(&mut self, words: &Words, within: &RoaringBitmap) -> Result<u64> {
+        let WantedWords::Phrase(phrase) = &words.wanted else { return Ok(self.find_words(words, within)?.len()) };
+        let mut found = RoaringBitmap::new();
+        for &field in &words.fields {
+            let more = self.with_all_words(field, phrase, within)?;
+            self.add(&mut found, more)?;
+        }
+        Ok(found.len())
+    }
+
+    /// The documents `within` a set that have those of these words which are indexed.
+    fn with_all_words(&mut self, field: usize, words: &[Vec<u8>], within: &RoaringBitmap) -> Result<RoaringBitmap> {
+        let stop_words = &self.index.definition.stop_words;
+        let mut left = Cow::Borrowed(within);
+        for word in words.iter().filter(|word| !stop_words.contains(word)) {
+            let mut holders = RoaringBitmap::new();
+            self.add_postings(&mut holders, &self.text(field).forms_of(word, None), &left)?;
+            left = Cow::Owned(holders);
+        }
+        Ok(left.into_owned())
+    }
+
+    fn find_words(&mut self, words: &Words, within: &RoaringBitmap) -> Result<RoaringBitmap> {
         let mut found = RoaringBitmap::new();
         for &field in &words.fields {
             if let WantedWords::Phrase(phrase) = &words.wanted {
@@ -139,14 +162,8 @@ impl<'a> Matcher<'a, '_> {
         }
         let is_indexed = |word: &[u8]| !definition.stop_words.contains(word);
         let has_stop_words = !phrase.iter().all(|word| is_indexed(word));
-        let mut candidates = Cow::Borrowed(within);
-        for word in phrase.iter().filter(|word| is_indexed(word)) {
-            let mut holders = RoaringBitmap::new();
-            self.add_postings(&mut holders, &self.text(field).forms_of(word, None), &candidates)?;
-            candidates = Cow::Owned(holders);
-        }
         let mut counts = Vec::new();
-        for id in &*candidates {
+        for id in self.with_all_words(field, phrase, within)? {
             self.work.spend(OPENING_STEPS)?;
             let document = self.index.entry(id).open();
             let Ok(Some(Values::Texts(texts))) = document.values(&definition.fields[field]) else { continue };

@@ -16,6 +16,7 @@ mod fields;
 mod ids;
 mod index;
 mod matching;
+mod orders;
 mod plan;
 mod query;
 mod ranking;

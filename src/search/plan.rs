@@ -10,7 +10,7 @@ use super::aggregate::{self, Clause, Pipeline, Reduced};
 use super::arguments::{Arguments, keyword, unknown};
 use super::cell::Cell;
 use super::columns::{Columns, Names, Source, property};
-use super::definition::{Definition, Flags};
+use super::definition::Definition;
 use super::error::{Result, invalid, not_offered, quoted};
 use super::query::{Query, Settings, Words};
 use super::rows::{Page, ROWS_MAX, Rank, Row, Rows, check_bytes};
@@ -339,8 +339,7 @@ fn add_returned(columns: &mut Columns, names: Names<'_>, returned: Option<Argume
 fn sort_source(names: Names<'_>, name: &[u8]) -> Result<Source> {
     match names.known(name).map(|source| names.typed(source)) {
         Some(Source::Field(field)) => {
-            let keeps_case =
-                [Flags::UNF, Flags::CASESENSITIVE].iter().any(|&flag| names.definition.fields[field].has(flag));
+            let keeps_case = names.definition.fields[field].sorts_by_case();
             Ok(if keeps_case { Source::Field(field) } else { Source::LowerCase(field) })
         }
         Some(source) => Ok(source),

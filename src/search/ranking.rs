@@ -33,7 +33,7 @@ impl Statistics {
         terms: &[&Words],
         (scope, words): (&RoaringBitmap, u64),
     ) -> Result<Self> {
-        let holders = terms.iter().map(|term| Ok(matcher.find_words(term, scope)?.len())).collect::<Result<_>>()?;
+        let holders = terms.iter().map(|term| matcher.count_holders(term, scope)).collect::<Result<_>>()?;
         Ok(Self { documents: scope.len(), words, holders })
     }
 

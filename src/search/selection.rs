@@ -19,6 +19,7 @@ use super::fields::Lookup;
 use super::ids::{DocumentId, bitmap_of};
 use super::index::{Entry, Index, Shard};
 use super::matching::{Matcher, OPENING_STEPS};
+use super::orders::first_of;
 use super::plan::Plan;
 use super::ranking::Statistics;
 use super::rows::{Page, Rank, Row, RowBytes, Rows};
@@ -93,6 +94,7 @@ impl Selection {
         if page.count == 0 {
             return Ok(selection);
         }
+        let found = narrow(index, (plan, page), &found, matcher.work)?.unwrap_or(found);
         matcher.work.spend_each(found.len(), CANDIDATE_STEPS)?;
         let scores = scores_of(&mut matcher, plan, (&found, &scope, shards), statistics)?;
         let kept = page.skip.saturating_add(page.count).saturating_mul(2);
@@ -165,6 +167,30 @@ impl Reduced {
             load_content(plan, &index.entry(id).open(), row, &mut bytes, work)?;
         }
         Ok(reduced)
+    }
+}
+
+/// Those of the documents that were `found` which can be on a page, if an order of the index tells.
+fn narrow(
+    index: &Index,
+    (plan, page): (&Plan, &Page),
+    found: &RoaringBitmap,
+    work: &mut Work<'_>,
+) -> Result<Option<RoaringBitmap>> {
+    let wanted = (found, page.skip.saturating_add(page.count) as u64);
+    match plan.order {
+        _ if page.from.is_some() || plan.query.nearest.is_some() || wanted.1 > found.len() / 2 => Ok(None),
+        (Source::Score, _) if plan.needs_statistics() => Ok(None),
+        (Source::Score | Source::Nothing, _) => first_of((index.orders.writes.iter(), false), wanted, work),
+        (Source::Number(field), is_descending) if let Lookup::Numbers(numbers) = &index.fields[field].lookup => {
+            first_of((numbers.in_order(), is_descending), wanted, work)
+        }
+        (Source::Field(field) | Source::LowerCase(field), is_descending)
+            if let Some(order) = index.orders.of_text(field) =>
+        {
+            first_of((order.iter(), is_descending), wanted, work)
+        }
+        _ => Ok(None),
     }
 }
 

@@ -49,6 +49,11 @@ impl Numbers {
         self.first.get(id as usize).copied().filter(|number| !number.is_nan())
     }
 
+    /// The documents in the order of their first numbers.
+    pub(in crate::search) fn in_order(&self) -> impl DoubleEndedIterator<Item = &(u64, DocumentId)> {
+        self.ordered.iter().filter(|&&(number, id)| self.of(id).map(ordered) == Some(number))
+    }
+
     /// The documents `within` a set that have a number in this range. It goes through the range or the set, whichever is less work.
     pub(in crate::search) fn in_range(
         &self,

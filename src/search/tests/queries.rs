@@ -117,3 +117,24 @@ fn a_hyphen_between_two_words_negates_nothing() {
         );
     }
 }
+
+#[test]
+fn a_first_page_is_the_start_of_all_rows_and_takes_no_look_at_the_others() {
+    let (mut bench, mut random) =
+        (Bench::new("SCHEMA t TEXT n NUMERIC g TAG SORTABLE u TAG SORTABLE UNF"), fastrand::Rng::with_seed(1));
+    for _ in 0..6000 {
+        let (number, tag) = (random.u16(..900).to_string(), format!("{}{}", random.alphabetic(), random.u8(..20)));
+        bench.put_hash(
+            &random.u16(..5000).to_string(),
+            &[("t", "green tea"), ("n", &number), ("g", &tag), ("u", &tag)][..random.usize(1..=4)],
+        );
+    }
+    for order in ["", "SORTBY n", "SORTBY n DESC", "SORTBY g", "SORTBY g DESC", "SORTBY u"] {
+        for query in ["*", "@n:[100 800]", "@n:[0 20]"] {
+            let page = |limit| bench.keys(query, &format!("NOCONTENT {order} LIMIT {limit}"));
+            assert_eq!(page("3 10"), page("0 9000")[3..13], "{query} {order}");
+        }
+        assert_eq!(bench.work_of(&super::words(&format!("* {order}")), 15), 0, "{order}");
+    }
+    assert_eq!(bench.work_of(&["@n:[7] \"green tea\"".into()], 3), 0);
+}
