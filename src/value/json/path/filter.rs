@@ -22,14 +22,17 @@ pub(super) enum Filter {
     Exists(Query),
     Compare(Operand, Comparison, Operand),
     Matches(Operand, Pattern),
-    /// The pattern is a string of the document.
-    MatchesValue(Operand, Query),
+    /// The pattern is a string of the document. It may have to match the whole text.
+    MatchesValue(Operand, Query, bool),
 }
 
 #[derive(Debug)]
 pub(super) enum Operand {
     Literal(Text),
     Query(Query),
+    /// The functions `length` and `count`.
+    Length(Query),
+    Count(Query),
 }
 
 /// A path within a filter.
@@ -103,16 +106,17 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// The pattern that a value spells, if it is a string with a valid one.
-    pub(super) fn of(value: JsonValue<'_>, budget: &mut Budget) -> Result<Option<Self>, JsonError> {
+    /// The pattern that a value spells, if it is a string with a valid one. It may have to match a whole text.
+    pub(super) fn of(value: JsonValue<'_>, is_whole: bool, budget: &mut Budget) -> Result<Option<Self>, JsonError> {
         if value.json_type() != JsonType::String {
             return Ok(None);
         }
         let source = value.string(budget)?;
-        // Only a counted repetition has more states than letters.
-        let states = if source.contains(&b'{') { STATES_MAX } else { STATES_MAX.min(4 + source.len()) };
+        let states = states_of(&source);
         budget.spend(COMPILE_STEPS * (states + source.len()))?;
-        let regex = RegexBuilder::new(&String::from_utf8_lossy(&source)).size_limit(PATTERN_BYTES_MAX).build();
+        let source = String::from_utf8_lossy(&source);
+        let source = if is_whole { format!("^(?:{source})$").into() } else { source };
+        let regex = RegexBuilder::new(&source).size_limit(PATTERN_BYTES_MAX).build();
         Ok(regex.ok().map(|regex| Self { regex, states }))
     }
 
@@ -123,4 +127,23 @@ impl Pattern {
         budget.spend(MATCH_STEPS * self.states * (1 + string.len()))?;
         Ok(self.regex.is_match(&String::from_utf8_lossy(&string)))
     }
+}
+
+/// About the most states that a pattern can have. Only a counted repetition has more than letters.
+fn states_of(source: &[u8]) -> usize {
+    // With the flag `x`, a comment may stand between a group and its count.
+    let may_have_comments = source.contains(&b'#');
+    let repeat = |states: usize, brace: usize| {
+        // A count in any other form than plain digits may be the largest.
+        let inside = source[brace + 1..].split(|byte| b"{}".contains(byte)).next().unwrap_or_default();
+        let last = inside.rsplit(|&byte| byte == b',').find(|digits| !digits.is_empty());
+        let count = last
+            .and_then(|digits| str::from_utf8(digits).ok()?.parse().ok())
+            .unwrap_or(STATES_MAX)
+            .clamp(1, STATES_MAX);
+        let is_of_one_letter = !may_have_comments
+            && source[..brace].last().is_some_and(|&byte| byte.is_ascii_alphanumeric() || b"].".contains(&byte));
+        STATES_MAX.min(if is_of_one_letter { states + 2 * count } else { states * count })
+    };
+    memchr::memchr_iter(b'{', source).fold(STATES_MAX.min(4 + source.len()), repeat)
 }

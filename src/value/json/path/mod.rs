@@ -1,4 +1,4 @@
-//! Paths into documents: those of RFC 9535 without its functions and with `=~`, and the legacy paths of Redis.
+//! Paths into documents: those of RFC 9535 with `=~`, and the legacy paths of Redis.
 
 mod filter;
 mod parse;

@@ -185,30 +185,59 @@ impl<'a> Parser<'a> {
     }
 
     fn test(&mut self) -> Result<Filter, JsonError> {
+        let is_whole = self.take_token("match(");
+        if is_whole || self.take("search(") {
+            let subject = self.operand()?;
+            if !self.take_token(",") {
+                return Err(self.expected("','"));
+            }
+            let filter = self.pattern(subject, is_whole)?;
+            return if self.take_token(")") { Ok(filter) } else { Err(self.expected("')'")) };
+        }
         let left = self.operand()?;
         if self.take_token("=~") {
-            self.skip_spaces();
-            let invalid = self.expected("a regular expression in quotes, of moderate size,");
-            return Ok(match self.operand()? {
-                Operand::Literal(text) => {
-                    Filter::Matches(left, Pattern::of(text.as_value(), self.budget)?.ok_or(invalid)?)
-                }
-                Operand::Query(query) => Filter::MatchesValue(left, query),
-            });
+            return self.pattern(left, false);
         }
         match (Comparison::SIGNS.into_iter().find(|(sign, _)| self.take(sign)), left) {
             (Some((_, comparison)), left) => Ok(Filter::Compare(left, comparison, self.operand()?)),
             (None, Operand::Query(query)) => Ok(Filter::Exists(query)),
-            (None, Operand::Literal(_)) => Err(self.expected("a comparison")),
+            (None, _) => Err(self.expected("a comparison")),
         }
     }
 
-    fn operand(&mut self) -> Result<Operand, JsonError> {
+    fn pattern(&mut self, subject: Operand, is_whole: bool) -> Result<Filter, JsonError> {
+        self.skip_spaces();
+        let invalid = self.expected("a regular expression in quotes, of moderate size,");
+        match self.operand()? {
+            Operand::Literal(text) => {
+                Ok(Filter::Matches(subject, Pattern::of(text.as_value(), is_whole, self.budget)?.ok_or(invalid)?))
+            }
+            Operand::Query(query) => Ok(Filter::MatchesValue(subject, query, is_whole)),
+            Operand::Length(_) | Operand::Count(_) => Err(invalid),
+        }
+    }
+
+    fn query(&mut self) -> Result<Option<Query>, JsonError> {
         let is_absolute = self.take_token("$");
-        if is_absolute || self.take("@") {
-            let mut segments = Vec::new();
-            self.segments(&mut segments)?;
-            return Ok(Operand::Query(Query { is_absolute, segments }));
+        if !is_absolute && !self.take("@") {
+            return Ok(None);
+        }
+        let mut segments = Vec::new();
+        self.segments(&mut segments)?;
+        Ok(Some(Query { is_absolute, segments }))
+    }
+
+    fn operand(&mut self) -> Result<Operand, JsonError> {
+        if let Some(query) = self.query()? {
+            return Ok(Operand::Query(query));
+        }
+        for (name, function) in
+            [("length(", Operand::Length as fn(_) -> _), ("count(", Operand::Count), ("value(", Operand::Query)]
+        {
+            if self.take(name) {
+                let query = self.query()?.ok_or_else(|| self.expected("'@' or '$'"))?;
+                return if self.take_token(")") { Ok(function(query)) } else { Err(self.expected("')'")) };
+            }
         }
         if let Some(string) = self.string()? {
             return Ok(Operand::Literal(string));

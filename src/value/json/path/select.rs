@@ -169,6 +169,7 @@ impl<'a> Walk<'a, '_> {
 
     fn passes(&mut self, filter: &Filter, current: JsonValue<'a>) -> Result<bool, JsonError> {
         self.budget.spend(CHILD_STEPS)?;
+        let [digits, other_digits] = &mut [String::new(), String::new()];
         match filter {
             Filter::Any(filters) | Filter::All(filters) => {
                 let decisive = matches!(filter, Filter::Any(_));
@@ -182,32 +183,49 @@ impl<'a> Walk<'a, '_> {
             Filter::Not(filter) => Ok(!self.passes(filter, current)?),
             Filter::Exists(query) => Ok(!self.query(1, query, current)?.is_empty()),
             Filter::Compare(left, comparison, right) => {
-                let (left, right) = (self.value_of(left, current)?, self.value_of(right, current)?);
+                let (left, right) =
+                    (self.value_of(left, current, digits)?, self.value_of(right, current, other_digits)?);
                 comparison.holds(left, right, self.budget)
             }
             Filter::Matches(subject, pattern) => {
-                let subject = self.value_of(subject, current)?;
+                let subject = self.value_of(subject, current, digits)?;
                 pattern.finds(subject, self.budget)
             }
-            Filter::MatchesValue(subject, pattern) => {
-                let (subject, pattern) = (self.value_of(subject, current)?, self.query(2, pattern, current)?);
+            Filter::MatchesValue(subject, pattern, is_whole) => {
+                let (subject, pattern) = (self.value_of(subject, current, digits)?, self.query(2, pattern, current)?);
                 let [pattern] = &*pattern else { return Ok(false) };
-                let pattern = Pattern::of(pattern.value, self.budget)?;
+                let pattern = Pattern::of(pattern.value, *is_whole, self.budget)?;
                 pattern.map_or(Ok(false), |pattern| pattern.finds(subject, self.budget))
             }
         }
     }
 
-    /// The value of an operand. A query has one only if it selects exactly one.
-    fn value_of<'o>(&mut self, operand: &'o Operand, current: JsonValue<'a>) -> Result<Option<JsonValue<'o>>, JsonError>
+    /// The value of an operand. A query has one only if it selects exactly one. A computed number is kept in `digits`.
+    fn value_of<'o>(
+        &mut self,
+        operand: &'o Operand,
+        current: JsonValue<'a>,
+        digits: &'o mut String,
+    ) -> Result<Option<JsonValue<'o>>, JsonError>
     where
         'a: 'o,
     {
-        Ok(match operand {
-            Operand::Literal(text) => Some(text.as_value()),
-            Operand::Query(query) if let [only] = &*self.query(2, query, current)? => Some(only.value),
-            Operand::Query(_) => None,
-        })
+        let number = match operand {
+            Operand::Literal(text) => return Ok(Some(text.as_value())),
+            Operand::Count(query) => self.query(usize::MAX, query, current)?.len(),
+            Operand::Query(query) | Operand::Length(query) => {
+                let found = self.query(2, query, current)?;
+                let [only] = &*found else { return Ok(None) };
+                match (operand, only.value.json_type()) {
+                    (Operand::Query(_), _) => return Ok(Some(only.value)),
+                    (_, JsonType::String) => String::from_utf8_lossy(&only.value.string(self.budget)?).chars().count(),
+                    (_, JsonType::Array | JsonType::Object) => only.value.len(self.budget)?,
+                    _ => return Ok(None),
+                }
+            }
+        };
+        *digits = number.to_string();
+        Ok(Some(JsonValue::Text(digits.as_bytes())))
     }
 
     fn query(&mut self, count: usize, query: &Query, current: JsonValue<'a>) -> Result<Matches<'a>, JsonError> {

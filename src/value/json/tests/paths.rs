@@ -155,3 +155,23 @@ fn the_work_of_a_path_is_bounded() {
     let long = text(&format!("[\"{}\"]", "a".repeat(100_000))).to_value();
     assert_eq!(select(&long, "$[?@ =~ 'a{500}b']"), Err(JsonError::TooMuchWork));
 }
+
+#[test]
+fn filters_have_the_functions_of_the_standard() {
+    let document = r#"["äb","abc",[1,2],{"p":"b","t":"abc"},2]"#;
+    for (filter, expected) in [
+        ("length(@) == 2 && !@.*", r#""äb""#),
+        ("length(@) == count(@.*) && @[0]", "[1,2]"),
+        ("match(@, 'a|.b')", r#""äb""#),
+        ("search(@, 'c')", r#""abc""#),
+        ("search(value(@..t), @.p) && !match(@.t, @.p)", r#"{"p":"b","t":"abc"}"#),
+    ] {
+        assert_eq!(select(&text(document).to_value(), &format!("$[?{filter}]")).unwrap(), [expected], "{filter}");
+    }
+}
+
+#[test]
+fn a_small_repetition_is_little_work() {
+    let document = format!("{:?}", (10_999..19_000).map(|code| code.to_string()).collect::<Vec<_>>());
+    assert_eq!(select(&text(&document).to_value(), "$[?@ =~ '^10[0-9]{3}$']").unwrap(), [r#""10999""#]);
+}
