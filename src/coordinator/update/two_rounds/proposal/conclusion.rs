@@ -52,14 +52,15 @@ impl Proposal {
             }
             self.end_attempt();
         }
-        let rival = self.conflicting_ballot();
+        let conflict = self.conflicting_ballot();
         let host = context.host;
         self.attempts.is_rival_out_of_reach =
-            rival.is_some_and(|rival| host.is_large_intent(rival) || !host.takes_updates(rival.node()));
+            conflict.is_some_and(|rival| host.is_large_intent(rival) || !host.takes_updates(rival.node()));
         let keys: Vec<_> = self.keys.iter().take(ASSIGNED_KEYS_MAX).map(|key| key.name.clone()).collect();
-        let assigned = host.assigned_proposer(&keys).filter(|&node| node != context.cluster.own);
+        let nodes = [host.assigned_proposer(&keys), conflict.map(Version::node)];
+        let [assigned, rival] = nodes.map(|node| node.filter(|&node| node != context.cluster.own));
         let time_used = self.attempts.time_used(context.now.instant);
-        let step = self.step_after(Event::Failed { has_lost: rival.is_some(), time_used, assigned }, context);
+        let step = self.step_after(Event::Failed { has_lost: conflict.is_some(), time_used, assigned, rival }, context);
         if let Some((error, reason)) = self.failure(step, context)
             && !self.has_more_to_settle(context)
         {
@@ -68,7 +69,7 @@ impl Proposal {
         context.effects.extend((step == Step::Assign).then_some(Effect::Assign(keys)));
         // Without its keys, the next attempt could not confirm it.
         self.computation.latest.take_if(|computed| !computed.has_keys());
-        self.attempts.plan_retry(rival, context);
+        self.attempts.plan_retry(conflict, context);
         Next::Retry
     }
 

@@ -13,6 +13,8 @@ const LARGE_ATTEMPTS_MIN: usize = 8;
 /// Quick updates that meet go to one proposer, where they share their rounds. Claims would only make them take turns, so they are
 /// the last resort: it comes when the pause after a loss would reach its limit.
 const LOSSES_MAX: u32 = 6;
+/// A rival has this fraction of `request_timeout` to follow an assignment.
+const RIVAL_DIVISOR: u32 = 4;
 
 /// What a proposal does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,8 +58,8 @@ pub(super) struct Situation<'a> {
 /// When the next step is asked for.
 #[derive(Clone, Copy)]
 pub(super) enum Event {
-    /// An attempt has ended without effect. Its keys may be `assigned` to another node.
-    Failed { has_lost: bool, time_used: Duration, assigned: Option<NodeNumber> },
+    /// An attempt has ended without effect. Its keys may be `assigned` to another node, and another may have been its `rival`.
+    Failed { has_lost: bool, time_used: Duration, assigned: Option<NodeNumber>, rival: Option<NodeNumber> },
     /// An attempt could begin, and no claim has one of its keys.
     Free,
     /// The same, but the oldest such claim has this `age`. It `holds_up` work that is queued behind it and finishes earlier requests.
@@ -75,6 +77,7 @@ pub(super) fn next_step(situation: &Situation<'_>, event: Event) -> Step {
     // Updates wait for settling in any case.
     let keeps_losing = attempts.was_overtaken || is_starved || attempts.losses > losses_max && role != Role::Settling;
     let may_give_up = !is_large || attempts.count >= LARGE_ATTEMPTS_MIN;
+    let (has_lost_often, patience) = (attempts.losses >= QUICK_LOSSES_MAX, request_timeout / RIVAL_DIVISOR);
     match event {
         Event::Failed { has_lost: true, time_used, .. } if may_give_up && time_used >= request_timeout => Step::Return,
         // A prepare that only needs force is repeated even if that is late.
@@ -86,6 +89,10 @@ pub(super) fn next_step(situation: &Situation<'_>, event: Event) -> Step {
         Event::Failed { .. } if attempts.was_overtaken || is_heavy || role == Role::Settling => Step::Attempt,
         // The first conflict may be one that a larger ballot ends.
         Event::Failed { assigned: Some(node), .. } if attempts.last_conflict.is_some() => Step::Move(node),
+        // This rival has not followed the assignment. It may never leave a gap, but its queue is fair.
+        Event::Failed { rival: Some(node), time_used, .. } if has_lost_often && time_used >= patience => {
+            Step::Move(node)
+        }
         Event::Failed { .. } => Step::Assign,
         _ if keeps_losing && may_claim && !is_on(Mutation::KeysAreNotClaimed) => Step::Claim,
         // The request of a decision has lost already.

@@ -188,3 +188,34 @@ fn a_decision_that_meets_a_claim_claims_with_the_age_of_its_request() {
         ",
     );
 }
+
+#[test]
+fn an_update_moves_to_a_rival_that_does_not_follow_the_assignment() {
+    let mut node = TestNode::one_of(3);
+    node.assigned = Some(NodeNumber(0));
+    node.play(
+        "
+        > incr k
+          ballot 11: no transaction
+          prepare k
+        > k refused for 20
+          assign k
+          retry after a pause
+          ballot 21: no transaction
+          prepare k
+        > k refused for 30
+          assign k
+          retry after a pause
+          ballot 31: no transaction
+          prepare k
+        > k refused for 40
+          assign k
+          retry after a pause
+          ballot 41: no transaction
+          prepare k
+        > 250 ms pass
+        > k refused for 50
+          reply not done: InUseAt(NodeNumber(1))
+        ",
+    );
+}
