@@ -252,17 +252,10 @@ impl UpdateEngine {
                 && self.replica.progress.last_renewal(self.replica.number).is_none_or(is_long_ago)
         };
         let is_alone = self.replica.topology.is_unreplicated();
-        if group.updates.iter().any(is_overdue) {
-            let updates = std::mem::take(&mut group.updates);
-            for update in updates {
-                if is_overdue(&update) {
-                    let reason = Some("it has waited for other updates for too long".to_owned());
-                    let error = QuorumError::Reverted { acks: 0, needed: self.coordinator.quorum().write, reason };
-                    self.fail(update, &error);
-                } else {
-                    group.updates.push(update);
-                }
-            }
+        while let Some(position) = group.updates.iter().position(is_overdue) {
+            let reason = Some("it has waited for other updates for too long".to_owned());
+            let error = QuorumError::Reverted { acks: 0, needed: self.coordinator.quorum().write, reason };
+            self.fail(group.updates.remove(position), &error);
         }
         if is_alone {
             self.apply_local(&mut group.updates, false);
@@ -384,20 +377,16 @@ impl UpdateEngine {
         self.send_all_replies(&mut replies, began);
     }
 
-    /// Sends replies to the node that has forwarded the updates, once this node's part in them since `began` is on disk
+    /// Sends replies to the nodes that have forwarded the updates, once this node's part in them since `began` is on disk
     /// as far as it has to be. If it never is, they count as lost.
-    fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>, began: Instant) {
-        let Some(hold) = self.coordinator.node.persistence.hold_replies(began) else {
-            return replies::send(&self.replica, &*self.coordinator.peers, to, &replies);
-        };
-        self.held.lock().push((hold, to, replies));
-        self.replica.forwarded.arrived.notify_one();
-    }
-
-    /// As [`Self::send_replies`], for all nodes.
     pub(super) fn send_all_replies(&self, replies: &mut PeerReplies, began: Instant) {
-        for (node, replies) in replies.0.drain(..) {
-            self.send_replies(node, replies, began);
+        for (to, replies) in replies.0.drain(..) {
+            if let Some(hold) = self.coordinator.node.persistence.hold_replies(began) {
+                self.held.lock().push((hold, to, replies));
+                self.replica.forwarded.arrived.notify_one();
+            } else {
+                replies::send(&self.replica, &*self.coordinator.peers, to, &replies);
+            }
         }
     }
 
