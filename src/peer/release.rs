@@ -18,6 +18,7 @@
 //! It cannot be asked for the policy before an eviction (`command/admin/config/eviction_policy.rs`).
 //!
 //! As a searcher it takes no steps of an aggregation (`command/services/search/searching.rs`).
+//! It cannot read the definition of an index with vectors of 16 or 8 bits (`command/services/search/indexes.rs`).
 //!
 //! It needs the zeros of a large value in full (`peer/values/transfer.rs`).
 //!

@@ -201,7 +201,7 @@ fn json_vector(found: &[JsonValue<'_>], options: &VectorOptions) -> Option<Vec<u
     for array in found {
         let end = bytes.len() + options.byte_len();
         for (_, element) in array.children_from(0).take(options.dimensions + 1) {
-            options.element.write(element.number()?.to_f64(), &mut bytes);
+            options.element.write(element.number()?.to_f64(), &mut bytes)?;
         }
         (array.json_type() == JsonType::Array && bytes.len() == end).then_some(())?;
     }

@@ -44,7 +44,7 @@ fn what_is_left_out_is_refused_by_name() {
         ("SCHEMA t TEXT PHONETIC dm:en", "PHONETIC"),
         ("SCHEMA t GEOSHAPE", "GEOSHAPE"),
         ("SCHEMA v VECTOR SVS-VAMANA 0", "SVS-VAMANA"),
-        ("SCHEMA v VECTOR FLAT 2 TYPE BFLOAT16", "BFLOAT16"),
+        ("SCHEMA v VECTOR FLAT 2 TYPE INT32", "INT32"),
     ] {
         let error = Definition::parse(words(definition)).expect_err(definition).to_string();
         assert!(error.starts_with("ringkv does not offer") && error.contains(name), "{error}");

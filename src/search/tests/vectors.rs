@@ -156,3 +156,43 @@ fn a_search_costs_no_more_after_vectors_around_another_mean_and_a_range_no_more_
         assert!(work <= least + 1, "{query}: {work}, {least}");
     }
 }
+
+#[test]
+fn narrow_elements_have_the_distances_of_their_numbers_in_hashes_and_in_json() {
+    // Each type has the numbers 0, 1, 2 and a fourth one as these bytes.
+    let types: [(&str, &[u8], f32); 4] = [
+        ("FLOAT16", b"\0\0\0\x3c\0\x40\0\xb8", -0.5),
+        ("BFLOAT16", b"\0\0\x80\x3f\0\x40\0\xbf", -0.5),
+        ("INT8", b"\0\x01\x02\xfd", -3.0),
+        ("UINT8", b"\0\x01\x02\xfd", 253.0),
+    ];
+    let rng = &mut Rng::with_seed(5);
+    for ((name, bytes, fourth), metric) in types.into_iter().zip(METRICS.into_iter().cycle()) {
+        let field = format!("VECTOR FLAT 6 TYPE {name} DIM {DIMENSIONS} DISTANCE_METRIC {metric}");
+        let mut benches = ["SCHEMA v", "ON JSON SCHEMA $ AS v"].map(|start| Bench::new(&format!("{start} {field}")));
+        let elements: Vec<_> = [0.0, 1.0, 2.0, fourth].into_iter().zip(bytes.chunks(bytes.len() / 4)).collect();
+        let all: Vec<(Vec<f32>, Vec<&[u8]>)> =
+            (0..2100).map(|_| (0..DIMENSIONS).map(|_| elements[rng.usize(..4)]).collect()).collect();
+        for (number, (floats, bytes)) in all.iter().enumerate() {
+            benches[0].put_hash(&number.to_string(), &[("v", bytes.concat())]);
+            benches[1].put_json(&number.to_string(), &format!("{floats:?}"));
+        }
+        let mut expected: Vec<f64> = all.iter().map(|(floats, _)| distance(metric, &all[0].0, floats)).collect();
+        expected.sort_by(f64::total_cmp);
+        let mut words = request("*=>[KNN 10 @v $q AS d]", &[]);
+        *words.last_mut().unwrap() = all[0].1.concat().into();
+        for bench in benches {
+            let rows = bench.run(Verb::Search, &words).unwrap().rows;
+            assert!((0..10).all(|place| (rows[place].distance - expected[place]).abs() < 1e-5), "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_number_that_is_no_int8_is_a_fault_of_its_document() {
+    let mut bench = Bench::new("ON JSON SCHEMA $ AS v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2");
+    for vector in ["[-128]", "[128]", "[0.5]", "[1e30]"] {
+        bench.put_json(vector, vector);
+    }
+    assert_eq!(bench.keys("*", ""), ["[-128]"]);
+}

@@ -5,20 +5,20 @@
 
 use multiversion::multiversion;
 
-use super::options::{Element, Metric, VectorOptions};
+use super::options::{Element, Metric, VectorOptions, from_bfloat16, from_float16};
 
 const LANES: usize = 16;
 
 /// Defines a function that adds up two terms over the pairs of elements of two vectors.
 macro_rules! sums {
-    ($name:ident, $float:ty, |$one:ident, $other:ident| $terms:expr) => {
+    ($name:ident, $float:ty, $bytes:literal, $read:expr, |$one:ident, $other:ident| $terms:expr) => {
         #[multiversion(targets("x86_64+avx2"))]
         fn $name(one: &[u8], other: &[u8]) -> [f64; 2] {
-            let (one, one_rest) = one.as_chunks::<{ size_of::<$float>() }>().0.as_chunks::<LANES>();
-            let (other, other_rest) = other.as_chunks::<{ size_of::<$float>() }>().0.as_chunks::<LANES>();
+            let (one, one_rest) = one.as_chunks::<$bytes>().0.as_chunks::<LANES>();
+            let (other, other_rest) = other.as_chunks::<$bytes>().0.as_chunks::<LANES>();
             let mut sums: [[$float; LANES]; 2] = [[0.0; LANES]; 2];
             let mut add = |lane: usize, one, other| {
-                let ($one, $other) = (<$float>::from_le_bytes(one), <$float>::from_le_bytes(other));
+                let ($one, $other) = (($read)(one), ($read)(other));
                 let terms: [$float; 2] = $terms;
                 sums[0][lane] += terms[0];
                 sums[1][lane] += terms[1];
@@ -36,10 +36,14 @@ macro_rules! sums {
     };
 }
 
-sums!(differences_32, f32, |one, other| [(one - other) * (one - other), 0.0]);
-sums!(differences_64, f64, |one, other| [(one - other) * (one - other), 0.0]);
-sums!(products_32, f32, |one, other| [one * other, other * other]);
-sums!(products_64, f64, |one, other| [one * other, other * other]);
+/// The function with the sums of a metric, for elements of so many bytes that are read as this float.
+macro_rules! sums_of {
+    ($metric:expr, $float:ty, $bytes:literal, $read:expr) => {{
+        sums!(differences, $float, $bytes, $read, |one, other| [(one - other) * (one - other), 0.0]);
+        sums!(products, $float, $bytes, $read, |one, other| [one * other, other * other]);
+        if $metric == Metric::L2 { differences } else { products }
+    }};
+}
 
 /// A vector from which distances are measured.
 pub(super) struct Target<'a> {
@@ -52,11 +56,13 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub(super) fn new(options: &VectorOptions, vector: &'a [u8]) -> Self {
-        let sums = match (options.metric, options.element) {
-            (Metric::L2, Element::Float32) => differences_32,
-            (Metric::L2, Element::Float64) => differences_64,
-            (_, Element::Float32) => products_32,
-            (_, Element::Float64) => products_64,
+        let sums = match options.element {
+            Element::Float32 => sums_of!(options.metric, f32, 4, f32::from_le_bytes),
+            Element::Float64 => sums_of!(options.metric, f64, 8, f64::from_le_bytes),
+            Element::Float16 => sums_of!(options.metric, f32, 2, from_float16),
+            Element::BFloat16 => sums_of!(options.metric, f32, 2, from_bfloat16),
+            Element::Int8 => sums_of!(options.metric, f32, 1, |bytes| f32::from(i8::from_le_bytes(bytes))),
+            Element::Uint8 => sums_of!(options.metric, f32, 1, |bytes| f32::from(u8::from_le_bytes(bytes))),
         };
         Self { vector, metric: options.metric, sums, square: sums(vector, vector)[1] }
     }

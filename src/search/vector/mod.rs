@@ -139,7 +139,10 @@ impl Vectors {
     ) -> Result<()> {
         let target = distance::Target::new(&self.options, wanted);
         for (position, &id) in ids.iter().enumerate() {
-            work.spend(self.parsed(id).map_or_else(|| self.measuring_steps(), |all| FETCH_STEPS + all.len() / 8))?;
+            work.spend(
+                self.parsed(id)
+                    .map_or_else(|| self.measuring_steps(), |all| FETCH_STEPS + self.options.steps_for(all.len())),
+            )?;
             if let Some(&later) = ids.get(position + PREFETCH_DISTANCE) {
                 source.prefetch(later);
             }
@@ -217,7 +220,7 @@ impl Vectors {
     }
 
     fn measuring_steps(&self) -> usize {
-        FETCH_STEPS + self.options.byte_len() / 8
+        FETCH_STEPS + self.options.steps_for(self.options.byte_len())
     }
 
     pub(super) fn memory(&self) -> usize {

@@ -1,5 +1,7 @@
 //! The options of a vector field.
 
+use half::{bf16, f16};
+
 use crate::search::arguments::{Arguments, keyword, unknown};
 use crate::search::error::{Result, invalid, not_offered, quoted};
 
@@ -21,6 +23,10 @@ pub(crate) struct VectorOptions {
 pub(crate) enum Element {
     Float32,
     Float64,
+    Float16,
+    BFloat16,
+    Int8,
+    Uint8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +82,16 @@ impl VectorOptions {
 
     /// The size of a vector.
     pub(in crate::search) fn byte_len(&self) -> usize {
-        self.dimensions * if self.element == Element::Float32 { size_of::<f32>() } else { size_of::<f64>() }
+        self.dimensions * self.element.byte_len()
+    }
+
+    /// The steps for measuring vectors of so many bytes. The narrow floats take longer, since they have to be converted.
+    pub(super) fn steps_for(&self, bytes: usize) -> usize {
+        match self.element {
+            Element::Float32 | Element::Float64 => bytes / 8,
+            Element::Int8 | Element::Uint8 | Element::BFloat16 => bytes / 2,
+            Element::Float16 => 2 * bytes,
+        }
     }
 
     /// The elements of a vector. For the cosine, it is scaled to the length 1.
@@ -89,6 +104,10 @@ impl VectorOptions {
         let mut floats: Vec<f32> = match self.element {
             Element::Float32 => vector.as_chunks().0.iter().map(|&bytes| f32::from_le_bytes(bytes)).collect(),
             Element::Float64 => vector.as_chunks().0.iter().map(|&bytes| f64::from_le_bytes(bytes) as f32).collect(),
+            Element::Float16 => vector.as_chunks().0.iter().map(|&bytes| from_float16(bytes)).collect(),
+            Element::BFloat16 => vector.as_chunks().0.iter().map(|&bytes| from_bfloat16(bytes)).collect(),
+            Element::Int8 => vector.iter().map(|byte| byte.cast_signed().into()).collect(),
+            Element::Uint8 => vector.iter().map(|&byte| byte.into()).collect(),
         };
         if self.metric == Metric::Cosine {
             // Beyond this range the square is imprecise. Such a vector gets no bound, and so is always measured.
@@ -104,7 +123,8 @@ impl VectorOptions {
 
 impl Element {
     fn parse(word: &[u8]) -> Result<Self> {
-        let known = [Self::Float32, Self::Float64].into_iter().find(|element| element.name() == keyword(word));
+        let all = [Self::Float32, Self::Float64, Self::Float16, Self::BFloat16, Self::Int8, Self::Uint8];
+        let known = all.into_iter().find(|element| element.name() == keyword(word));
         known.map_or_else(|| not_offered(format_args!("vectors of the type {}", quoted(word))), Ok)
     }
 
@@ -112,16 +132,46 @@ impl Element {
         match self {
             Self::Float32 => "FLOAT32",
             Self::Float64 => "FLOAT64",
+            Self::Float16 => "FLOAT16",
+            Self::BFloat16 => "BFLOAT16",
+            Self::Int8 => "INT8",
+            Self::Uint8 => "UINT8",
         }
     }
 
-    #[expect(clippy::cast_possible_truncation, reason = "the schema asks for this precision")]
-    pub(in crate::search) fn write(self, number: f64, out: &mut Vec<u8>) {
+    pub(in crate::search) fn byte_len(self) -> usize {
         match self {
-            Self::Float32 => out.extend_from_slice(&(number as f32).to_le_bytes()),
-            Self::Float64 => out.extend_from_slice(&number.to_le_bytes()),
+            Self::Float64 => 8,
+            Self::Float32 => 4,
+            Self::Float16 | Self::BFloat16 => 2,
+            Self::Int8 | Self::Uint8 => 1,
         }
     }
+
+    /// Appends a number. `None` if the type is one of whole numbers, and does not have it.
+    #[expect(clippy::cast_possible_truncation, reason = "the schema asks for this precision")]
+    pub(in crate::search) fn write(self, number: f64, out: &mut Vec<u8>) -> Option<()> {
+        let whole = || (number.fract() == 0.0).then_some(number as i16);
+        match self {
+            Self::Float32 => out.extend((number as f32).to_le_bytes()),
+            Self::Float64 => out.extend(number.to_le_bytes()),
+            Self::Float16 => out.extend(f16::from_f64(number).to_le_bytes()),
+            Self::BFloat16 => out.extend(bf16::from_f64(number).to_le_bytes()),
+            Self::Int8 => out.push(i8::try_from(whole()?).ok()?.cast_unsigned()),
+            Self::Uint8 => out.push(whole()?.try_into().ok()?),
+        }
+        Some(())
+    }
+}
+
+#[inline]
+pub(super) fn from_float16(bytes: [u8; 2]) -> f32 {
+    f16::from_le_bytes(bytes).to_f32()
+}
+
+#[inline]
+pub(super) fn from_bfloat16(bytes: [u8; 2]) -> f32 {
+    bf16::from_le_bytes(bytes).to_f32()
 }
 
 impl Metric {
