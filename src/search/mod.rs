@@ -20,6 +20,7 @@ mod orders;
 mod plan;
 mod query;
 mod ranking;
+mod request;
 mod rows;
 mod selection;
 #[cfg(test)]
@@ -33,8 +34,9 @@ pub(crate) use cell::{Cell, number_text};
 pub(crate) use definition::{Definition, Field, FieldKind};
 pub(crate) use error::SearchError;
 pub(crate) use index::{Index, Shard, Summary};
-pub(crate) use plan::{CursorOptions, Options, Outcome, Plan, Verb};
+pub(crate) use plan::{Outcome, Plan};
 pub(crate) use ranking::Statistics;
+pub(crate) use request::{CursorOptions, Options, Verb};
 pub(crate) use rows::{Page, Rank, Row, Rows};
 pub(crate) use selection::Selection;
 pub(crate) use work::Work;

@@ -1,0 +1,143 @@
+//! The options of a request, as they are read from its words.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+
+use super::aggregate::{self, Clause};
+use super::arguments::{Arguments, keyword, unknown};
+use super::columns::property;
+use super::definition::Definition;
+use super::error::{Result, invalid, quoted};
+use super::rows::ROWS_MAX;
+use super::words::Language;
+
+const DEFAULT_LIMIT: usize = 10;
+/// No cursor stays longer.
+const DEFAULT_CURSOR: CursorOptions = CursorOptions { count: 1000, idle_max: Duration::from_mins(5) };
+
+#[rustfmt::skip]
+const LEFT_OUT: &[&str] = &[
+    "NOSTOPWORDS", "WITHSORTKEYS", "FILTER", "GEOFILTER", "INKEYS", "INFIELDS", "SUMMARIZE", "HIGHLIGHT", "SLOP", "INORDER",
+    "EXPANDER", "EXPLAINSCORE", "PAYLOAD", "FORMAT",
+];
+
+/// The command of a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verb {
+    Search,
+    Aggregate,
+}
+
+/// The options that are plain values.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    pub(crate) offset: usize,
+    pub(crate) limit: usize,
+    pub(crate) has_fields: bool,
+    pub(crate) has_scores: bool,
+    pub(crate) has_payloads: bool,
+    pub(crate) cursor: Option<CursorOptions>,
+    pub(crate) timeout: Option<Duration>,
+    pub(super) dialect: usize,
+    pub(super) language: Option<Language>,
+}
+
+/// How many rows a page has, and how long a cursor stays without a read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CursorOptions {
+    pub(crate) count: usize,
+    pub(crate) idle_max: Duration,
+}
+
+/// A request while its words are read. The query is parsed when its parameters are known, and names when the query is.
+pub(super) struct Request<'a> {
+    pub(super) options: Options,
+    pub(super) is_verbatim: bool,
+    pub(super) scorer: Option<&'a Bytes>,
+    pub(super) parameters: HashMap<&'a [u8], &'a Bytes>,
+    pub(super) returned: Option<Arguments<'a>>,
+    pub(super) sorted_by: Option<(Bytes, bool)>,
+    pub(super) clauses: Vec<Clause<'a>>,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn new(definition: &Definition, verb: Verb) -> Self {
+        let options = Options {
+            offset: 0,
+            limit: if verb == Verb::Search { DEFAULT_LIMIT } else { usize::MAX },
+            has_fields: true,
+            has_scores: false,
+            has_payloads: false,
+            cursor: None,
+            timeout: None,
+            dialect: 1,
+            language: Some(definition.language),
+        };
+        let parameters = HashMap::default();
+        Self {
+            options,
+            is_verbatim: false,
+            scorer: None,
+            parameters,
+            returned: None,
+            sorted_by: None,
+            clauses: Vec::new(),
+        }
+    }
+
+    pub(super) fn parse_option(&mut self, verb: Verb, word: &[u8], arguments: &mut Arguments<'a>) -> Result<()> {
+        let (option, options) = (&*keyword(word), &mut self.options);
+        match (option, verb) {
+            ("VERBATIM", _) => self.is_verbatim = true,
+            ("LANGUAGE", _) => options.language = Some(Language::parse(arguments.value(option)?)?),
+            ("DIALECT", _) => options.dialect = arguments.count(option, 1..=4)?,
+            ("TIMEOUT", _) => {
+                let milliseconds = arguments.count(option, 0..=u32::MAX as usize)?;
+                options.timeout = (milliseconds > 0).then(|| Duration::from_millis(milliseconds as u64));
+            }
+            ("PARAMS", _) => self.parse_parameters(arguments.list(option)?)?,
+            ("SCORER", _) => self.scorer = Some(arguments.value(option)?),
+            // Counts are always exact.
+            ("WITHCOUNT" | "WITHOUTCOUNT", _) => {}
+            ("WITHSCORES", Verb::Search) | ("ADDSCORES", Verb::Aggregate) => options.has_scores = true,
+            ("NOCONTENT", Verb::Search) => options.has_fields = false,
+            ("WITHPAYLOADS", Verb::Search) => options.has_payloads = true,
+            ("RETURN", Verb::Search) => {
+                let returned = self.returned.insert(arguments.list(option)?);
+                options.has_fields &= !returned.0.is_empty();
+            }
+            ("SORTBY", Verb::Search) => {
+                let name = property(arguments.value(option)?);
+                self.sorted_by = Some((name, !arguments.take("ASC") && arguments.take("DESC")));
+            }
+            ("LIMIT", Verb::Search) => {
+                options.offset = arguments.count(option, 0..=ROWS_MAX)?;
+                options.limit = arguments.count(option, 0..=ROWS_MAX - options.offset)?;
+            }
+            ("WITHCURSOR", Verb::Aggregate) => options.cursor = Some(DEFAULT_CURSOR),
+            ("COUNT" | "MAXIDLE", Verb::Aggregate) if let Some(cursor) = &mut options.cursor => {
+                match (option, arguments.count(option, 0..=usize::MAX)?) {
+                    (_, 0) => {}
+                    ("COUNT", count) => cursor.count = count,
+                    (_, millis) => cursor.idle_max = DEFAULT_CURSOR.idle_max.min(Duration::from_millis(millis as u64)),
+                }
+            }
+            (_, Verb::Aggregate) if let Some(clause) = aggregate::parse_clause(option, arguments)? => {
+                self.clauses.push(clause);
+            }
+            _ => return unknown(word, LEFT_OUT),
+        }
+        Ok(())
+    }
+
+    fn parse_parameters(&mut self, mut pairs: Arguments<'a>) -> Result<()> {
+        while let Some(name) = pairs.next() {
+            if self.parameters.insert(name, pairs.value("PARAMS")?).is_some() {
+                return invalid(format_args!("Duplicate parameter {}", quoted(name)));
+            }
+        }
+        Ok(())
+    }
+}
