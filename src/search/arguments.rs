@@ -1,5 +1,6 @@
 //! Reads the words of a command one after the other.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -29,25 +30,31 @@ impl<'a> Arguments<'a> {
         self.next().map_or_else(|| invalid(format_args!("Bad arguments for {option}: a value is missing")), Ok)
     }
 
+    /// The value of an option as `parse` reads it. The error says `what` it should be.
+    pub(super) fn parsed<T>(
+        &mut self,
+        option: &str,
+        what: impl Display,
+        parse: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> Result<T> {
+        let word = self.value(option)?;
+        parse(word)
+            .map_or_else(|| invalid(format_args!("Bad arguments for {option}: {} is no {what}", quoted(word))), Ok)
+    }
+
     /// The value of an option that takes a whole number.
     pub(super) fn count(&mut self, option: &str, range: RangeInclusive<usize>) -> Result<usize> {
-        let word = self.value(option)?;
-        parse(word).filter(|count| range.contains(count)).map_or_else(
-            || {
-                let (word, (least, most)) = (quoted(word), range.into_inner());
-                invalid(format_args!("Bad arguments for {option}: {word} is no whole number from {least} to {most}"))
-            },
-            Ok,
-        )
+        let (least, most) = (*range.start(), *range.end());
+        self.parsed(option, format_args!("whole number from {least} to {most}"), move |word| {
+            parse(word).filter(|count| range.contains(count))
+        })
     }
 
     /// The value of an option that takes a number from 0 to `most`.
     pub(super) fn amount(&mut self, option: &str, most: f64) -> Result<f64> {
-        let word = self.value(option)?;
-        parse(word).filter(|amount| (0.0..=most).contains(amount)).map_or_else(
-            || invalid(format_args!("Bad arguments for {option}: {} is no number from 0 to {most}", quoted(word))),
-            Ok,
-        )
+        self.parsed(option, format_args!("number from 0 to {most}"), |word| {
+            parse(word).filter(|amount| (0.0..=most).contains(amount))
+        })
     }
 
     /// The words of an option that begins with their number.

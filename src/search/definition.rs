@@ -162,6 +162,12 @@ impl Definition {
     pub(super) fn position_of(&self, name: &[u8]) -> Option<usize> {
         self.fields.iter().position(|field| field.name == name)
     }
+
+    /// The same for a field that has to be of the kind with this name in FT.CREATE.
+    pub(super) fn position_of_kind(&self, name: &[u8], kind: &str) -> Result<usize> {
+        let position = self.position_of(name).filter(|&position| self.fields[position].kind.name() == kind);
+        position.map_or_else(|| invalid(format_args!("The index has no {kind} field {}", quoted(name))), Ok)
+    }
 }
 
 impl Field {

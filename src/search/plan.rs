@@ -51,10 +51,11 @@ impl Plan {
         while let Some(word) = arguments.next() {
             request.parse_option(verb, word, &mut arguments)?;
         }
-        let Request { options, is_verbatim, scorer, parameters, returned, sorted_by, clauses } = request;
+        let Request { options, is_verbatim, scorer, parameters, returned, sorted_by, clauses, filters, .. } = request;
         let language = options.language.filter(|_| !is_verbatim);
-        let query =
+        let mut query =
             Query::parse(text, Settings { definition, parameters: &parameters, dialect: options.dialect, language })?;
+        query.restrict(filters);
         let names = Names { definition, query: &query };
         let mut columns = Columns::default();
         let pipeline = match verb {

@@ -10,6 +10,7 @@ use super::arguments::{Arguments, keyword, unknown};
 use super::columns::property;
 use super::definition::Definition;
 use super::error::{Result, invalid, quoted};
+use super::query::{Condition, filters};
 use super::rows::ROWS_MAX;
 use super::words::Language;
 
@@ -19,7 +20,7 @@ const DEFAULT_CURSOR: CursorOptions = CursorOptions { count: 1000, idle_max: Dur
 
 #[rustfmt::skip]
 const LEFT_OUT: &[&str] = &[
-    "NOSTOPWORDS", "WITHSORTKEYS", "FILTER", "GEOFILTER", "INKEYS", "INFIELDS", "SUMMARIZE", "HIGHLIGHT", "SLOP", "INORDER",
+    "NOSTOPWORDS", "WITHSORTKEYS", "INKEYS", "INFIELDS", "SUMMARIZE", "HIGHLIGHT", "SLOP", "INORDER",
     "EXPANDER", "EXPLAINSCORE", "PAYLOAD", "FORMAT",
 ];
 
@@ -53,7 +54,9 @@ pub(crate) struct CursorOptions {
 
 /// A request while its words are read. The query is parsed when its parameters are known, and names when the query is.
 pub(super) struct Request<'a> {
+    definition: &'a Definition,
     pub(super) options: Options,
+    pub(super) filters: Vec<Condition>,
     pub(super) is_verbatim: bool,
     pub(super) scorer: Option<&'a Bytes>,
     pub(super) parameters: HashMap<&'a [u8], &'a Bytes>,
@@ -63,7 +66,7 @@ pub(super) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn new(definition: &Definition, verb: Verb) -> Self {
+    pub(super) fn new(definition: &'a Definition, verb: Verb) -> Self {
         let options = Options {
             offset: 0,
             limit: if verb == Verb::Search { DEFAULT_LIMIT } else { usize::MAX },
@@ -77,7 +80,9 @@ impl<'a> Request<'a> {
         };
         let parameters = HashMap::default();
         Self {
+            definition,
             options,
+            filters: Vec::new(),
             is_verbatim: false,
             scorer: None,
             parameters,
@@ -102,6 +107,8 @@ impl<'a> Request<'a> {
             // Counts are always exact.
             ("WITHCOUNT" | "WITHOUTCOUNT", _) => {}
             ("WITHSCORES", Verb::Search) | ("ADDSCORES", Verb::Aggregate) => options.has_scores = true,
+            ("FILTER", Verb::Search) => self.filters.push(filters::numeric(self.definition, arguments)?),
+            ("GEOFILTER", Verb::Search) => self.filters.push(filters::geo(self.definition, arguments)?),
             ("NOCONTENT", Verb::Search) => options.has_fields = false,
             ("WITHPAYLOADS", Verb::Search) => options.has_payloads = true,
             ("RETURN", Verb::Search) => {

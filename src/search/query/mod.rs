@@ -2,6 +2,7 @@
 
 mod brackets;
 mod conditions;
+pub(super) mod filters;
 mod parser;
 mod text;
 
@@ -93,6 +94,14 @@ pub(super) struct WantedVector {
 impl Query {
     pub(super) fn parse(text: &[u8], settings: Settings<'_>) -> Result<Self> {
         conditions::parse(parser::Parser::new(text, settings)?)
+    }
+
+    /// Adds conditions that each document has to meet, too.
+    pub(super) fn restrict(&mut self, mut conditions: Vec<Condition>) {
+        if !conditions.is_empty() {
+            conditions.push(std::mem::replace(&mut self.condition, Condition::And(Vec::new())));
+            self.condition = Condition::And(conditions);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ mod aggregations;
 mod errors;
 mod json;
 mod model;
+mod options;
 mod parameters;
 mod queries;
 mod vectors;
