@@ -208,7 +208,7 @@ fn json_vector(found: &[JsonValue<'_>], options: &VectorOptions) -> Option<Vec<u
     Some(bytes)
 }
 
-fn parse_place(text: &[u8]) -> Result<Point, Fault> {
+pub(super) fn parse_place(text: &[u8]) -> Result<Point, Fault> {
     let text = text.trim_ascii();
     let place = || {
         let (longitude, latitude) = text.split_at(memchr::memchr(b',', text).or_else(|| memchr::memchr(b' ', text))?);

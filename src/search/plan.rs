@@ -77,6 +77,7 @@ impl Plan {
         let name_bytes: usize =
             pipeline.as_ref().map_or(&columns.names, |pipeline| pipeline.names(&columns)).iter().map(Bytes::len).sum();
         let passes = 1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>();
+        let passes = if pipeline.as_ref().is_some_and(Pipeline::may_grow) { usize::MAX } else { passes };
         let plan = Self { query, columns, order, options, pipeline, passes };
         // Libraries name a scorer also where no score matters.
         match scorer.filter(|name| !matches!(&*keyword(name), "BM25STD" | "BM25") && plan.needs_statistics()) {

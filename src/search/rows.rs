@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::cell::Cell;
 use super::error::{Result, invalid};
-use crate::util::job;
+use crate::util::job::{self, Use};
 use crate::util::working_memory::SMALL_BYTES;
 
 /// The bound of the offset and the limit of a search together, and of its neighbours.
@@ -112,4 +112,10 @@ pub(super) fn check_bytes(bytes: usize) -> Result<()> {
         return invalid(format_args!("The rows of a search may take {BYTES_MAX} bytes; ask for fewer rows or fields"));
     }
     Ok(())
+}
+
+/// Reserves memory that is free again before the next row or document.
+pub(super) fn reserve_for_one_row(bytes: usize) -> Result<()> {
+    check_bytes(bytes)?;
+    Ok(job::reserve(Use::Document, bytes)?)
 }

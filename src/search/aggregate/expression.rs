@@ -7,11 +7,12 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::functions::{self, Function, truth};
+use super::functions::{self, Function, is_true, truth};
 use crate::search::arguments::parse_number;
 use crate::search::cell::Cell;
 use crate::search::error::{Result, invalid, not_offered, quoted, syntax_error};
 use crate::search::query::DEPTH_MAX;
+use crate::search::rows::reserve_for_one_row;
 use crate::search::words::{is_in_word, take_until, take_word};
 use crate::search::work::Work;
 
@@ -69,12 +70,30 @@ impl Expression {
         if parser.rest.trim_ascii().is_empty() { Ok(expression) } else { parser.fail("expected an operator") }
     }
 
+    /// Whether its value can be far larger than the row.
+    pub(super) fn may_grow(&self) -> bool {
+        match self {
+            Self::Constant(_) | Self::Column(_) => false,
+            Self::Call(function, arguments) => function.growth.is_some() || arguments.iter().any(Self::may_grow),
+            Self::Chain(first, others) => first.may_grow() || others.iter().any(|(_, other)| other.may_grow()),
+        }
+    }
+
     pub(super) fn evaluate(&self, cells: &[Cell], work: &mut Work<'_>) -> Result<Cell> {
         let value = match self {
             Self::Constant(value) => value.clone(),
             Self::Column(column) => cells[*column].clone(),
             Self::Call(function, arguments) => {
-                let values: Vec<Cell> = arguments.iter().map(|one| one.evaluate(cells, work)).collect::<Result<_>>()?;
+                let (mut values, mut bytes) = (Vec::with_capacity(arguments.len()), 0);
+                for argument in arguments {
+                    let value = argument.evaluate(cells, work)?;
+                    if let Some(growth) = function.growth {
+                        work.spend(growth * value.byte_len())?;
+                        bytes += (1 + growth) * value.byte_len();
+                        reserve_for_one_row(bytes)?;
+                    }
+                    values.push(value);
+                }
                 (function.call)(&values).unwrap_or_default()
             }
             Self::Chain(first, others) => {
@@ -86,15 +105,6 @@ impl Expression {
             }
         };
         work.spend(PART_STEPS + value.byte_len()).map(|()| value)
-    }
-}
-
-pub(super) fn is_true(value: &Cell) -> bool {
-    match value {
-        Cell::Missing => false,
-        Cell::Number(number) => *number != 0.0,
-        Cell::Text(text) => !text.is_empty(),
-        Cell::List(cells) => !cells.is_empty(),
     }
 }
 
@@ -156,12 +166,9 @@ impl Parser<'_> {
             let inner = self.chain(0)?;
             self.expect(")").map(|()| inner)?
         } else if self.take("!") {
-            Expression::Call(
-                Function { arity: 1, call: |cells| Some(truth(!is_true(&cells[0]))) },
-                vec![self.operand()?],
-            )
+            Expression::Call(Function::new(1, |cells| Some(truth(!is_true(&cells[0])))), vec![self.operand()?])
         } else if self.take("-") {
-            let negate = Function { arity: 1, call: |cells| Some(Cell::Number(-cells[0].to_number()?)) };
+            let negate = Function::new(1, |cells| Some(Cell::Number(-cells[0].to_number()?)));
             Expression::Call(negate, vec![self.operand()?])
         } else if self.take("@") {
             Expression::Column((self.column_of)(&take_word(&mut self.rest).into_owned().into())?)
@@ -198,7 +205,10 @@ impl Parser<'_> {
             return not_offered(format_args!("the function {}", quoted(name)));
         };
         let mut arguments = Vec::new();
-        for position in 0..function.arity {
+        for position in 0..*function.arity.end() {
+            if function.arity.contains(&position) && !self.rest.trim_ascii_start().starts_with(b",") {
+                break;
+            }
             self.expect(if position == 0 { "(" } else { "," })?;
             arguments.push(self.chain(0)?);
         }

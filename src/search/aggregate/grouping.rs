@@ -2,11 +2,12 @@
 
 use foldhash::{HashMap, HashSet};
 
-use super::partial::Partial;
+use super::compare;
+use super::partial::{Partial, elements};
 use super::reducer::Reducer;
 use crate::search::cell::Cell;
 use crate::search::error::Result;
-use crate::search::rows::{Row, RowBytes, Rows, check_bytes};
+use crate::search::rows::{Row, RowBytes, Rows, check_bytes, reserve_for_one_row};
 use crate::search::work::{SORTING_STEPS, Work};
 use crate::util::sort;
 
@@ -59,8 +60,39 @@ impl<'a> Grouping<'a> {
         known
     }
 
+    /// Adds a row to its group. With lists, it is in one group for each combination of their elements.
     pub(super) fn add(&mut self, row: &Row, work: &mut Work<'_>) -> Result<()> {
         let cells = self.columns.iter().map(|&column| &row.cells[column]);
+        if !cells.clone().any(|cell| matches!(cell, Cell::List(_))) {
+            return self.add_to(cells, row, work);
+        }
+        let mut lists: Vec<Vec<&Cell>> = Vec::new();
+        let mut count = 0;
+        for cell in cells {
+            count += elements(cell).len();
+            work.spend(SORTING_STEPS * elements(cell).len())?;
+            reserve_for_one_row(count * size_of::<&Cell>())?;
+            let mut list = Vec::from_iter(elements(cell));
+            sort::by(&mut list, |one, other| one.order(other, false));
+            lists.push(if list.is_empty() { vec![&Cell::Missing] } else { list });
+        }
+        let mut places = vec![0; lists.len()];
+        loop {
+            self.add_to(lists.iter().zip(&places).map(|(list, &place)| list[place]), row, work)?;
+            let Some(last) = (0..lists.len()).rfind(|&list| places[list] + 1 < lists[list].len()) else {
+                return Ok(());
+            };
+            places[last] += 1;
+            places[last + 1..].fill(0);
+        }
+    }
+
+    fn add_to<'c>(
+        &mut self,
+        cells: impl Iterator<Item = &'c Cell> + Clone,
+        row: &Row,
+        work: &mut Work<'_>,
+    ) -> Result<()> {
         let position = self.find(cells.clone()).unwrap_or(self.groups.len());
         let Self { reducers, groups, seen, identity, bytes, .. } = self;
         work.spend(ROW_STEPS + identity.len())?;
@@ -107,7 +139,10 @@ impl<'a> Grouping<'a> {
                 known.merge(reducer, other);
             }
         }
-        sort::by(&mut self.groups, |one, other| one.0.rank.order_of_writes(&other.0.rank));
+        let by_cells: Vec<_> = (0..self.columns.len()).map(|column| (column, false)).collect();
+        sort::by(&mut self.groups, |(one, _), (other, _)| {
+            one.rank.order_of_writes(&other.rank).then_with(|| compare(one, other, &by_cells))
+        });
         self.finish(work)
     }
 

@@ -1,5 +1,6 @@
 //! The steps of FT.AGGREGATE. A searcher takes the first of them while it reads its documents, and the client's node takes the rest.
 
+mod dates;
 mod expression;
 mod functions;
 mod grouping;
@@ -231,6 +232,12 @@ impl Pipeline {
         Ok(Self { steps, grouped: scope.grouped })
     }
 
+    /// Whether its steps can make far more of the rows than they are given. A later GROUPBY may group by the lists of an earlier one.
+    pub(super) fn may_grow(&self) -> bool {
+        let grows = |step: &Step| matches!(step, Step::Filter(expression) | Step::Apply(expression, _) if expression.may_grow());
+        self.steps.iter().any(grows) || self.steps.iter().filter(|step| matches!(step, Step::Group(..))).count() > 1
+    }
+
     /// How many of the first rows can have an effect.
     pub(super) fn rows_needed(&self) -> usize {
         rows_needed_by(&self.steps)
@@ -265,7 +272,7 @@ impl Pipeline {
                 Step::Filter(expression) => {
                     let mut kept = Vec::new();
                     for row in rows {
-                        if expression::is_true(&expression.evaluate(&row.cells, work)?) {
+                        if functions::is_true(&expression.evaluate(&row.cells, work)?) {
                             kept.push(row);
                         }
                     }

@@ -183,7 +183,7 @@ fn rounding_error(one: f64, other: f64) -> f64 {
 }
 
 /// The elements of a list, or any other value alone. So no list holds lists.
-fn elements(cell: &Cell) -> &[Cell] {
+pub(super) fn elements(cell: &Cell) -> &[Cell] {
     if let Cell::List(cells) = cell { cells } else { std::slice::from_ref(cell) }
 }
 

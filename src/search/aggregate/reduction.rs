@@ -2,7 +2,7 @@
 //! with or without a SORTBY. So its memory follows the result, and not the number of matches.
 
 use super::grouping::{Grouping, Reduced};
-use super::{Pipeline, Step, apply, compare, expression, rows_needed_by};
+use super::{Pipeline, Step, apply, compare, functions, rows_needed_by};
 use crate::search::error::Result;
 use crate::search::ids::DocumentId;
 use crate::search::rows::{Row, RowBytes, Rows};
@@ -42,7 +42,7 @@ impl<'a> Reduction<'a> {
                 computed += bytes;
                 self.bytes.add(bytes)?;
             } else if let Step::Filter(expression) = step
-                && !expression::is_true(&expression.evaluate(&row.cells, work)?)
+                && !functions::is_true(&expression.evaluate(&row.cells, work)?)
             {
                 passes = false;
                 break;

@@ -86,3 +86,52 @@ fn searchers_that_drop_rows_while_they_read_give_the_same_outcome() {
         );
     }
 }
+
+#[test]
+fn functions_compute_with_places_texts_and_times() {
+    // 1709210096 is Thursday, 29 February 2024, 12:34:56.
+    for (expression, expected) in [
+        ("geodistance('0,0', 1, 0)", "111226.3"),
+        ("geodistance(0, 0, 1, 0) - geodistance('0,0', '1,0')", "0"),
+        ("geodistance(0, 0)", "-"),
+        ("format('%s has %s%%', 'tea', 1.5)", "tea has 1.5%"),
+        ("format('%s %s', 1)", "-"),
+        ("split(' a, b,,c ')", "[a b c]"),
+        ("split('<a>/b|c', '/|', '<>')", "[a b c]"),
+        ("case(1 > 2, 'yes', 'no')", "no"),
+        ("timefmt(1709210096)", "2024-02-29T12:34:56Z"),
+        ("timefmt(month(1709210096), '%d %b %Y %T')", "01 Feb 2024 00:00:00"),
+        ("timefmt(0, '%')", "-"),
+        ("year(1e300)", "-"),
+        ("year(-1)", "1969"),
+        ("monthofyear(1709210096)", "1"),
+        ("dayofyear(1709210096)", "59"),
+        ("dayofmonth(1709210096)", "29"),
+        ("dayofweek(1709210096)", "4"),
+        ("parsetime('2024-02-29T12:34:56Z')", "1709210096"),
+        ("parsetime('1970-02', '%Y-%m')", "2678400"),
+        ("parsetime('1970-01-01 14 +0100', '%F %H %z')", "46800"),
+        ("parsetime('2023-02-29', '%F')", "-"),
+    ] {
+        assert_eq!(aggregate(&format!("LIMIT; 0; 1; APPLY; {expression}; AS; x")), expected, "{expression}");
+    }
+}
+
+#[test]
+fn a_row_is_in_a_group_for_each_element_of_a_list() {
+    let list = "APPLY; split(format('%s,%s', @kind, @name)); AS; x";
+    assert_eq!(
+        aggregate(&format!("{list}; GROUPBY; 1; @x; REDUCE; COUNT; 0")),
+        "Green 2, tea 3, Black 1, Large 1, cup 1"
+    );
+    assert_eq!(
+        aggregate("APPLY; split('b,a'); AS; x; APPLY; split(''); AS; y; GROUPBY; 3; @x; @y; @x"),
+        "a - a, a - b, b - a, b - b"
+    );
+}
+
+#[test]
+fn a_text_that_would_exceed_the_bound_is_not_built() {
+    let repeat = format!("APPLY; format('{}'{}); AS; name", "%s".repeat(1000), ", @name".repeat(1000));
+    assert!(aggregate(&[&*repeat; 3].join(";")).starts_with("The rows of a search may take"));
+}

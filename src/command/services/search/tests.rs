@@ -66,6 +66,8 @@ fn messages_keep_their_bytes() {
 fn reductions_keep_their_bytes() {
     let task = Task::Reduce((Verb::Aggregate, vec!["q".into()]), None);
     assert_eq!(line_of(&task), "030100000001000000017100\n");
+    assert_eq!(line_of(&Cell::List(vec![Cell::Missing])), "030000000100\n");
+    assert_eq!(Cell::decode(Cell::List(vec![Cell::List(Vec::new())]).encode().into()), None);
     let partials = [
         (Partial::Total(1, 2.0, 0.5), "00000000000000000140000000000000003fe0000000000000"),
         (Partial::Numbers(vec![2.0]), "01000000014000000000000000"),

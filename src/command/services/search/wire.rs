@@ -197,13 +197,18 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     }
 }
 
+const LIST_TAG: u8 = 3;
+
 impl Wire for Cell {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Missing => out.push(0),
             Self::Number(number) => (1_u8, *number).put(out),
             Self::Text(text) => (2_u8, text.clone()).put(out),
-            Self::List(_) => unreachable!("only the client's node makes lists"),
+            Self::List(cells) => {
+                out.push(LIST_TAG);
+                cells.put(out);
+            }
         }
     }
 
@@ -212,6 +217,12 @@ impl Wire for Cell {
             0 => Some(Self::Missing),
             1 => Wire::take(input).map(Self::Number),
             2 => Wire::take(input).map(Self::Text),
+            // No list holds lists, which bounds the recursion.
+            LIST_TAG => {
+                let count = input.try_get_u32().ok()?;
+                let element = |_| if *input.first()? == LIST_TAG { None } else { Self::take(input) };
+                (0..count).map(element).collect::<Option<_>>().map(Self::List)
+            }
             _ => None,
         }
     }
