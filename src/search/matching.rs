@@ -16,6 +16,7 @@ use super::fields::text::Text;
 use super::ids::{DocumentId, bitmap_of};
 use super::index::Index;
 use super::query::{Condition, WantedVector, WantedWords, Words};
+use super::tokens::{Tokens, texts_of};
 use super::words::all_words;
 use super::work::Work;
 
@@ -38,15 +39,15 @@ impl<'a> Matcher<'a, '_> {
         let lookup = |field: &usize| &self.index.fields[*field].lookup;
         Ok(match condition {
             _ if within.is_empty() => RoaringBitmap::new(),
-            Condition::And(conditions) => {
-                let mut left = Cow::Borrowed(within);
-                for cost in [Cost::Lookup, Cost::Range, Cost::EachDocument] {
-                    for condition in conditions.iter().filter(|condition| Cost::of(condition) == cost) {
-                        left = Cow::Owned(self.find(condition, &left)?);
-                    }
+            Condition::And(conditions) => self.find_all(conditions, within)?,
+            Condition::Close(conditions, _) => {
+                let mut found = Vec::new();
+                for id in self.find_all(conditions, within)? {
+                    let is_close =
+                        self.with_tokens(id, |tokens, work| Ok(!tokens.places(condition, 0, work)?.is_empty()))?;
+                    found.extend(is_close.then_some(id));
                 }
-                self.count_set(&left)?;
-                left.into_owned()
+                bitmap_of(found)
             }
             Condition::Or(conditions) => {
                 let mut found = RoaringBitmap::new();
@@ -79,6 +80,29 @@ impl<'a> Matcher<'a, '_> {
                 unreachable!("the parser has checked the kind of the field")
             }
         })
+    }
+
+    fn find_all(&mut self, conditions: &[Condition], within: &RoaringBitmap) -> Result<RoaringBitmap> {
+        let mut left = Cow::Borrowed(within);
+        for cost in [Cost::Lookup, Cost::Range, Cost::EachDocument] {
+            for condition in conditions.iter().filter(|condition| Cost::of(condition) == cost) {
+                left = Cow::Owned(self.find(condition, &left)?);
+            }
+        }
+        self.count_set(&left)?;
+        Ok(left.into_owned())
+    }
+
+    /// Reads the texts of a document, and calls `act` with their words.
+    pub(super) fn with_tokens<T>(
+        &mut self,
+        id: DocumentId,
+        act: impl FnOnce(&Tokens<'_>, &mut Work<'_>) -> Result<T>,
+    ) -> Result<T> {
+        self.work.spend(OPENING_STEPS)?;
+        let (definition, document) = (&self.index.definition, self.index.entry(id).open());
+        let texts = texts_of(definition, &document, self.work)?;
+        act(&Tokens::new(definition, &texts, self.work)?, self.work)
     }
 
     /// How many documents of a set have a term. Those with all words of a phrase count for it, so that none has to be read.
@@ -236,9 +260,9 @@ enum Cost {
 impl Cost {
     fn of(condition: &Condition) -> Self {
         match condition {
-            Condition::Near { .. } | Condition::Words(Words { wanted: WantedWords::Phrase(_), .. }) => {
-                Self::EachDocument
-            }
+            Condition::Close(..)
+            | Condition::Near { .. }
+            | Condition::Words(Words { wanted: WantedWords::Phrase(_), .. }) => Self::EachDocument,
             Condition::Tags { .. } | Condition::Words(_) | Condition::Missing { .. } => Self::Lookup,
             _ => Self::Range,
         }

@@ -25,6 +25,7 @@ mod rows;
 mod selection;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod vector;
 mod words;
 mod work;

@@ -55,6 +55,7 @@ impl Plan {
         let language = options.language.filter(|_| !is_verbatim);
         let mut query =
             Query::parse(text, Settings { definition, parameters: &parameters, dialect: options.dialect, language })?;
+        query.condition.require_proximity(request.proximity);
         query.restrict(filters);
         let names = Names { definition, query: &query };
         let mut columns = Columns::default();

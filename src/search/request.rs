@@ -6,11 +6,11 @@ use bytes::Bytes;
 use foldhash::HashMap;
 
 use super::aggregate::{self, Clause};
-use super::arguments::{Arguments, keyword, unknown};
+use super::arguments::{Arguments, keyword, parse, unknown};
 use super::columns::property;
 use super::definition::Definition;
 use super::error::{Result, invalid, quoted};
-use super::query::{Condition, filters};
+use super::query::{Condition, Proximity, filters};
 use super::rows::ROWS_MAX;
 use super::words::Language;
 
@@ -20,7 +20,7 @@ const DEFAULT_CURSOR: CursorOptions = CursorOptions { count: 1000, idle_max: Dur
 
 #[rustfmt::skip]
 const LEFT_OUT: &[&str] = &[
-    "NOSTOPWORDS", "WITHSORTKEYS", "INKEYS", "INFIELDS", "SUMMARIZE", "HIGHLIGHT", "SLOP", "INORDER",
+    "NOSTOPWORDS", "WITHSORTKEYS", "INKEYS", "INFIELDS", "SUMMARIZE", "HIGHLIGHT",
     "EXPANDER", "EXPLAINSCORE", "PAYLOAD", "FORMAT",
 ];
 
@@ -58,6 +58,7 @@ pub(super) struct Request<'a> {
     pub(super) options: Options,
     pub(super) filters: Vec<Condition>,
     pub(super) is_verbatim: bool,
+    pub(super) proximity: Proximity,
     pub(super) scorer: Option<&'a Bytes>,
     pub(super) parameters: HashMap<&'a [u8], &'a Bytes>,
     pub(super) returned: Option<Arguments<'a>>,
@@ -84,6 +85,7 @@ impl<'a> Request<'a> {
             options,
             filters: Vec::new(),
             is_verbatim: false,
+            proximity: Proximity::default(),
             scorer: None,
             parameters,
             returned: None,
@@ -96,6 +98,11 @@ impl<'a> Request<'a> {
         let (option, options) = (&*keyword(word), &mut self.options);
         match (option, verb) {
             ("VERBATIM", _) => self.is_verbatim = true,
+            // A negative slop is none.
+            ("SLOP", _) => {
+                self.proximity.slop = arguments.parsed(option, "whole number", parse::<i32>)?.try_into().ok()
+            }
+            ("INORDER", _) => self.proximity.is_ordered = true,
             ("LANGUAGE", _) => options.language = Some(Language::parse(arguments.value(option)?)?),
             ("DIALECT", _) => options.dialect = arguments.count(option, 1..=4)?,
             ("TIMEOUT", _) => {

@@ -1,6 +1,7 @@
 //! Splits text into words, and finds their stems.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use rust_stemmers::{Algorithm, Stemmer};
 
@@ -83,15 +84,23 @@ impl StopWords {
 }
 
 /// The words of a text in lower case. A backslash makes the next byte a part of its word.
-pub(super) fn all_words(mut text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+pub(super) fn all_words(text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+    words_with_spans(text).map(|(word, _)| word)
+}
+
+/// The same, each with the bytes of the text that it takes.
+pub(super) fn words_with_spans(mut text: &[u8]) -> impl Iterator<Item = (Cow<'_, [u8]>, Range<usize>)> {
+    let length = text.len();
     let next = move || {
         text = &text[text.iter().position(|&byte| is_in_word(byte))?..];
-        Some(match take_word(&mut text) {
+        let start = length - text.len();
+        let word = match take_word(&mut text) {
             Cow::Borrowed(word) => lower_case(word),
             Cow::Owned(word) => lower_case(&word).into_owned().into(),
-        })
+        };
+        Some((word, start..length - text.len()))
     };
-    std::iter::from_fn(next).filter(|word| !word.is_empty())
+    std::iter::from_fn(next).filter(|(word, _)| !word.is_empty())
 }
 
 pub(super) fn is_in_word(byte: u8) -> bool {

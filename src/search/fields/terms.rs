@@ -45,7 +45,7 @@ impl Pattern {
         }
     }
 
-    fn matches(&self, term: &[u8], work: &mut Work<'_>) -> Result<bool> {
+    pub(in crate::search) fn matches(&self, term: &[u8], work: &mut Work<'_>) -> Result<bool> {
         work.spend(TERM_STEPS + term.len())?;
         Ok(match self {
             Self::Exact(text) => term == text,

@@ -9,8 +9,8 @@
 //! In dialect 1, words in a row are one primary. So `-a b` negates both, and `@title:a b` looks for both in the title.
 
 use super::parser::{DEPTH_MAX, Parser};
-use super::{Condition, Query, WantedVector, brackets, text};
-use crate::search::arguments::{keyword, parse_number};
+use super::{Condition, Proximity, Query, WantedVector, brackets, text};
+use crate::search::arguments::{self, keyword, parse_number};
 use crate::search::definition::{FieldKind, Flags, WEIGHT_MAX};
 use crate::search::error::{Result, not_offered, quoted};
 
@@ -167,6 +167,7 @@ impl Conditions<'_> {
 
     fn attributes(&mut self, mut condition: Option<&mut Condition>) -> Result<()> {
         let Self { parser, vectors, .. } = self;
+        let mut proximity = Proximity::default();
         brackets::attributes(parser, |parser, name| {
             match (&*keyword(name), condition.as_deref_mut()) {
                 ("WEIGHT", condition) => {
@@ -176,6 +177,13 @@ impl Conditions<'_> {
                         condition.weigh(factor);
                     }
                 }
+                ("SLOP", _) => {
+                    proximity.slop = parser.parsed("a whole number", arguments::parse::<i32>)?.try_into().ok();
+                }
+                ("INORDER", _) => {
+                    proximity.is_ordered =
+                        parser.parsed("true or false", |text| arguments::parse(&text.to_ascii_lowercase()))?;
+                }
                 ("YIELD_DISTANCE_AS", Some(Condition::Near { vector, .. })) => {
                     vectors[*vector].name = Some(parser.value("a name")?);
                 }
@@ -184,7 +192,11 @@ impl Conditions<'_> {
                 _ => return not_offered(format_args!("the attribute {} here", quoted(name))),
             }
             Ok(())
-        })
+        })?;
+        if let Some(condition) = condition {
+            condition.require_proximity(proximity);
+        }
+        Ok(())
     }
 }
 

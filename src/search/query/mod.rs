@@ -31,6 +31,8 @@ pub(super) struct Query {
 pub(super) enum Condition {
     /// Every document meets it if the list is empty.
     And(Vec<Self>),
+    /// As `And`, and the words of its parts stand close together.
+    Close(Vec<Self>, Proximity),
     /// No document meets it if the list is empty.
     Or(Vec<Self>),
     Not(Box<Self>),
@@ -58,6 +60,14 @@ pub(super) enum Condition {
         vector: usize,
         distance: f64,
     },
+}
+
+/// How close words have to stand. The default asks for nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Proximity {
+    /// How many other words may stand among them, in all.
+    pub(super) slop: Option<usize>,
+    pub(super) is_ordered: bool,
 }
 
 /// Something to be found in text.
@@ -109,7 +119,9 @@ impl Condition {
     /// The words that count toward scores, in the order of the query.
     pub(super) fn scored_words<'a>(&'a self, found: &mut Vec<&'a Words>) {
         match self {
-            Self::And(conditions) | Self::Or(conditions) => conditions.iter().for_each(|one| one.scored_words(found)),
+            Self::And(conditions) | Self::Close(conditions, _) | Self::Or(conditions) => {
+                conditions.iter().for_each(|one| one.scored_words(found))
+            }
             Self::Optional(condition) => condition.scored_words(found),
             Self::Words(words) if words.is_scored => found.push(words),
             _ => {}
@@ -119,7 +131,9 @@ impl Condition {
     /// Whether it names only the first so many fields of the schema, apart from vectors.
     pub(super) fn keeps_to(&self, fields: usize) -> bool {
         match self {
-            Self::And(conditions) | Self::Or(conditions) => conditions.iter().all(|one| one.keeps_to(fields)),
+            Self::And(conditions) | Self::Close(conditions, _) | Self::Or(conditions) => {
+                conditions.iter().all(|one| one.keeps_to(fields))
+            }
             Self::Not(condition) | Self::Optional(condition) => condition.keeps_to(fields),
             Self::Words(words) => words.fields.iter().all(|&field| field < fields),
             Self::Tags { field, .. }
@@ -130,10 +144,49 @@ impl Condition {
         }
     }
 
+    /// Whether each document that meets it does so by words in certain places.
+    pub(super) fn has_places(&self) -> bool {
+        match self {
+            Self::And(parts) | Self::Close(parts, _) => parts.iter().any(Self::has_places),
+            Self::Or(parts) => !parts.is_empty() && parts.iter().all(Self::has_places),
+            Self::Words(Words { wanted: WantedWords::Word { word, .. }, .. }) => !word.is_empty(),
+            Self::Words(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Requires all words that have to occur together to be so close, unless they have a proximity of their own.
+    pub(super) fn require_proximity(&mut self, proximity: Proximity) {
+        match self {
+            _ if proximity == Proximity::default() => {}
+            Self::And(nested) => {
+                let mut parts = Vec::new();
+                while let Some(part) = nested.pop() {
+                    if let Self::And(inner) = part {
+                        nested.extend(inner);
+                    } else {
+                        parts.push(part);
+                    }
+                }
+                parts.reverse();
+                for part in &mut parts {
+                    part.require_proximity(proximity);
+                }
+                let has_several = parts.iter().filter(|part| part.has_places()).count() > 1;
+                *self = if has_several { Self::Close(parts, proximity) } else { Self::And(parts) };
+            }
+            Self::Or(parts) => parts.iter_mut().for_each(|part| part.require_proximity(proximity)),
+            Self::Not(inner) | Self::Optional(inner) => inner.require_proximity(proximity),
+            _ => {}
+        }
+    }
+
     /// Multiplies the weights of its words.
     fn weigh(&mut self, factor: f64) {
         match self {
-            Self::And(conditions) | Self::Or(conditions) => conditions.iter_mut().for_each(|one| one.weigh(factor)),
+            Self::And(conditions) | Self::Close(conditions, _) | Self::Or(conditions) => {
+                conditions.iter_mut().for_each(|one| one.weigh(factor))
+            }
             Self::Optional(condition) => condition.weigh(factor),
             Self::Words(words) => words.weight = (words.weight * factor).min(super::definition::WEIGHT_MAX),
             _ => {}

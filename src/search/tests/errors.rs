@@ -32,11 +32,11 @@ fn a_wrong_query_gets_its_position() {
 
 #[test]
 fn what_is_left_out_is_refused_by_name() {
-    for option in ["HIGHLIGHT", "SUMMARIZE", "SLOP", "INORDER", "INKEYS", "EXPLAINSCORE"] {
+    for option in ["HIGHLIGHT", "SUMMARIZE", "INKEYS", "EXPLAINSCORE"] {
         assert_eq!(error_of("red", option), format!("ringkv does not offer {option}; see docs/search.md"));
     }
     assert!(error_of("red", "SCORER DISMAX").contains("does not offer the scorer `DISMAX`"));
-    assert!(error_of("(red)=>{$slop: 1}", "").contains("does not offer the attribute `slop`"));
+    assert!(error_of("(red)=>{$phonetic: true}", "").contains("does not offer the attribute `phonetic`"));
     assert!(error_of("w'r?d'", "").contains("does not offer wildcards"));
     for (definition, name) in [
         ("TEMPORARY 1 SCHEMA t TEXT", "TEMPORARY"),

@@ -54,7 +54,7 @@ fn query(depth: usize, rng: &mut Rng) -> (String, Test) {
     let any_word = |document: &Document, is_wanted: &dyn Fn(&str) -> bool| {
         document.title.iter().chain(&document.body).any(|word| is_wanted(word))
     };
-    match rng.usize(..if depth == 0 { 9 } else { 16 }) {
+    match rng.usize(..if depth == 0 { 10 } else { 17 }) {
         0 => (word.to_owned(), Box::new(move |it| any_word(it, &|other| other == word))),
         1 => (format!("@title:{word}"), Box::new(move |it| it.title.contains(&word))),
         2 => (format!("{}*", &word[..2]), Box::new(move |it| any_word(it, &|other| other.starts_with(&word[..2])))),
@@ -68,10 +68,20 @@ fn query(depth: usize, rng: &mut Rng) -> (String, Test) {
         }
         7 => ("ismissing(@number)".to_owned(), Box::new(|it| it.number.is_none())),
         8 => (format!("@place:[{low} 0 250 km]"), Box::new(move |it| (it.longitude - low).abs() <= 2)),
+        9 => {
+            let (slop, is_ordered) = (rng.usize(..3), rng.bool());
+            let is_close = move |it: &Document| {
+                let places = |wanted| (0..it.body.len()).filter(move |&place| it.body[place] == wanted);
+                places(word).any(|one| {
+                    places(next).any(|other| one.abs_diff(other) <= slop + 1 && (one < other || !is_ordered))
+                })
+            };
+            (format!("@body:({word} {next})=>{{$slop: {slop}; $inorder: {is_ordered}}}"), Box::new(is_close))
+        }
         operator => {
             let ((one, is_one), (other, is_other)) = (query(depth - 1, rng), query(depth - 1, rng));
             match operator {
-                9 | 10 => (format!("({one}) ({other})"), Box::new(move |it| is_one(it) && is_other(it))),
+                10 | 16 => (format!("({one}) ({other})"), Box::new(move |it| is_one(it) && is_other(it))),
                 11 | 12 => (format!("({one}) | ({other})"), Box::new(move |it| is_one(it) || is_other(it))),
                 13 => (format!("({one}) ~({other})"), is_one),
                 _ => (format!("-({one})"), Box::new(move |it| !is_one(it))),

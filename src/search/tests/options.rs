@@ -25,3 +25,33 @@ fn filters_restrict_the_whole_query() {
         assert!(bench.search("*", options).unwrap_err().to_string().ends_with(problem), "{options}");
     }
 }
+
+/// Documents whose keys are the positions of their texts.
+fn with_texts(texts: &[&str]) -> Bench {
+    let mut bench = Bench::new("SCHEMA t TEXT g TAG");
+    for (number, text) in texts.iter().enumerate() {
+        bench.put_hash(&number.to_string(), &[("t", *text), ("g", "red")]);
+    }
+    bench
+}
+
+#[test]
+fn the_slop_counts_the_other_words_among_all_wanted_ones() {
+    let bench = with_texts(&["red shoes run", "red old shoe will never run", "running in red shoes", "blue shoe"]);
+    for (query, options, expected) in [
+        ("red shoe run", "SLOP 0", "0 2"),
+        ("red (shoe run)", "SLOP 1", "0 2"),
+        ("red shoe run", "SLOP 2", "0 1 2"),
+        ("red shoe run", "INORDER", "0 1"),
+        ("(red|blue) sh* @g:{red}", "SLOP 0 INORDER", "0 2 3"),
+        ("run \"red shoes\"", "SLOP 0 INORDER", "2"),
+        ("(red shoe)=>{$slop: 1}", "SLOP 0", "0 1 2"),
+        ("-(red shoe)", "SLOP 0", "1 3"),
+    ] {
+        assert_eq!(
+            bench.keys(query, &format!("{options} SORTBY __key DIALECT 2")).join(" "),
+            expected,
+            "{query} {options}"
+        );
+    }
+}
