@@ -12,6 +12,7 @@ mod columns;
 mod definition;
 mod document;
 mod error;
+mod excerpts;
 mod fields;
 mod ids;
 mod index;

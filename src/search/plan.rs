@@ -10,8 +10,9 @@ use super::cell::Cell;
 use super::columns::{Columns, Names, Source};
 use super::definition::Definition;
 use super::error::{Result, invalid, not_offered, quoted};
+use super::excerpts::Excerpts;
 use super::query::{Query, Settings, Words};
-use super::request::{Options, Request, Verb};
+use super::request::{ARRAYS_DIALECT, Options, Request, Verb};
 use super::rows::{Page, Rank, Row, Rows, check_bytes};
 use super::work::{SORTING_STEPS, Work};
 use crate::util::job;
@@ -28,6 +29,7 @@ pub(crate) struct Plan {
     pub(crate) options: Options,
     /// The steps of an aggregation.
     pub(super) pipeline: Option<Pipeline>,
+    pub(super) excerpts: Option<Box<Excerpts>>,
     passes: usize,
 }
 
@@ -68,6 +70,13 @@ impl Plan {
         if let Some((name, _)) = sorted_by.as_ref().filter(|_| columns.wants_content && definition.kind == Kind::Json) {
             names.known(name).map(|source| columns.add(name, source)).transpose()?;
         }
+        for field in request.excerpts.iter().flat_map(|it| it.fields()).filter(|_| definition.kind == Kind::Json) {
+            if options.dialect >= ARRAYS_DIALECT {
+                return not_offered("HIGHLIGHT and SUMMARIZE for JSON from dialect 3 on");
+            } else if columns.wants_content {
+                columns.add(&definition.fields[field].name, Source::Field(field))?;
+            }
+        }
         let order = match (sorted_by, query.nearest) {
             (Some((name, is_descending)), _) => (sort_source(names, &name)?, is_descending),
             (None, Some((vector, _))) => (Source::Distance(vector), false),
@@ -79,7 +88,7 @@ impl Plan {
             pipeline.as_ref().map_or(&columns.names, |pipeline| pipeline.names(&columns)).iter().map(Bytes::len).sum();
         let passes = 1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>();
         let passes = if pipeline.as_ref().is_some_and(Pipeline::may_grow) { usize::MAX } else { passes };
-        let plan = Self { query, columns, order, options, pipeline, passes };
+        let plan = Self { query, columns, order, options, pipeline, excerpts: request.excerpts, passes };
         // Libraries name a scorer also where no score matters.
         match scorer.filter(|name| !matches!(&*keyword(name), "BM25STD" | "BM25") && plan.needs_statistics()) {
             Some(name) => not_offered(format_args!("the scorer {}", quoted(name))),
@@ -107,6 +116,7 @@ impl Plan {
         !self.columns.sources.iter().chain([&self.order.0]).any(is_beyond)
             && self.query.vectors.iter().all(|vector| vector.field < fields)
             && self.query.condition.keeps_to(fields)
+            && self.excerpts.iter().flat_map(|excerpts| excerpts.fields()).all(|field| field < fields)
     }
 
     /// About how often [`Self::finish`] may go through the bytes of the rows.

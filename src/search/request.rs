@@ -10,6 +10,7 @@ use super::arguments::{Arguments, keyword, parse, unknown};
 use super::columns::property;
 use super::definition::Definition;
 use super::error::{Result, invalid, quoted};
+use super::excerpts::Excerpts;
 use super::query::{Condition, Proximity, filters};
 use super::rows::ROWS_MAX;
 use super::words::Language;
@@ -18,11 +19,11 @@ const DEFAULT_LIMIT: usize = 10;
 /// No cursor stays longer.
 const DEFAULT_CURSOR: CursorOptions = CursorOptions { count: 1000, idle_max: Duration::from_mins(5) };
 
-#[rustfmt::skip]
-const LEFT_OUT: &[&str] = &[
-    "NOSTOPWORDS", "WITHSORTKEYS", "INKEYS", "INFIELDS", "SUMMARIZE", "HIGHLIGHT",
-    "EXPANDER", "EXPLAINSCORE", "PAYLOAD", "FORMAT",
-];
+const LEFT_OUT: &[&str] =
+    &["NOSTOPWORDS", "WITHSORTKEYS", "INKEYS", "INFIELDS", "EXPANDER", "EXPLAINSCORE", "PAYLOAD", "FORMAT"];
+
+/// From this dialect on, a path gives an array of all that it selects.
+pub(super) const ARRAYS_DIALECT: usize = 3;
 
 /// The command of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +59,7 @@ pub(super) struct Request<'a> {
     pub(super) options: Options,
     pub(super) filters: Vec<Condition>,
     pub(super) is_verbatim: bool,
+    pub(super) excerpts: Option<Box<Excerpts>>,
     pub(super) proximity: Proximity,
     pub(super) scorer: Option<&'a Bytes>,
     pub(super) parameters: HashMap<&'a [u8], &'a Bytes>,
@@ -85,6 +87,7 @@ impl<'a> Request<'a> {
             options,
             filters: Vec::new(),
             is_verbatim: false,
+            excerpts: None,
             proximity: Proximity::default(),
             scorer: None,
             parameters,
@@ -116,6 +119,12 @@ impl<'a> Request<'a> {
             ("WITHSCORES", Verb::Search) | ("ADDSCORES", Verb::Aggregate) => options.has_scores = true,
             ("FILTER", Verb::Search) => self.filters.push(filters::numeric(self.definition, arguments)?),
             ("GEOFILTER", Verb::Search) => self.filters.push(filters::geo(self.definition, arguments)?),
+            ("HIGHLIGHT", Verb::Search) => {
+                self.excerpts.get_or_insert_default().parse_highlight(self.definition, arguments)?
+            }
+            ("SUMMARIZE", Verb::Search) => {
+                self.excerpts.get_or_insert_default().parse_summary(self.definition, arguments)?
+            }
             ("NOCONTENT", Verb::Search) => options.has_fields = false,
             ("WITHPAYLOADS", Verb::Search) => options.has_payloads = true,
             ("RETURN", Verb::Search) => {

@@ -22,6 +22,7 @@ use super::matching::{Matcher, OPENING_STEPS};
 use super::orders::first_of;
 use super::plan::Plan;
 use super::ranking::Statistics;
+use super::request::ARRAYS_DIALECT;
 use super::rows::{Page, Rank, Row, RowBytes, Rows};
 use super::words::lower_case;
 use super::work::{SORTING_STEPS, Work};
@@ -32,8 +33,6 @@ use crate::value::json::JsonError;
 
 /// The steps for comparing a document with the last one of a page.
 const CANDIDATE_STEPS: usize = 20;
-/// From this dialect on, a path gives an array of all that it selects.
-const ARRAYS_DIALECT: usize = 3;
 
 /// The documents of a page, whose fields are not loaded yet.
 pub(crate) struct Selection {
@@ -119,11 +118,18 @@ impl Selection {
     /// Reads the fields of its documents.
     pub(crate) fn load(self, plan: &Plan, work: &mut Work<'_>) -> Result<Rows> {
         let (mut rows, mut bytes) = (Vec::with_capacity(self.chosen.len()), RowBytes::default());
+        let mut terms = Vec::new();
+        if plan.excerpts.is_some() {
+            plan.query.condition.scored_words(&mut terms);
+        }
         for (entry, mut row) in self.chosen {
             let document = entry.open();
             load_cells((&self.definition, plan), &document, &mut row, &mut bytes, work)?;
             if self.is_loaded && plan.columns.wants_content {
                 load_content(plan, &document, &mut row, &mut bytes, work)?;
+            }
+            if let Some(excerpts) = &plan.excerpts {
+                excerpts.apply((&self.definition, &plan.columns, &terms), &mut row, &mut bytes, work)?;
             }
             rows.push(row);
         }

@@ -32,7 +32,7 @@ fn a_wrong_query_gets_its_position() {
 
 #[test]
 fn what_is_left_out_is_refused_by_name() {
-    for option in ["HIGHLIGHT", "SUMMARIZE", "INKEYS", "EXPLAINSCORE"] {
+    for option in ["INFIELDS", "INKEYS", "EXPLAINSCORE"] {
         assert_eq!(error_of("red", option), format!("ringkv does not offer {option}; see docs/search.md"));
     }
     assert!(error_of("red", "SCORER DISMAX").contains("does not offer the scorer `DISMAX`"));

@@ -1,6 +1,6 @@
 //! The options of FT.SEARCH that change which documents are found, their scores, or their texts.
 
-use super::Bench;
+use super::{Bench, table_of};
 
 #[test]
 fn filters_restrict_the_whole_query() {
@@ -54,4 +54,34 @@ fn the_slop_counts_the_other_words_among_all_wanted_ones() {
             "{query} {options}"
         );
     }
+}
+
+#[test]
+fn the_words_of_the_query_are_marked_and_summarized() {
+    let bench = with_texts(&["(Red) shoes: one two\nthree red shoe four über red!"]);
+    for (query, options, expected) in [
+        ("shoe -blue üb*", "HIGHLIGHT TAGS [ ]", "(Red) [shoes]: one two\nthree red [shoe] four [über] red!"),
+        ("\"red shoe\"", "SUMMARIZE LEN 3 HIGHLIGHT FIELDS 1 t", "three <b>red</b> <b>shoe</b>... "),
+        ("red four", "SUMMARIZE FRAGS 2 LEN 4 SEPARATOR |", "Red) shoes: one two|three red shoe four|"),
+        ("red four", "SUMMARIZE FRAGS 1 LEN 4", "three red shoe four... "),
+        ("two", "SUMMARIZE LEN 3", "one two three... "),
+        ("*", "SUMMARIZE LEN 1", "Red... "),
+    ] {
+        assert_eq!(table_of(&bench.search(query, &format!("{options} RETURN 1 t DIALECT 2")).unwrap()), expected);
+        let content = bench.search(query, &format!("{options} DIALECT 2")).unwrap().rows.remove(0).content;
+        assert_eq!(content, [("t".into(), expected.into()), ("g".into(), "red".into())]);
+    }
+    let long_tags = format!("HIGHLIGHT TAGS {} x", "x".repeat(1 << 20));
+    assert!(
+        with_texts(&[&"red ".repeat(600)]).search("red", &long_tags).unwrap_err().to_string().starts_with("The rows")
+    );
+}
+
+#[test]
+fn a_json_document_stays_whole_beside_its_marked_fields() {
+    let mut bench = Bench::new("ON JSON SCHEMA $.t AS t TEXT");
+    bench.put_json("k", r#"{"t":"red shoe"}"#);
+    let outcome = bench.search("red", "HIGHLIGHT").unwrap();
+    assert_eq!(table_of(&outcome), "<b>red</b> shoe");
+    assert_eq!(outcome.rows[0].content[0].1, r#"{"t":"red shoe"}"#);
 }
