@@ -5,13 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::aggregate::{Clause, Pipeline, Reduced};
-use super::arguments::{Arguments, keyword};
+use super::arguments::Arguments;
 use super::cell::Cell;
 use super::columns::{Columns, Names, Source};
 use super::definition::Definition;
 use super::error::{Result, invalid, not_offered, quoted};
 use super::excerpts::Excerpts;
 use super::query::{Query, Settings, Words};
+use super::ranking::Scorer;
 use super::request::{ARRAYS_DIALECT, Options, Request, Verb};
 use super::rows::{Page, Rank, Row, Rows, check_bytes};
 use super::work::{SORTING_STEPS, Work};
@@ -27,6 +28,7 @@ pub(crate) struct Plan {
     /// What the rows are sorted by, and whether the largest is first.
     pub(super) order: (Source, bool),
     pub(crate) options: Options,
+    pub(super) scorer: Scorer,
     /// The steps of an aggregation.
     pub(super) pipeline: Option<Pipeline>,
     pub(super) excerpts: Option<Box<Excerpts>>,
@@ -88,18 +90,19 @@ impl Plan {
             pipeline.as_ref().map_or(&columns.names, |pipeline| pipeline.names(&columns)).iter().map(Bytes::len).sum();
         let passes = 1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>();
         let passes = if pipeline.as_ref().is_some_and(Pipeline::may_grow) { usize::MAX } else { passes };
-        let plan = Self { query, columns, order, options, pipeline, excerpts: request.excerpts, passes };
+        let mut plan =
+            Self { query, columns, order, options, scorer: Scorer::Bm25, pipeline, excerpts: request.excerpts, passes };
         // Libraries name a scorer also where no score matters.
-        match scorer.filter(|name| !matches!(&*keyword(name), "BM25STD" | "BM25") && plan.needs_statistics()) {
-            Some(name) => not_offered(format_args!("the scorer {}", quoted(name))),
-            None => Ok(plan),
+        if let Some(name) = scorer.filter(|_| plan.needs_statistics()) {
+            plan.scorer = Scorer::parse(name, request.tanh_factor)?;
         }
+        Ok(plan)
     }
 
     /// The terms that scores are made of. There are none if no score matters.
     pub(super) fn scored_words(&self) -> Vec<&Words> {
         let mut words = Vec::new();
-        if self.options.has_scores || matches!(self.order.0, Source::Score) {
+        if (self.options.has_scores || matches!(self.order.0, Source::Score)) && self.scorer != Scorer::DocumentScore {
             self.query.condition.scored_words(&mut words);
         }
         words
@@ -108,6 +111,11 @@ impl Plan {
     /// Whether its rows depend on the [`Statistics`](super::Statistics) of all shards.
     pub(crate) fn needs_statistics(&self) -> bool {
         !self.scored_words().is_empty()
+    }
+
+    /// Whether they also depend on the best score of all shards.
+    pub(crate) fn needs_best_score(&self) -> bool {
+        self.scorer == Scorer::Bm25Normalized
     }
 
     /// Whether it uses only the first so many fields of the schema.

@@ -1,5 +1,6 @@
 //! The options of a request, as they are read from its words.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,6 +63,7 @@ pub(super) struct Request<'a> {
     pub(super) excerpts: Option<Box<Excerpts>>,
     pub(super) proximity: Proximity,
     pub(super) scorer: Option<&'a Bytes>,
+    pub(super) tanh_factor: f64,
     pub(super) parameters: HashMap<&'a [u8], &'a Bytes>,
     pub(super) returned: Option<Arguments<'a>>,
     pub(super) sorted_by: Option<(Bytes, bool)>,
@@ -90,6 +92,7 @@ impl<'a> Request<'a> {
             excerpts: None,
             proximity: Proximity::default(),
             scorer: None,
+            tanh_factor: 4.0,
             parameters,
             returned: None,
             sorted_by: None,
@@ -114,6 +117,9 @@ impl<'a> Request<'a> {
             }
             ("PARAMS", _) => self.parse_parameters(arguments.list(option)?)?,
             ("SCORER", _) => self.scorer = Some(arguments.value(option)?),
+            ("BM25STD_TANH_FACTOR", _) => {
+                self.tanh_factor = arguments.parsed(option, "positive whole number", parse::<NonZeroU32>)?.get().into()
+            }
             // Counts are always exact.
             ("WITHCOUNT" | "WITHOUTCOUNT", _) => {}
             ("WITHSCORES", Verb::Search) | ("ADDSCORES", Verb::Aggregate) => options.has_scores = true,

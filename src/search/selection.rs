@@ -58,6 +58,20 @@ impl Statistics {
         let mut matcher = Matcher { index, vectors: &plan.query.vectors, work };
         Self::of(&mut matcher, &plan.scored_words(), (&scope(index, shards), index.size_of(shards).1))
     }
+
+    /// These statistics of all shards, with the best score that a plan gives in some of them.
+    pub(crate) fn with_best_score(
+        &self,
+        index: &Index,
+        plan: &Plan,
+        shards: &[Shard],
+        work: &mut Work<'_>,
+    ) -> Result<Self> {
+        let (mut matcher, scope) = (Matcher { index, vectors: &plan.query.vectors, work }, scope(index, shards));
+        let found = matcher.find(&plan.query.condition, &scope)?;
+        let scores = scores_of(&mut matcher, plan, (&found, &scope, shards), Some(self))?;
+        Ok(Self { best: Some(scores.into_iter().fold(0.0, f64::max)), ..self.clone() })
+    }
 }
 
 /// The documents of these shards that searches find.
@@ -219,7 +233,7 @@ fn scores_of(
     let words = matcher.index.size_of(shards).1;
     let own = || Statistics::of(matcher, &terms, (scope, words)).map(Cow::Owned);
     let statistics = statistics.map_or_else(own, |all| Ok(Cow::Borrowed(all)))?;
-    statistics.scores(matcher, &terms, (found, &Vec::from_iter(found)))
+    statistics.scores(matcher, (plan.scorer, &plan.query.condition, &terms), found)
 }
 
 /// Fills in the cells of a row that are read from its document, and returns their size.

@@ -70,7 +70,7 @@ impl<'a> Tokens<'a> {
     /// The ranges of tokens that are these words.
     pub(super) fn occurrences(&self, words: &Words, work: &mut Work<'_>) -> Result<Vec<Range<usize>>> {
         let mut found = Vec::new();
-        work.spend(TOKEN_STEPS * self.all.len())?;
+        work.spend(TOKEN_STEPS * (1 + self.all.len()))?;
         for (first, token) in
             self.all.iter().enumerate().filter(|(_, token)| words.fields.binary_search(&token.field).is_ok())
         {

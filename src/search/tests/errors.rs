@@ -35,7 +35,7 @@ fn what_is_left_out_is_refused_by_name() {
     for option in ["INFIELDS", "INKEYS", "EXPLAINSCORE"] {
         assert_eq!(error_of("red", option), format!("ringkv does not offer {option}; see docs/search.md"));
     }
-    assert!(error_of("red", "SCORER DISMAX").contains("does not offer the scorer `DISMAX`"));
+    assert!(error_of("red", "SCORER HAMMING").contains("does not offer the scorer `HAMMING`"));
     assert!(error_of("(red)=>{$phonetic: true}", "").contains("does not offer the attribute `phonetic`"));
     assert!(error_of("w'r?d'", "").contains("does not offer wildcards"));
     for (definition, name) in [

@@ -67,6 +67,9 @@ impl Bench {
         for shards in groups {
             statistics.add(&Statistics::collect(&self.index, &plan, shards, work)?);
         }
+        if plan.needs_best_score() {
+            statistics = statistics.with_best_score(&self.index, &plan, &SHARDS, work)?;
+        }
         let mut parts = Vec::new();
         for shards in groups {
             parts.push(

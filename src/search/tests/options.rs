@@ -85,3 +85,25 @@ fn a_json_document_stays_whole_beside_its_marked_fields() {
     assert_eq!(table_of(&outcome), "<b>red</b> shoe");
     assert_eq!(outcome.rows[0].content[0].1, r#"{"t":"red shoe"}"#);
 }
+
+#[test]
+fn each_scorer_follows_its_formula() {
+    let bench = with_texts(&["red shoes", "red red old old old shoe", "blue"]);
+    let scores = |query: &str, scorer: &str| -> [f64; 2] {
+        let rows = bench.search(query, &format!("SCORER {scorer} WITHSCORES SORTBY __key")).unwrap().rows;
+        [rows[0].score, rows[1].score]
+    };
+    let (bm25, rarity) = (scores("red shoe", "BM25STD"), 2.5_f64.log2());
+    for (query, scorer, expected) in [
+        ("red shoe", "TFIDF", [2.0 * rarity, rarity / 4.0]),
+        ("red", "TFIDF.DOCNORM", [rarity / 2.0, rarity / 3.0]),
+        ("shoe (red|old)", "DISMAX", [2.0, 4.0]),
+        ("red", "DOCSCORE", [1.0, 1.0]),
+        ("red shoe", "BM25STD.NORM", bm25.map(|score| score / bm25[0])),
+        ("red shoe", "BM25STD.TANH", bm25.map(|score| (score / 4.0).tanh())),
+        ("red shoe", "BM25STD.TANH BM25STD_TANH_FACTOR 1", bm25.map(f64::tanh)),
+    ] {
+        let found = scores(query, scorer);
+        assert!((0..2).all(|row| (found[row] - expected[row]).abs() < 1e-9), "{scorer}: {found:?}");
+    }
+}

@@ -79,6 +79,8 @@ pub(super) enum Task {
     Reduce(Search, Option<Statistics>),
     /// The id of a cursor, the count of a read or none to delete it, and whether the client speaks RESP3. Nor does it know this.
     Cursor(u64, Option<usize>, bool),
+    /// Its part is these statistics of all shards, with the best score among its own. It is new in 0.5.0, too.
+    BestScore(Search, Statistics),
 }
 
 /// What a searcher has found for each kind of task.
@@ -116,7 +118,7 @@ wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
 wire_struct!(Answer: is_new, cursor, end, shown, definitions);
 wire_struct!(Order: epoch, index, shards, waits, task);
-wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics), 4 => Cursor(id, count, is_resp3));
+wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics), 4 => Cursor(id, count, is_resp3), 5 => BestScore(search, statistics));
 wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced), 4 => Reply(reply));
 wire_struct!(Description: summary, percent);
 wire_enum!(Failure: 0 => Refused(text), 1 => Outdated, 2 => Building, 3 => Unavailable(reason));

@@ -47,7 +47,9 @@ pub(super) async fn serve(
     let followed =
         indexes.followed(&order.index.0).filter(|_| has_definition(indexes, &order)).ok_or(Failure::Outdated)?;
     let is_declined = |followed: &Followed| !order.waits && followed.percent().is_some();
-    let (Task::Statistics(search) | Task::Rows(search, ..) | Task::Reduce(search, _)) = &order.task else {
+    let (Task::Statistics(search) | Task::Rows(search, ..) | Task::Reduce(search, _) | Task::BestScore(search, _)) =
+        &order.task
+    else {
         if is_declined(&followed) {
             return Err(Failure::Building);
         }
@@ -98,6 +100,7 @@ fn carry_out(
         }
         Task::Reduce(_, statistics) => Reduced::of((index, shards), plan, statistics.as_ref(), work).map(Part::Reduced),
         Task::Statistics(_) => Statistics::collect(index, plan, shards, work).map(Part::Statistics),
+        Task::BestScore(_, statistics) => statistics.with_best_score(index, plan, shards, work).map(Part::Statistics),
         Task::Describe | Task::Cursor(..) => unreachable!("it has no plan"),
     }
 }

@@ -110,14 +110,10 @@ pub(super) async fn find<T: Send + 'static>(
     conclude: impl Fn(&Plan, Outcome) -> T + Send + 'static,
 ) -> Result<T, Unserved> {
     let has_one_searcher = gathering.topology.shards().iter().len() == 1;
-    let mut statistics = None;
-    if plan.needs_statistics() && !has_one_searcher {
-        let sum: &mut Statistics = statistics.insert(Statistics::default());
-        for part in gathering.gather(&Task::Statistics(search.clone()), Some(plan)).await? {
-            let Part::Statistics(part) = part else { return Err(wrong_part()) };
-            sum.add(&part);
-        }
-    }
+    let statistics = match plan.needs_statistics() && !has_one_searcher || plan.needs_best_score() {
+        true => Some(statistics_of(gathering, search, plan).await?),
+        false => None,
+    };
     if plan.is_reducible() && gathering.indexes.coordinator.replica.all_have(Release::V0_5) {
         let reduced_in = |part| if let Part::Reduced(reduced) = part { Some(reduced) } else { None };
         let finish =
@@ -139,6 +135,26 @@ pub(super) async fn find<T: Send + 'static>(
         Ok(conclude(plan, plan.finish(parts, skipped, work)?))
     })
     .await
+}
+
+/// What the scores of a search need to know of all shards.
+async fn statistics_of(
+    gathering: &mut Gathering<'_>,
+    search: &Search,
+    plan: &Arc<Plan>,
+) -> Result<Statistics, Unserved> {
+    let inside = |part| if let Part::Statistics(statistics) = part { Ok(statistics) } else { Err(wrong_part()) };
+    let mut all = Statistics::default();
+    for part in gathering.gather(&Task::Statistics(search.clone()), Some(plan)).await? {
+        all.add(&inside(part)?);
+    }
+    if plan.needs_best_score() {
+        gathering.indexes.require_upgrade("This scorer")?;
+        for part in gathering.gather(&Task::BestScore(search.clone(), all.clone()), Some(plan)).await? {
+            all.best = all.best.into_iter().chain(inside(part)?.best).reduce(f64::max);
+        }
+    }
+    Ok(all)
 }
 
 /// Gathers the parts of all shards, and has `merge` put together what is `inside` them.

@@ -32,7 +32,7 @@ fn messages_keep_their_bytes() {
     let cursor = Cursor { log: id, listed: Position(4), position: 5 };
     let (prefixes, keys) = (Prefixes(vec!["p".into()]), vec!["k".into()]);
     let rank = Rank { value: Cell::Number(1.5), written_at: 6, key: "k".into() };
-    let statistics = Statistics { documents: 7, words: 8, holders: vec![9] };
+    let statistics = Statistics { documents: 7, words: 8, holders: vec![9], best: None };
     let page = Page { from: Some(rank.clone()), skip: 1, count: 2, is_loaded: true };
     let order = |task| Order { epoch: 1, index: ("i".to_owned(), id), shards: vec![3], waits: true, task };
     let requests = [

@@ -91,9 +91,24 @@ wire_struct!(Rows: total, rows);
 wire_struct!(Reduced: rows, partials);
 wire_enum!(Partial: 0 => Total(count, value, error), 1 => Numbers(numbers), 2 => Values(values, ranks), 3 => First(row));
 wire_struct!(Page: from, skip, count, is_loaded);
-wire_struct!(Statistics: documents, words, holders);
 wire_struct!(Summary: documents, faults, last_fault);
 wire_enum!(Verb: 0 => Search, 1 => Aggregate);
+
+/// They end each message that has them. So the best score needs no tag, and without one the bytes are those of 0.4.0.
+impl Wire for Statistics {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.documents, self.words).put(out);
+        self.holders.put(out);
+        if let Some(best) = self.best {
+            best.put(out);
+        }
+    }
+
+    fn take(input: &mut Bytes) -> Option<Self> {
+        let ((documents, words), holders) = Wire::take(input)?;
+        Some(Self { documents, words, holders, best: f64::take(input) })
+    }
+}
 
 impl Wire for usize {
     fn put(&self, out: &mut Vec<u8>) {
