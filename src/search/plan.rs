@@ -32,6 +32,8 @@ pub(crate) struct Plan {
     /// The steps of an aggregation.
     pub(super) pipeline: Option<Pipeline>,
     pub(super) excerpts: Option<Box<Excerpts>>,
+    /// The field whose tags it wants in place of documents. Each is the key of a row.
+    pub(super) tags_of: Option<usize>,
     passes: usize,
 }
 
@@ -52,6 +54,12 @@ impl Plan {
         let mut arguments = Arguments(words);
         let text = arguments.value("the query")?;
         let mut request = Request::new(definition, verb);
+        if verb == Verb::Tags {
+            return Ok(Self {
+                tags_of: Some(definition.position_of_kind(text, "TAG")?),
+                ..Self::plain(Query::all(), request.options)
+            });
+        }
         while let Some(word) = arguments.next() {
             request.parse_option(verb, word, &mut arguments)?;
         }
@@ -65,8 +73,8 @@ impl Plan {
         let mut columns = Columns::default();
         let pipeline = match verb {
             Verb::Search if options.has_fields => add_returned(&mut columns, names, returned).map(|()| None)?,
-            Verb::Search => None,
             Verb::Aggregate => Some(Pipeline::parse(&clauses, names, &mut columns, options.has_scores)?),
+            _ => None,
         };
         // The fields of a hash are in its row anyway.
         if let Some((name, _)) = sorted_by.as_ref().filter(|_| columns.wants_content && definition.kind == Kind::Json) {
@@ -90,13 +98,32 @@ impl Plan {
             pipeline.as_ref().map_or(&columns.names, |pipeline| pipeline.names(&columns)).iter().map(Bytes::len).sum();
         let passes = 1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>();
         let passes = if pipeline.as_ref().is_some_and(Pipeline::may_grow) { usize::MAX } else { passes };
-        let mut plan =
-            Self { query, columns, order, options, scorer: Scorer::Bm25, pipeline, excerpts: request.excerpts, passes };
-        // Libraries name a scorer also where no score matters.
-        if let Some(name) = scorer.filter(|_| plan.needs_statistics()) {
-            plan.scorer = Scorer::parse(name, request.tanh_factor)?;
+        Self { columns, order, pipeline, excerpts: request.excerpts, passes, ..Self::plain(query, options) }
+            .with_scorer(scorer, request.tanh_factor)
+    }
+
+    /// A plan without columns, order or steps.
+    fn plain(query: Query, options: Options) -> Self {
+        let (columns, order) = (Columns::default(), (Source::Nothing, false));
+        Self {
+            query,
+            columns,
+            order,
+            options,
+            scorer: Scorer::Bm25,
+            pipeline: None,
+            excerpts: None,
+            tags_of: None,
+            passes: 1,
         }
-        Ok(plan)
+    }
+
+    /// Libraries name a scorer also where no score matters. Then any name will do.
+    fn with_scorer(mut self, name: Option<&Bytes>, tanh_factor: f64) -> Result<Self> {
+        if let Some(name) = name.filter(|_| self.needs_statistics()) {
+            self.scorer = Scorer::parse(name, tanh_factor)?;
+        }
+        Ok(self)
     }
 
     /// The terms that scores are made of. There are none if no score matters.
@@ -124,7 +151,12 @@ impl Plan {
         !self.columns.sources.iter().chain([&self.order.0]).any(is_beyond)
             && self.query.vectors.iter().all(|vector| vector.field < fields)
             && self.query.condition.keeps_to(fields)
-            && self.excerpts.iter().flat_map(|excerpts| excerpts.fields()).all(|field| field < fields)
+            && self
+                .excerpts
+                .iter()
+                .flat_map(|excerpts| excerpts.fields())
+                .chain(self.tags_of)
+                .all(|field| field < fields)
     }
 
     /// About how often [`Self::finish`] may go through the bytes of the rows.
@@ -209,6 +241,9 @@ impl Plan {
             total = rows.len() as u64;
         }
         sort::by(&mut rows, |one, other| one.rank.order(&other.rank, self.order.1));
+        if self.tags_of.is_some() {
+            rows.dedup();
+        }
         Ok(Rows { total, rows })
     }
 }

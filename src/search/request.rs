@@ -31,6 +31,8 @@ pub(super) const ARRAYS_DIALECT: usize = 3;
 pub(crate) enum Verb {
     Search,
     Aggregate,
+    /// FT.TAGVALS. Its only word is a field, and it has a row for each tag.
+    Tags,
 }
 
 /// The options that are plain values.

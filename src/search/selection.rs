@@ -151,6 +151,26 @@ impl Selection {
     }
 }
 
+impl Rows {
+    /// The tags that the documents of these shards have, if that is what a plan wants.
+    pub(crate) fn of_tags(
+        (index, shards): (&Index, &[Shard]),
+        plan: &Plan,
+        work: &mut Work<'_>,
+    ) -> Result<Option<Self>> {
+        let Some(Lookup::Tags(tags)) = plan.tags_of.map(|field| &index.fields[field].lookup) else { return Ok(None) };
+        let (scope, mut rows, mut bytes) = (scope(index, shards), Vec::new(), RowBytes::default());
+        for (tag, posting) in tags.iter() {
+            work.spend(CANDIDATE_STEPS + tag.len())?;
+            if !posting.among(&scope, work)?.is_empty() {
+                bytes.add(size_of::<Row>() + tag.len())?;
+                rows.push(Row { rank: Rank { key: Bytes::copy_from_slice(tag), ..Rank::default() }, ..Row::default() });
+            }
+        }
+        Ok(Some(Self { total: 0, rows }))
+    }
+}
+
 impl Reduced {
     /// Takes the first steps of an aggregation with the documents of these shards, one at a time.
     pub(crate) fn of(

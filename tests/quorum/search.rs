@@ -286,3 +286,11 @@ async fn the_old_index_serves_its_fields_while_an_altered_one_is_built() {
     assert_eq!([&old.0, &new.0], ["*1\r\n:2", "*1\r\n:6001"]);
     assert!(old.1 <= 60 && new.1 > 60, "{old:?}, {new:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn tagvals_lists_each_tag_that_some_document_still_has_once() {
+    let cluster = with_items(five(), 30).await;
+    cluster.call_all(0, &["HSET item:0 kind Rare,gone", "HSET item:0 kind Rare"]).await;
+    assert_eq!(ask(&cluster, 1, "FT.TAGVALS items kind").await, "*4\r\n$2\r\nk0\r\n$2\r\nk1\r\n$2\r\nk2\r\n$4\r\nrare");
+    assert_eq!(ask(&cluster, 1, "FT.TAGVALS items name").await, "-The index has no TAG field `name`");
+}

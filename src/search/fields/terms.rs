@@ -183,6 +183,10 @@ impl Terms {
         is_last
     }
 
+    pub(in crate::search) fn iter(&self) -> impl Iterator<Item = (&[u8], &Posting)> {
+        self.postings.iter().map(|(term, posting)| (&**term, posting))
+    }
+
     pub(super) fn get(&self, term: &[u8]) -> Option<&Posting> {
         self.postings.get(term)
     }

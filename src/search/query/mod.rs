@@ -106,6 +106,11 @@ impl Query {
         conditions::parse(parser::Parser::new(text, settings)?)
     }
 
+    /// The query that finds all documents.
+    pub(super) fn all() -> Self {
+        Self { condition: Condition::And(Vec::new()), vectors: Vec::new(), nearest: None }
+    }
+
     /// Adds conditions that each document has to meet, too.
     pub(super) fn restrict(&mut self, mut conditions: Vec<Condition>) {
         if !conditions.is_empty() {
@@ -120,7 +125,9 @@ impl Condition {
     pub(super) fn scored_words<'a>(&'a self, found: &mut Vec<&'a Words>) {
         match self {
             Self::And(conditions) | Self::Close(conditions, _) | Self::Or(conditions) => {
-                conditions.iter().for_each(|one| one.scored_words(found))
+                for one in conditions {
+                    one.scored_words(found);
+                }
             }
             Self::Optional(condition) => condition.scored_words(found),
             Self::Words(words) if words.is_scored => found.push(words),
@@ -185,7 +192,9 @@ impl Condition {
     fn weigh(&mut self, factor: f64) {
         match self {
             Self::And(conditions) | Self::Close(conditions, _) | Self::Or(conditions) => {
-                conditions.iter_mut().for_each(|one| one.weigh(factor))
+                for one in conditions {
+                    one.weigh(factor);
+                }
             }
             Self::Optional(condition) => condition.weigh(factor),
             Self::Words(words) => words.weight = (words.weight * factor).min(super::definition::WEIGHT_MAX),

@@ -8,7 +8,7 @@ use super::definitions::{UNKNOWN_INDEX, UNKNOWN_INDEX_TO_DROP, valid_name};
 use super::gathering::{Gathering, Unserved};
 use super::messages::{Failure, Order, Part, Request, Task};
 use super::searcher::parse;
-use super::searching::{Attempts, Caller, find, wrong_part};
+use super::searching::{Attempts, Caller, SEARCHES, find, wrong_part};
 use super::wire::Wire;
 use super::{cursors, follower, info, remote, searcher};
 use crate::codec::{Protocol, reply};
@@ -37,8 +37,7 @@ const DELETED_AT_ONCE: usize = 1024;
 /// Serves a command of Search.
 pub(in crate::command) fn dispatch(context: &mut Context<'_>, id: CommandId) -> Result<Flow, CommandError> {
     let request = context.request;
-    if let CommandId::FtSearch | CommandId::FtAggregate = id {
-        let verb = if id == CommandId::FtSearch { Verb::Search } else { Verb::Aggregate };
+    if let Some(&(_, verb)) = SEARCHES.iter().find(|(search, _)| *search == id) {
         let words = (1..request.len()).map(|position| request.bytes(position)).collect();
         context.batch.join(
             request,

@@ -9,6 +9,7 @@ pub(super) fn write(verb: Verb, options: &Options, outcome: &Outcome, cursor: u6
         reply::array(&mut reply.out, 2);
     }
     match protocol {
+        _ if verb == Verb::Tags => reply.write_tags(),
         Protocol::Resp2 => reply.write_array(),
         Protocol::Resp3 => reply.write_map(),
     }
@@ -79,6 +80,13 @@ impl Reply<'_> {
             self.write_empty("values");
         }
         self.write_empty("warning");
+    }
+
+    fn write_tags(&mut self) {
+        reply::set(&mut self.out, self.protocol, self.outcome.rows.len());
+        for row in &self.outcome.rows {
+            self.write_item(row, Item::Key);
+        }
     }
 
     fn write_empty(&mut self, name: &str) {

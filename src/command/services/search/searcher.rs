@@ -15,7 +15,7 @@ use super::indexes::Indexes;
 use super::messages::{Description, Failure, Order, Part, Search, Task};
 use crate::codec::Protocol;
 use crate::mutation::{Mutation, is_on};
-use crate::search::{Definition, Plan, Reduced, SearchError, Selection, Shard, Statistics, Work};
+use crate::search::{Definition, Plan, Reduced, Rows, SearchError, Selection, Shard, Statistics, Work};
 use crate::util::job::{self, Job};
 use crate::util::lanes::{Lane, Owner};
 use crate::util::phases::{self, Phase};
@@ -94,6 +94,9 @@ fn carry_out(
     let index = &content.index;
     match task {
         Task::Rows(_, page, statistics) => {
+            if let Some(tags) = Rows::of_tags((index, shards), plan, work)? {
+                return Ok(Part::Rows(tags));
+            }
             let selection = Selection::new((index, shards), (plan, page), statistics.as_ref(), work)?;
             drop(content);
             selection.load(plan, work).map(Part::Rows)

@@ -1,4 +1,4 @@
-//! FT.SEARCH and FT.AGGREGATE at the client's node.
+//! Searches at the client's node.
 //!
 //! With one searcher a search is one order. With several, one more comes first if scores need the statistics of all shards, and one more
 //! if the page lies far behind: that one brings only ranks, so that the rows before the page are not loaded.
@@ -26,6 +26,13 @@ use crate::search::{Outcome, Page, Plan, SearchError, Statistics, Verb, Work};
 use crate::util::lanes::Owner;
 use crate::util::task::{BoxedFuture, boxed, join_all};
 
+/// The commands that are searches.
+pub(super) const SEARCHES: &[(CommandId, Verb)] = &[
+    (CommandId::FtSearch, Verb::Search),
+    (CommandId::FtAggregate, Verb::Aggregate),
+    (CommandId::FtTagVals, Verb::Tags),
+];
+
 /// From this offset on, the rows before a page are not loaded.
 const FAR_OFFSET: usize = 256;
 /// Rows of more bytes are put together on another thread.
@@ -45,7 +52,7 @@ pub(in crate::command) async fn search_all(
     left: BoxedFuture<'_>,
 ) -> Vec<EncodedReply> {
     let serve = async |SearchRequest { verb, words }| {
-        let id = if verb == Verb::Search { CommandId::FtSearch } else { CommandId::FtAggregate };
+        let id = SEARCHES.iter().find(|(_, known)| *known == verb).expect("a command has sent it").0;
         let (name, search) = (&words[0], (verb, words[1..].to_vec()));
         let missing = || CommandError::text(format!("{}: no such index", sanitize(name)));
         let mut attempts = Attempts::new(caller, (id, Access::READ), name);
@@ -90,6 +97,9 @@ impl<'a> Attempts<'a> {
 
 async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Protocol) -> Result<Bytes, Unserved> {
     let (plan, verb) = (parse(gathering.indexes, &gathering.index.definition, search).await?, search.0);
+    if !matches!(verb, Verb::Search | Verb::Aggregate) {
+        gathering.indexes.require_upgrade("This command")?;
+    }
     let replica = Arc::clone(&gathering.indexes.coordinator.replica);
     let (cursors, index) = (Arc::clone(&gathering.indexes.cursors), gathering.index.version);
     let write = move |plan: &Plan, outcome| {

@@ -50,6 +50,10 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::integer("cursor"),
             Argument::integer("count").token("COUNT").optional(),
         ]),
+    command(CommandId::FtTagVals, "ft.tagvals", 3, "Lists the distinct values of a TAG field.")
+        .documented(Group::Search, "1.0.0", "O(N), N being the number of values")
+        .flags(READ)
+        .arguments(&[INDEX, Argument::string("field")]),
     command(CommandId::FtInfo, "ft.info", 2, "Describes an index, and counts its documents.")
         .documented(Group::Search, "1.0.0", "O(1)")
         .flags(READ)
