@@ -141,7 +141,8 @@ def restore(port: int, example: str | None) -> None:
 def fill(ports: list[int]) -> None:
     """Makes the keys of the examples, and fills nine tenths of the limit."""
     documents = [f"HSET doc:{number} text {'~' * 20}" for number in range(100)]
-    setup = encode_all([*documents, "FT.CREATE index PREFIX 1 doc: SCHEMA text TAG", "SCRIPT LOAD SCRIPT"])
+    index = "FT.CREATE index PREFIX 1 doc: SCHEMA text TAG vector VECTOR FLAT 6 TYPE INT8 DIM 4 DISTANCE_METRIC L2"
+    setup = encode_all([*documents, index, "SCRIPT LOAD SCRIPT"])
     errors = send(ports[0], setup + encode([b"FUNCTION", b"LOAD", LIBRARY.encode()]))
     restore(ports[0], None)
     count = 0

@@ -66,7 +66,7 @@ pub fn read_replies_of_source(mut bytes: &[u8]) {
     while Reply::read(&mut bytes).is_ok() {}
 }
 
-/// Parses these words as those of FT.CREATE, FT.SEARCH and FT.AGGREGATE, and carries out what parses on a few hashes.
+/// Parses these words as those of FT.CREATE, FT.SEARCH, FT.AGGREGATE and FT.HYBRID, and carries out what parses on a few hashes.
 ///
 /// # Panics
 /// If an index that has lost all its documents holds more memory than a new one.
@@ -93,7 +93,10 @@ pub fn search(words: &[&[u8]]) {
         let record = Record::new(values[2].as_bytes(), Some((&value).into()), None);
         index.put(StoredRecord::detached(record, Version::default()), (0, true), NOW, &mut |_| true);
     }
-    for plan in [Verb::Search, Verb::Aggregate].into_iter().flat_map(|verb| Plan::parse(&definition, verb, &words)) {
+    for plan in [Verb::Search, Verb::Aggregate, Verb::HybridText, Verb::HybridVector]
+        .into_iter()
+        .flat_map(|verb| Plan::parse(&definition, verb, &words))
+    {
         let work = &mut Work::new(&|| false);
         let selection = Selection::new((&index, &[0]), (&plan, &plan.page_after(0)), None, work);
         let rows = selection.and_then(|selection| selection.load(&plan, work));

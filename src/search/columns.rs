@@ -11,6 +11,9 @@ use crate::value::json::Path;
 /// The bound of the columns of a request, and of its steps.
 pub(super) const COLUMNS_MAX: usize = 1024;
 
+/// The name of the column with the score.
+pub(super) const SCORE: &str = "__score";
+
 /// Where the value of a column comes from.
 #[derive(Debug)]
 pub(super) enum Source {
@@ -79,11 +82,16 @@ pub(super) fn position_or_add(names: &mut Vec<Bytes>, name: &Bytes) -> Result<us
 pub(super) struct Names<'a> {
     pub(super) definition: &'a Definition,
     pub(super) query: &'a Query,
+    /// Whether the score can be loaded.
+    pub(super) has_score: bool,
 }
 
 impl Names<'_> {
     /// The distance, the field of the schema, or the key that has this name.
     pub(super) fn known(self, name: &[u8]) -> Option<Source> {
+        if self.has_score && name == SCORE.as_bytes() {
+            return Some(Source::Score);
+        }
         let distance = self.query.vectors.iter().position(|vector| vector.name.as_deref() == Some(name));
         let key = || (name == b"__key").then_some(Source::Key);
         distance.map(Source::Distance).or_else(|| self.definition.position_of(name).map(Source::Field)).or_else(key)

@@ -14,6 +14,7 @@ mod document;
 mod error;
 mod excerpts;
 mod fields;
+mod hybrid;
 mod ids;
 mod index;
 mod matching;

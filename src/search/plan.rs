@@ -11,6 +11,7 @@ use super::columns::{Columns, Names, Source};
 use super::definition::Definition;
 use super::error::{Result, invalid, not_offered, quoted};
 use super::excerpts::Excerpts;
+use super::hybrid::{Fusion, Hybrid};
 use super::query::{Query, Settings, Words};
 use super::ranking::Scorer;
 use super::request::{ARRAYS_DIALECT, Options, Request, Verb};
@@ -34,6 +35,7 @@ pub(crate) struct Plan {
     pub(super) excerpts: Option<Box<Excerpts>>,
     /// The field whose tags it wants in place of documents. Each is the key of a row.
     pub(super) tags_of: Option<usize>,
+    fusion: Option<Box<Fusion>>,
     passes: usize,
 }
 
@@ -51,6 +53,9 @@ pub(crate) struct Outcome {
 impl Plan {
     /// Parses the words behind the name of the index, of which the first is the query.
     pub(crate) fn parse(definition: &Arc<Definition>, verb: Verb, words: &[Bytes]) -> Result<Self> {
+        if let Verb::HybridText | Verb::HybridVector = verb {
+            return Self::parse_hybrid(definition, verb, words);
+        }
         let mut arguments = Arguments(words);
         let text = arguments.value("the query")?;
         let mut request = Request::new(definition, verb);
@@ -69,7 +74,7 @@ impl Plan {
             Query::parse(text, Settings { definition, parameters: &parameters, dialect: options.dialect, language })?;
         query.condition.require_proximity(request.proximity);
         query.restrict(filters);
-        let names = Names { definition, query: &query };
+        let names = Names { definition, query: &query, has_score: false };
         let mut columns = Columns::default();
         let pipeline = match verb {
             Verb::Search if options.has_fields => add_returned(&mut columns, names, returned).map(|()| None)?,
@@ -93,13 +98,23 @@ impl Plan {
             (None, None) if verb == Verb::Search && options.limit > 0 => (Source::Score, true),
             (None, None) => (Source::Nothing, false),
         };
-        // Each row of a reply repeats the names of the columns.
-        let name_bytes: usize =
-            pipeline.as_ref().map_or(&columns.names, |pipeline| pipeline.names(&columns)).iter().map(Bytes::len).sum();
-        let passes = 1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>();
-        let passes = if pipeline.as_ref().is_some_and(Pipeline::may_grow) { usize::MAX } else { passes };
+        let passes = passes_of(pipeline.as_ref(), &clauses, &columns);
         Self { columns, order, pipeline, excerpts: request.excerpts, passes, ..Self::plain(query, options) }
             .with_scorer(scorer, request.tanh_factor)
+    }
+
+    fn parse_hybrid(definition: &Definition, verb: Verb, words: &[Bytes]) -> Result<Self> {
+        let mut hybrid = Hybrid::read(definition, words)?;
+        let ([text, vector], columns, fusion) = hybrid.parse(definition)?;
+        let Request { options, scorer, tanh_factor, clauses, .. } = hybrid.request;
+        let (query, order) = if verb == Verb::HybridText {
+            (text, (Source::Score, true))
+        } else {
+            (vector, (Source::Distance(0), false))
+        };
+        let passes = passes_of(Some(&fusion.pipeline), &clauses, &columns);
+        Self { columns, order, fusion: Some(fusion.into()), passes, ..Self::plain(query, options) }
+            .with_scorer(scorer, tanh_factor)
     }
 
     /// A plan without columns, order or steps.
@@ -114,6 +129,7 @@ impl Plan {
             pipeline: None,
             excerpts: None,
             tags_of: None,
+            fusion: None,
             passes: 1,
         }
     }
@@ -192,9 +208,9 @@ impl Plan {
         let Some(pipeline) = &self.pipeline else {
             rows.drain(..rows.len().min(self.options.offset - skipped));
             rows.truncate(self.options.limit);
-            return self.outcome(Rows { total, rows });
+            return self.outcome(None, Rows { total, rows });
         };
-        self.outcome(pipeline.run(0, Rows { total, rows }, work)?)
+        self.outcome(Some(pipeline), pipeline.run(0, Rows { total, rows }, work)?)
     }
 
     /// Whether it is an aggregation of all matches, whose first steps the searchers can take.
@@ -211,11 +227,17 @@ impl Plan {
             Some(grouping) => pipeline.run(done + 1, grouping.merge(parts, work)?, work)?,
             None => pipeline.run(done, self.merge(parts.into_iter().map(|part| part.rows).collect(), work)?, work)?,
         };
-        self.outcome(rows)
+        self.outcome(Some(pipeline), rows)
     }
 
-    fn outcome(&self, Rows { total, rows }: Rows) -> Result<Outcome> {
-        let (names, grouped_by) = match &self.pipeline {
+    /// The outcome of FT.HYBRID, given the rows that its searches of texts and of vectors have found.
+    pub(crate) fn fuse(&self, lists: [&[Row]; 2], work: &mut Work<'_>) -> Result<Outcome> {
+        let fusion = self.fusion.as_ref().expect("it is a search of FT.HYBRID");
+        self.outcome(Some(&fusion.pipeline), fusion.run(lists, &self.columns, work)?)
+    }
+
+    fn outcome(&self, pipeline: Option<&Pipeline>, Rows { total, rows }: Rows) -> Result<Outcome> {
+        let (names, grouped_by) = match pipeline {
             Some(pipeline) => (pipeline.names(&self.columns).clone(), pipeline.grouped_by()),
             None => (self.columns.names.clone(), 0),
         };
@@ -246,6 +268,16 @@ impl Plan {
         }
         Ok(Rows { total, rows })
     }
+}
+
+fn passes_of(pipeline: Option<&Pipeline>, clauses: &[Clause<'_>], columns: &Columns) -> usize {
+    if pipeline.is_some_and(Pipeline::may_grow) {
+        return usize::MAX;
+    }
+    // Each row of a reply repeats the names of the columns.
+    let name_bytes: usize =
+        pipeline.map_or(&columns.names, |pipeline| pipeline.names(columns)).iter().map(Bytes::len).sum();
+    1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>()
 }
 
 /// Adds the columns of RETURN. Without that option, a row has the distances and all fields.

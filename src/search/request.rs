@@ -16,7 +16,7 @@ use super::query::{Condition, Proximity, filters};
 use super::rows::ROWS_MAX;
 use super::words::Language;
 
-const DEFAULT_LIMIT: usize = 10;
+pub(super) const DEFAULT_LIMIT: usize = 10;
 /// No cursor stays longer.
 const DEFAULT_CURSOR: CursorOptions = CursorOptions { count: 1000, idle_max: Duration::from_mins(5) };
 
@@ -33,6 +33,9 @@ pub(crate) enum Verb {
     Aggregate,
     /// FT.TAGVALS. Its only word is a field, and it has a row for each tag.
     Tags,
+    /// The two searches of FT.HYBRID, which have the same words.
+    HybridText,
+    HybridVector,
 }
 
 /// The options that are plain values.
@@ -108,7 +111,7 @@ impl<'a> Request<'a> {
             ("VERBATIM", _) => self.is_verbatim = true,
             // A negative slop is none.
             ("SLOP", _) => {
-                self.proximity.slop = arguments.parsed(option, "whole number", parse::<i32>)?.try_into().ok()
+                self.proximity.slop = arguments.parsed(option, "whole number", parse::<i32>)?.try_into().ok();
             }
             ("INORDER", _) => self.proximity.is_ordered = true,
             ("LANGUAGE", _) => options.language = Some(Language::parse(arguments.value(option)?)?),
@@ -120,7 +123,7 @@ impl<'a> Request<'a> {
             ("PARAMS", _) => self.parse_parameters(arguments.list(option)?)?,
             ("SCORER", _) => self.scorer = Some(arguments.value(option)?),
             ("BM25STD_TANH_FACTOR", _) => {
-                self.tanh_factor = arguments.parsed(option, "positive whole number", parse::<NonZeroU32>)?.get().into()
+                self.tanh_factor = arguments.parsed(option, "positive whole number", parse::<NonZeroU32>)?.get().into();
             }
             // Counts are always exact.
             ("WITHCOUNT" | "WITHOUTCOUNT", _) => {}
@@ -128,10 +131,10 @@ impl<'a> Request<'a> {
             ("FILTER", Verb::Search) => self.filters.push(filters::numeric(self.definition, arguments)?),
             ("GEOFILTER", Verb::Search) => self.filters.push(filters::geo(self.definition, arguments)?),
             ("HIGHLIGHT", Verb::Search) => {
-                self.excerpts.get_or_insert_default().parse_highlight(self.definition, arguments)?
+                self.excerpts.get_or_insert_default().parse_highlight(self.definition, arguments)?;
             }
             ("SUMMARIZE", Verb::Search) => {
-                self.excerpts.get_or_insert_default().parse_summary(self.definition, arguments)?
+                self.excerpts.get_or_insert_default().parse_summary(self.definition, arguments)?;
             }
             ("NOCONTENT", Verb::Search) => options.has_fields = false,
             ("WITHPAYLOADS", Verb::Search) => options.has_payloads = true,

@@ -123,8 +123,11 @@ impl Trials {
         let mut setup = vec![encode(&["SCRIPT", "LOAD", SCRIPT]), encode(&["FUNCTION", "LOAD", LIBRARY])];
         setup.extend((0..100).map(|number| encode(&["HSET", &format!("doc:{number}"), "text", &"a".repeat(20_000)])));
         setup.extend(
-            ["FT.CREATE index PREFIX 1 doc: SCHEMA text TAG", "FT.SEARCH index *"]
-                .map(|line| encode(&words_of(line, 0))),
+            [
+                "FT.CREATE index PREFIX 1 doc: SCHEMA text TAG vector VECTOR FLAT 6 TYPE INT8 DIM 4 DISTANCE_METRIC L2",
+                "FT.SEARCH index *",
+            ]
+            .map(|line| encode(&words_of(line, 0))),
         );
         assert_eq!(send(&cluster, &[setup.concat()]).await, [""; 0]);
         let requests = |lines: Vec<&str>| lines.iter().flat_map(|line| encode(&words_of(line, 0))).collect();

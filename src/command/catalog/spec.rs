@@ -201,7 +201,10 @@ impl CommandSpec {
     #[must_use]
     pub fn is_slow(&self) -> bool {
         let is_about_names = self.flags.contains(Flags::PUBSUB) || self.flags.contains(Flags::COUNTED_KEYS);
-        let is_search = matches!(self.id, CommandId::FtSearch | CommandId::FtAggregate | CommandId::FtTagVals);
+        let is_search = matches!(
+            self.id,
+            CommandId::FtSearch | CommandId::FtAggregate | CommandId::FtTagVals | CommandId::FtHybrid
+        );
         let has_bounded_steps = self.keys.is_some() || self.batch_timed || is_about_names || is_search;
         !has_bounded_steps && !self.flags.contains(Flags::FAST) && !self.is_internal()
     }

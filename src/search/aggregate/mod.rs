@@ -18,7 +18,7 @@ use self::reducer::Reducer;
 pub(super) use self::reduction::Reduction;
 use super::arguments::Arguments;
 use super::cell::Cell;
-use super::columns::{COLUMNS_MAX, Columns, Names, Source, position_or_add, property};
+use super::columns::{COLUMNS_MAX, Columns, Names, SCORE, Source, position_or_add, property};
 use super::error::{Result, invalid, quoted};
 use super::rows::{Row, RowBytes, Rows};
 use super::work::{SORTING_STEPS, Work};
@@ -207,7 +207,7 @@ impl Pipeline {
             return invalid(format_args!("An aggregation may have {COLUMNS_MAX} steps"));
         }
         if has_scores {
-            loaded.add(&Bytes::from_static(b"__score"), Source::Score)?;
+            loaded.add(&SCORE.into(), Source::Score)?;
         }
         loaded.add_distances(names.query)?;
         let (mut scope, mut steps) = (Scope { names, loaded, grouped: None }, Vec::new());

@@ -90,7 +90,7 @@ pub(super) fn nearest(parser: &mut Parser<'_>) -> Result<(WantedVector, Nearest)
                     "ADHOC_BF" => Some(true),
                     policy => (policy == "BATCHES").then_some(false),
                 })?;
-                nearest.measured_min = nearest.measured_min.max(is_exact.then_some(u32::MAX as usize));
+                nearest.measured_min = nearest.measured_min.max(is_exact.then_some(Nearest::ALL));
             }
             // The filter always comes first, so there are no batches.
             "BATCH_SIZE" => _ = small_count(parser)?,

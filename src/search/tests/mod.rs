@@ -2,6 +2,7 @@
 
 mod aggregations;
 mod errors;
+mod hybrid;
 mod json;
 mod model;
 mod options;

@@ -15,7 +15,7 @@ use std::collections::BinaryHeap;
 
 use roaring::RoaringBitmap;
 
-pub(super) use self::options::VectorOptions;
+pub(super) use self::options::{Metric, VectorOptions};
 use self::sketches::Sketches;
 use super::error::Result;
 use super::ids::{DocumentId, entry_of, ordered};
@@ -62,6 +62,11 @@ pub(super) struct Nearest {
     pub(super) count: usize,
     /// At least so many candidates are measured, in place of the number in the definition.
     pub(super) measured_min: Option<usize>,
+}
+
+impl Nearest {
+    /// With so many measured candidates, a search is exact.
+    pub(super) const ALL: usize = u32::MAX as usize;
 }
 
 impl Vectors {

@@ -67,7 +67,7 @@ const PIPELINES: &str = "
     XREVRANGE $x + -, XSETID $x 2-2, XTRIM $x MAXLEN 0,
 
     FT.AGGREGATE examples * GROUPBY 0 REDUCE COUNT 0, FT.SEARCH examples word, FT.SEARCH examples * LIMIT 300 10,
-    FT.TAGVALS examples tag,
+    FT.TAGVALS examples tag, FT.HYBRID examples SEARCH word VSIM @vector abcd,
 
     JSON.ARRAPPEND $j . 1, JSON.ARRINDEX $j . 1, JSON.ARRINSERT $j . 0 1, JSON.ARRLEN $j, JSON.ARRPOP $j, JSON.ARRTRIM $j . 0 1,
     JSON.CLEAR $j, JSON.DEBUG MEMORY $j, JSON.DEL $j, JSON.FORGET $j .*, JSON.GET $j, JSON.MERGE $j . 1, JSON.MGET $j $j2 .,

@@ -57,7 +57,7 @@ impl Trials {
             assert_eq!(client.call("CONFIG SET ordered-pipelines yes").await, ClientReply::value("+OK"));
         }
         assert_eq!(client.call(&format!("FUNCTION LOAD \"{LIBRARY}\"")).await, ClientReply::value("examples"));
-        assert_eq!(client.call("FT.CREATE examples PREFIX 1 document SCHEMA t TEXT").await, ClientReply::value("+OK"));
+        assert_eq!(client.call("FT.CREATE examples PREFIX 1 document SCHEMA t TEXT tag TAG vector VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2").await, ClientReply::value("+OK"));
         client.call("HSET document t word").await;
         let ClientReply::Value(Some(digest)) = client.call(&format!("SCRIPT LOAD {SCRIPT}")).await else { panic!() };
         client.call("SET dumped a").await;

@@ -27,7 +27,7 @@ pub enum CommandId {
     JsonDebugMemory, JsonDel, JsonForget, JsonGet, JsonMerge, JsonMGet, JsonMSet, JsonNumIncrBy, JsonNumMultBy,
     JsonObjKeys, JsonObjLen, JsonResp, JsonSet, JsonStrAppend, JsonStrLen, JsonToggle, JsonType,
     // Search.
-    FtAggregate, FtAliasAdd, FtAliasDel, FtAliasUpdate, FtAlter, FtCreate, FtCursor, FtDropIndex, FtInfo, FtList,
+    FtAggregate, FtAliasAdd, FtAliasDel, FtAliasUpdate, FtAlter, FtCreate, FtCursor, FtDropIndex, FtHybrid, FtInfo, FtList,
     FtSearch, FtTagVals,
     // Lists.
     BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,

@@ -1,4 +1,6 @@
-//! The replies to FT.SEARCH and FT.AGGREGATE, in the forms of Redis Stack 7.4.
+//! The replies to searches, in the forms of Redis Stack 7.4. That of FT.HYBRID is from Redis 8.4.
+
+use std::time::Duration;
 
 use crate::codec::{Protocol, reply};
 use crate::search::{Cell, Options, Outcome, Row, Verb, number_text};
@@ -16,6 +18,23 @@ pub(super) fn write(verb: Verb, options: &Options, outcome: &Outcome, cursor: u6
     if options.cursor.is_some() {
         reply::count(&mut reply.out, cursor);
     }
+    reply.out
+}
+
+/// The reply to FT.HYBRID, which has taken this `time`.
+pub(super) fn write_hybrid(options: &Options, outcome: &Outcome, time: Duration, protocol: Protocol) -> Vec<u8> {
+    let mut reply = Reply { verb: Verb::HybridText, options, outcome, protocol, out: Vec::new() };
+    reply::map(&mut reply.out, protocol, 4);
+    reply::simple(&mut reply.out, "total_results");
+    reply::count(&mut reply.out, outcome.total);
+    reply::simple(&mut reply.out, "results");
+    reply::array(&mut reply.out, outcome.rows.len());
+    for row in &outcome.rows {
+        reply.write_fields(row);
+    }
+    reply.write_empty("warnings");
+    reply::simple(&mut reply.out, "execution_time");
+    reply::double(&mut reply.out, protocol, time.as_secs_f64() * 1000.0);
     reply.out
 }
 

@@ -6,10 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::gathering::{Gathering, Unserved};
+use super::indexes::Indexes;
 use super::messages::{Part, Search, Task};
+use super::replies;
 use super::searcher::{at_length, parse};
 use crate::codec::Protocol;
 use crate::command::admin::acl;
@@ -22,7 +24,7 @@ use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::command::server::Server;
 use crate::coordinator::Deadline;
 use crate::peer::Release;
-use crate::search::{Outcome, Page, Plan, SearchError, Statistics, Verb, Work};
+use crate::search::{Outcome, Page, Plan, Row, SearchError, Statistics, Verb, Work};
 use crate::util::lanes::Owner;
 use crate::util::task::{BoxedFuture, boxed, join_all};
 
@@ -31,6 +33,7 @@ pub(super) const SEARCHES: &[(CommandId, Verb)] = &[
     (CommandId::FtSearch, Verb::Search),
     (CommandId::FtAggregate, Verb::Aggregate),
     (CommandId::FtTagVals, Verb::Tags),
+    (CommandId::FtHybrid, Verb::HybridText),
 ];
 
 /// From this offset on, the rows before a page are not loaded.
@@ -105,11 +108,39 @@ async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Proto
     let write = move |plan: &Plan, outcome| {
         replica.working_memory.hold(cursors.first_reply(&replica, index, (verb, &plan.options), outcome, protocol))
     };
-    let found = find(&mut gathering, search, &plan, write);
+    let found = async {
+        match verb {
+            Verb::HybridText => Box::pin(reply_to_hybrid(&mut gathering, search, &plan, protocol)).await,
+            _ => find(&mut gathering, search, &plan, write).await,
+        }
+    };
     match plan.options.timeout {
         Some(limit) => timeout(limit, found).await.map_err(|_| SearchError::Interrupted)?,
         None => found.await,
     }
+}
+
+/// FT.HYBRID, given its search of texts.
+async fn reply_to_hybrid(
+    gathering: &mut Gathering<'_>,
+    search: &Search,
+    plan: &Arc<Plan>,
+    protocol: Protocol,
+) -> Result<Bytes, Unserved> {
+    let (began_at, replica) = (Instant::now(), Arc::clone(&gathering.indexes.coordinator.replica));
+    let size = |rows: &[Row]| rows.iter().map(Row::byte_len).sum::<usize>();
+    let texts = find(gathering, search, plan, |_, outcome| outcome.rows).await?;
+    let charge = replica.working_memory.charge_buffer(size(&texts));
+    let search = (Verb::HybridVector, search.1.clone());
+    let plan = parse(gathering.indexes, &gathering.index.definition, &search).await?;
+    let vectors = find(gathering, &search, &plan, |_, outcome| outcome.rows).await?;
+    drop(charge);
+    let (bytes, time) = (size(&texts) + size(&vectors), began_at.elapsed());
+    compute(gathering.indexes, &plan, ([texts, vectors], bytes), move |plan, [texts, vectors], work| {
+        let outcome = plan.fuse([&texts, &vectors], work)?;
+        Ok(replica.working_memory.hold(replies::write_hybrid(&plan.options, &outcome, time, protocol)))
+    })
+    .await
 }
 
 /// Carries out a search, and returns what `conclude` makes of its outcome.
@@ -177,16 +208,24 @@ async fn with_parts<P: Clone + Send + 'static, T: Send + 'static>(
     let parts = gathering.gather(task, Some(plan)).await?;
     let bytes: usize = parts.iter().map(Part::byte_len).sum();
     let parts: Vec<P> = parts.into_iter().map(inside).collect::<Option<_>>().ok_or_else(wrong_part)?;
+    compute(gathering.indexes, plan, (parts, bytes), merge).await
+}
+
+/// Has `merge` put together parts of so many bytes, on another thread unless that is quick.
+async fn compute<P: Clone + Send + 'static, T: Send + 'static>(
+    indexes: &Indexes,
+    plan: &Arc<Plan>,
+    (parts, bytes): (P, usize),
+    merge: impl Fn(&Plan, P, &mut Work<'_>) -> Result<T, SearchError> + Send + 'static,
+) -> Result<T, Unserved> {
     if bytes.saturating_mul(plan.passes()) <= QUICK_BYTES_MAX {
         return Ok(merge(plan, parts, &mut Work::new(&|| true))?);
     }
     // The searchers have reserved room for the rows and their reply.
-    let _charge = gathering.indexes.coordinator.replica.working_memory.charge_buffer(2 * bytes);
+    let _charge = indexes.coordinator.replica.working_memory.charge_buffer(2 * bytes);
     let plan = Arc::clone(plan);
-    Ok(at_length(gathering.indexes, Owner::current(), plan.options.timeout, move |work| {
-        merge(&plan, parts.clone(), work)
-    })
-    .await?)
+    Ok(at_length(indexes, Owner::current(), plan.options.timeout, move |work| merge(&plan, parts.clone(), work))
+        .await?)
 }
 
 pub(super) fn wrong_part() -> Unserved {

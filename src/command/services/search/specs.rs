@@ -50,6 +50,16 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::integer("cursor"),
             Argument::integer("count").token("COUNT").optional(),
         ]),
+    command(CommandId::FtHybrid, "ft.hybrid", -7, "Fuses the results of a search of texts and one of vectors.")
+        .documented(Group::Search, "8.4.0", PER_MATCH)
+        .flags(READ)
+        .arguments(&[
+            INDEX,
+            Argument::string("query").token("SEARCH"),
+            Argument::string("field").token("VSIM"),
+            Argument::string("vector"),
+            Argument::string("option").optional().multiple(),
+        ]),
     command(CommandId::FtTagVals, "ft.tagvals", 3, "Lists the distinct values of a TAG field.")
         .documented(Group::Search, "1.0.0", "O(N), N being the number of values")
         .flags(READ)

@@ -92,7 +92,7 @@ wire_struct!(Reduced: rows, partials);
 wire_enum!(Partial: 0 => Total(count, value, error), 1 => Numbers(numbers), 2 => Values(values, ranks), 3 => First(row));
 wire_struct!(Page: from, skip, count, is_loaded);
 wire_struct!(Summary: documents, faults, last_fault);
-wire_enum!(Verb: 0 => Search, 1 => Aggregate, 2 => Tags);
+wire_enum!(Verb: 0 => Search, 1 => Aggregate, 2 => Tags, 3 => HybridText, 4 => HybridVector);
 
 /// They end each message that has them. So the best score needs no tag, and without one the bytes are those of 0.4.0.
 impl Wire for Statistics {
