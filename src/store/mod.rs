@@ -38,7 +38,9 @@ use crate::value::Value;
 use crate::version::{Hlc, Incarnation, Version};
 
 pub use changes::awaited_keys::AwaitedKeys;
-pub(crate) use changes::capture::{Capture, CaptureReader, LOG_BYTES_MAX, Position, Prefixes};
+pub(crate) use changes::capture::{
+    BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, LOG_BYTES_MAX, Position, PrefixMap, Prefixes,
+};
 pub(crate) use changes::entry::{Body, DiskFormat, Entry, ValueHead};
 pub(crate) use changes::entry_buffer::{EntryBuffer, Pieces};
 pub(crate) use changes::feed::Feed;

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::capture::{Capture, Captures};
+use super::capture::{Captures, OpenCaptures};
 use super::change::{Cause, Change};
 use super::feed::ChangedKeys;
 use super::watched_keys::{WatchedKeys, watch_hash};
@@ -79,11 +79,10 @@ impl Observers {
     }
 
     /// As [`Self::change_feeds`], for captures.
-    pub(super) fn change_captures(&self, change: impl FnOnce(&mut Vec<Arc<Capture>>)) {
+    pub(super) fn change_captures(&self, change: impl FnOnce(&mut OpenCaptures)) {
         let mut captures = self.captures.open.write();
         change(&mut captures);
-        let has_snapshots = captures.iter().any(|capture| capture.is_snapshot());
-        for (bit, is_set) in [(SNAPSHOTS, has_snapshots), (CAPTURES, !captures.is_empty())] {
+        for (bit, is_set) in [(SNAPSHOTS, captures.has_snapshots()), (CAPTURES, !captures.is_empty())] {
             match is_set {
                 true => self.present.fetch_or(bit, Ordering::SeqCst),
                 false => self.present.fetch_and(!bit, Ordering::SeqCst),

@@ -39,11 +39,12 @@ impl Indexes {
     pub(in crate::command) fn new(coordinator: Arc<ConsistentHashingKvStore>) -> Self {
         Self {
             started_at: coordinator.replica.wall.now(),
+            logs: Logs::new(&coordinator.replica),
             coordinator,
             definitions: Arc::default(),
             followed: Mutex::default(),
             former_has_ended: Notify::new(),
-            logs: Logs::default(),
+
             results: Results::default(),
             cursors: Arc::default(),
         }

@@ -2,6 +2,7 @@
 //!
 //! A question has all that the answer needs, so a source need not know the index. A log ends when nobody asks for it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +10,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::listings::Listings;
 use super::messages::{Answer, Cursor, Question};
 use crate::mutation::{Mutation, is_on};
-use crate::replica::Replica;
+use crate::replica::{Charge, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{Capture, CaptureReader, Position, Prefixes};
 use crate::util::vec_map::VecMap;
@@ -21,12 +23,18 @@ use crate::version::{Incarnation, Version};
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 
 /// The logs of this node.
+pub(super) struct Logs {
+    table: Mutex<Table>,
+    listings: Mutex<(Listings, Charge)>,
+}
+
 #[derive(Default)]
-pub(super) struct Logs(Mutex<Vec<Log>>);
+struct Table {
+    by_id: BTreeMap<Version, Log>,
+    ids: BTreeMap<Prefixes, Version>,
+}
 
 struct Log {
-    id: Version,
-    prefixes: Prefixes,
     capture: Arc<Capture>,
     /// A node discards records only under another placement or as another incarnation, so either ends the log.
     began_in: (u64, Incarnation),
@@ -34,7 +42,17 @@ struct Log {
     readers: VecMap<Version, (u64, Instant)>,
 }
 
+impl Log {
+    fn ends_at(&self, cursor: Cursor) -> bool {
+        self.capture.with_log(|log| log.end()) == Some(cursor.position)
+    }
+}
+
 impl Logs {
+    pub(super) fn new(replica: &Replica) -> Self {
+        Self { table: Mutex::default(), listings: Mutex::new((Listings::default(), replica.working_memory.charge(0))) }
+    }
+
     /// Answers a follower at the node `from`, or says why this node is no source at present.
     pub(super) fn answer(
         &self,
@@ -50,12 +68,12 @@ impl Logs {
         let (store, shards) = (CaptureReader(&replica.store), replica.topology.shards());
         let is_shared =
             |slot| [from, replica.number].iter().all(|node| shards.replicas(shards.of_slot(slot)).contains(node));
-        let (mut shown, mut changed) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
         if is_on(Mutation::NewSourceListsNothing) {
             cursor.listed = Position::END;
         }
         if cursor.listed < Position::END {
-            (shown, cursor.listed) = store.versions(&capture, cursor.listed, is_shared);
+            (changed, cursor.listed) = self.list(store, question, cursor.listed, is_new);
         } else if cursor.position < end {
             let batch = capture.with_log(|log| log.read(cursor.position)).flatten();
             (changed, cursor.position) = batch.ok_or("has lost the changed keys")?;
@@ -65,49 +83,85 @@ impl Logs {
             let slot = Slot::of_key(&key);
             is_shared(slot).then(|| (store.version_of(slot, &key), key)).map(|(version, key)| (key, version))
         };
-        shown.extend(question.keys.iter().cloned().chain(changed).filter_map(with_version));
+        let shown = question.keys.iter().cloned().chain(changed).filter_map(with_version).collect();
         match check(replica, question.epoch)? == began_in && !capture.is_lost() {
             true => Ok(Answer { is_new, cursor, end, shown, definitions }),
             false => Err("has lost the changed keys".to_owned()),
         }
     }
 
+    /// The next keys of the listing of a follower, and the position behind them.
+    fn list(
+        &self,
+        store: CaptureReader<'_>,
+        question: &Question,
+        from: Position,
+        is_new: bool,
+    ) -> (Vec<Bytes>, Position) {
+        let has_others = self.table.lock().ids.len() > 1;
+        self.with_listings(|listings| {
+            if is_new {
+                listings.end(question.reader);
+            }
+            listings.seek(question.reader, &copy_of(&question.prefixes), from);
+            // After a start all followers begin at once. By their second questions, the walk knows of them all.
+            if is_new && has_others {
+                return (Vec::new(), from);
+            }
+            listings.next(&|from, wanted| store.names(from, |key| wanted.has(key)), question.reader)
+        })
+    }
+
+    fn with_listings<T>(&self, act: impl FnOnce(&mut Listings) -> T) -> T {
+        let (listings, charge) = &mut *self.listings.lock();
+        let result = act(listings);
+        charge.resize(listings.memory());
+        result
+    }
+
     /// Whether the log of this cursor may have keys behind it.
     pub(super) fn has_changes(&self, cursor: Cursor) -> bool {
-        let logs = self.0.lock();
-        let end = logs.iter().find(|log| log.id == cursor.log).and_then(|log| log.capture.with_log(|log| log.end()));
-        end != Some(cursor.position)
+        self.table.lock().by_id.get(&cursor.log).is_none_or(|log| !log.ends_at(cursor))
     }
 
     /// Forgets the followers that have gone, and ends the logs that have none.
     pub(super) fn expire(&self, replica: &Replica) {
-        let now = Instant::now();
-        close(&mut self.0.lock(), replica, |log| {
+        let (now, mut readers) = (Instant::now(), BTreeSet::new());
+        let mut table = self.table.lock();
+        let Table { by_id, ids } = &mut *table;
+        by_id.retain(|_, log| {
             log.readers.retain(|_, (_, asked_at)| now < *asked_at + LEASE);
-            log.readers.is_empty()
+            readers.extend(log.readers.keys().copied());
+            if log.readers.is_empty() {
+                CaptureReader(&replica.store).close(&log.capture);
+            }
+            !log.readers.is_empty()
         });
+        ids.retain(|_, id| by_id.contains_key(id));
+        drop(table);
+        self.with_listings(|listings| listings.keep_only(&readers));
     }
 
     /// The capture for a question, the place of its follower there, and the end of its log. What no follower needs any more is dropped.
     fn find_place(&self, replica: &Replica, question: &Question) -> Option<(Arc<Capture>, Cursor, u64)> {
-        let logs = &mut *self.0.lock();
-        let began_in = (replica.topology.epoch, replica.incarnation());
-        let is_for_question = |log: &Log| log.prefixes == question.prefixes;
-        let is_outdated = |log: &Log| log.began_in != began_in && !is_on(Mutation::IndexIgnoresSwitch);
-        close(logs, replica, |log| is_for_question(log) && (is_outdated(log) || log.capture.is_lost()));
-        let position = logs.iter().position(is_for_question).unwrap_or_else(|| {
-            let (id, prefixes) =
-                (replica.next_id(), Prefixes(question.prefixes.0.iter().map(|it| it.to_vec().into()).collect()));
-            let capture = CaptureReader(&replica.store).open_log(prefixes.clone());
-            logs.push(Log { id, prefixes, capture, began_in, readers: VecMap::new() });
-            logs.len() - 1
+        let Table { by_id, ids } = &mut *self.table.lock();
+        let (store, began_in) = (CaptureReader(&replica.store), (replica.topology.epoch, replica.incarnation()));
+        let is_current =
+            |log: &Log| (log.began_in == began_in || is_on(Mutation::IndexIgnoresSwitch)) && !log.capture.is_lost();
+        let id = ids.get(&question.prefixes).copied().filter(|id| is_current(&by_id[id])).unwrap_or_else(|| {
+            let (id, prefixes) = (replica.next_id(), copy_of(&question.prefixes));
+            by_id.insert(id, Log { capture: store.open_log(prefixes.clone()), began_in, readers: VecMap::new() });
+            if let Some(outdated) = ids.insert(prefixes, id).and_then(|id| by_id.remove(&id)) {
+                store.close(&outdated.capture);
+            }
+            id
         });
-        let Log { id, capture, readers, .. } = &mut logs[position];
+        let Log { capture, readers, .. } = by_id.get_mut(&id)?;
         capture.with_log(|log| {
             // A listing is finished even if the log has moved on meanwhile. Otherwise quick writers could keep it from ever ending.
             let is_usable =
-                |cursor: &Cursor| cursor.log == *id && (cursor.listed < Position::END || log.has(cursor.position));
-            let begun = Cursor { log: *id, listed: Position::default(), position: log.end() };
+                |cursor: &Cursor| cursor.log == id && (cursor.listed < Position::END || log.has(cursor.position));
+            let begun = Cursor { log: id, listed: Position::default(), position: log.end() };
             let cursor = question.cursor.filter(is_usable).unwrap_or(begun);
             readers.insert(question.reader, (cursor.position, Instant::now()));
             log.trim(readers.values().map(|&(position, _)| position).min().unwrap_or_default());
@@ -127,8 +181,7 @@ fn check(replica: &Replica, epoch: u64) -> Result<(u64, Incarnation), &'static s
     Ok((epoch, replica.incarnation()))
 }
 
-fn close(logs: &mut Vec<Log>, replica: &Replica, ends: impl FnMut(&mut Log) -> bool) {
-    for log in logs.extract_if(.., ends) {
-        CaptureReader(&replica.store).close(&log.capture);
-    }
+/// Prefixes are kept for long, and the buffer of a question is not.
+fn copy_of(prefixes: &Prefixes) -> Prefixes {
+    Prefixes(prefixes.0.iter().map(|prefix| Bytes::copy_from_slice(prefix)).collect())
 }

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `definitions.rs`, `commands.rs` | the table of indexes and aliases, and the commands that change it |
 //! | `indexes.rs`, `followed.rs` | the indexes of a node, as its sessions share them |
-//! | `logs.rs` | a node as a *source*: it tells indexes which keys have changed |
+//! | `logs.rs`, `listings.rs` | a node as a *source*: it tells indexes which keys have changed |
 //! | `sources.rs`, `reads.rs`, `follower.rs` | the *follower* of an index asks its sources, reads these keys, and indexes them |
 //! | `room.rs` | what a follower does when memory is short |
 //! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
@@ -22,6 +22,7 @@ mod follower;
 mod gathering;
 pub(in crate::command) mod indexes;
 mod info;
+mod listings;
 mod logs;
 mod messages;
 mod reads;

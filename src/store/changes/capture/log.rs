@@ -8,28 +8,12 @@ use bytes::Bytes;
 use foldhash::HashSet;
 
 use super::notes::{BATCH_KEY_BYTES, BATCH_KEYS};
-use crate::database::{Database, name_of};
 
 /// Beyond this size the oldest names are dropped. A reader that still needs them has to list all keys again.
 pub(crate) const LOG_BYTES_MAX: usize = 16 << 20;
 /// So much memory is kept while the log is short.
-const KEPT_BYTES: usize = 64 << 10;
+const KEPT_BYTES: usize = 2 << 10;
 const LENGTH_BYTES: usize = size_of::<u32>();
-
-/// The keys of database 0 whose names begin with one of these.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Prefixes(pub(crate) Vec<Bytes>);
-
-impl Prefixes {
-    #[inline]
-    pub(super) fn contain(&self, key: &[u8]) -> bool {
-        let name = name_of(key);
-        // Most keys differ in their first byte, which spares the call that compares the rest.
-        let is_prefix =
-            |prefix: &Bytes| prefix.is_empty() || prefix.first() == name.first() && name.starts_with(prefix);
-        self.0.iter().any(is_prefix) && Database::of(key) == Database::DEFAULT
-    }
-}
 
 #[derive(Default)]
 pub(crate) struct KeyLog {
@@ -125,18 +109,5 @@ mod tests {
         log.add(&key);
         assert!(!log.has(0) && !log.has(second) && log.byte_len() <= LOG_BYTES_MAX);
         assert_eq!(log.read(last), Some((vec![key.into()], log.end())));
-    }
-
-    #[test]
-    fn prefixes_are_those_of_names_in_database_0() {
-        let prefixes = Prefixes(vec!["a:".into(), "bb".into()]);
-        assert_eq!(
-            [&b"a:1"[..], b"bb", b"b", b"", b"a"].map(|key| prefixes.contain(key)),
-            [true, true, false, false, false]
-        );
-        let elsewhere = Database::new(1).unwrap().qualify(b"a:1");
-        let all = Prefixes(vec![Bytes::new()]);
-        assert!(!prefixes.contain(&elsewhere) && !all.contain(&elsewhere) && all.contain(b""));
-        assert!(all.contain(&Database::DEFAULT.qualify(&elsewhere)));
     }
 }

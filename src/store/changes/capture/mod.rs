@@ -6,11 +6,13 @@
 
 mod log;
 mod notes;
+mod prefixes;
 mod reader;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use log::{LOG_BYTES_MAX, Prefixes};
-pub(in crate::store) use notes::Captures;
-pub(crate) use notes::{Capture, Position};
+pub(crate) use log::LOG_BYTES_MAX;
+pub(crate) use notes::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, Position};
+pub(in crate::store) use notes::{Captures, OpenCaptures};
+pub(crate) use prefixes::{PrefixMap, Prefixes};
 pub(crate) use reader::CaptureReader;

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::{Mutex, RwLock};
 
-use super::log::{KeyLog, Prefixes};
+use super::log::KeyLog;
+use super::prefixes::{PrefixMap, Prefixes};
 use crate::database::Database;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
@@ -22,8 +23,8 @@ const NOTED_BYTES_MAX: usize = 256 << 20;
 /// What a note takes beside the name of its key.
 const NOTE_BYTES: usize = 100;
 /// A page or a batch of changes ends after about so many keys, or bytes of keys.
-pub(super) const BATCH_KEYS: usize = 1024;
-pub(super) const BATCH_KEY_BYTES: usize = 256 << 10;
+pub(crate) const BATCH_KEYS: usize = 1024;
+pub(crate) const BATCH_KEY_BYTES: usize = 256 << 10;
 
 /// A place in an order of all keys that is the same at every node: the slot, and a position within it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -101,16 +102,6 @@ pub(super) struct ChangedNames {
 impl Capture {
     pub(super) fn new(kind: Kind, prefixes: Option<Prefixes>) -> Arc<Self> {
         Arc::new(Self { prefixes, notes: Mutex::new(Notes { kind, bytes: 0, is_lost: false }) })
-    }
-
-    /// Whether it notes the changes of this key.
-    #[inline]
-    pub(super) fn concerns(&self, key: &[u8]) -> bool {
-        self.prefixes.as_ref().map_or_else(|| Database::of(key) != Database::INTERNAL, |prefixes| prefixes.contain(key))
-    }
-
-    pub(in crate::store::changes) fn is_snapshot(&self) -> bool {
-        matches!(self.notes.lock().kind, Kind::Snapshot(_))
     }
 
     /// Calls `act` with its log. `None` if it is none, or has missed a change.
@@ -242,10 +233,53 @@ impl ChangedNames {
 
 /// The open captures of a store.
 pub(in crate::store) struct Captures {
-    /// The oldest is first, and has the first claim to the room.
-    pub(in crate::store::changes) open: RwLock<Vec<Arc<Capture>>>,
+    pub(in crate::store::changes) open: RwLock<OpenCaptures>,
     /// The memory that they may take together.
     room: AtomicUsize,
+}
+
+#[derive(Default)]
+pub(in crate::store) struct OpenCaptures {
+    /// The oldest is first, and has the first claim to the room.
+    all: Vec<Arc<Capture>>,
+    without_prefixes: Vec<Arc<Capture>>,
+    by_prefix: PrefixMap<Arc<Capture>>,
+}
+
+impl OpenCaptures {
+    pub(super) fn add(&mut self, capture: &Arc<Capture>) {
+        self.all.push(Arc::clone(capture));
+        match &capture.prefixes {
+            Some(prefixes) => self.by_prefix.insert(prefixes, capture),
+            None => self.without_prefixes.push(Arc::clone(capture)),
+        }
+    }
+
+    pub(super) fn remove(&mut self, capture: &Arc<Capture>) {
+        let is_it = |other: &Arc<Capture>| Arc::ptr_eq(other, capture);
+        self.all.retain(|other| !is_it(other));
+        match &capture.prefixes {
+            Some(prefixes) => self.by_prefix.remove(prefixes, is_it),
+            None => self.without_prefixes.retain(|other| !is_it(other)),
+        }
+    }
+
+    pub(in crate::store::changes) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(in crate::store::changes) fn has_snapshots(&self) -> bool {
+        self.without_prefixes.iter().any(|capture| matches!(capture.notes.lock().kind, Kind::Snapshot(_)))
+    }
+
+    /// Calls `visit` with those that note the changes of this key.
+    #[inline]
+    fn visit(&self, key: &[u8], mut visit: impl FnMut(&Arc<Capture>)) {
+        self.by_prefix.visit(key, &mut visit);
+        if !self.without_prefixes.is_empty() && Database::of(key) != Database::INTERNAL {
+            self.without_prefixes.iter().for_each(visit);
+        }
+    }
 }
 
 impl Default for Captures {
@@ -259,7 +293,7 @@ impl Captures {
     pub(in crate::store::changes) fn set_room(&self, room: usize) -> usize {
         self.room.store(room, Ordering::Relaxed);
         let mut left = room;
-        for capture in self.open.read().iter() {
+        for capture in &self.open.read().all {
             let mut notes = capture.notes.lock();
             notes.fit_into(&mut left);
             notes.free_if_lost();
@@ -269,14 +303,16 @@ impl Captures {
 
     /// Gives up all captures, because more changes than can be noted.
     pub(in crate::store) fn lose_all(&self) {
-        for capture in self.open.read().iter() {
+        for capture in &self.open.read().all {
             capture.notes.lock().is_lost = true;
         }
     }
 
     /// Whether any of them notes the changes of this key.
     pub(in crate::store::changes) fn concern(&self, key: &[u8]) -> bool {
-        self.open.read().iter().any(|capture| capture.concerns(key))
+        let mut is_noted = false;
+        self.open.read().visit(key, |_| is_noted = true);
+        is_noted
     }
 
     pub(in crate::store::changes) fn note(&self, change: Change<'_>) {
@@ -289,13 +325,13 @@ impl Captures {
             return;
         }
         let (key, mut room) = (change.key(), self.room.load(Ordering::Relaxed));
-        for capture in self.open.read().iter().filter(|capture| capture.concerns(key)) {
+        self.open.read().visit(key, |capture| {
             let notes = &mut *capture.notes.lock();
             if !notes.is_lost && notes.kind.add(change) {
                 notes.bytes += NOTE_BYTES + key.len();
             }
             notes.fit_into(&mut room);
-        }
+        });
     }
 }
 

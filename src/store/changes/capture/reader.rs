@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::log::{KeyLog, Prefixes};
+use super::log::KeyLog;
 use super::notes::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, ChangedNames, Kind, OldRecords, Position};
+use super::prefixes::Prefixes;
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::listing::digest::select_page;
+use crate::store::records::segments::position_of;
 use crate::store::{LocalKvStore, StoredRecord};
 use crate::version::Version;
 
 /// How long the beginning of a snapshot waits for the lock of a slot, which a slow script may hold.
 const LOCK_WAIT: Duration = Duration::from_millis(20);
-/// A page of versions ends when so many keys were looked at, however few have had the prefixes.
+/// A page of names ends when so many keys were looked at, however few have had the prefixes.
 const VISITED_KEYS_MAX: usize = 8 * BATCH_KEYS;
 
 /// A store, as its captures show it. Each record that it returns counts as read, but not toward eviction.
@@ -46,14 +48,12 @@ impl CaptureReader<'_> {
         self.0.slots[slot.as_usize()].lock().version_of(self.0.hashed(key))
     }
 
-    /// Some keys of a capture in the wanted slots from a position on, with their versions, and the position up to which they are
-    /// complete. Tombstones are among them. This does not count as a read.
-    pub(crate) fn versions(
+    /// Some wanted keys from a position on, in order, and the position up to which they are complete. Tombstones are among them.
+    pub(crate) fn names(
         self,
-        capture: &Capture,
         mut position: Position,
-        is_wanted: impl Fn(Slot) -> bool,
-    ) -> (Vec<(Bytes, Version)>, Position) {
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> (Vec<(Position, Bytes)>, Position) {
         let (mut found, mut visited, mut key_bytes) = (Vec::new(), 0, 0);
         while found.len() < BATCH_KEYS
             && visited < VISITED_KEYS_MAX
@@ -62,29 +62,30 @@ impl CaptureReader<'_> {
         {
             position = Position::after(slot);
             let table = self.0.slots[slot.as_usize()].lock();
-            if table.records.len() == 0 || !is_wanted(slot) {
+            if table.records.len() == 0 {
                 continue;
             }
             let (records, next) = select_page(&table, within);
             visited += records.len();
-            for record in records.into_iter().filter(|record| capture.concerns(record.key())) {
+            for record in records.into_iter().filter(|record| is_wanted(record.key())) {
                 key_bytes += record.key().len();
-                found.push((Bytes::copy_from_slice(record.key()), record.version()));
+                found.push((Position::new(slot, position_of(record.key())), Bytes::copy_from_slice(record.key())));
             }
             position = next.map_or(position, |next| Position::new(slot, next));
         }
+        found.sort_unstable();
         (found, position)
     }
 
     fn open(self, kind: Kind, prefixes: Option<Prefixes>) -> Arc<Capture> {
         let capture = Capture::new(kind, prefixes);
-        self.0.observers().change_captures(|captures| captures.push(Arc::clone(&capture)));
+        self.0.observers().change_captures(|captures| captures.add(&capture));
         capture
     }
 
     /// Notes no more changes for a capture.
     pub(crate) fn close(self, capture: &Arc<Capture>) {
-        self.0.observers().change_captures(|captures| captures.retain(|other| !Arc::ptr_eq(other, capture)));
+        self.0.observers().change_captures(|captures| captures.remove(capture));
     }
 
     /// The record of each of these keys. `None` if a snapshot was read beyond one of them.
