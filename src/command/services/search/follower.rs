@@ -1,14 +1,14 @@
 //! The task that keeps one index up to date. It carries out what `sources.rs` decides.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::copies::FormerCopies;
 use super::followed::{Content, Followed, Refreshed, State, Waiter};
 use super::indexes::Indexes;
 use super::logs::LEASE;
@@ -21,14 +21,13 @@ use crate::coordinator::QuorumError;
 use crate::mutation::{Mutation, is_on};
 use crate::node::IndexStage;
 use crate::peer::{PeerReply, PeerResponse};
-use crate::replica::{Charge, FanOut, Patience, Replica};
+use crate::replica::{FanOut, Patience, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::search::Index;
 use crate::store::{LOG_BYTES_MAX, Position, Prefixes, StoredRecord};
 use crate::time::UnixMs;
 use crate::util::lanes::Lane;
 use crate::util::task::{self, off_thread};
-use crate::util::working_memory::Need;
 use crate::version::Version;
 
 /// Without searches, a refresh begins so long after a change at this node, and otherwise after [`IDLE_INTERVAL`].
@@ -40,11 +39,6 @@ const CLOCK_STEP_MS: u64 = 1000;
 const DUE_KEYS_MAX: usize = 1024;
 /// So many absent keys are remembered within a refresh.
 const ABSENT_KEYS_MAX: usize = 1 << 16;
-/// A change waits so long for searches, and as long again as a copy of the index would take, before it makes one.
-const COPY_DELAY_MIN: Duration = Duration::from_millis(20);
-const COPIED_BYTES_PER_MICROSECOND: usize = 500;
-/// While long searches hold so many earlier copies, a change has to wait.
-const FORMER_COPIES_MAX: usize = 2;
 
 /// Gives each index a follower, and ends the logs and cursors that nobody reads, until the future is dropped.
 pub(super) async fn run_all(indexes: &Arc<Indexes>) {
@@ -129,8 +123,7 @@ struct Follower {
     dropped_bytes: Option<usize>,
     /// The evictions before the running refresh.
     evicted: u64,
-    /// The copies of the index that it has left to long searches, with their memory.
-    former_copies: Vec<(Weak<RwLock<Content>>, Charge)>,
+    former_copies: FormerCopies,
 }
 
 impl Follower {
@@ -150,7 +143,7 @@ impl Follower {
             drops,
             dropped_bytes: None,
             evicted: 0,
-            former_copies: Vec::new(),
+            former_copies: FormerCopies::default(),
             indexes,
             replica,
             followed,
@@ -164,7 +157,7 @@ impl Follower {
                 return bytes;
             }
             self.follow_topology().await;
-            self.forget_unused_copies();
+            self.former_copies.forget_unused(&self.followed);
             if self.running.is_none() {
                 self.begin_if_due().await;
             } else if is_on(Mutation::RunningRefreshIsJoined) {
@@ -391,42 +384,11 @@ impl Follower {
         is_quick: bool,
         act: impl FnOnce(&mut Content) -> T + Send + 'static,
     ) -> T {
-        let mut content = self.lock_or_copy().await;
+        let mut content = self.former_copies.lock_or_copy(&self.followed, &self.replica).await;
         let change = move || (act(&mut content), content.index.memory());
         let (result, memory) = if is_quick { change() } else { off_thread(Lane::Indexes, change).await };
         self.room.count(memory);
         result
-    }
-
-    /// Locks the index for a change. It waits for long searches only as long as a copy would take, and then changes such a copy.
-    /// Otherwise all later searches would wait behind it, as they do if there is no room for a copy.
-    async fn lock_or_copy(&mut self) -> OwnedRwLockWriteGuard<Content> {
-        let shared = Arc::clone(&self.followed.content.lock());
-        let memory = self.followed.state.lock().memory;
-        let patience = COPY_DELAY_MIN + Duration::from_micros((memory / COPIED_BYTES_PER_MICROSECOND) as u64);
-        let mut charge = self.replica.working_memory.empty_reservation();
-        loop {
-            if let Ok(content) = timeout(patience, Arc::clone(&shared).write_owned()).await {
-                return content;
-            }
-            self.forget_unused_copies();
-            if self.former_copies.len() < FORMER_COPIES_MAX && charge.try_grow(Need { bytes: memory, growth: 0 }, false)
-            {
-                break;
-            }
-        }
-        self.followed.state.lock().former_memory += charge.bytes();
-        self.former_copies.push((Arc::downgrade(&shared), charge));
-        let former = shared.read_owned().await;
-        let copy = Arc::new(RwLock::new(off_thread(Lane::Indexes, move || Content::clone(&former)).await));
-        let former = std::mem::replace(&mut *self.followed.content.lock(), Arc::clone(&copy));
-        task::spawn_blocking(move || drop(former));
-        copy.write_owned().await
-    }
-
-    fn forget_unused_copies(&mut self) {
-        self.former_copies.retain(|(content, _)| content.strong_count() > 0);
-        self.followed.state.lock().former_memory = self.former_copies.iter().map(|(_, charge)| charge.bytes()).sum();
     }
 
     /// Ends the running refresh if it is complete or cannot be. Returns whether it has.

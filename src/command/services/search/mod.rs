@@ -8,13 +8,14 @@
 //! | `indexes.rs`, `followed.rs` | the indexes of a node, as its sessions share them |
 //! | `logs.rs`, `listings.rs` | a node as a *source*: it tells indexes which keys have changed |
 //! | `sources.rs`, `reads.rs`, `follower.rs` | the *follower* of an index asks its sources, reads these keys, and indexes them |
-//! | `room.rs` | what a follower does when memory is short |
+//! | `room.rs`, `copies.rs` | what a follower does when memory is short, or long searches hold its index |
 //! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
 //! | `gathering.rs`, `remote.rs` | the client's node gives each shard to a searcher |
 //! | `searching.rs`, `replies.rs`, `cursors.rs`, `info.rs` | FT.SEARCH, FT.AGGREGATE, FT.CURSOR and FT.INFO |
 //! | `messages.rs`, `wire.rs` | `RSEARCH` |
 
 mod commands;
+mod copies;
 mod cursors;
 mod definitions;
 mod followed;
