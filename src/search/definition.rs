@@ -27,6 +27,8 @@ const LEFT_OUT: &[&str] = &[
 pub(crate) struct Definition {
     /// The words of FT.CREATE behind the name. All else is parsed from them.
     pub(crate) words: Vec<Bytes>,
+    /// Their size, with a space behind each.
+    pub(crate) byte_len: usize,
     /// Hashes or JSON documents.
     pub(crate) kind: Kind,
     /// There is at least one, which may be empty.
@@ -81,12 +83,14 @@ bitflags::bitflags! {
 impl Definition {
     /// Parses the words of FT.CREATE behind the name.
     pub(crate) fn parse(words: Vec<Bytes>) -> Result<Self> {
-        if words.iter().map(|word| word.len() + 1).sum::<usize>() > BYTES_MAX {
+        let byte_len = words.iter().map(|word| word.len() + 1).sum();
+        if byte_len > BYTES_MAX {
             return invalid(format_args!("The definition of an index may have {BYTES_MAX} bytes"));
         }
         let mut arguments = Arguments(&words);
         let mut definition = Self {
             words: Vec::new(),
+            byte_len,
             kind: Kind::Hash,
             prefixes: Vec::new(),
             language: Language::default(),

@@ -211,6 +211,11 @@ impl Index {
         self.entries.iter().flatten().map(|entry| entry.record.key())
     }
 
+    /// When the next document expires or loses a field.
+    pub(crate) fn next_due(&self) -> UnixMs {
+        self.due.first().map_or(NEVER, |&(at, _)| at)
+    }
+
     /// The keys of the documents that have expired at `now`, or have lost a field.
     pub(crate) fn due_keys(&self, now: UnixMs) -> impl Iterator<Item = Bytes> {
         self.due.range(..=(now, DocumentId::MAX)).filter_map(|&(_, id)| self.key_of(id))

@@ -294,3 +294,37 @@ async fn tagvals_lists_each_tag_that_some_document_still_has_once() {
     assert_eq!(ask(&cluster, 1, "FT.TAGVALS items kind").await, "*4\r\n$2\r\nk0\r\n$2\r\nk1\r\n$2\r\nk2\r\n$4\r\nrare");
     assert_eq!(ask(&cluster, 1, "FT.TAGVALS items name").await, "-The index has no TAG field `name`");
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_of_hundreds_of_idle_indexes_finds_its_documents_also_after_a_restart() {
+    let cluster = five().start().await;
+    let for_all = |command: &str| (0..300).map(|tenant| command.replace('#', &tenant.to_string())).collect::<Vec<_>>();
+    cluster.call_all(0, &for_all("HSET t#:a v 1")).await;
+    assert_eq!(
+        cluster.call_all(0, &for_all("FT.CREATE i# PREFIX 1 t#: SCHEMA v TAG")).await,
+        vec![ClientReply::value("+OK"); 300]
+    );
+    cluster.sleep_ms(3000).await;
+    cluster.crash(1);
+    cluster.call_all(0, &for_all("HSET t#:b v 1")).await;
+    cluster.start(1);
+    cluster.until_in_sync().await;
+    cluster.sleep_ms(3000).await;
+    assert_eq!(
+        cluster.call_all(1, &for_all("FT.SEARCH i# * LIMIT 0 0")).await,
+        vec![ClientReply::value("*1\r\n:2"); 300]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_index_follows_writes_and_expiries_without_a_search() {
+    let cluster = with_items(three(), 0).await;
+    let is_empty = async || ask(&cluster, 1, "INFO memory").await.contains("used_memory_indexes:0\r");
+    cluster.sleep_ms(70_000).await;
+    assert!(is_empty().await);
+    cluster.call_all(0, &["HSET item:0 name tea", "EXPIRE item:0 10"]).await;
+    cluster.sleep_ms(300).await;
+    assert!(!is_empty().await);
+    cluster.sleep_ms(12_000).await;
+    assert!(is_empty().await);
+}

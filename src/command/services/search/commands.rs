@@ -236,6 +236,9 @@ pub(in crate::command) fn serve_peer(
     let indexes = &context.server.indexes;
     let is_known = match Request::decode(Bytes::copy_from_slice(request)).ok_or(CommandError::Syntax)? {
         Request::Changes(question) => return Ok(context.bulk(indexes.answer(peer, &question).encode())),
+        Request::News(epoch, places) => {
+            return Ok(context.bulk(indexes.logs.with_news(&indexes.coordinator.replica, epoch, &places).encode()));
+        }
         Request::Start(id, order) => {
             remote::start(indexes, peer, id, order);
             true
@@ -260,5 +263,5 @@ pub(crate) async fn maintain_indexes(server: Arc<Server>) {
         indexes.catch_up().await;
         sharing(&indexes.definitions, &server.coordinator).run().await;
     };
-    tokio::join!(share, follower::run_all(indexes));
+    tokio::join!(share, follower::run_all(indexes), indexes.idle.run(&indexes.coordinator, &indexes.logs));
 }

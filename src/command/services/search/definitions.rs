@@ -13,8 +13,10 @@ use crate::search::Definition;
 use crate::value::wire::{Reader, put_bytes, put_number};
 use crate::version::Version;
 
-const INDEXES_MAX: usize = 256;
-const ALIASES_MAX: usize = 1024;
+const INDEXES_MAX: usize = 4096;
+/// The words of all definitions. Each node keeps them beside its limit of memory.
+const BYTES_MAX: usize = 16 << 20;
+const ALIASES_MAX: usize = 4096;
 const NAME_BYTES_MAX: usize = 512;
 
 /// What a name stands for.
@@ -94,8 +96,10 @@ impl Definitions {
 
     /// The indexes, sorted by name.
     pub(super) fn indexes(&self) -> impl Iterator<Item = Defined> {
-        let indexes = self.iter().filter(|(.., entry)| matches!(***entry, Entry::Index(_)));
-        indexes.filter_map(|(name, ..)| self.resolve(name.as_bytes()))
+        self.iter().filter_map(|(name, version, entry)| {
+            let Entry::Index(definition) = &**entry else { return None };
+            Some(Defined { name: name.clone(), version, definition: Arc::clone(definition) })
+        })
     }
 
     /// The aliases, each with the name of its index.
@@ -111,13 +115,24 @@ impl Definitions {
         } else if self.indexes().count() >= INDEXES_MAX {
             return Err(CommandError::text(format!("There may be {INDEXES_MAX} indexes; drop one first")));
         }
-        Ok(set(name, Entry::Index(definition.into())))
+        self.define(name, definition)
     }
 
     /// FT.ALTER.
     pub(super) fn alter(&self, name: &str, fields: &[Bytes]) -> Decision {
         let Defined { name, definition, .. } = self.resolve(name.as_bytes()).ok_or(UNKNOWN_INDEX)?;
         let definition = definition.with_fields(fields).map_err(|error| CommandError::text(error.to_string()))?;
+        self.define(name, definition)
+    }
+
+    fn define(&self, name: String, definition: Definition) -> Decision {
+        let others: usize =
+            self.indexes().filter(|index| index.name != name).map(|index| index.definition.byte_len).sum();
+        if others + definition.byte_len > BYTES_MAX {
+            return Err(CommandError::text(format!(
+                "All definitions together may have {BYTES_MAX} bytes; drop an index first"
+            )));
+        }
         Ok(set(name, Entry::Index(definition.into())))
     }
 

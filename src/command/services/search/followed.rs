@@ -96,6 +96,13 @@ impl Followed {
         refreshed.await.unwrap_or(Err(Failure::Outdated))
     }
 
+    /// Returns once a search waits for a refresh.
+    pub(super) async fn until_awaited(&self) {
+        while self.waiters.lock().as_ref().is_none_or(Vec::is_empty) {
+            self.has_waiters.notified().await;
+        }
+    }
+
     pub(super) fn take_waiters(&self) -> Vec<Waiter> {
         self.waiters.lock().as_mut().map(std::mem::take).unwrap_or_default()
     }

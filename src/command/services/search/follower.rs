@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use tokio::time::{Instant, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::copies::FormerCopies;
 use super::followed::{Content, Followed, Refreshed, State, Waiter};
+use super::idle::{IDLE_INTERVAL, Idle};
 use super::indexes::Indexes;
 use super::logs::LEASE;
 use super::messages::{Answer, Failure, Question, Request};
@@ -20,7 +21,7 @@ use super::wire::Wire;
 use crate::coordinator::QuorumError;
 use crate::mutation::{Mutation, is_on};
 use crate::node::IndexStage;
-use crate::peer::{PeerReply, PeerResponse};
+use crate::peer::{PeerReply, PeerResponse, Release};
 use crate::replica::{FanOut, Patience, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::search::Index;
@@ -30,9 +31,8 @@ use crate::util::lanes::Lane;
 use crate::util::task::{self, off_thread};
 use crate::version::Version;
 
-/// Without searches, a refresh begins so long after a change at this node, and otherwise after [`IDLE_INTERVAL`].
+/// Without searches, a refresh begins so long after a change at this node, and otherwise when a source has news.
 const CHANGE_DELAY: Duration = Duration::from_millis(100);
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A smaller step of the clock is not worth a listing of all keys.
 const CLOCK_STEP_MS: u64 = 1000;
 /// So many documents that are due are read at a time.
@@ -47,14 +47,17 @@ pub(super) async fn run_all(indexes: &Arc<Indexes>) {
     let mut expiry = interval(LEASE);
     loop {
         let wanted = indexes.with_formers();
-        let is_wanted = |followed: &Arc<Followed>| wanted.iter().any(|other| Arc::ptr_eq(other, followed));
-        for (followed, task) in followers.extract_if(.., |(followed, _)| !is_wanted(followed)).collect::<Vec<_>>() {
+        let address = |followed: &Arc<Followed>| Arc::as_ptr(followed).addr();
+        let mut unfollowed: HashSet<usize> = wanted.iter().map(address).collect();
+        for (followed, task) in
+            followers.extract_if(.., |(followed, _)| !unfollowed.remove(&address(followed))).collect::<Vec<_>>()
+        {
             task.abort();
             drop(task.await);
             task::spawn_blocking(move || drop(followed));
         }
         for followed in wanted {
-            if !followers.iter().any(|(known, _)| Arc::ptr_eq(known, &followed)) {
+            if unfollowed.remove(&address(&followed)) {
                 let task = tokio::spawn(task::boxed(follow(Arc::clone(indexes), Arc::clone(&followed))));
                 followers.push((followed, AbortOnDropHandle::new(task)));
             }
@@ -156,6 +159,9 @@ impl Follower {
             if let Some(bytes) = self.dropped_bytes {
                 return bytes;
             }
+            if self.running.is_none() && self.began_at.is_some_and(|at| at.elapsed() >= IDLE_INTERVAL) {
+                self.wait_while_idle().await;
+            }
             self.follow_topology().await;
             self.former_copies.forget_unused(&self.followed);
             if self.running.is_none() {
@@ -175,6 +181,37 @@ impl Follower {
                 self.take(node, answer_in(response)).await;
                 self.conclude();
             }
+        }
+    }
+
+    /// Waits for a search or a change, unless something is left to do. A source of 0.4.0 cannot be polled.
+    async fn wait_while_idle(&mut self) {
+        let state = *self.followed.state.lock();
+        let may_wait =
+            state.is_built && !state.has_failed && state.former_memory == 0 && self.replica.all_have(Release::V0_5);
+        let Some(cursors) = self.sources.idle_cursors().filter(|_| may_wait) else { return };
+        let Some(own) = self.sources.cursor(self.replica.number).filter(|&own| !self.indexes.logs.has_changes(own))
+        else {
+            return;
+        };
+        self.absent = HashMap::default();
+        let due_at = self.followed.read().await.index.next_due();
+        let idle = Idle {
+            reader: self.id,
+            epoch: self.epoch.unwrap_or_default(),
+            cursors,
+            due_at,
+            room: Arc::downgrade(&self.room),
+        };
+        let changed = async {
+            self.indexes.logs.until_changed(own).await;
+            sleep(CHANGE_DELAY).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.followed.until_awaited() => {}
+            () = changed => {}
+            () = self.indexes.idle.wait(idle) => {}
         }
     }
 

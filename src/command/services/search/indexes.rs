@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::cursors::Cursors;
 use super::definitions::{Defined, Definitions, Entry};
 use super::followed::Followed;
+use super::idle::IdleFollowers;
 use super::logs::Logs;
 use super::messages::{Answer, Question};
 use super::results::Results;
@@ -30,6 +31,7 @@ pub(in crate::command) struct Indexes {
     followed: Mutex<(u64, BTreeMap<String, Arc<Followed>>)>,
     pub(super) former_has_ended: Notify,
     pub(super) logs: Logs,
+    pub(super) idle: IdleFollowers,
     pub(super) results: Results,
     pub(super) cursors: Arc<Cursors>,
     pub(super) started_at: UnixMs,
@@ -45,6 +47,7 @@ impl Indexes {
             followed: Mutex::default(),
             former_has_ended: Notify::new(),
 
+            idle: IdleFollowers::default(),
             results: Results::default(),
             cursors: Arc::default(),
         }
@@ -115,13 +118,13 @@ impl Indexes {
     pub(in crate::command) async fn export(&self) -> Vec<IndexDefinition> {
         self.catch_up().await;
         let definitions = self.definitions.read();
+        let mut aliases = BTreeMap::<&String, Vec<_>>::new();
+        for (alias, index) in definitions.aliases() {
+            aliases.entry(index).or_default().push(alias.clone().into());
+        }
         let export = |Defined { name, definition, .. }| IndexDefinition {
             words: definition.words.iter().map(|word| word.to_vec()).collect(),
-            aliases: definitions
-                .aliases()
-                .filter(|(_, index)| **index == name)
-                .map(|(alias, _)| alias.clone().into())
-                .collect(),
+            aliases: aliases.remove(&name).unwrap_or_default(),
             name: name.into(),
         };
         definitions.indexes().map(export).collect()

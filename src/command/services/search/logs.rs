@@ -19,7 +19,7 @@ use crate::store::{Capture, CaptureReader, Position, Prefixes};
 use crate::util::vec_map::VecMap;
 use crate::version::{Incarnation, Version};
 
-/// A follower that has not asked for so long loses its place. One that is idle asks every second.
+/// A follower that has not asked for so long loses its place. For one that is idle, its node asks.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 
 /// The logs of this node.
@@ -122,6 +122,36 @@ impl Logs {
     /// Whether the log of this cursor may have keys behind it.
     pub(super) fn has_changes(&self, cursor: Cursor) -> bool {
         self.table.lock().by_id.get(&cursor.log).is_none_or(|log| !log.ends_at(cursor))
+    }
+
+    /// Returns once the log of this cursor has keys behind it.
+    pub(super) async fn until_changed(&self, cursor: Cursor) {
+        let capture = self.table.lock().by_id.get(&cursor.log).map(|log| Arc::clone(&log.capture));
+        if let Some(capture) = capture {
+            capture.until_logged(cursor.position).await;
+        }
+    }
+
+    /// Those of these followers that a question would tell something. The others keep their places.
+    pub(super) fn with_news(
+        &self,
+        replica: &Replica,
+        epoch: u64,
+        places: &[(Version, Option<Cursor>)],
+    ) -> Vec<Version> {
+        let Ok(began_in) = check(replica, epoch) else { return Vec::new() };
+        let (mut table, now) = (self.table.lock(), Instant::now());
+        let mut renew = |reader: Version, cursor: Cursor| {
+            let log = table.by_id.get_mut(&cursor.log).filter(|log| log.began_in == began_in && log.ends_at(cursor))?;
+            // A follower that has come further asks once more, so that the log drops what it has read.
+            log.readers.get_mut(&reader).filter(|(position, _)| *position == cursor.position)?.1 = now;
+            Some(())
+        };
+        places
+            .iter()
+            .filter(|&&(reader, cursor)| cursor.and_then(|cursor| renew(reader, cursor)).is_none())
+            .map(|&(reader, _)| reader)
+            .collect()
     }
 
     /// Forgets the followers that have gone, and ends the logs that have none.

@@ -18,6 +18,8 @@ pub(super) enum Request {
     Poll(Version),
     /// A piece of the encoded outcome of an order, and whether it is the last. The reply is `OK` if it is awaited.
     Outcome(Version, Bytes, bool),
+    /// The epoch of idle followers, and their ids and places. The reply has the ids of those that should ask. 0.4.0 does not know it.
+    News(u64, Vec<(Version, Option<Cursor>)>),
 }
 
 /// What a follower asks a source.
@@ -113,7 +115,7 @@ pub(super) enum Failure {
     Unavailable(String),
 }
 
-wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last));
+wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last), 4 => News(epoch, places));
 wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
 wire_struct!(Answer: is_new, cursor, end, shown, definitions);

@@ -8,6 +8,7 @@
 //! | `indexes.rs`, `followed.rs` | the indexes of a node, as its sessions share them |
 //! | `logs.rs`, `listings.rs` | a node as a *source*: it tells indexes which keys have changed |
 //! | `sources.rs`, `reads.rs`, `follower.rs` | the *follower* of an index asks its sources, reads these keys, and indexes them |
+//! | `idle.rs` | one poll for all followers that have nothing to do |
 //! | `room.rs`, `copies.rs` | what a follower does when memory is short, or long searches hold its index |
 //! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
 //! | `gathering.rs`, `remote.rs` | the client's node gives each shard to a searcher |
@@ -21,6 +22,7 @@ mod definitions;
 mod followed;
 mod follower;
 mod gathering;
+mod idle;
 pub(in crate::command) mod indexes;
 mod info;
 mod listings;

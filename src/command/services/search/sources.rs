@@ -186,6 +186,15 @@ impl Sources {
         self.by_node.get(&node)?.cursor
     }
 
+    /// The place at each source, unless one that answers has more to tell or has open keys. One that has failed has no place.
+    pub(super) fn idle_cursors(&self) -> Option<Vec<(NodeNumber, Option<Cursor>)>> {
+        let place = |(&node, source): (&NodeNumber, &Source)| match source.failure {
+            Some(_) => Some((node, None)),
+            None => (source.is_complete() && source.read.is_empty()).then_some((node, source.cursor)),
+        };
+        self.by_node.iter().map(place).collect()
+    }
+
     /// How many keys are open, counted once for each source.
     pub(super) fn open_keys(&self) -> usize {
         self.by_node.values().map(|source| source.read.len() + source.unread.len()).sum()

@@ -3,9 +3,12 @@
 //! A position counts the bytes that were ever added. Reading changes nothing, so a request whose reply was lost is simply repeated.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::HashSet;
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
 
 use super::notes::{BATCH_KEY_BYTES, BATCH_KEYS};
 
@@ -21,15 +24,25 @@ pub(crate) struct KeyLog {
     bytes: VecDeque<u8>,
     /// The position of the first of them.
     start: u64,
+    /// What wakes the readers that wait for the next key, if any do.
+    waiters: Option<Arc<Notify>>,
 }
 
 impl KeyLog {
     pub(super) fn add(&mut self, key: &[u8]) {
         self.bytes.extend(u32::try_from(key.len()).expect("no key has 4 GiB").to_le_bytes());
         self.bytes.extend(key);
+        if let Some(waiters) = self.waiters.take() {
+            waiters.notify_waiters();
+        }
         while self.bytes.len() > LOG_BYTES_MAX {
             self.trim(self.start + (LENGTH_BYTES + self.key_len(0)) as u64);
         }
+    }
+
+    /// A future that ends when the next key is added.
+    pub(super) fn next_key(&mut self) -> OwnedNotified {
+        Arc::clone(self.waiters.get_or_insert_default()).notified_owned()
     }
 
     /// Whether a reader at this position can go on.

@@ -110,6 +110,13 @@ impl Capture {
         Some(act(log))
     }
 
+    /// Returns once its log has a key behind this position, or at once if it is lost.
+    pub(crate) async fn until_logged(&self, position: u64) {
+        if let Some(Some(added)) = self.with_log(|log| (log.end() == position).then(|| log.next_key())) {
+            added.await;
+        }
+    }
+
     /// Whether it has missed a change. What was read from it counts only if this is false afterwards.
     pub(crate) fn is_lost(&self) -> bool {
         self.notes.lock().is_lost
