@@ -433,6 +433,8 @@ pub enum Mutation {
     FailedSearcherIsLeftOut,
     /// A refresh does not read the documents that are due.
     ExpiredDocumentStays,
+    /// A node takes no turn to change the definitions of indexes.
+    DefinitionsChangeAtOnce,
 }
 
 impl Mutation {
@@ -649,6 +651,7 @@ impl Mutation {
         Self::ShardsAreNotFiltered,
         Self::FailedSearcherIsLeftOut,
         Self::ExpiredDocumentStays,
+        Self::DefinitionsChangeAtOnce,
     ];
 }
 

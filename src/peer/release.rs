@@ -20,6 +20,7 @@
 //! As a searcher it takes no steps of an aggregation (`command/services/search/searching.rs`).
 //! It cannot read the definition of an index with vectors of 16 or 8 bits (`command/services/search/indexes.rs`).
 //! As a source it cannot be polled for many followers at once (`command/services/search/idle.rs`).
+//! It takes no turns to change definitions (`command/services/search/turns.rs`).
 //!
 //! It needs the zeros of a large value in full (`peer/values/transfer.rs`).
 //!

@@ -215,6 +215,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::IndexIgnoresSwitch
         | Mutation::ShardsAreNotFiltered
         | Mutation::FailedSearcherIsLeftOut
+        | Mutation::DefinitionsChangeAtOnce
         | Mutation::ExpiredDocumentStays => &["model of searches"],
         Mutation::ListedIntentIsDropped | Mutation::SyncingNodeEndsIntent => &["disks and transfers across power cuts"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],

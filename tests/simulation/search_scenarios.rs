@@ -30,6 +30,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::IndexIgnoresSwitch => an_index_follows_its_keys_to_other_nodes,
         Mutation::ShardsAreNotFiltered | Mutation::FailedSearcherIsLeftOut => each_key_is_found_once_while_a_node_dies,
         Mutation::ExpiredDocumentStays => a_document_leaves_the_results_when_it_expires,
+        Mutation::DefinitionsChangeAtOnce => changes_of_definitions_at_several_nodes_have_one_order,
         _ => return None,
     })
 }
@@ -252,4 +253,53 @@ async fn documents_are_found_again_when_a_clock_that_was_ahead_is_set_right() {
     cluster.sleep_ms(3000).await;
     assert_eq!(found(&cluster, 1).await, ["k"]);
     assert_eq!(cluster.call(1, "EXISTS k").await, ClientReply::value(":1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_of_definitions_at_several_nodes_have_one_order() {
+    for down in 0..5 {
+        let cluster = majorities(5, 3).start().await;
+        cluster.crash(down);
+        let nodes = cluster.running();
+        for &node in &nodes {
+            cluster.delay(node, &nodes, 3);
+        }
+        let successes = async |command: &str| {
+            let mut clients: Vec<_> = nodes
+                .iter()
+                .map(|&node| {
+                    let client = cluster.connect(node);
+                    client.send(&[command.replace('#', &node.to_string())]);
+                    client
+                })
+                .collect();
+            let mut count = 0;
+            for client in &mut clients {
+                let reply = client.reply().await.unwrap();
+                assert!(reply == "+OK" || reply.ends_with("already exists"), "{reply}");
+                count += usize::from(reply == "+OK");
+            }
+            count
+        };
+        assert_eq!(successes("FT.CREATE all SCHEMA v# NUMERIC").await, 1);
+        assert_eq!(successes("FT.ALIASADD other all").await, 1);
+        assert_eq!(successes("FT.ALTER all SCHEMA ADD f# TAG").await, 4);
+        for &node in &nodes {
+            assert_eq!(cluster.call(nodes[0], &format!("FT.TAGVALS all f{node}")).await, ClientReply::value("*0"));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_dies_in_its_turn_keeps_no_other_from_changing_a_definition() {
+    for millis in (0..100).step_by(10) {
+        let (cluster, [dying, other, third]) = indexed(majorities(3, 3)).await;
+        cluster.delay(dying, &[other, third], 10);
+        let _client = send(&cluster, dying, "FT.ALTER all SCHEMA ADD a TAG").await;
+        cluster.sleep_ms(millis).await;
+        cluster.crash(dying);
+        assert_eq!(cluster.call(other, "FT.ALTER all SCHEMA ADD b TAG").await, ClientReply::value("+OK"));
+        cluster.sleep_ms(1000).await;
+        assert_eq!(cluster.call(third, "FT.TAGVALS all b").await, ClientReply::value("*0"));
+    }
 }

@@ -243,6 +243,7 @@ pub(in crate::command) fn serve_peer(
             remote::start(indexes, peer, id, order);
             true
         }
+        Request::Turn(id, step) => indexes.turns.serve(&indexes.coordinator.replica, id, step),
         Request::Poll(id) => indexes.results.note_poll(id),
         Request::Outcome(id, piece, is_last) => indexes.results.take_piece(id, &piece, is_last),
     };

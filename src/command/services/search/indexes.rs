@@ -14,6 +14,7 @@ use super::idle::IdleFollowers;
 use super::logs::Logs;
 use super::messages::{Answer, Question};
 use super::results::Results;
+use super::turns::Turns;
 use crate::command::errors::CommandError;
 use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::command::services::named_table::{self, Edit, NamedTable, sharing};
@@ -23,6 +24,7 @@ use crate::rdb::IndexDefinition;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::topology::Topology;
+use crate::util::task::boxed;
 
 pub(in crate::command) struct Indexes {
     pub(super) coordinator: Arc<ConsistentHashingKvStore>,
@@ -30,6 +32,7 @@ pub(in crate::command) struct Indexes {
     /// The indexes by their names, and the generation of the definitions that they agree with.
     followed: Mutex<(u64, BTreeMap<String, Arc<Followed>>)>,
     pub(super) former_has_ended: Notify,
+    pub(super) turns: Turns,
     pub(super) logs: Logs,
     pub(super) idle: IdleFollowers,
     pub(super) results: Results,
@@ -48,6 +51,7 @@ impl Indexes {
             former_has_ended: Notify::new(),
 
             idle: IdleFollowers::default(),
+            turns: Turns::default(),
             results: Results::default(),
             cursors: Arc::default(),
         }
@@ -84,7 +88,7 @@ impl Indexes {
     /// Carries out a change of the definitions, and returns once all nodes that can be reached have stored it.
     pub(super) async fn change(
         &self,
-        decide: impl FnOnce(&Definitions) -> Result<Edit<Entry>, CommandError>,
+        decide: impl FnOnce(&Definitions) -> Result<Edit<Entry>, CommandError> + Send,
     ) -> Result<(), EncodedReply> {
         let decide = |table: &Definitions| {
             let edit = decide(table)?;
@@ -94,7 +98,11 @@ impl Indexes {
             }
             Ok(edit)
         };
-        named_table::change(&self.definitions, &self.coordinator, decide).await
+        let change = async {
+            self.catch_up_with_quorum().await?;
+            named_table::change(&self.definitions, &self.coordinator, decide).await
+        };
+        self.turns.run(&self.coordinator, boxed(change)).await
     }
 
     /// Refuses a feature that 0.4.0 lacks, while a node has that release.
@@ -111,7 +119,9 @@ impl Indexes {
         if self.definitions.read().iter().next().is_none() {
             return Ok(());
         }
-        self.change(|_| Ok(Edit { flushes: true, changes: Vec::new() })).await
+        // It depends on no earlier change, and so needs no turn.
+        named_table::change(&self.definitions, &self.coordinator, |_| Ok(Edit { flushes: true, changes: Vec::new() }))
+            .await
     }
 
     /// The definitions of all indexes with their aliases, once this node has learned what it has missed.

@@ -20,6 +20,16 @@ pub(super) enum Request {
     Outcome(Version, Bytes, bool),
     /// The epoch of idle followers, and their ids and places. The reply has the ids of those that should ask. 0.4.0 does not know it.
     News(u64, Vec<(Version, Option<Cursor>)>),
+    /// A step of a turn to change the definitions. The reply is `OK` if it is granted. Nor does 0.4.0 know this.
+    Turn(Version, TurnStep),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TurnStep {
+    Ask,
+    /// It renews a turn, but does not bring back one that has lapsed.
+    Keep,
+    End,
 }
 
 /// What a follower asks a source.
@@ -115,7 +125,8 @@ pub(super) enum Failure {
     Unavailable(String),
 }
 
-wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last), 4 => News(epoch, places));
+wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last), 4 => News(epoch, places), 5 => Turn(id, step));
+wire_enum!(TurnStep: 0 => Ask, 1 => Keep, 2 => End);
 wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
 wire_struct!(Answer: is_new, cursor, end, shown, definitions);
