@@ -403,6 +403,13 @@ impl FaultInjector {
         self.cluster().start(node);
     }
 
+    /// Lets the clock of a running machine jump, by as much as clocks may differ.
+    pub(crate) fn jump_one_clock(&mut self) {
+        let node = self.any_node();
+        let off_ms = skew_ms(&mut self.rng, self.simulation.scenario.skew_ms_max);
+        self.set_clock(node, off_ms);
+    }
+
     /// Sets one machine's clock wrong.
     pub(crate) fn set_one_clock(&mut self) {
         let node = self.any_node();

@@ -1,22 +1,29 @@
 //! A few connections write and search the same documents. Each search counts as a read of each of their keys, and has to be
 //! linearizable. After the last fault, the searches at all nodes are compared with a plain scan.
+//!
+//! Meanwhile connections add fields to the index. Further documents expire at a time that only a clock which is ahead has reached.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use ringkv::time::UnixMs;
 use tokio::task::JoinSet;
 
 use super::trial::{Connection, Trial};
 use crate::checker::{self, Violation};
 use crate::fault_injector::eviction::despite_eviction;
-use crate::support::cluster::{ClientReply, TestCluster};
+use crate::support::cluster::{ClientReply, EPOCH_MS, TestCluster, slot};
 use crate::support::history::{Action, FINAL_READER, History};
 use crate::support::rng::SeededRng;
 
 const KEYS_PER_TRIAL: usize = 3;
 const REQUESTS_PER_CONNECTION: usize = 6;
-const SEARCH_OF_ALL: &str = "FT.SEARCH all * RETURN 1 v LIMIT 0 10000";
+const ALTER_PERCENT: u64 = 10;
+const EXPIRING_KEYS: [&str; 4] = ["d:e0", "d:e1", "d:e2", "d:e3"];
+/// They expire so long after the beginning, which is after the end of a run.
+const EXPIRY_MS: i64 = 100_000;
+const CHECKS_MS_MAX: u64 = 30_000;
 
 /// The values of documents, by their keys.
 type Documents = BTreeMap<String, String>;
@@ -35,6 +42,8 @@ struct SearchTrial {
     has_json: bool,
     keys: Vec<String>,
     history: History,
+    /// The fields that FT.ALTER was to add, with its replies.
+    added: Mutex<Vec<(String, ClientReply)>>,
 }
 
 impl Searches {
@@ -48,6 +57,11 @@ impl Searches {
             false => "FT.CREATE all PREFIX 1 d: SCHEMA trial NUMERIC v NUMERIC",
         };
         assert_eq!(cluster.call(0, command).await, ClientReply::value("+OK"));
+        for key in EXPIRING_KEYS {
+            let write = if self.has_json { format!("JSON.SET {key} . [-1,0]") } else { format!("HSET {key} v 0") };
+            let replies = cluster.call_all(0, &[write, format!("PEXPIREAT {key} {}", EPOCH_MS + EXPIRY_MS)]).await;
+            assert!(replies.iter().all(|reply| matches!(reply, ClientReply::Value(_))), "{replies:?}");
+        }
     }
 
     pub(super) async fn add(&self, trial: &Arc<Trial>, rng: &mut SeededRng) -> Option<()> {
@@ -57,6 +71,7 @@ impl Searches {
             has_json: self.has_json,
             keys: (0..KEYS_PER_TRIAL).map(|key| format!("d:{}:{key}", trial.name)).collect(),
             history: History::default(),
+            added: Mutex::default(),
         });
         self.trials.lock().unwrap().push(Arc::clone(&trial));
         let mut tasks = JoinSet::new();
@@ -72,16 +87,25 @@ impl Searches {
     /// Checks all trials, and drops the index.
     pub(super) async fn check(&self, cluster: &TestCluster) -> Result<(), Violation> {
         let trials = std::mem::take(&mut *self.trials.lock().unwrap());
+        delete_those_expired_early(cluster).await;
         // The scan repairs the replicas, so each node first searches while they may still differ.
         for node in cluster.running() {
-            let found = search_all(cluster, node).await?;
+            let found = search_all(cluster, node, "v").await?;
             for trial in &trials {
                 trial.record_final_reads(node, &found).await;
             }
         }
         let scanned = self.scan(cluster, &trials).await;
-        for node in cluster.running() {
-            let found = search_all(cluster, node).await?;
+        let added: Vec<_> = trials.iter().flat_map(|trial| trial.added.lock().unwrap().clone()).collect();
+        // A change whose outcome is unknown may take the place of a later one.
+        let is_certain =
+            !added.iter().any(|(_, reply)| matches!(reply, ClientReply::Indeterminate(_) | ClientReply::Died));
+        let kept = added.iter().filter(|(_, reply)| is_certain && *reply == ClientReply::value("+OK"));
+        let fields: Vec<&str> = ["v"].into_iter().chain(kept.map(|(name, _)| name.as_str())).collect();
+        for (node, field) in
+            cluster.running().into_iter().flat_map(|node| fields.iter().map(move |field| (node, field)))
+        {
+            let found = search_all(cluster, node, field).await?;
             if found != scanned {
                 return Err(format!("a search differs from a plain scan:\nnode {node}: {found:?}\n{scanned:?}"));
             }
@@ -101,7 +125,7 @@ impl Searches {
         let quorum = cluster.config.replication_factor;
         assert_eq!(client.call(&format!("QUORUM READ {quorum}")).await, ClientReply::value("+OK"));
         let mut documents = Documents::new();
-        for key in trials.iter().flat_map(|trial| trial.keys.clone()) {
+        for key in trials.iter().flat_map(|trial| trial.keys.clone()).chain(EXPIRING_KEYS.map(String::from)) {
             let read = if self.has_json { format!("JSON.GET {key} [1]") } else { format!("HGET {key} v") };
             match client.call(&read).await {
                 ClientReply::Value(value) => documents.extend(value.map(|value| (key, value))),
@@ -122,6 +146,16 @@ impl SearchTrial {
                 _ if rng.happens(search_percent) => {
                     let reads = self.keys.iter().map(|key| (key.clone(), Action::Read)).collect();
                     self.history.record_all((client, node), reads, self.search(&mut connection)).await;
+                    continue;
+                }
+                _ if rng.happens(ALTER_PERCENT) => {
+                    let name = format!("f{}_{value}", self.number);
+                    let command = format!(
+                        "FT.ALTER all SCHEMA ADD {} AS {name} NUMERIC",
+                        if self.has_json { "$[1]" } else { "v" }
+                    );
+                    let reply = self.call(&mut connection, &command).await;
+                    self.added.lock().unwrap().push((name, reply));
                     continue;
                 }
                 0 | 1 => (format!("DEL {key}"), None),
@@ -188,8 +222,29 @@ impl SearchTrial {
     }
 }
 
-async fn search_all(cluster: &TestCluster, node: usize) -> Result<Documents, Violation> {
-    match cluster.call(node, SEARCH_OF_ALL).await {
+/// A replica does not get back a key that it has removed too early, so plain reads of that key disagree (docs/consistency.md).
+/// The other keys have to be found, although an index may have dropped them.
+async fn delete_those_expired_early(cluster: &TestCluster) {
+    // Clocks that have not jumped stay apart. None may reach the expiry during the checks that follow.
+    let latest = cluster.running().into_iter().map(|node| cluster.node(node).replica().wall.now().0).max().unwrap();
+    let end = UnixMs(latest + CHECKS_MS_MAX);
+    for key in EXPIRING_KEYS {
+        let is_kept = |&node: &usize| {
+            let node = cluster.node(node);
+            node.replica().store.peek(slot(key), key.as_bytes(), end).is_some()
+        };
+        if !cluster.replicas_of(key).iter().all(is_kept) {
+            assert_eq!(
+                cluster.call(cluster.running()[0], &format!("SET {key} gone PXAT 1")).await,
+                ClientReply::value("+OK")
+            );
+        }
+    }
+}
+
+/// Finds all documents by a field that has their value.
+async fn search_all(cluster: &TestCluster, node: usize, field: &str) -> Result<Documents, Violation> {
+    match cluster.call(node, &format!("FT.SEARCH all @{field}:[0,inf] RETURN 1 v LIMIT 0 10000")).await {
         ClientReply::Value(Some(text)) => {
             documents_in(&text).map_err(|reply| format!("a search has a wrong count, or a key twice:\n{reply}"))
         }

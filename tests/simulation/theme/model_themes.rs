@@ -127,10 +127,16 @@ pub(super) static MODEL_THEMES: [(Workload, Theme); 23] = [
     (
         Workload::Searches,
         Theme {
-            name: "model of searches amid reverts",
+            name: "model of searches amid reverts and jumps of clocks",
             weight: 1,
             clusters: &[(3, (3, 3, 1)), (4, (3, 3, 1)), (3, (3, 2, 2)), (4, (2, 2, 1))],
-            fault_groups: &[(100, CUTS), (60, LATE_MESSAGES), (60, MESSAGE_LOSS), (40, UNEVEN_LINKS)],
+            fault_groups: &[
+                (100, CUTS),
+                (60, LATE_MESSAGES),
+                (60, MESSAGE_LOSS),
+                (40, UNEVEN_LINKS),
+                (70, &[FaultInjector::jump_one_clock]),
+            ],
             ..FAULTS
         },
     ),
