@@ -7,7 +7,8 @@
 # Usage: scripts/clients.sh [--help] [SUITE...]
 #
 # Suites: redis-cli, redis-py, ioredis, node-redis; tls, in which each of them uses TLS; sentinel and haproxy, in which they find
-# another node in Sentinel mode and through deploy/haproxy/haproxy.cfg (default: all).
+# another node in Sentinel mode and through deploy/haproxy/haproxy.cfg; search, which tries JSON and Search with redis-py and
+# node-redis, also in their versions 5 and 4 (default: all).
 # Environment: RINGKV_BIN names the binary to test (default: the release build).
 #
 # Missing tools (python3 with venv, node, npm, redis-cli, openssl, haproxy) are installed or, where that is not possible, named. Libraries are installed
@@ -19,9 +20,9 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 # Time limit of a suite, in case it hangs; each takes a few seconds.
 SUITE_SECONDS_MAX=600
 VICTIM=node-2
-SUITES=(redis-cli redis-py ioredis node-redis tls sentinel haproxy)
+SUITES=(redis-cli redis-py ioredis node-redis search tls sentinel haproxy)
 
-DIR='' PORTS=()
+DIR='' PORTS=() OLD_PYTHON=''
 FAILED=0
 
 # ---- the cluster ----
@@ -135,6 +136,14 @@ run_tls_suite() {
         run_interruptible timeout "$SUITE_SECONDS_MAX" node "$ROOT/target/clients/tls.mjs" "$TEMP" "$port"
 }
 
+run_search_suite() {
+    local python ports=("${PORTS[0]}" "${PORTS[2]}")
+    for python in "$OLD_PYTHON" "$PYTHON"; do
+        run_interruptible timeout "$SUITE_SECONDS_MAX" "$python" "$ROOT/scripts/clients/search.py" "${ports[@]}" || return
+    done
+    run_interruptible timeout "$SUITE_SECONDS_MAX" node "$ROOT/target/clients/search.mjs" "${ports[@]}"
+}
+
 run_failover() {
     run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/failover.py" --dir "$DIR" "$@"
 }
@@ -144,6 +153,7 @@ run_suite() {
     local victim=(--victim-port "${PORTS[1]}" --victim-pid "$(pid_of "$VICTIM" "$DIR")") ports=${PORTS[*]}
     case $1 in
         redis-cli) run_redis_cli_suite ;;
+        search) run_search_suite ;;
         tls) run_tls_suite ;;
         sentinel) run_failover sentinel kill redis-py ioredis node-redis ;;
         haproxy) run_failover --certificates "$TEMP" haproxy kill redis-py ;;
@@ -196,6 +206,8 @@ main() {
     require_redis
     require_tool openssl openssl
     require_tool haproxy haproxy
+    require_python_packages redis-py-5 scripts/clients/requirements-5.txt
+    OLD_PYTHON=$PYTHON
     require_redis_py
     require_node_clients
     find_or_build_binary
