@@ -1,4 +1,4 @@
-"""The measurements of scripts/search_bench.sh."""
+"""The measurements of scripts/search_bench.sh with real embeddings."""
 
 import argparse
 import datetime
@@ -33,6 +33,8 @@ GROUPS = 100
 RUNS = 3
 PIPELINE = 100
 START_SECONDS_MAX = 300
+# The part of the page that search_scale.py writes begins with this.
+SCALE_HEADING = "\n## Costs and scale\n"
 
 # numpy's array, with one vector in each row.
 Vectors = Any
@@ -171,44 +173,6 @@ def search_rows(arguments: argparse.Namespace, stored: Vectors, queries: Vectors
     return rows
 
 
-def cost_of_writes(servers: Servers, kind: Ringkv, stored: Vectors, has_index: bool) -> tuple[float, float]:
-    """The microseconds and the bytes that a document takes in all nodes of a new cluster, until each has indexed it."""
-    servers.stop_all_except()
-    server, commands = servers.get(kind), documents(stored)
-    client = Client(server)
-    if has_index:
-        client.create("HNSW")
-    seconds, memory = client.seconds(), server.resident_bytes()
-    client.send(commands)
-    for port in server.ports if has_index else ():
-        Client(Server("", (port,), (), is_ringkv=True)).count()
-    return 1e6 * (client.seconds() - seconds) / len(stored), (server.resident_bytes() - memory) / len(stored)
-
-
-def index_rows(servers: Servers, stored: Vectors) -> list[list[str]]:
-    """What an index adds to writes and to memory, and a search beside a read."""
-    def row(title: str, unit: str, with_index: Sequence[float], without: Sequence[float]) -> list[str]:
-        one, other = statistics.median(with_index), statistics.median(without)
-        return [title, f"{short(one)} {unit}", f"{short(other)} {unit}", short(one / other)]
-
-    rows = []
-    for kind, name in (Ringkv(1, 1, 1, 1), "one node"), (Ringkv(3, 3, 2, 2), "three nodes"):
-        runs = [[cost_of_writes(servers, kind, stored, has_index) for has_index in (False, True)] for _ in range(RUNS)]
-        for position, title, unit in (0, "HSET until it is indexed", "µs"), (1, "memory of a document", "bytes"):
-            rows.append(row(f"{title}, {name}", unit, [run[1][position] for run in runs], [run[0][position] for run in runs]))
-    client = Client(servers.get(kind))
-    client.ask("HSET", 7, "tag", "single")
-
-    def microseconds(*command: object) -> float:
-        began = client.seconds()
-        for _ in range(10 * QUERIES):
-            client.ask(*command)
-        return 1e6 * (client.seconds() - began) / (10 * QUERIES)
-
-    times = [(microseconds("FT.SEARCH", "docs", "@tag:{single}", "RETURN", 1, "row"), microseconds("HGET", 7, "row")) for _ in range(RUNS)]
-    return [*rows, row("a search by a tag with one hit, beside HGET with R = 2, three nodes", "µs", *zip(*times, strict=True))]
-
-
 def recall_rows(servers: Servers, real: Vectors) -> list[list[str]]:
     """HNSW on data that suit a scan of sign bits less."""
     def unit(vectors: Vectors) -> Vectors:
@@ -235,6 +199,12 @@ def recall_rows(servers: Servers, real: Vectors) -> list[list[str]]:
     return rows
 
 
+def parts_of(page: Path) -> tuple[str, str]:
+    """The part of the page about real embeddings, and the rest."""
+    first, heading, rest = (page.read_text() if page.exists() else "").partition(SCALE_HEADING)
+    return first, heading + rest
+
+
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     parser = argparse.ArgumentParser(description=__doc__)
@@ -248,7 +218,7 @@ def main() -> None:
 
     searches = search_rows(arguments, real[:-QUERIES], real[-QUERIES:])
     with Servers(arguments.directory, max(os.sched_getaffinity(0)), threads=1) as servers:
-        costs, recalls = index_rows(servers, real[:-QUERIES]), recall_rows(servers, real)
+        recalls = recall_rows(servers, real)
     publish(f"""# Search
 
 Written by `scripts/search_bench.sh`. Times are processor time of all nodes together. A ratio is ringkv's figure divided by the other's.
@@ -262,14 +232,10 @@ Written by `scripts/search_bench.sh`. Times are processor time of all nodes toge
 
 {markdown_table(["one node", "ringkv", "beside", "its figure", "ratio"], searches)}
 
-What an index costs, with {SIZES[-1]:,} documents in pipelines of {PIPELINE}, and without a disk:
-
-{markdown_table(["", "with an index", "without", "ratio"], costs)}
-
 HNSW among {SIZES[-1]:,} vectors that suit its method less. All but the last are made from the embeddings.
 
 {markdown_table(["vectors", "metric", "ringkv"], recalls)}
-""", arguments.out)
+{parts_of(arguments.out)[1]}""", arguments.out)
 
 
 if __name__ == "__main__":
