@@ -212,7 +212,10 @@ impl Chains {
     pub(super) fn complete(&mut self, results: Vec<UpdateResult>) {
         for (piece, result) in self.sent.drain(..).zip(results) {
             // It has waited until its deadline. If each further piece did so, the client would get no reply in time.
-            if let UpdateResult::NotDone { reason: Reason::Contended, .. } = result {
+            if let UpdateResult::NotDone {
+                reason: Reason::Contended | Reason::InUseAt(_) | Reason::Fenced(_), ..
+            } = result
+            {
                 let (Piece::Single(chain, ..) | Piece::Series { chain, .. }) = piece;
                 for (position, _) in self.all[chain].waiting.drain(..) {
                     self.results[position] = Some(result.clone());
@@ -292,6 +295,8 @@ mod tests {
 
     use super::*;
     use crate::codec::Protocol;
+    use crate::ring::NodeNumber;
+    use crate::version::Hlc;
 
     /// An update of the keys that are the letters of `keys`, which is open if a `*` follows them, and a push after a `!`.
     fn update(keys: &&'static str) -> Update {
@@ -377,14 +382,17 @@ mod tests {
 
     #[test]
     fn a_chain_ends_with_the_first_piece_that_passes_its_deadline() {
-        let mut chains = Chains::new(["a", "b", "a", "b"].iter().map(update).collect(), Order::ByKey, false, |_| true);
-        let late = UpdateResult::NotDone { reason: Reason::Contended, message: Bytes::new() };
-        let done = UpdateResult::unchanged("");
-        for results in [vec![late.clone(), done.clone()], vec![done.clone()]] {
-            assert_eq!(chains.next_step().pieces.len(), results.len());
-            chains.complete(results);
+        for reason in [Reason::Contended, Reason::InUseAt(NodeNumber(1)), Reason::Fenced(Hlc(1))] {
+            let mut chains =
+                Chains::new(["a", "b", "a", "b"].iter().map(update).collect(), Order::ByKey, false, |_| true);
+            let late = UpdateResult::NotDone { reason, message: Bytes::new() };
+            let done = UpdateResult::unchanged("");
+            for results in [vec![late.clone(), done.clone()], vec![done.clone()]] {
+                assert_eq!(chains.next_step().pieces.len(), results.len());
+                chains.complete(results);
+            }
+            assert_eq!(chains.into_results(), [late.clone(), done.clone(), late, done]);
         }
-        assert_eq!(chains.into_results(), [late.clone(), done.clone(), late, done]);
     }
 
     #[test]
