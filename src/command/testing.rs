@@ -67,6 +67,7 @@ impl NodeCommunicator for Links {
             last_reply_age: None,
             clock_offset_ms: -7,
             round_trip: Duration::ZERO,
+            recent_round_trip: Duration::ZERO,
         })
     }
 }

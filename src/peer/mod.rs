@@ -233,4 +233,6 @@ pub struct LinkStatus {
     pub clock_offset_ms: i64,
     /// The shortest round trip of these measurements.
     pub round_trip: Duration,
+    /// The shorter one of the last two.
+    pub recent_round_trip: Duration,
 }

@@ -78,7 +78,7 @@ impl ConsistentHashingKvStore {
 
     pub(in crate::coordinator) fn longest_round_trip(&self) -> Duration {
         let links = self.linked_nodes().filter_map(|node| self.peers.status(node));
-        links.map(|link| link.round_trip).max().unwrap_or_default()
+        links.map(|link| link.recent_round_trip).max().unwrap_or_default()
     }
 
     /// Why a transaction stays undecided, if the nodes that are down leave some keys without a quorum.

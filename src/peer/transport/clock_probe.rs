@@ -94,6 +94,11 @@ impl ClockFilter {
         self.samples.iter().map(|sample| sample.round_trip).min().unwrap_or_default()
     }
 
+    /// The shorter round trip of the last two samples; 0 if there is none. So it follows a link that has become slow, but not one stall.
+    pub(in crate::peer) fn recent_round_trip(&self) -> Duration {
+        self.samples.iter().take(2).map(|sample| sample.round_trip).min().unwrap_or_default()
+    }
+
     /// How far the peer's clock is ahead of this machine's, by the sample with the shortest round trip, the newest of
     /// equals; 0 if there is none.
     pub(in crate::peer) fn offset_ms(&self) -> i64 {
@@ -178,6 +183,15 @@ mod tests {
         assert_eq!(clock.now(), UnixMs(T));
         let sample = ClockRequest::start().finish(UnixMs(T), &clock);
         assert_eq!(ClockFilter::new(sample).offset_ms(), -3_600_000);
+    }
+
+    #[test]
+    fn the_round_trip_follows_a_link_that_has_become_slow() {
+        let mut bench = Bench::new();
+        for (second, measured, believed) in [(0, 2, 2), (1, 90, 2), (2, 92, 90), (3, 2, 2)] {
+            bench.sample(second, (0, 0), measured);
+            assert_eq!(bench.filter.recent_round_trip(), Duration::from_millis(believed));
+        }
     }
 
     #[test]

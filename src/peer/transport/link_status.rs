@@ -244,6 +244,7 @@ impl LinkStatusCell {
             last_reply_age: liveness.map_or(before, |queues| Some(lasting(queues.last_reply_ticks))),
             clock_offset_ms: history.clock.offset_ms(),
             round_trip: history.clock.round_trip(),
+            recent_round_trip: history.clock.recent_round_trip(),
         }
     }
 }
