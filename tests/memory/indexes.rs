@@ -79,3 +79,21 @@ async fn an_aggregation_takes_memory_for_its_result_and_not_for_its_matches() {
     }
     assert_eq!(replies[..2], replies[2..]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn hundreds_of_indexes_of_the_same_keys_do_not_all_read_them_at_once() {
+    const INDEXES: usize = 300;
+    let (_alone, cluster) = start(3, 1).await;
+    for number in 0..INDEXES {
+        assert_eq!(ask(&cluster, &format!("FT.CREATE i{number} SCHEMA v TAG")).await, "+OK");
+    }
+    cluster.sleep_ms(3000).await;
+    let writes: Vec<_> = (0..300).map(|number| format!("SET {number:0200} v")).collect();
+    let ((), cost) = measure(async {
+        cluster.call_all(0, &writes).await;
+        cluster.sleep_ms(3000).await;
+    })
+    .await;
+    // The names alone take twice as much, if each follower at each node has them from each source.
+    assert!(cost.peak < INDEXES * 3 * 3 * writes.len() * 200 / 2, "{}", cost.peak);
+}

@@ -15,8 +15,8 @@ use crate::replica::Charge;
 
 /// After a start, an index may exceed the limit by this fraction. A full node would otherwise lose it by a restart.
 const REBUILD_DIVISOR: usize = 16;
-/// An index asks for more whenever it has grown by so many bytes.
-const STEP_BYTES: usize = 64 << 10;
+/// An index asks for more whenever it has grown by so many bytes. Thousands of indexes may each take them unasked.
+const STEP_BYTES: usize = 4 << 10;
 /// A look at all documents is worth its time once this fraction of the keys has been evicted.
 const SWEEP_DIVISOR: usize = 16;
 
@@ -75,7 +75,13 @@ impl IndexMemory {
 
     /// About what the indexes are going to free, if keys of so many bytes are left.
     pub(crate) fn freed_later(&self, key_bytes: usize) -> usize {
-        self.each.lock().iter().map(|(_, index)| index.freed_later(self.evicted(), key_bytes)).sum()
+        let evicted = self.evicted();
+        self.each
+            .lock()
+            .iter()
+            .filter(|(_, index)| index.evicted < evicted)
+            .map(|(_, index)| index.freed_later(evicted, key_bytes))
+            .sum()
     }
 }
 

@@ -37,7 +37,7 @@ const CHANGE_DELAY: Duration = Duration::from_millis(100);
 const CLOCK_STEP_MS: u64 = 1000;
 /// So many documents that are due are read at a time.
 const DUE_KEYS_MAX: usize = 1024;
-/// So many absent keys are remembered within a refresh.
+/// So many absent keys are remembered within a refresh, by all followers together.
 const ABSENT_KEYS_MAX: usize = 1 << 16;
 
 /// Gives each index a follower, and ends the logs and cursors that nobody reads, until the future is dropped.
@@ -223,7 +223,7 @@ impl Follower {
             biased;
             response = self.asked.next(Patience::UntilDown), if !self.asked.is_empty() => response,
             () = tokio::task::yield_now(), if has_more => None,
-            () = self.followed.has_waiters.notified(), if is_idle => None,
+            () = self.followed.until_awaited(), if is_idle => None,
             () = sleep(CHANGE_DELAY) => None,
         }
     }
@@ -327,8 +327,8 @@ impl Follower {
             Err(reason) => return self.sources.take_failure(node, reason),
         };
         self.has_other_definitions |= answer.definitions != self.indexes.digest();
-        if self.absent.len() > ABSENT_KEYS_MAX {
-            self.absent.clear();
+        if self.absent.len() * self.indexes.count() > ABSENT_KEYS_MAX {
+            self.absent = HashMap::default();
         }
         let (mut unread, mut copies) = (Vec::new(), Vec::<StoredRecord>::new());
         {
@@ -390,8 +390,15 @@ impl Follower {
         if self.dropped_bytes.is_some() {
             return Ok(());
         }
-        let coordinator = Arc::clone(&self.indexes.coordinator);
-        let found = read(&coordinator, keys, self.followed.definition.kind).await?;
+        let indexes = Arc::clone(&self.indexes);
+        let _permit = tokio::select! {
+                    biased;
+                    permit = indexes.reading.acquire() => permit.ok(),
+                    () = async {}, if self.running.as_ref().is_some_and(|waiters| !waiters.is_empty()) => None,
+                    () = self.followed.until_awaited() => None,
+        };
+        let coordinator = &indexes.coordinator;
+        let found = read(coordinator, keys, self.followed.definition.kind).await?;
         let (topology, now) = (&*coordinator.replica.topology, coordinator.replica.wall.now().max(not_before));
         self.judged_at = self.judged_at.max(now);
         let with_shard = |found: Found| (topology.shards().of_slot(found.slot), found);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::sleep;
 
 use super::cursors::Cursors;
@@ -26,6 +26,9 @@ use crate::time::UnixMs;
 use crate::topology::Topology;
 use crate::util::task::boxed;
 
+/// So many followers read keys at a time, beside those for which a search waits. More would only fill the links to peers.
+const READING_FOLLOWERS_MAX: usize = 4;
+
 pub(in crate::command) struct Indexes {
     pub(super) coordinator: Arc<ConsistentHashingKvStore>,
     pub(super) definitions: Arc<NamedTable<Entry>>,
@@ -35,6 +38,7 @@ pub(in crate::command) struct Indexes {
     pub(super) turns: Turns,
     pub(super) logs: Logs,
     pub(super) idle: IdleFollowers,
+    pub(super) reading: Semaphore,
     pub(super) results: Results,
     pub(super) cursors: Arc<Cursors>,
     pub(super) started_at: UnixMs,
@@ -51,6 +55,7 @@ impl Indexes {
             former_has_ended: Notify::new(),
 
             idle: IdleFollowers::default(),
+            reading: Semaphore::new(READING_FOLLOWERS_MAX),
             turns: Turns::default(),
             results: Results::default(),
             cursors: Arc::default(),
@@ -143,6 +148,10 @@ impl Indexes {
     /// This node's index with this name.
     pub(super) fn followed(&self, name: &str) -> Option<Arc<Followed>> {
         self.up_to_date().1.get(name).cloned()
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.followed.lock().1.len()
     }
 
     pub(super) fn all_followed(&self) -> Vec<Arc<Followed>> {

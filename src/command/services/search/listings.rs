@@ -68,8 +68,8 @@ impl Listings {
         }
     }
 
-    /// The next keys of a listing that has begun, and the position up to which they are complete.
-    pub(super) fn next(&mut self, page: Page<'_>, reader: Version) -> (Vec<Bytes>, Position) {
+    /// The next keys of a listing that has begun, a batch divided by `divisor`, and the position up to which they are complete.
+    pub(super) fn next(&mut self, page: Page<'_>, reader: Version, divisor: usize) -> (Vec<Bytes>, Position) {
         let Listing { told, walked, ref keys, .. } = self.all[&reader];
         // Walking ahead spares all followers questions, as long as there is room for what it finds.
         if walked < Position::END && (told == walked || keys.len() < BATCH_KEYS && self.bytes < BYTES_MAX / 2) {
@@ -78,10 +78,9 @@ impl Listings {
         let listing = self.all.get_mut(&reader).expect("it has begun");
         let (mut keys, mut key_bytes, mut last) = (Vec::new(), 0, None);
         // Keys at one position stay together.
-        while let Some((position, key)) = listing
-            .keys
-            .pop_front_if(|(next, _)| keys.len() < BATCH_KEYS && key_bytes < BATCH_KEY_BYTES || last == Some(*next))
-        {
+        while let Some((position, key)) = listing.keys.pop_front_if(|(next, _)| {
+            keys.len() < BATCH_KEYS / divisor && key_bytes < BATCH_KEY_BYTES / divisor || last == Some(*next)
+        }) {
             (key_bytes, last) = (key_bytes + key.len(), Some(position));
             keys.push(key);
         }
@@ -160,7 +159,7 @@ mod tests {
         while let Some(turn) = rng.choice(0..followers.len()) {
             let (id, prefixes, from, told) = &mut followers[turn];
             listings.seek(*id, prefixes, *from);
-            let (found, next) = listings.next(&page, *id);
+            let (found, next) = listings.next(&page, *id, 1);
             if rng.u8(..100) >= lost_percent {
                 told.extend(found);
                 *from = next;

@@ -15,16 +15,22 @@ use super::messages::{Answer, Cursor, Question};
 use crate::mutation::{Mutation, is_on};
 use crate::replica::{Charge, Replica};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{Capture, CaptureReader, Position, Prefixes};
+use crate::store::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, Position, Prefixes};
 use crate::util::vec_map::VecMap;
 use crate::version::{Incarnation, Version};
 
 /// A follower that has not asked for so long loses its place. For one that is idle, its node asks.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 
+/// While so many followers have keys to read, further ones are told this fraction of a batch. So their memory is bounded together.
+const BUSY_FOLLOWERS_MAX: usize = 32;
+const SMALL_BATCH_DIVISOR: usize = 64;
+
 /// The logs of this node.
 pub(super) struct Logs {
     table: Mutex<Table>,
+    /// The followers that were told more than a small batch, and have not asked since.
+    busy: Mutex<BTreeSet<Version>>,
     listings: Mutex<(Listings, Charge)>,
 }
 
@@ -50,7 +56,11 @@ impl Log {
 
 impl Logs {
     pub(super) fn new(replica: &Replica) -> Self {
-        Self { table: Mutex::default(), listings: Mutex::new((Listings::default(), replica.working_memory.charge(0))) }
+        Self {
+            table: Mutex::default(),
+            busy: Mutex::default(),
+            listings: Mutex::new((Listings::default(), replica.working_memory.charge(0))),
+        }
     }
 
     /// Answers a follower at the node `from`, or says why this node is no source at present.
@@ -69,14 +79,22 @@ impl Logs {
         let is_shared =
             |slot| [from, replica.number].iter().all(|node| shards.replicas(shards.of_slot(slot)).contains(node));
         let mut changed = Vec::new();
+        self.busy.lock().remove(&question.reader);
+        let divisor = if self.busy.lock().len() < BUSY_FOLLOWERS_MAX { 1 } else { SMALL_BATCH_DIVISOR };
         if is_on(Mutation::NewSourceListsNothing) {
             cursor.listed = Position::END;
         }
         if cursor.listed < Position::END {
-            (changed, cursor.listed) = self.list(store, question, cursor.listed, is_new);
+            (changed, cursor.listed) = self.list(store, question, (cursor.listed, is_new), divisor);
         } else if cursor.position < end {
-            let batch = capture.with_log(|log| log.read(cursor.position)).flatten();
+            let batch = capture.with_log(|log| log.read(cursor.position, divisor)).flatten();
             (changed, cursor.position) = batch.ok_or("has lost the changed keys")?;
+        }
+        let key_bytes: usize = changed.iter().map(Bytes::len).sum();
+        if divisor == 1
+            && (changed.len() > BATCH_KEYS / SMALL_BATCH_DIVISOR || key_bytes > BATCH_KEY_BYTES / SMALL_BATCH_DIVISOR)
+        {
+            self.busy.lock().insert(question.reader);
         }
         // A change is logged under the lock of its slot, so these versions are at least those of the logged changes.
         let with_version = |key: Bytes| {
@@ -95,8 +113,8 @@ impl Logs {
         &self,
         store: CaptureReader<'_>,
         question: &Question,
-        from: Position,
-        is_new: bool,
+        (from, is_new): (Position, bool),
+        divisor: usize,
     ) -> (Vec<Bytes>, Position) {
         let has_others = self.table.lock().ids.len() > 1;
         self.with_listings(|listings| {
@@ -108,7 +126,7 @@ impl Logs {
             if is_new && has_others {
                 return (Vec::new(), from);
             }
-            listings.next(&|from, wanted| store.names(from, |key| wanted.has(key)), question.reader)
+            listings.next(&|from, wanted| store.names(from, |key| wanted.has(key)), question.reader, divisor)
         })
     }
 
@@ -142,6 +160,7 @@ impl Logs {
         let Ok(began_in) = check(replica, epoch) else { return Vec::new() };
         let (mut table, now) = (self.table.lock(), Instant::now());
         let mut renew = |reader: Version, cursor: Cursor| {
+            self.busy.lock().remove(&reader);
             let log = table.by_id.get_mut(&cursor.log).filter(|log| log.began_in == began_in && log.ends_at(cursor))?;
             // A follower that has come further asks once more, so that the log drops what it has read.
             log.readers.get_mut(&reader).filter(|(position, _)| *position == cursor.position)?.1 = now;
@@ -169,6 +188,7 @@ impl Logs {
         });
         ids.retain(|_, id| by_id.contains_key(id));
         drop(table);
+        self.busy.lock().retain(|reader| readers.contains(reader));
         self.with_listings(|listings| listings.keep_only(&readers));
     }
 

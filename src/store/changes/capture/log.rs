@@ -55,12 +55,13 @@ impl KeyLog {
         self.start + self.bytes.len() as u64
     }
 
-    /// A batch of distinct keys from a position on, and the position behind them. `None` if the log does not have that position.
-    pub(crate) fn read(&self, from: u64) -> Option<(Vec<Bytes>, u64)> {
+    /// Distinct keys from a position on, a batch divided by `divisor`, and the position behind them.
+    /// `None` if the log does not have that position.
+    pub(crate) fn read(&self, from: u64, divisor: usize) -> Option<(Vec<Bytes>, u64)> {
         let first = usize::try_from(from.checked_sub(self.start)?).ok().filter(|_| self.has(from))?;
         let mut copied = Vec::new();
         let (mut at, mut spans) = (first, Vec::new());
-        while at < self.bytes.len() && at - first < BATCH_KEY_BYTES && spans.len() < BATCH_KEYS {
+        while at < self.bytes.len() && at - first < BATCH_KEY_BYTES / divisor && spans.len() < BATCH_KEYS / divisor {
             let key = at + LENGTH_BYTES..at + LENGTH_BYTES + self.key_len(at);
             at = Some(key.end).filter(|&end| end <= self.bytes.len())?;
             spans.push(copied.len()..copied.len() + key.len());
@@ -102,13 +103,13 @@ mod tests {
         for key in [&b"a"[..], b"", b"a", b"b"] {
             log.add(key);
         }
-        let (keys, next) = log.read(0).unwrap();
+        let (keys, next) = log.read(0, 1).unwrap();
         assert_eq!((&keys[..], next), (&["a", "", "b"].map(Bytes::from)[..], log.end()));
-        assert_eq!(log.read(0).unwrap().0, keys);
+        assert_eq!(log.read(0, 1).unwrap().0, keys);
         log.add(b"c");
         log.trim(next);
-        assert_eq!((log.read(0), log.read(log.end() + 1)), (None, None));
-        assert_eq!(log.read(next).unwrap().0, ["c"]);
+        assert_eq!((log.read(0, 1), log.read(log.end() + 1, 1)), (None, None));
+        assert_eq!(log.read(next, 1).unwrap().0, ["c"]);
     }
 
     #[test]
@@ -121,6 +122,6 @@ mod tests {
         assert!(log.has(0));
         log.add(&key);
         assert!(!log.has(0) && !log.has(second) && log.byte_len() <= LOG_BYTES_MAX);
-        assert_eq!(log.read(last), Some((vec![key.into()], log.end())));
+        assert_eq!(log.read(last, 1), Some((vec![key.into()], log.end())));
     }
 }
