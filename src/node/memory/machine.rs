@@ -87,7 +87,7 @@ impl Memory {
             tracing::warn!(
                 resident,
                 limit,
-                "this node is near the memory limit of its container or machine: give it more, or set maxmemory to 70 % of that limit"
+                "this node is near the memory limit of its container or machine: give it more, or set maxmemory to 70 % of that limit, and 192 MiB below it at least"
             );
         }
     }
