@@ -60,8 +60,6 @@ struct State {
     reservation: Charge,
     /// Whether a run has turned out to be long, since the last one that was complete.
     is_long: bool,
-    /// Whether a result of it has been counted for other nodes.
-    was_admitted: bool,
     /// Set once it has waited for memory: whether it has got that.
     has_got_room: Option<bool>,
     /// The permit of its thread, and when it has to change to the lane for long work, unless it is there.
@@ -95,7 +93,7 @@ impl Job {
             owner,
             reservation,
             is_long: false,
-            was_admitted: false,
+
             has_got_room: None,
             thread: None,
             run: Run::default(),
@@ -263,15 +261,6 @@ pub(crate) fn end_request() {
 /// Why the current run has to end, if it has to.
 pub(crate) fn halt() -> Option<Halt> {
     with_state(|state| state.run.halt)?
-}
-
-/// Whether an earlier run of the current job has had a result that was counted for other nodes.
-pub(crate) fn was_admitted() -> bool {
-    with_state(|state| state.was_admitted).unwrap_or(false)
-}
-
-pub(crate) fn note_admitted() {
-    with_state(|state| state.was_admitted = true);
 }
 
 /// What the current job has reserved.

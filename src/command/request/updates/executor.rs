@@ -1,8 +1,10 @@
 //! What the update engine calls: the keys and the run of a command, a transaction or a script.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Weak;
 
 use bytes::Bytes;
+use fnv::FnvHasher;
 
 use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
@@ -195,19 +197,20 @@ fn check_room_of_replicas(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> R
         return Ok(());
     }
     let mut written = vec![0; topology.number_limit()];
+    let mut digest = FnvHasher::default();
     for (position, change) in &update.changes {
         let Change::Put { value, .. } = change else { continue };
-        for node in topology.replicas(Slot::of_key(key_at(*position, update, scope))).iter() {
-            written[node.as_usize()] += value.as_ref().memory_len();
+        let (key, bytes) = (key_at(*position, update, scope), value.as_ref().memory_len());
+        (key, bytes).hash(&mut digest);
+        for node in topology.replicas(Slot::of_key(key)).iter() {
+            written[node.as_usize()] += bytes;
         }
     }
     let shares: Vec<_> = topology.numbers().map(|node| (node, written[node.as_usize()].min(update.growth))).collect();
-    // Eviction makes room for one result after the other. A job that runs again has the same result.
+    // Eviction makes room for one result after the other.
     let memory = &scope.node.memory;
-    let adds_up = !memory.evicts() && !job::was_admitted();
-    if !memory.peer_rooms.admit(&shares, adds_up) {
+    if !memory.peer_rooms.admit(digest.finish(), &shares, !memory.evicts()) {
         return Err(CommandError::text(NO_ROOM));
     }
-    job::note_admitted();
     Ok(())
 }
