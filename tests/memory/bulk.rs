@@ -6,7 +6,7 @@ use crate::allocator::measure;
 use crate::commands::send;
 use crate::support::cluster::slot;
 use crate::support::equality::difference;
-use crate::{MARGIN, ask, set_key_limit, start};
+use crate::{MARGIN, ask, figure, set_key_limit, start};
 
 #[tokio::test(start_paused = true)]
 async fn large_results_wait_for_the_eviction_of_a_full_cache() {
@@ -65,4 +65,24 @@ async fn a_transaction_of_many_listings_gets_those_that_fit() {
     let (errors, cost) = measure(send(&cluster, &[request.into()])).await;
     assert!(cost.peak < MARGIN, "{}", cost.peak);
     assert!((100..195).contains(&errors.len()) && errors[0].starts_with("OOM"), "{errors:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pipeline_of_copies_on_five_nodes_gets_the_room_that_is_left_and_no_more() {
+    const LIMIT: usize = 40 << 20;
+    const ALLOWANCE: usize = 64 << 20;
+    let members: Vec<_> = (0..200).map(|number| format!("{number:0>10000}")).collect();
+    let copies: Vec<_> = (0..80).map(|number| format!("COPY s new{number}")).collect();
+    for node in [0, 2] {
+        let (_alone, cluster) = start(5, 1).await;
+        // With the usual allowance, a series has room to become a large transaction.
+        cluster.indices().for_each(|node| cluster.node(node).local().memory.set_allowance_min(ALLOWANCE));
+        set_key_limit(&cluster, LIMIT);
+        ask(&cluster, &format!("SADD s {}", members.join(" "))).await;
+        cluster.sleep_ms(1000).await;
+        cluster.connect(node).pipeline(&copies).await;
+        cluster.sleep_ms(1000).await;
+        let used = figure(&cluster, "used_memory_dataset").await;
+        assert!((LIMIT..LIMIT + ALLOWANCE * 3 / 4).contains(&used), "at node {node}: {used}");
+    }
 }

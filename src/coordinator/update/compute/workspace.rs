@@ -38,6 +38,8 @@ use crate::version::Version;
 /// An update begins only in the first half of that time, since a series that is cut off has its whole group computed again.
 const GROUP_TIME_MAX: Duration = Duration::from_millis(25);
 const REPLY_BYTES_MAX: usize = 16 << 20;
+/// The same after so many bytes of large results. Each was checked against the room of the node as if it were alone.
+const RESULT_BYTES_MAX: usize = 16 << 20;
 /// The same after so many bytes of the replies and messages that the ledgers have to store.
 pub(in crate::coordinator::update) const STORED_BYTES_MAX: usize = 1 << 20;
 /// So many new values of a slow update share a pool.
@@ -61,6 +63,7 @@ pub(in crate::coordinator::update) struct Workspace {
     pub(in crate::coordinator::update) replies: Vec<u8>,
     earlier_bytes: usize,
     stored_bytes: usize,
+    result_bytes: usize,
     /// What its proposer holds until it has ended, unless that is little.
     charge: Option<Charge>,
 }
@@ -124,6 +127,7 @@ impl Workspace {
             replies: Vec::new(),
             earlier_bytes: 0,
             stored_bytes: 0,
+            result_bytes: 0,
             charge: None,
         }
     }
@@ -143,6 +147,7 @@ impl Workspace {
         self.messages.clear();
         self.earlier_bytes = self.replies.len();
         self.stored_bytes = 0;
+        self.result_bytes = 0;
     }
 
     /// Takes the keys with which the group has begun, and then the further ones.
@@ -290,6 +295,7 @@ impl Workspace {
     fn is_full(&self, current: &Output, began: Instant, time_max: Duration) -> bool {
         self.stored_bytes + current.stored_bytes() > STORED_BYTES_MAX
             || current.reply.end - self.earlier_bytes > REPLY_BYTES_MAX
+            || self.result_bytes > RESULT_BYTES_MAX
             || began.elapsed() > time_max
     }
 
@@ -342,8 +348,11 @@ impl Workspace {
             replies.truncate(reply_at);
         }
         let pending_bytes = result.pending_bytes + replies.len() - reply_at;
-        if pending_bytes > SMALL_BYTES && !scope.may_block {
-            self.charge_quick_run(engine, pending_bytes);
+        if pending_bytes > SMALL_BYTES {
+            self.result_bytes += result.pending_bytes;
+            if !scope.may_block {
+                self.charge_quick_run(engine, pending_bytes);
+            }
         }
         if update.traits.contains(Traits::IN_PLACE) && self.keys[positions[0]].copy.is_changed() {
             output.changed_slots.push(update.slot);
