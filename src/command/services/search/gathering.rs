@@ -49,7 +49,7 @@ pub(super) struct Gathering<'a> {
     pub(super) indexes: &'a Indexes,
     pub(super) index: Defined,
     pub(super) topology: &'a Topology,
-    deadline: &'a mut Deadline,
+    pub(super) deadline: &'a mut Deadline,
 }
 
 impl<'a> Gathering<'a> {

@@ -129,14 +129,19 @@ async fn reply_to_hybrid(
 ) -> Result<Bytes, Unserved> {
     let (began_at, replica) = (Instant::now(), Arc::clone(&gathering.indexes.coordinator.replica));
     let size = |rows: &[Row]| rows.iter().map(Row::byte_len).sum::<usize>();
-    let texts = find(gathering, search, plan, |_, outcome| outcome.rows).await?;
-    let charge = replica.working_memory.charge_buffer(size(&texts));
-    let search = (Verb::HybridVector, search.1.clone());
-    let plan = parse(gathering.indexes, &gathering.index.definition, &search).await?;
-    let vectors = find(gathering, &search, &plan, |_, outcome| outcome.rows).await?;
-    drop(charge);
+    // The rows of one search count while the other goes on.
+    let keep = || {
+        let memory = replica.working_memory.clone();
+        move |_: &Plan, outcome: Outcome| (memory.charge_buffer(size(&outcome.rows)), outcome.rows)
+    };
+    let (vector_search, mut deadline) = ((Verb::HybridVector, search.1.clone()), *gathering.deadline);
+    let vector_plan = parse(gathering.indexes, &gathering.index.definition, &vector_search).await?;
+    let mut second = Gathering::new(gathering.indexes, gathering.index.clone(), &mut deadline);
+    let (texts, vectors) =
+        tokio::join!(find(gathering, search, plan, keep()), find(&mut second, &vector_search, &vector_plan, keep()));
+    let (texts, vectors) = (texts?.1, vectors?.1);
     let (bytes, time) = (size(&texts) + size(&vectors), began_at.elapsed());
-    compute(gathering.indexes, &plan, ([texts, vectors], bytes), move |plan, [texts, vectors], work| {
+    compute(gathering.indexes, plan, ([texts, vectors], bytes), move |plan, [texts, vectors], work| {
         let outcome = plan.fuse([&texts, &vectors], work)?;
         Ok(replica.working_memory.hold(replies::write_hybrid(&plan.options, &outcome, time, protocol)))
     })
