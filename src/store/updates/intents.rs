@@ -182,7 +182,8 @@ impl LocalKvStore {
             let refused_for = match &known {
                 _ if settles || is_restored => None,
                 Some(known) => known.refused_for,
-                None => keys.hashes.iter().find_map(|hash| Some(lists.blocking(*hash, ballot).next()?.0)),
+                // The order of the hashes differs in each process, and must not decide.
+                None => keys.hashes.iter().filter_map(|hash| Some(lists.blocking(*hash, ballot).next()?.0)).min(),
             };
             let large = Large::of_all(&keys, now);
             let intent = Intent { is_restored, refused_for, ..Intent::new(keys, large, settles, now) };
