@@ -129,10 +129,14 @@ def restore(port: int, example: str | None) -> None:
     fillings = {key: lines for key, lines in fillings.items() if example is None or key in example.split()}
     deletion = "DEL {NEW:%}" if "NEW:%" in (example or "") else "DEL NEW"
     deletions = b"".join(encode(words_of(deletion, number)) for number in range(REPETITIONS))
-    if "OOM" in send(port, deletions + encode_all(["SELECT 1", "DEL v"])):
-        sys.exit("a full node has refused a DEL")
     deadline = time.monotonic() + 30
-    while errors := send(port, b"".join(encode_all([f"DEL {key}", *lines]) for key, lines in fillings.items())):
+    while True:
+        # The requests of a client that has left may still wait for memory, and add their keys after a deletion.
+        if "OOM" in send(port, deletions + encode_all(["SELECT 1", "DEL v"])):
+            sys.exit("a full node has refused a DEL")
+        errors = send(port, b"".join(encode_all([f"DEL {key}", *lines]) for key, lines in fillings.items()))
+        if not errors:
+            return
         if time.monotonic() > deadline:
             sys.exit(f"the keys cannot be filled after {example}: {dict(errors)}")
         time.sleep(0.2)
