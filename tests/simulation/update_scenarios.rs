@@ -13,7 +13,9 @@ use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
-        Mutation::PromiseIsForgotten => Some(an_unfinished_update_hides_no_write_from_after_its_promises),
+        Mutation::PromiseIsIgnored | Mutation::PromiseIsForgotten => {
+            Some(an_unfinished_update_hides_no_write_from_after_its_promises)
+        }
         Mutation::OneRoundIgnoresPromises => Some(an_unfinished_update_hides_no_update_in_one_round),
         Mutation::UnchangedIsNotChecked => Some(an_update_that_would_change_nothing_sees_the_last_write),
         Mutation::IntentIsForgotten => Some(a_read_does_not_spread_one_key_of_a_transaction_in_doubt),
