@@ -1,5 +1,6 @@
 //! A pipeline is not refused for its own replies.
 
+use crate::allocator::measure;
 use crate::{ask, set_key_limit, start};
 
 #[tokio::test(start_paused = true)]
@@ -17,5 +18,33 @@ async fn a_pipeline_gets_replies_that_would_not_fit_into_memory_together() {
             let reply = client.reply().await.unwrap();
             assert!(reply.len() > VALUE_BYTES, "{command}: {reply}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_replies_of_other_proposers_do_not_pile_up_at_a_node_without_a_copy() {
+    const VALUE_BYTES: usize = 1 << 20;
+    let (_alone, cluster) = start(5, 1).await;
+    let key = cluster.key_kept_by(&[1, 2, 3]);
+    assert_eq!(ask(&cluster, &format!("SET {key} {}", "v".repeat(VALUE_BYTES))).await, "+OK");
+    set_key_limit(&cluster, 16 << 20);
+    for expects_small_replies in [false, true] {
+        let mut client = cluster.connect(0);
+        if expects_small_replies {
+            client.pipeline(&["GETDEL absent"; 2]).await;
+        }
+        client.send(&vec![format!("GETEX {key} EX 9999"); 150]);
+        let (refused, cost) = measure(async {
+            let mut refused = 0;
+            for _ in 0..150 {
+                let reply = client.reply().await.unwrap();
+                assert!(reply.len() > VALUE_BYTES || reply.starts_with("-OOM"), "{reply}");
+                refused += usize::from(reply.starts_with('-'));
+            }
+            refused
+        })
+        .await;
+        assert_eq!(refused > 0, expects_small_replies);
+        assert!(cost.peak < 140 * VALUE_BYTES, "{}", cost.peak);
     }
 }

@@ -248,6 +248,13 @@ impl Chains {
         }
     }
 
+    /// Gives this result to all updates that were not sent yet.
+    pub(super) fn refuse_rest(&mut self, refusal: &UpdateResult) {
+        for (position, _) in self.all.drain(..).flat_map(|chain| chain.waiting) {
+            self.results[position] = Some(refusal.clone());
+        }
+    }
+
     /// The results, once no piece is left: of all updates, or of those before a command that has to be served on its own.
     pub(super) fn into_results(self) -> Vec<UpdateResult> {
         self.results.into_iter().map_while(std::convert::identity).collect()

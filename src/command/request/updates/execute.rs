@@ -16,6 +16,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 use crate::time::UnixMs;
+use crate::util::job::NO_ROOM;
+use crate::util::working_memory::{SMALL_BYTES, WorkingMemory};
 
 use super::chains::{Chains, Step, are_independent, is_push};
 use super::stages::{Order, stages};
@@ -172,6 +174,7 @@ async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Ord
         have_same_replicas(engine, updates)
     });
     let mut last_written = Vec::new();
+    let mut reply_bytes = 0;
     loop {
         let Step { mut awaited, pieces } = chains.next_step();
         if order == Order::WithMessages && !pieces.is_empty() {
@@ -190,10 +193,21 @@ async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Ord
                 *result = Box::pin(in_steps::run(engine, task)).await;
             }
         }
+        reply_bytes += results.iter().map(|result| result.bytes().len()).sum::<usize>();
         chains.complete(results);
+        // Another proposer forgets each reply that it has sent, so only this node sees them pile up.
+        if reply_bytes > SMALL_BYTES && has_used_up(&engine.coordinator.replica.working_memory, reply_bytes) {
+            chains.refuse_rest(&UpdateResult::NotDone { reason: Reason::Refused, message: NO_ROOM.into() });
+        }
     }
 }
 
 fn have_same_replicas(engine: &UpdateEngine, updates: &[Update]) -> bool {
     engine.coordinator.have_same_replicas(updates.iter().flat_map(Update::slots))
+}
+
+/// Whether the working memory is exceeded, and so many of its bytes are a large share.
+fn has_used_up(memory: &WorkingMemory, bytes: usize) -> bool {
+    let room = memory.room();
+    memory.taken(room) > room.capacity && bytes > room.capacity / 4
 }
