@@ -7,7 +7,8 @@
 #
 #   --scenario NAME  only this one: `values` (what the chart accepts and refuses), `plain` (the default values), `secure`
 #                    (TLS, zones, an existing Secret, a ServiceMonitor and backups on a volume), `cache` (full nodes, backups
-#                    in S3, and a restore) or `upgrade` (from the chart and the binary of 0.4.0, with a stale DNS)
+#                    in S3, and a restore), `standby` (a continuous backup in S3, and a takeover) or `upgrade`
+#                    (from the chart and the binary of 0.4.0, with a stale DNS)
 #   --help           this text
 #
 # It needs root, because it runs in namespaces of its own, from which no network can be reached. Helm, etcd, Kubernetes' servers,

@@ -435,6 +435,18 @@ pub enum Mutation {
     ExpiredDocumentStays,
     /// A node takes no turn to change the definitions of indexes.
     DefinitionsChangeAtOnce,
+    /// A continuous backup reads only the keys that were reported before its moment.
+    NoNamesAfterMark,
+    /// It forgets the names that were reported after the moment, once it has read their keys.
+    LateNamesAreForgotten,
+    /// It does not read a key again on which the replicas have differed.
+    UnstableKeyIsForgotten,
+    /// It forgets the names of a round whose file was not stored.
+    FailedRoundForgetsNames,
+    /// A node that has not shown some keys still counts in its chain.
+    SilentNodeCounts,
+    /// So does a node that has lost its notes.
+    ReturnedNodeCounts,
 }
 
 impl Mutation {
@@ -652,6 +664,12 @@ impl Mutation {
         Self::FailedSearcherIsLeftOut,
         Self::ExpiredDocumentStays,
         Self::DefinitionsChangeAtOnce,
+        Self::NoNamesAfterMark,
+        Self::LateNamesAreForgotten,
+        Self::UnstableKeyIsForgotten,
+        Self::FailedRoundForgetsNames,
+        Self::SilentNodeCounts,
+        Self::ReturnedNodeCounts,
     ];
 }
 

@@ -2,6 +2,8 @@
 //!
 //! A pause or a limit on which no other one depends stands beside its code. The times of a link are in `peer/transport/health.rs`.
 
+use std::time::Duration;
+
 /// After so many timeouts, a replica commits a record on its own, and a promise ends.
 pub(crate) const COMMIT_TIMEOUTS: u32 = 2;
 /// An attempt to settle has so many. Its writes come four round trips after its prepares, so its promises last as long.
@@ -53,3 +55,6 @@ const _: () = {
         "a claim outlasts a late renewal, but no timeout"
     );
 };
+
+/// How long the connection of a restore may write after it has shown its token. The tool waits longer for a node that hangs.
+pub(crate) const RESTORE_LEASE: Duration = Duration::from_secs(30);

@@ -101,6 +101,24 @@ groups:
           description: "See whether its job still runs, and reaches the cluster."
           runbook: "docs/troubleshooting.md#a-backup-has-failed-or-is-too-old"
 
+      - alert: RingkvContinuousBackupStopped
+        expr: min without (instance, pod) (ringkv_last_backup_age_seconds - 3 * ringkv_backup_interval_seconds) > 300
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The continuous backup stores no moments"
+          description: "See whether it still runs. Its log says why it fails."
+          runbook: "docs/continuous-backup.md#when-something-fails"
+
+      - alert: RingkvStandbyBehind
+        expr: min without (instance, pod) (ringkv_standby_age_seconds) > 900
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The standby is more than 15 minutes behind"
+          description: "See the logs of ringkv restore --follow and of the backup."
+          runbook: "docs/continuous-backup.md#when-something-fails"
+
       - alert: RingkvBackupShrunk
         expr: max without (instance, pod) (ringkv_last_backup_shrunk) == 1
         for: 5m

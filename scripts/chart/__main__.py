@@ -13,6 +13,7 @@ SCENARIOS = {
     "plain": scenarios.plain,
     "secure": scenarios.secure,
     "cache": backups.cache,
+    "standby": backups.standby,
     "upgrade": scenarios.upgrade,
 }
 

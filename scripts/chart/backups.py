@@ -1,9 +1,9 @@
-"""A full cache with backups in S3: it grows, shrinks, loses all its volumes, and is restored."""
+"""Backups in S3: of a full cache that grows, shrinks and loses all its volumes, and for a standby."""
 
 import secrets
 
-from .basics import wait_until
-from .control_plane import CORE, HOST
+from .basics import run, wait_until
+from .control_plane import CORE, HOST, ControlPlane
 from .load import Load
 from .machines import Machines
 from .release import Release
@@ -12,15 +12,40 @@ PORT = 9000
 VALUE = 20_000 * "x"
 
 
+def serve_bucket(api: ControlPlane, name: str, port: int) -> str:
+    """Starts a server with one bucket, and adds a Secret of this name, and one with a wrong key. Returns the key."""
+    key = secrets.token_hex(16)
+    (api.state / name / "bucket").mkdir(parents=True)
+    api.start("rclone", f"serve s3 {name} --addr {HOST}:{port} --auth-key trial,{key} --config /dev/null")
+    variables = {"RCLONE_S3_PROVIDER": "Rclone", "RCLONE_S3_ENDPOINT": f"http://{HOST}:{port}", "RCLONE_S3_ACCESS_KEY_ID": "trial"}
+    for secret, value in [(name, key), (f"wrong-{name}", key[::-1])]:
+        data = {**variables, "RCLONE_S3_SECRET_ACCESS_KEY": value}
+        api.call("POST", f"{CORE}/secrets", {"metadata": {"name": secret}, "stringData": data})
+    return key
+
+
+def standby(machines: Machines) -> None:
+    serve_bucket(machines.api, "moments", PORT + 1)
+    backup = {"enabled": True, "everySeconds": 2, "remote": ":s3:bucket/main", "existingSecret": "moments"}
+    main = Release(machines, "ringkv-main", {"backup": backup})
+    spare = Release(machines, "ringkv-spare", {"backup": backup, "restore.enabled": True, "restore.follow": True})
+    for release in main, spare:
+        release.settle()
+    wait_until("the standby has a moment", lambda: "standby_age_seconds" in str(spare.connect().call("INFO", "persistence")))
+    main.connect().call("MSET", "a", "1", "b", "2")
+    wait_until("the standby has the keys", lambda: "keys_held:2" in str(spare.connect().call("INFO", "ring")))
+    run("helm", "uninstall", main.name)
+    spare.apply({"restore.follow": False})
+    job = spare.wait_for_job(f"{spare.name}-restore-")
+    assert job.exit_code == 0, job.log.read_text()
+    wait_until("it has a backup of its own", lambda: spare.status().get("last_backup_age_seconds") is not None)
+    assert spare.connect().call("MGET", "a", "b") == ["1", "2"]
+    spare.uninstall()
+
+
 def cache(machines: Machines) -> None:
-    api, key = machines.api, secrets.token_hex(16)
+    api, key = machines.api, serve_bucket(machines.api, "s3", PORT)
     bucket = api.state / "s3/bucket"
-    bucket.mkdir(parents=True)
-    api.start("rclone", f"serve s3 s3 --addr {HOST}:{PORT} --auth-key trial,{key} --config /dev/null")
-    variables = {"RCLONE_S3_PROVIDER": "Rclone", "RCLONE_S3_ENDPOINT": f"http://{HOST}:{PORT}", "RCLONE_S3_ACCESS_KEY_ID": "trial"}
-    for name, secret in [("s3", key), ("wrong", key[::-1])]:
-        data = {**variables, "RCLONE_S3_SECRET_ACCESS_KEY": secret}
-        api.call("POST", f"{CORE}/secrets", {"metadata": {"name": name}, "stringData": data})
     backup = {"enabled": True, "schedule": "0 0 29 2 *", "keep": 2, "remote": ":s3:bucket/cache", "existingSecret": "s3"}
     # The keys of the load have no expiry, so they have to stay.
     release = Release(machines, "ringkv-cache", {"backup": backup, "settings": {"maxmemory": "32mb", "maxmemory_policy": "volatile-lru"}})
@@ -35,9 +60,10 @@ def cache(machines: Machines) -> None:
     assert release.run_backup().exit_code == 0
     good = sorted(bucket.glob("cache/*/*"))
     # Three nodes have about half of the keys of six, so the first backup may be held.
-    assert [file.name for file in good if not file.with_name("held.txt").exists()] == 2 * ["dump.rdb", "keys.json"], good
+    kept = [file.name for file in good if not file.with_name("held.txt").exists()]
+    assert kept == 2 * ["dump.rdb", "keys.json", "users-and-settings"], good
 
-    for wrong in [{"existingSecret": "wrong"}, {"remote": ":s3:typo"}]:
+    for wrong in [{"existingSecret": "wrong-s3"}, {"remote": ":s3:typo"}]:
         release.apply({"backup": {**backup, **wrong}})
         assert release.run_backup().exit_code == 1
     assert "the last scheduled backup has failed; see its log" in release.status()["warnings"]

@@ -19,7 +19,7 @@ NAMESPACE = "trial"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 ZONES = "abc"
 CONTROLLERS = (
-    "statefulset,cronjob,job,garbagecollector,endpointslice,disruption,persistentvolume-binder,pvc-protection,root-ca-cert-publisher"
+    "statefulset,cronjob,deployment,replicaset,job,garbagecollector,endpointslice,disruption,persistentvolume-binder,pvc-protection,root-ca-cert-publisher"
 )
 
 

@@ -79,10 +79,12 @@ class Machines:
         for described in self.api.items(f"{CORE}/pods?fieldSelector=spec.nodeName!="):
             metadata = described["metadata"]
             binary = self.previous_binary if described["spec"]["containers"][0]["image"].endswith(":0.4.0") else self.binary
-            if described["spec"]["restartPolicy"] == "Never":
+            if described["spec"]["containers"][0]["name"] in ("backup", "restore"):
                 if metadata["name"] not in self.job_pods:
                     self.job_pods[metadata["name"]] = job_pod = JobPod(self.api, described, binary)
                     in_background(job_pod.run)
+                if "deletionTimestamp" in metadata:
+                    self.job_pods[metadata["name"]].deleted.set()
                 continue
             pod = self.pods.get(metadata["name"])
             if pod is None or pod.uid != metadata["uid"]:

@@ -147,9 +147,9 @@ pub enum Command {
     Import(ImportArguments),
     /// Write all keys of a cluster to standard output, as an RDB file that Redis loads, or keep a running Redis equal to it
     Export(ExportArguments),
-    /// Save one moment of a running cluster in a directory, or at a remote of rclone
+    /// Save a running cluster, once or continuously, in a directory or at a remote of rclone
     Backup(BackupArguments),
-    /// Fill an empty cluster from the newest of the backups that `backup --keep` has written
+    /// Fill an empty cluster from a backup, as it was at any saved time, or keep a standby up to date
     Restore(RestoreArguments),
     /// Print the script that completes these arguments in a shell
     Completions {

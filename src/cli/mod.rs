@@ -50,7 +50,7 @@ pub use set::SetArguments;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
 pub use top::TopArguments;
-pub use transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
+pub use transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments, chain};
 
 /// The file that `check` and `ring` read where none is named.
 const DEFAULT_FILE: &str = "cluster.toml";

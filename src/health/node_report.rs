@@ -82,6 +82,9 @@ pub(crate) struct NodeReport {
     pub(crate) fuller_backup: Option<String>,
     /// The backup whose restore has begun and not ended.
     pub(crate) unfinished_restore: Option<String>,
+    pub(crate) is_standby: bool,
+    /// The age of the moment that a standby has.
+    pub(crate) standby_age_seconds: Option<u64>,
     /// The members that are kept out because they have taken writes as a cluster of their own. It may be among them.
     pub(crate) separate_nodes: Vec<String>,
     /// The members that it refuses for their release.
@@ -98,6 +101,17 @@ pub(crate) struct Backups {
     pub(crate) has_last_failed: bool,
     /// That of the last good one.
     pub(crate) age_seconds: Option<u64>,
+    /// Set for a continuous one.
+    pub(crate) interval_seconds: Option<u64>,
+}
+
+impl Backups {
+    /// Whether a continuous backup has stored nothing for long. The alert has the same limit.
+    pub(crate) fn has_stalled(self) -> bool {
+        self.age_seconds
+            .zip(self.interval_seconds)
+            .is_some_and(|(age, interval)| age > interval.saturating_mul(3).saturating_add(300))
+    }
 }
 
 /// What a node reports of its clock.
@@ -186,9 +200,12 @@ impl NodeReport {
             backups: fields.get("last_backup_status").map(|status| Backups {
                 has_last_failed: status.trim() != "ok",
                 age_seconds: number(&fields, "last_backup_age_seconds"),
+                interval_seconds: number(&fields, "backup_interval_seconds"),
             }),
             fuller_backup: fields.get("last_backup_shrunk_from").copied().map(sanitize),
             unfinished_restore: fields.get("restore_name").copied().map(sanitize),
+            is_standby: fields.get("restore_state") == Some(&"standby"),
+            standby_age_seconds: number(&fields, "standby_age_seconds"),
             separate_nodes: fields.get("separate_nodes").unwrap_or(&"").split_whitespace().map(sanitize).collect(),
             unsupported_nodes: fields
                 .get("unsupported_nodes")

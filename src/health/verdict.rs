@@ -9,10 +9,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::node_report::{Backups, NodeReport, NodeState, ReportedClock, sanitize};
+use super::node_report::{Backups, NodeReport, NodeState, sanitize};
 use super::order::natural_key;
 use super::ring::{Ring, count_slots, ring};
-use super::{Survey, settings};
+use super::{Survey, warnings};
 use crate::ring::SLOT_COUNT;
 use crate::util::sort;
 
@@ -121,29 +121,12 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
     sort::by(&mut rows, |a, b| natural_key(&a.id).cmp(&natural_key(&b.id)));
     let verdict = verdict(first, &reports, &rows, &availability);
     let quorum = (first.replication_factor, first.write_quorum, first.read_quorum);
-    let clock_warnings = reports.iter().filter_map(|report| clock_warning(report));
-    let release_warnings = reports
-        .iter()
-        .filter(|report| report.is_unsupported)
-        .map(|report| format!("{} {UNSUPPORTED_RELEASE}", report.id));
-    let settings: Vec<_> = reports.iter().map(|report| (report.id.as_str(), &report.settings)).collect();
     // A node that was cut off may have missed the last report.
     let backups = reports
         .iter()
         .filter_map(|report| report.backups)
         .min_by_key(|backups| backups.age_seconds.unwrap_or(u64::MAX));
-    let has_failed = backups.is_some_and(|backups| backups.has_last_failed);
-    let warnings = clock_warnings
-        .chain(release_warnings)
-        .chain(rows.iter().filter_map(|row| slow_warning(&reports, row)))
-        .chain(settings::warnings(&settings))
-        .chain(damage_warning(&reports))
-        .chain(build_warning(&reports))
-        .chain(refusal_warning(&reports))
-        .chain(has_failed.then(|| "the last scheduled backup has failed; see its log".to_owned()))
-        .chain(drop_warning(&reports))
-        .chain(recovery_advice(&verdict, &rows))
-        .collect();
+    let warnings = warnings::of(&reports, &rows, backups, &verdict);
     Some(Assessment { cluster: first.cluster.clone(), quorum, rows, backups, warnings, verdict })
 }
 
@@ -195,67 +178,6 @@ impl<'a> Availability<'a> {
             |lacking: &UnavailableSlots| lacking.iter().zip(self.best).any(|(&here, anywhere)| here > anywhere);
         self.by_node.iter().filter(|(_, lacking)| is_worse(lacking)).map(|(id, _)| *id).collect()
     }
-}
-
-/// What is wrong with a clock, and what to do. No request is refused for it.
-fn clock_warning(report: &NodeReport) -> Option<String> {
-    let id = &report.id;
-    let apart = |ms: i64| format!("{} s", ms.unsigned_abs().div_ceil(1000));
-    match report.clock {
-        ReportedClock::Right => None,
-        ReportedClock::Off(ms) => {
-            let side = if ms < 0 { "behind" } else { "ahead of" };
-            let remedy = "it goes by theirs until it is set right (chrony, ntpd, timedatectl)";
-            Some(format!("the clock of {id} is {} {side} most nodes'; {remedy}", apart(ms)))
-        }
-        ReportedClock::Disputed(ms) => Some(format!(
-            "the clock of {id} is {} from the others', and no majority agrees; keys with an expiry end at different times until \
-             clocks are set right (chrony, ntpd, timedatectl)",
-            apart(ms)
-        )),
-    }
-}
-
-/// A slow node may not have replied here in time, but it has told the others.
-fn slow_warning(reports: &[&NodeReport], Row { id, .. }: &Row) -> Option<String> {
-    let cause = match reports.iter().find(|report| report.id == *id) {
-        Some(own) => own.slow_cause.as_ref(),
-        None => reports.iter().find_map(|report| report.peers.get(id)?.slow_cause.as_ref()),
-    }?;
-    Some(format!("{id} is slow because of its {cause}; the other nodes avoid waiting for it, but its own clients wait"))
-}
-
-/// What to do if the quorum is lost with nodes that do not come back.
-fn recovery_advice(verdict: &Verdict, rows: &[Row]) -> Option<String> {
-    let down: Vec<&str> = rows.iter().filter(|row| row.state == NodeState::Down).map(|row| row.id.as_str()).collect();
-    (matches!(verdict, Verdict::Unavailable(_)) && !down.is_empty()).then(|| {
-        format!(
-            "start the nodes that are down. If they are lost for good, save what is left with `ringkv backup --without-quorum --to DIR`, \
-             and go on with `ringkv recover --dead {}`",
-            down.join(",")
-        )
-    })
-}
-
-fn refusal_warning(reports: &[&NodeReport]) -> Option<String> {
-    let error = reports.iter().find_map(|report| report.refusal.as_ref())?;
-    Some(format!("a change was refused: {error}. If pods were scaled away, set their number back before they stop"))
-}
-
-fn drop_warning(reports: &[&NodeReport]) -> Option<String> {
-    let name = reports.iter().find_map(|report| report.fuller_backup.as_ref())?;
-    Some(format!("the data has dropped sharply since the backup {name}, which is kept; see the log of the last backup"))
-}
-
-fn damage_warning(reports: &[&NodeReport]) -> Option<String> {
-    let ids: Vec<&str> = reports.iter().filter(|report| report.has_found_damage).map(|report| &*report.id).collect();
-    (!ids.is_empty()).then(|| format!("{} found damaged files when starting; see the log", ids.join(", ")))
-}
-
-fn build_warning(reports: &[&NodeReport]) -> Option<String> {
-    let progress = |report: &&NodeReport| Some(format!("{} {} %", report.id, report.indexed_percent?));
-    let nodes: Vec<String> = reports.iter().filter_map(progress).collect();
-    (!nodes.is_empty()).then(|| format!("search indexes are being built: {}", nodes.join(", ")))
 }
 
 fn row(survey: &Survey, reports: &[&NodeReport], ring: Option<&Ring>, index: usize, id: &str) -> Row {

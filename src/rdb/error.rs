@@ -13,6 +13,9 @@ pub enum RdbError {
     /// The first bytes are not those of an RDB file.
     #[error("this is not an RDB file, which begins with REDIS or VALKEY")]
     NotRdb,
+    /// The file has only what has changed since another one.
+    #[error("this is an increment of a continuous backup, which only `ringkv restore` can apply")]
+    Increment,
     /// The bytes end too early.
     #[error("the data are cut off")]
     Truncated,

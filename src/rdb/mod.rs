@@ -11,6 +11,7 @@ mod decode;
 mod encode;
 mod error;
 mod format;
+mod increment;
 mod index;
 mod input;
 mod lzf;

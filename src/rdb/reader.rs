@@ -6,7 +6,7 @@ use super::decode::{self, Decoded};
 use super::format::{FIRST_VALKEY_VERSION, FIRST_VERSION_WITH_CHECKSUM, opcode};
 use super::index::{self, IndexDefinition};
 use super::input::{Input, parse};
-use super::{RdbError, Unsupported, crc64, module, skip};
+use super::{RdbError, Unsupported, crc64, increment, module, skip};
 use crate::time::UnixMs;
 
 /// A key with all that a file says about it.
@@ -58,6 +58,8 @@ pub struct Reader<R> {
     database: u64,
     replication_database: u64,
     is_base_of_log: bool,
+    /// `None` unless an increment is expected.
+    increment_header: Option<Vec<u8>>,
 }
 
 impl<R: Read> Reader<R> {
@@ -70,7 +72,24 @@ impl<R: Read> Reader<R> {
         let header = Input::new(&mut source).array::<9>()?;
         let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(parse).ok_or(RdbError::NotRdb)?;
-        Ok(Self { source, version, database: 0, replication_database: 0, is_base_of_log: false })
+        Ok(Self {
+            source,
+            version,
+            database: 0,
+            replication_database: 0,
+            is_base_of_log: false,
+            increment_header: None,
+        })
+    }
+
+    /// As [`Self::new`], for an increment of a continuous backup. A deleted key is an entry without a value.
+    pub(crate) fn of_increment(source: R) -> Result<Self, RdbError> {
+        Ok(Self { increment_header: Some(Vec::new()), ..Self::new(source)? })
+    }
+
+    /// The header of an increment, once an item or the end has been read.
+    pub(crate) fn increment_header(&self) -> &[u8] {
+        self.increment_header.as_deref().unwrap_or_default()
     }
 
     /// How many bytes were read.
@@ -111,6 +130,12 @@ impl<R: Read> Reader<R> {
                     (b"repl-stream-db", number) => self.replication_database = parse(&number).unwrap_or(0),
                     (b"aof-base" | b"aof-preamble", flag) => self.is_base_of_log = flag == b"1",
                     (b"keydb-subexpire-when", _) => break Unsupported::FieldExpiries,
+                    (increment::HEADER, header) => *self.increment_header.as_mut().ok_or(RdbError::Increment)? = header,
+                    (increment::DELETION, key) if self.increment_header.is_some() => {
+                        let entry =
+                            Entry { database: self.database, key, expires_at: None, content: Decoded::default() };
+                        return Ok(Some(Item::Entry(entry)));
+                    }
                     (index::FIELD, bytes) => {
                         let index =
                             IndexDefinition::decode(&bytes).ok_or(RdbError::Invalid("the definition of an index"))?;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::format::{RdbVersion, opcode};
 use super::index::IndexDefinition;
-use super::{StreamFormat, crc64, encode, output};
+use super::{StreamFormat, crc64, encode, increment, output};
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 
@@ -82,10 +82,34 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Those of the sink.
     pub fn index(&mut self, index: &IndexDefinition) -> io::Result<()> {
-        let mut record = vec![opcode::AUXILIARY];
-        output::string(&mut record, super::index::FIELD);
-        output::string(&mut record, &index.encode());
+        self.field(Vec::new(), super::index::FIELD, &index.encode())
+    }
+
+    /// Makes the file an increment, which only [`Reader::of_increment`](super::Reader::of_increment) reads.
+    pub(crate) fn increment_header(&mut self, header: &[u8]) -> io::Result<()> {
+        self.field(Vec::new(), increment::HEADER, header)
+    }
+
+    /// Says in an increment that a key does not exist.
+    pub(crate) fn deletion(&mut self, database: u64, key: &[u8]) -> io::Result<()> {
+        let mut record = Vec::new();
+        self.select(&mut record, database);
+        self.field(record, increment::DELETION, key)
+    }
+
+    /// Writes an auxiliary field behind what `record` has.
+    fn field(&mut self, mut record: Vec<u8>, name: &[u8], value: &[u8]) -> io::Result<()> {
+        record.push(opcode::AUXILIARY);
+        output::string(&mut record, name);
+        output::string(&mut record, value);
         self.write(&record)
+    }
+
+    fn select(&mut self, record: &mut Vec<u8>, database: u64) {
+        if self.database.replace(database) != Some(database) {
+            record.push(opcode::SELECT);
+            output::length(record, database);
+        }
     }
 
     /// Writes a key.
@@ -101,10 +125,7 @@ impl<W: Write> Writer<W> {
     ) -> io::Result<()> {
         let mut record = std::mem::take(&mut self.record);
         record.clear();
-        if self.database.replace(database) != Some(database) {
-            record.push(opcode::SELECT);
-            output::length(&mut record, database);
-        }
+        self.select(&mut record, database);
         if let Some(UnixMs(time)) = expires_at {
             record.push(opcode::EXPIRY_MS);
             record.extend_from_slice(&time.to_le_bytes());

@@ -428,7 +428,10 @@ impl Session {
     fn prepare_batch(&mut self, now: UnixMs) {
         self.batch.out = buffers::acquire_output();
         let (node, replica) = (&self.server.node, &self.server.replica);
-        self.batch.checks_writes = node.refuses_writes() | node.subscriptions.events.active().is_some();
+        self.batch.checks_writes = node.refuses_writes()
+            | node.subscriptions.events.active().is_some()
+            | self.server.runtime_config.restore_lock.is_held()
+            | self.state.restore_lease.is_some();
         self.batch.has_contended_slots = self.server.coordinator.contended_slots.has_any(now);
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);

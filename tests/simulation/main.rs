@@ -14,6 +14,7 @@
 mod blocking_scenarios;
 mod busy_counters;
 mod bystanders;
+mod chains;
 #[path = "../support/checker/mod.rs"]
 mod checker;
 mod clients;

@@ -187,6 +187,12 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::MessagesAreDeliveredTwice
         | Mutation::ReplyOvertakesMessages => &["while one node fails"],
         Mutation::LaggingQueueIsBelieved => &["model of blocked clients"],
+        Mutation::NoNamesAfterMark
+        | Mutation::LateNamesAreForgotten
+        | Mutation::UnstableKeyIsForgotten
+        | Mutation::FailedRoundForgetsNames
+        | Mutation::SilentNodeCounts
+        | Mutation::ReturnedNodeCounts => &["sessions with streams and backups"],
         Mutation::WriteGoesKeyByKey => &["model of writes"],
         Mutation::UnconfirmedReplicaIsRead => &["model of node reads"],
         Mutation::DistributedWriteIsRead

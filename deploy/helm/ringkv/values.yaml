@@ -59,6 +59,8 @@ backup:
   enabled: false
   schedule: "0 3 * * *"
   keep: 7
+  # Above 0, a continuous backup takes the place of the CronJob. It stores the changes so often, and `keep` counts days.
+  everySeconds: 0
   # A place that rclone reaches, such as ":s3:BUCKET/PATH". Without it, the backups go to a volume.
   remote: ""
   # A Secret whose keys are variables for rclone, such as RCLONE_S3_ACCESS_KEY_ID.
@@ -82,6 +84,10 @@ restore:
   enabled: false
   # The newest good backup by default.
   name: ""
+  # A time of a continuous backup, such as "2027-01-01T09:41:07Z".
+  at: ""
+  # Keeps the cluster a standby, which writes no backups. It takes over when this is switched off.
+  follow: false
 
 zones:
   # Pods are spread over machines where that is possible. With `enabled` they have to be spread over the zones, and so

@@ -109,10 +109,44 @@ impl Capture {
         })
     }
 
-    /// The next page of all keys, if there is one.
-    pub(super) fn next_page(&mut self, cluster: &mut Client) -> Result<Option<Vec<Captured>>, CaptureError> {
+    /// As [`Self::follow`], for a continuous backup. Also returns the id of the cluster's data.
+    pub(super) fn chain(cluster: &mut Client) -> Result<(Self, u64), CaptureError> {
+        let begun = call(cluster, &[b"CHAIN"], |reply| {
+            let [Reply::Bulk(id), Reply::Bulk(cursor), source] = fields(reply)? else { return None };
+            Some((Self { id, position: None, cursor }, source.text()?.parse().ok()?))
+        });
+        begun.map_err(|error| match error {
+            CaptureError::Refused(_) => {
+                failure(format!("--every needs ringkv 0.5.0 or later at {}", cluster.address())).into()
+            }
+            error => error,
+        })
+    }
+
+    /// As [`Self::snapshot`], with the time of the moment. It makes one attempt, since each pauses the cluster.
+    pub(super) fn moment(
+        cluster: &mut Client,
+        pause_ms_max: u32,
+    ) -> Result<(Self, UnixMs, Vec<Vec<u8>>), CaptureError> {
+        let reply = cluster.attempt(&[b"CAPTURE", b"MOMENT", pause_ms_max.to_string().as_bytes()])?;
+        interpret(cluster, reply, |reply| {
+            let [Reply::Bulk(id), Reply::Integer(time), libraries] = fields(reply)? else { return None };
+            Some((
+                Self { id, position: Some(0), cursor: Vec::new() },
+                UnixMs(time.unsigned_abs()),
+                libraries.into_strings()?,
+            ))
+        })
+    }
+
+    /// The next page of all keys, if there is one. Nodes that do not show it cease to count in `chain`.
+    pub(super) fn next_page(
+        &mut self,
+        cluster: &mut Client,
+        chain: Option<&mut Self>,
+    ) -> Result<Option<Vec<Captured>>, CaptureError> {
         let Some(position) = self.position else { return Ok(None) };
-        let (next, page) = call(cluster, &[b"PAGE", &self.id, position.to_string().as_bytes()], |reply| {
+        let (next, page) = call_for(chain, cluster, &[b"PAGE", &self.id, position.to_string().as_bytes()], |reply| {
             let [Reply::Integer(next), page] = fields(reply)? else { return None };
             Some((next, entries(page)?))
         })?;
@@ -132,7 +166,12 @@ impl Capture {
     }
 
     /// Reads the first of these keys, and as many of the next ones as fit into a request and its reply.
-    pub(super) fn read(&self, cluster: &mut Client, keys: &[Vec<u8>]) -> Result<Vec<Captured>, CaptureError> {
+    pub(super) fn read(
+        &self,
+        cluster: &mut Client,
+        keys: &[Vec<u8>],
+        chain: Option<&mut Self>,
+    ) -> Result<Vec<Captured>, CaptureError> {
         let mut bytes = 0;
         let fitting = keys.iter().take(READ_KEYS).take_while(|key| {
             bytes += key.len();
@@ -141,10 +180,10 @@ impl Capture {
         let count = fitting.count().max(1);
         let mut words: Vec<&[u8]> = vec![b"READ", &self.id];
         words.extend(keys.iter().take(count).map(Vec::as_slice));
-        call(cluster, &words, |reply| entries(reply).filter(|entries| (1..=count).contains(&entries.len())))
+        call_for(chain, cluster, &words, |reply| entries(reply).filter(|entries| (1..=count).contains(&entries.len())))
     }
 
-    pub(super) fn close(self, cluster: &mut Client) {
+    pub(super) fn close(&self, cluster: &mut Client) {
         let replies = cluster.run_once(0, &[Request::new(&[b"CAPTURE", b"CLOSE", &self.id])]);
         if !matches!(replies[0].as_deref(), Some([Reply::Simple(_)])) {
             progress::note("The nodes could not be told of the end, and stop noting changes by themselves");
@@ -154,6 +193,26 @@ impl Capture {
 
 fn call<T>(cluster: &mut Client, words: &[&[u8]], parse: impl FnOnce(Reply) -> Option<T>) -> Result<T, CaptureError> {
     let reply = cluster.call(0, &[&[&b"CAPTURE"[..]], words].concat())?;
+    interpret(cluster, reply, parse)
+}
+
+/// As [`call`], and passes the cursor of `chain` there and back.
+fn call_for<T>(
+    chain: Option<&mut Capture>,
+    cluster: &mut Client,
+    words: &[&[u8]],
+    parse: impl FnOnce(Reply) -> Option<T>,
+) -> Result<T, CaptureError> {
+    let Some(chain) = chain else { return call(cluster, words, parse) };
+    let (cursor, parsed) = call(cluster, &[&[&b"WITH"[..], &chain.cursor], words].concat(), |reply| {
+        let [Reply::Bulk(cursor), inner] = fields(reply)? else { return None };
+        Some((cursor, parse(inner)?))
+    })?;
+    chain.cursor = cursor;
+    Ok(parsed)
+}
+
+fn interpret<T>(cluster: &Client, reply: Reply, parse: impl FnOnce(Reply) -> Option<T>) -> Result<T, CaptureError> {
     match reply.error_code() {
         None => Ok(parse(reply).ok_or_else(|| cluster.unexpected("CAPTURE", &Reply::Null))?),
         Some("NOCAPTURE") => Err(CaptureError::Lost(reply.problem().to_owned())),

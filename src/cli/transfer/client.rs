@@ -8,9 +8,14 @@ use super::endpoint::{Endpoint, Role, override_client_settings};
 use super::{failure, progress, with_advice};
 use crate::cli::Failure;
 use crate::cli::connection::{Access, Connection, Reply, Request};
+use crate::cli::membership::{SURVEY_TIMEOUT, block_on};
+use crate::cli::status::survey;
+use crate::health::Survey;
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Nearly all of a lease is left for the requests that follow, which may be large.
+const LEASE_RENEWAL: Duration = Duration::from_secs(1);
 
 /// Growing pauses between attempts, for a period from the first failure on.
 pub(super) struct Backoff {
@@ -49,6 +54,17 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// The same with all members that answer, for work that has to outlive the node that was named.
+    pub(super) fn with_members(&self) -> Result<Self, Failure> {
+        let mut all = self.clone();
+        all.addresses.extend(self.survey()?.reports.into_keys().filter(|address| !self.addresses.contains(address)));
+        Ok(all)
+    }
+
+    pub(super) fn survey(&self) -> Result<Survey, Failure> {
+        block_on(async { Ok(survey(&self.addresses, &self.access, SURVEY_TIMEOUT).await) })
+    }
+
     pub(super) fn connect(&self) -> Result<Client, Failure> {
         let endpoint =
             |address: &String| Endpoint { address: address.clone(), access: self.access.clone(), role: Role::Node };
@@ -70,6 +86,9 @@ pub(super) struct Client {
     endpoints: Vec<Endpoint>,
     retry_period: Duration,
     read_quorum: Option<i64>,
+    /// The token of a restore, and when the connection in use has last shown it.
+    restore_token: Option<Vec<u8>>,
+    leased_at: Option<Instant>,
     /// A connection on which no reply is outstanding, and the database that it has selected.
     idle: Option<(Connection, u64)>,
     /// How often requests had to be sent again.
@@ -89,6 +108,8 @@ impl Client {
                         endpoints,
                         retry_period,
                         read_quorum: None,
+                        restore_token: None,
+                        leased_at: None,
                         idle: Some((connection, 0)),
                         retries: 0,
                         obstacle: None,
@@ -131,6 +152,24 @@ impl Client {
             return Ok(true);
         }
         if reply.problem().starts_with("ERR") { Ok(false) } else { Err(self.unexpected("QUORUM", &reply)) }
+    }
+
+    /// Lets all further requests pass the lock of the restore with this token.
+    pub(super) fn use_restore_token(&mut self, token: Vec<u8>) {
+        self.restore_token = Some(token);
+    }
+
+    /// Sends a command once. After a fault, the next one goes to another node.
+    pub(super) fn attempt(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
+        let address = self.address().to_owned();
+        let replies = self.run_once(0, &[Request::new(words)]).remove(0);
+        let reply = replies.ok_or_else(|| failure(format!("{address} has not answered")))?.remove(0);
+        if let Some(text) = reply.transient_error() {
+            self.idle = None;
+            self.endpoints.rotate_left(1);
+            return Err(failure(format!("{address}: {text}")));
+        }
+        Ok(reply)
     }
 
     /// Whether the server has a database with this number.
@@ -235,8 +274,17 @@ impl Client {
     fn send<'a>(&mut self, database: u64, requests: impl IntoIterator<Item = &'a Request>) -> io::Result<Connection> {
         let (mut connection, selected) = match self.idle.take() {
             Some(idle) => idle,
-            None => (self.reconnect()?, 0),
+            None => {
+                self.leased_at = None;
+                (self.reconnect()?, 0)
+            }
         };
+        if let Some(token) = &self.restore_token
+            && self.leased_at.is_none_or(|time| time.elapsed() >= LEASE_RENEWAL)
+        {
+            self.leased_at = Some(Instant::now());
+            connection.require(&[b"CAPTURE", b"RESTORE", b"USE", token])?;
+        }
         // SELECT is not pipelined: if it failed, the requests would go to the wrong database.
         if selected != database {
             connection.require(&[b"SELECT", database.to_string().as_bytes()])?;

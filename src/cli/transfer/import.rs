@@ -45,7 +45,7 @@ fn from_files(files: &Files<'_>, arguments: &ImportArguments, target: &Target) -
 }
 
 /// Reads the files before anything is written, since their checksums come last. Returns the number of keys.
-pub(super) fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u64, Failure> {
+fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u64, Failure> {
     let (mut progress, mut omissions, mut count) = (Progress::new(), Omissions::default(), 0);
     files.for_each_item(&mut |item| {
         omissions.inspect(&item, databases);

@@ -31,7 +31,7 @@ mod summary;
 use super::{FAILURE, Failure};
 
 pub use arguments::{ExportArguments, ImportArguments};
-pub use backup::{BackupArguments, RestoreArguments};
+pub use backup::{BackupArguments, RestoreArguments, chain};
 pub(super) use backup::{backup, restore};
 pub(super) use export::export;
 pub(super) use import::import;
@@ -52,4 +52,9 @@ fn with_advice(mut failure: Failure, advice: &str) -> Failure {
 fn describe_key(database: u64, key: &[u8]) -> String {
     let (shown, rest) = key.split_at(key.len().min(SHOWN_KEY_BYTES_MAX));
     format!("key '{}{}' of database {database}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+}
+
+/// What [`failure`] was given.
+fn reason_of(failure: &Failure) -> &str {
+    failure.message.strip_prefix("ringkv: ").unwrap_or(&failure.message)
 }

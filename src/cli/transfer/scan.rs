@@ -142,7 +142,7 @@ impl<'a> Scan<'a> {
             }
             let indexes = indexes::of_cluster(self.server)?.into_iter().map(Item::Index);
             indexes.filter(|index| self.seen.is_new_item(index)).try_for_each(&mut *visit)?;
-            while let Some(page) = capture.next_page(self.server)? {
+            while let Some(page) = capture.next_page(self.server, None)? {
                 for dumped in page.iter().filter_map(Captured::dumped) {
                     if self.seen.is_new(dumped.database, dumped.key) {
                         visit(dumped.decode()?)?;

@@ -32,9 +32,18 @@ impl Seen {
 
     /// Whether this is the first visit of a key.
     pub(super) fn is_new(&mut self, database: u64, key: &[u8]) -> bool {
-        let mut digest = Context::new(&SHA256);
-        digest.update(&database.to_le_bytes());
-        digest.update(key);
-        digest.finish().as_ref().first_chunk().is_some_and(|digest| self.keys.insert(*digest))
+        self.keys.insert(digest_of(database, key))
     }
+
+    /// Whether a key has been visited.
+    pub(super) fn has(&self, database: u64, key: &[u8]) -> bool {
+        self.keys.contains(&digest_of(database, key))
+    }
+}
+
+fn digest_of(database: u64, key: &[u8]) -> [u8; 16] {
+    let mut digest = Context::new(&SHA256);
+    digest.update(&database.to_le_bytes());
+    digest.update(key);
+    *digest.finish().as_ref().first_chunk().expect("it has 32 bytes")
 }

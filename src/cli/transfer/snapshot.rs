@@ -20,9 +20,11 @@ impl From<RdbError> for SnapshotError {
     fn from(error: RdbError) -> Self {
         match error {
             RdbError::Io(_) | RdbError::Truncated => Self::Interrupted(error.to_string()),
-            RdbError::NotRdb | RdbError::Checksum | RdbError::Invalid(_) | RdbError::UnknownType(_) => {
-                Self::Failed(failure(format!("cannot read the snapshot: {error}")))
-            }
+            RdbError::NotRdb
+            | RdbError::Increment
+            | RdbError::Checksum
+            | RdbError::Invalid(_)
+            | RdbError::UnknownType(_) => Self::Failed(failure(format!("cannot read the snapshot: {error}"))),
         }
     }
 }

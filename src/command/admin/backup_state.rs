@@ -7,9 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::standby;
 use crate::codec::reply;
-use crate::command::admin::config::cluster_settings::sharing;
-use crate::command::request::context::Flow;
+use crate::command::admin::config::cluster_settings::{fetch_settings, sharing};
+use crate::command::errors::CommandError;
+use crate::command::integer::parse_i64;
+use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::config::check_name;
 use crate::time::UnixMs;
@@ -20,62 +23,123 @@ const STATUS: &str = "backup.status";
 const GOOD_AT: &str = "backup.time";
 /// An earlier backup that has far more than the last good one.
 const SHRUNK_FROM: &str = "backup.shrunk_from";
-/// [`RUNNING`] or [`DONE`].
+/// The seconds between two moments of a continuous backup.
+const INTERVAL: &str = "backup.interval";
+/// What the names of continuous backups have in place of an id, if the cluster had none.
+const SOURCE: &str = "backup.source";
+/// [`RUNNING`], [`STANDBY`] or [`DONE`].
 const RESTORE: &str = "restore.state";
 /// The backup that is being restored.
 const RESTORE_NAME: &str = "restore.name";
 const RUNNING: &str = "running";
+const STANDBY: &str = "standby";
 const DONE: &str = "done";
 
-/// Whether a key of the table is one of these.
+/// Keys of the table with their next values.
+pub(super) type Values = Vec<(&'static str, Option<String>)>;
+
+/// Whether a key of the table is one of these, or of those in `standby.rs`.
 pub(super) fn owns(key: &str) -> bool {
-    [STATUS, GOOD_AT, SHRUNK_FROM, RESTORE, RESTORE_NAME].contains(&key)
+    key.starts_with("backup.") || key.starts_with("restore.")
 }
 
-/// CAPTURE REPORT GOOD | SHRUNK name | FAILED | NONE | RESTORING name | RESTORED. `None` if the words after REPORT are not these.
-pub(in crate::command) fn report(server: &Server, words: &[&[u8]]) -> Option<Flow> {
-    let (now, text) = (server.replica.wall.now(), |text: &str| Some(text.to_owned()));
+/// CAPTURE REPORT GOOD \[seconds\] | SHRUNK name | FAILED | NONE | RESTORING name | RESTORED.
+pub(in crate::command) fn report(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let words: Vec<&[u8]> = context.request.args().skip(2).collect();
+    let values = values_of(&words, context.server.replica.wall.now()).ok_or(CommandError::Syntax)?;
+    if values.iter().any(|&(key, _)| key == RESTORE) {
+        standby::check_report(context)?;
+    }
+    let shared = share(context.server, values);
+    Ok(Flow::task(
+        async move { shared.await.map_or(Bytes::from_static(b"+OK\r\n"), |error| reply::encoded_error(&error)) },
+    ))
+}
+
+/// `None` if the words are no report.
+fn values_of(words: &[&[u8]], now: UnixMs) -> Option<Values> {
+    let text = |text: &str| Some(text.to_owned());
+    let good = vec![(STATUS, text("ok")), (GOOD_AT, Some(now.0.to_string()))];
     let (what, rest) = words.split_first()?;
-    let values = match (what.to_ascii_uppercase().as_slice(), rest) {
-        (b"GOOD", []) => vec![(STATUS, text("ok")), (GOOD_AT, Some(now.0.to_string())), (SHRUNK_FROM, None)],
+    Some(match (what.to_ascii_uppercase().as_slice(), rest) {
+        (b"GOOD", []) => [good, vec![(INTERVAL, None), (SHRUNK_FROM, None)]].concat(),
+        (b"GOOD", [seconds]) => {
+            [good, vec![(INTERVAL, Some(u32::try_from(parse_i64(seconds)?).ok()?.to_string()))]].concat()
+        }
         (b"SHRUNK", [name]) => vec![(SHRUNK_FROM, text(backup_name(name)?))],
         (b"FAILED", []) => vec![(STATUS, text("err"))],
-        (b"NONE", []) => vec![(STATUS, None), (GOOD_AT, None), (SHRUNK_FROM, None)],
+        (b"NONE", []) => vec![(STATUS, None), (GOOD_AT, None), (INTERVAL, None), (SHRUNK_FROM, None)],
         (b"RESTORING", [name]) => vec![(RESTORE, text(RUNNING)), (RESTORE_NAME, text(backup_name(name)?))],
-        (b"RESTORED", []) => vec![(RESTORE, text(DONE)), (RESTORE_NAME, None)],
+
+        (b"RESTORED", []) => {
+            vec![(RESTORE, text(DONE)), (RESTORE_NAME, None), (standby::TOKEN, None), (standby::TIME, None)]
+        }
         _ => return None,
-    };
-    let (coordinator, table) = (Arc::clone(&server.coordinator), Arc::clone(&server.runtime_config.of_cluster));
-    table.insert(values, server.replica.number, now.0);
-    Some(Flow::task(async move {
+    })
+}
+
+/// What a cluster is from its lock on, unless a restore reports that it runs to its end.
+pub(super) fn standby_state() -> Values {
+    vec![(RESTORE, Some(STANDBY.to_owned())), (RESTORE_NAME, None)]
+}
+
+/// Changes the table. The future ends once that is in force at the linked nodes, with the error if any has not stored it.
+pub(super) fn share(server: &Server, values: Values) -> impl Future<Output = Option<String>> + use<> {
+    let coordinator = Arc::clone(&server.coordinator);
+    let table = Arc::clone(&server.runtime_config.of_cluster);
+    table.insert(values, server.replica.number, server.replica.wall.now().0);
+    async move {
         let sharing = sharing(&coordinator, &table);
-        let error = sharing.error_of(sharing.publish(0).await);
-        error.map_or(Bytes::from_static(b"+OK\r\n"), |error| reply::encoded_error(&error))
-    }))
+        let published = sharing.publish(0).await;
+        table.until_applied().await;
+        sharing.error_of(published)
+    }
+}
+
+/// The id that continuous backups are named after. It lasts as long as the data, also in a cluster that has no id of its own.
+pub(in crate::command) async fn source_id(server: &Server) -> String {
+    fetch_settings(server).await;
+    let of_cluster = || server.node.history.cluster_id().map(|id| id.to_string());
+    if let Some(id) = server.runtime_config.of_cluster.value(SOURCE).or_else(of_cluster) {
+        return id;
+    }
+    let id = server.replica.next_id().hlc().0.to_string();
+    // The table repeats and logs what fails.
+    share(server, vec![(SOURCE, Some(id.clone()))]).await;
+    id
+}
+
+/// Whether the cluster may have only a part of a backup.
+pub(in crate::command) fn is_restoring(server: &Server) -> bool {
+    server.runtime_config.restore_lock.is_held() || server.runtime_config.of_cluster.value(RESTORE_NAME).is_some()
 }
 
 fn backup_name(word: &[u8]) -> Option<&str> {
     str::from_utf8(word).ok().filter(|name| check_name(name).is_ok())
 }
 
-/// Whether `ringkv restore` has finished in this cluster, or has found that it has data.
+/// Whether `ringkv restore` has finished in this cluster, or has found that it has data. A standby counts too: it keeps clients away
+/// by itself, and its pods have to be ready for a rolling upgrade.
 pub(crate) fn is_restored(server: &Server) -> bool {
-    server.runtime_config.of_cluster.value(RESTORE).is_some_and(|state| state == DONE)
+    server.runtime_config.of_cluster.value(RESTORE).is_some_and(|state| state == DONE || state == STANDBY)
 }
 
 /// The fields of `INFO persistence`. Those of which nothing was reported are left out.
 pub(super) fn info_fields(server: &Server, now: UnixMs) -> impl Iterator<Item = (&'static str, String)> {
     let table = &server.runtime_config.of_cluster;
-    let good_at = table.value(GOOD_AT).and_then(|ms| ms.parse().ok());
+    let age = |key| Some((now.0.saturating_sub(table.value(key)?.parse().ok()?) / 1000).to_string());
     let flag = |key| Some(u8::from(table.value(key).is_some()).to_string());
     let fields = [
         ("last_backup_status", table.value(STATUS)),
-        ("last_backup_age_seconds", good_at.map(|at| (now.0.saturating_sub(at) / 1000).to_string())),
-        ("last_backup_shrunk", good_at.and(flag(SHRUNK_FROM))),
+        ("last_backup_age_seconds", age(GOOD_AT)),
+        ("backup_interval_seconds", table.value(INTERVAL)),
+        ("last_backup_shrunk", age(GOOD_AT).and(flag(SHRUNK_FROM))),
         ("last_backup_shrunk_from", table.value(SHRUNK_FROM)),
         ("restore_state", table.value(RESTORE)),
         ("restore_name", table.value(RESTORE_NAME)),
         ("restore_unfinished", flag(RESTORE_NAME)),
+        ("restore_locked", table.value(standby::TOKEN).map(|_| 1.to_string())),
+        ("standby_age_seconds", age(standby::TIME)),
     ];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }

@@ -15,6 +15,8 @@ pub(super) mod persistence;
 mod process;
 pub(super) mod ready;
 pub(super) mod report_exchange;
+mod restore_lock;
 pub(super) mod sentinel;
 pub(super) mod slowlog;
 pub(super) mod specs;
+pub(in crate::command) mod standby;

@@ -1,6 +1,7 @@
 //! Decides whether a command is served, queued for EXEC or refused. Only restricted connections pass all of it.
 
 use crate::codec::reply;
+use crate::command::admin::standby;
 use crate::util::working_memory::SMALL_BYTES;
 
 use super::context::Context;
@@ -41,6 +42,7 @@ impl Context<'_> {
         acl::check(self, spec)?;
         pubsub::check_allowed(self.state, spec)?;
         if self.batch.checks_writes {
+            standby::check(self, spec)?;
             check_write(self, spec)?;
             self.note_pressure(spec);
         }

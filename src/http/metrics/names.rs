@@ -60,6 +60,12 @@ pub(super) const NODE: &[Mapping] = &[
     ("last_backup_status", "ringkv_last_backup_status", "Whether the last scheduled backup of the cluster was good."),
     ("last_backup_age_seconds", "ringkv_last_backup_age_seconds", "The age of the last good scheduled backup."),
     ("last_backup_shrunk", "ringkv_last_backup_shrunk", "Whether the last backup has far less than a held one."),
+    (
+        "backup_interval_seconds",
+        "ringkv_backup_interval_seconds",
+        "The time between two moments of the continuous backup.",
+    ),
+    ("standby_age_seconds", "ringkv_standby_age_seconds", "The age of the moment that this standby has."),
     ("restore_unfinished", "ringkv_restore_unfinished", "Whether a restore has begun and not ended."),
     ("disk_unwell", "ringkv_disk_unwell", "Whether the disk has failed or is too slow."),
     ("disk_damage_found", "ringkv_disk_damage_found", "Damaged places that were found in the files at the start."),

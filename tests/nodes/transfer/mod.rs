@@ -2,6 +2,7 @@
 
 mod access;
 mod bank;
+mod continuous;
 mod encodings;
 mod fields;
 mod files;

@@ -48,7 +48,7 @@ async fn read(trial: &mut Trial<'_>, id: &str) -> Result<Backup, Stop> {
     }
 }
 
-async fn call(trial: &mut Trial<'_>, command: &str) -> Result<Bytes, Stop> {
+pub(super) async fn call(trial: &mut Trial<'_>, command: &str) -> Result<Bytes, Stop> {
     let mut error = String::new();
     for attempt in 1..=ATTEMPTS_MAX {
         let mut client = trial.connect_anywhere();

@@ -76,7 +76,8 @@ impl Sessions {
     pub(crate) async fn ask(&self, simulation: &Simulation, rng: SeededRng, node: usize, name: &str) {
         let trial = &mut Trial { simulation, cluster: &simulation.cluster, rng, node, name };
         let result = match simulation.scenario.theme.takes_backups() {
-            true => match trial.rng.index(12) {
+            true => match trial.rng.index(15) {
+                12.. => self.moments.continue_chain(trial).await,
                 0 => self.moments.check_backup(trial).await.map(drop),
                 1..=5 => self.moments.write_in_steps(trial).await,
                 6..=7 => self.streams.produce(trial).await,

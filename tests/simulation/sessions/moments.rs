@@ -5,6 +5,7 @@
 //! There has to be a moment that explains the items of all writers in a backup.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,6 +14,7 @@ use ringkv::value::{Hash, Stream};
 
 use super::backups::{self, Backup};
 use super::{Stop, Trial, require, text, unless_fault};
+use crate::chains::{self, Tool};
 use crate::support::rng::SeededRng;
 
 const NEVER: u64 = u64::MAX;
@@ -34,6 +36,7 @@ pub(super) struct Moments {
     /// Counts requests and replies, so it also orders those of the same simulated time.
     clock: AtomicU64,
     writers: Mutex<BTreeMap<String, Vec<State>>>,
+    chain: tokio::sync::Mutex<Option<Tool>>,
 }
 
 impl Moments {
@@ -69,10 +72,68 @@ impl Moments {
     pub(super) async fn check_backup(&self, trial: &mut Trial<'_>) -> Result<Backup, Stop> {
         let began = self.tick();
         let id = backups::begin(trial).await?;
-        let mut moments: Vec<u64> = (began..self.tick()).collect();
+        let moments = began..self.tick();
         let backup = backups::finish(trial, &id).await?;
+        self.explain(&backup, moments).map(|()| backup)
+    }
+
+    /// Adds a round to the continuous backup of the seed, unless another trial is doing so. Now and then, a further chain takes over.
+    pub(super) async fn continue_chain(&self, trial: &mut Trial<'_>) -> Result<(), Stop> {
+        let Ok(mut running) = self.chain.try_lock() else { return Ok(()) };
+        let is_new = running.as_ref().is_none_or(|tool| tool.earlier.is_none() && trial.rng.index(5) == 0);
+        let mut tool = match running.take_if(|_| !is_new) {
+            Some(tool) => tool,
+            None => Tool::new(&backups::call(trial, chains::BEGIN).await?),
+        };
+        let outcome = self.round(trial, &mut tool).await;
+        let is_stored = outcome.is_ok() && (is_new || trial.rng.index(5) > 0);
+        let mut closings = Vec::from_iter(tool.end_round(is_stored));
+        let is_lost = matches!(&outcome, Err(Stop::Fault(error)) if is_new || error.starts_with("-NOCAPTURE"));
+        let earlier = tool.earlier.take_if(|_| is_stored || is_lost);
+        closings.extend(
+            earlier
+                .as_deref()
+                .into_iter()
+                .chain(is_lost.then_some(&tool))
+                .map(|tool| format!("CAPTURE CLOSE {}", tool.id)),
+        );
+        if let Some(moments) = outcome.as_ref().ok().filter(|_| is_stored) {
+            self.explain(&tool.stored, moments.clone())?;
+            // A standby goes on from the files of the earlier chain.
+            if let Some(earlier) = earlier {
+                self.explain(&earlier.stored, moments.clone())?;
+                tool.stored = earlier.stored;
+            }
+        }
+        if !is_lost {
+            tool.earlier = tool.earlier.or(running.take().map(Box::new));
+            *running = Some(tool);
+        }
+        for request in closings {
+            backups::call(trial, &request).await?;
+        }
+        outcome.map(drop)
+    }
+
+    /// Returns the times at one of which the snapshot of the round has begun.
+    async fn round(&self, trial: &mut Trial<'_>, tool: &mut Tool) -> Result<Range<u64>, Stop> {
+        let mut moments = 0..0;
+        while let Some(request) = tool.request() {
+            tokio::time::sleep(trial.rng.millis(0..20)).await;
+            let began = self.tick();
+            tool.take(&request, &backups::call(trial, &request).await?);
+            if request == chains::MARK {
+                moments = began..self.tick();
+            }
+        }
+        Ok(moments)
+    }
+
+    /// Fails unless the cluster had this state at one of these times.
+    fn explain(&self, backup: &Backup, moments: Range<u64>) -> Result<(), Stop> {
+        let mut moments: Vec<u64> = moments.collect();
         for (writer, states) in &*self.writers.lock().unwrap() {
-            let items = items_in(&backup, writer);
+            let items = items_in(backup, writer);
             let explains = |moment: &u64| {
                 states.iter().any(|state| (state.from..state.until).contains(moment) && state.items == items)
             };
@@ -81,7 +142,7 @@ impl Moments {
             })?;
             moments.retain(explains);
         }
-        Ok(backup)
+        Ok(())
     }
 }
 

@@ -30,7 +30,12 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
+  {{- if or (has "--follow" $words) (has "--every" $words) }}
+  # It finishes its work when it is stopped.
+  terminationGracePeriodSeconds: 180
+  {{- else }}
   restartPolicy: Never
+  {{- end }}
   serviceAccountName: {{ $backup.serviceAccountName | default (include "ringkv.name" $root) | quote }}
   automountServiceAccountToken: false
   enableServiceLinks: false
@@ -116,4 +121,22 @@ name: {{ printf "%s%s" (include "ringkv.name" $root | trunc 45 | trimSuffix "-")
 namespace: {{ $root.Release.Namespace | quote }}
 labels:
   {{- include "ringkv.labels" $root | nindent 2 }}
+{{- end -}}
+
+{{/* One such pod that keeps running, from the context, the end of its name and the arguments of ringkv. */}}
+{{- define "ringkv.jobDeployment" -}}
+{{- $root := first . -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "ringkv.jobMetadata" (initial .) | nindent 2 }}
+spec:
+  replicas: {{ min 1 (int $root.Values.replicaCount) }}
+  strategy: { type: Recreate }
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: {{ printf "%s-%s" (include "ringkv.app" $root) (first (last .)) | quote }}
+      app.kubernetes.io/instance: {{ $root.Release.Name | quote }}
+  template:
+    {{- include "ringkv.jobPod" (list $root (last .)) | nindent 4 }}
 {{- end -}}

@@ -1,5 +1,12 @@
 {{- $backup := .Values.backup | default dict }}
-{{- if $backup.enabled }}
+{{- if and $backup.enabled (not (.Values.restore).follow) }}
+{{- /* The Service has no nodes while they wait for a restore, so no backup has a part of one. */}}
+{{- $address := printf "--addr=%s:%d" (include "ringkv.serviceHost" .) (int .Values.service.port) }}
+{{- $keep := printf "--keep=%d" ($backup.keep | default 7 | int) }}
+{{- $pause := printf "--max-pause=%d" ($backup.maxPauseMs | default 150 | int) }}
+{{- if $backup.everySeconds }}
+{{ include "ringkv.jobDeployment" (list . "-backup" (list "backup" $address $keep $pause "--every" (int $backup.everySeconds | toString))) }}
+{{- else }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -13,11 +20,8 @@ spec:
       backoffLimit: 2
       activeDeadlineSeconds: {{ $backup.deadlineSeconds | default 21600 | int }}
       template:
-        {{- /* The Service has no nodes while they wait for a restore, so no backup has a part of one. */}}
-        {{- $address := printf "--addr=%s:%d" (include "ringkv.serviceHost" .) (int .Values.service.port) }}
-        {{- $keep := printf "--keep=%d" ($backup.keep | default 7 | int) }}
-        {{- $pause := printf "--max-pause=%d" ($backup.maxPauseMs | default 150 | int) }}
         {{- include "ringkv.jobPod" (list . (list "backup" $address $keep $pause)) | nindent 8 }}
+{{- end }}
 {{- $claim := include "ringkv.backupClaim" . }}
 {{- if not (or $backup.remote $backup.existingClaim (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim)) }}
 ---

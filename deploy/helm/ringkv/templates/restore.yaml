@@ -1,4 +1,20 @@
-{{- if and (.Values.restore).enabled .Values.replicaCount }}
+{{- $restore := .Values.restore | default dict }}
+{{- if and $restore.follow (or (not $restore.enabled) $restore.name $restore.at) }}
+{{- fail "restore.follow: it needs restore.enabled, and takes neither restore.name nor restore.at" }}
+{{- end }}
+{{- if and $restore.enabled .Values.replicaCount }}
+{{- $words := list "restore" (printf "--nodes=%d" (int .Values.replicaCount)) (printf "--retry-for=%d" (int .Values.startupSeconds)) }}
+{{- range until 3 }}
+{{- $words = append $words (printf "--addr=%s-%d.%s:6379" (include "ringkv.name" $) . (include "ringkv.podDomain" $)) }}
+{{- end }}
+{{- range $key, $value := pick $restore "name" "at" }}
+{{- if $value }}
+{{- $words = append $words (printf "--%s=%s" $key $value) }}
+{{- end }}
+{{- end }}
+{{- if $restore.follow }}
+{{ include "ringkv.jobDeployment" (list . "-standby" (append $words "--follow")) }}
+{{- else }}
 # A job cannot be changed, so each revision has its own. It does nothing in a cluster that has keys or was restored before.
 apiVersion: batch/v1
 kind: Job
@@ -6,12 +22,6 @@ metadata:
   {{- include "ringkv.jobMetadata" (list . (printf "-restore-%d" .Release.Revision)) | nindent 2 }}
 spec:
   template:
-    {{- $words := list "restore" "--if-new" (printf "--nodes=%d" (int .Values.replicaCount)) (printf "--retry-for=%d" (int .Values.startupSeconds)) }}
-    {{- range until 3 }}
-    {{- $words = append $words (printf "--addr=%s-%d.%s:6379" (include "ringkv.name" $) . (include "ringkv.podDomain" $)) }}
-    {{- end }}
-    {{- with .Values.restore.name }}
-    {{- $words = append $words (printf "--name=%s" .) }}
-    {{- end }}
-    {{- include "ringkv.jobPod" (list . $words) | nindent 4 }}
+    {{- include "ringkv.jobPod" (list . (append $words "--if-new")) | nindent 4 }}
+{{- end }}
 {{- end }}

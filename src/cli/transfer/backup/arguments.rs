@@ -1,11 +1,13 @@
 //! The arguments of backup and restore.
 
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 
+use super::names::parse_time;
 use crate::cli::transfer::arguments::{ClusterArguments, DEFAULT_PAUSE_MS};
+use crate::time::UnixMs;
 
 /// Arguments of `ringkv backup`.
 #[derive(Args, Debug)]
@@ -21,6 +23,12 @@ pub struct BackupArguments {
     /// The last backup before a sharp drop stays as well
     #[arg(long, value_name = "COUNT")]
     pub(super) keep: Option<NonZeroUsize>,
+    /// Keep running, and store the changes so often, for `restore --at` and for a standby. --keep then counts days
+    #[arg(long, value_name = "SECONDS", requires = "keep", conflicts_with = "allow_inconsistent")]
+    pub(super) every: Option<NonZeroU32>,
+    /// With --every: how often a whole backup is added, which bounds the work of a restore
+    #[arg(long, value_name = "SECONDS", requires = "every", default_value = "86400")]
+    pub(super) base_every: NonZeroU32,
     /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments
     #[arg(long, value_name = "MILLISECONDS", default_value = DEFAULT_PAUSE_MS)]
     pub(super) max_pause: u32,
@@ -37,8 +45,9 @@ pub struct BackupArguments {
 /// Arguments of `ringkv restore`.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("source").required(true).args(["from", "remote"]))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct RestoreArguments {
-    /// The directory that was given to `backup --keep`
+    /// The directory that was given to `backup`
     #[arg(long, value_name = "DIR")]
     pub(super) from: Option<PathBuf>,
     /// The remote that was given to it
@@ -47,6 +56,21 @@ pub struct RestoreArguments {
     /// Which of the backups there [default: the newest good one that has keys]
     #[arg(long)]
     pub(super) name: Option<String>,
+    /// Take the last moment up to this time, such as 2027-01-01T09:41:07Z or 2027-01-01T10:41:07+01:00
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub(super) at: Option<UnixMs>,
+    /// Restore nothing, and show the times that can be reached, with their numbers of keys; with --at, those around it
+    #[arg(long, conflicts_with_all = ["follow", "if_new", "flush_target"])]
+    pub(super) list: bool,
+    /// Keep running, and make the cluster a standby. It serves no keys until a restore without this flag has run
+    #[arg(long, conflicts_with_all = ["at", "name", "if_new", "flush_target"])]
+    pub(super) follow: bool,
+    /// Delete the keys that the cluster has, once the files are checked
+    #[arg(long, conflicts_with = "if_new")]
+    pub(super) flush_target: bool,
+    /// Leave the users and settings of the cluster as they are
+    #[arg(long)]
+    pub(super) only_data: bool,
     /// For jobs: do nothing and exit with 0 if the cluster has keys, or was restored before
     #[arg(long)]
     pub(super) if_new: bool,

@@ -5,6 +5,7 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use super::setup::Setup;
 use crate::cli::Failure;
 use crate::cli::transfer::export::Written;
 use crate::cli::transfer::summary::keys;
@@ -20,6 +21,11 @@ pub(super) fn unwritable(directory: &Path) -> impl Fn(io::Error) -> Failure + Co
     move |error| failure(format!("cannot write to {}: {error}", directory.display()))
 }
 
+/// An empty file that only its owner can read.
+pub(super) fn create_private(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
 /// Creates `directory`, and keeps other backups out of it until the result is dropped.
 pub(super) fn lock(directory: &Path) -> Result<File, Failure> {
     fs::create_dir_all(directory).map_err(unwritable(directory))?;
@@ -31,32 +37,46 @@ pub(super) fn lock(directory: &Path) -> Result<File, Failure> {
     Ok(handle)
 }
 
-/// Has `write` fill the file in `directory`, which must not have one.
+/// Has `write` fill the file in `directory`, which must not have one. The users and settings are put beside it.
 pub(super) fn create(
     directory: &Path,
+    setup: Option<&Setup>,
     write: impl FnOnce(&File) -> Result<Written, Failure>,
 ) -> Result<Written, Failure> {
-    let (path, partial) = (directory.join(NAME), directory.join(PARTIAL_NAME));
-    let (handle, unwritable) = (lock(directory)?, unwritable(directory));
-    if path.try_exists().map_err(unwritable)? {
-        return Err(failure(format!("{} exists already; name another directory, or add --keep", path.display())));
-    }
-    let file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).map_err(unwritable)?;
-    let checked = write(&file).and_then(|written| {
-        file.sync_all().map_err(unwritable)?;
-        // It is read from the disk, and not from the cache. That is only advice, so its failure changes nothing.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
-        check(File::open(&partial).map_err(unwritable)?, written.summary.keys()).map(|()| written)
-    });
-    let written = checked.inspect_err(|_| {
+    let _lock = lock(directory)?;
+    let file = begin(directory)?;
+    write(&file).and_then(|written| complete(directory, setup, &written).map(|()| written)).inspect_err(|_| {
+        let partial = directory.join(PARTIAL_NAME);
         if let Err(error) = fs::remove_file(&partial) {
             progress::note(format!("cannot remove {}: {error}", partial.display()));
         }
-    })?;
-    fs::rename(&partial, &path).and_then(|()| sync_directory(&handle)).map_err(unwritable)?;
-    Ok(written)
+    })
+}
+
+/// The first half of [`create`], in a directory that no other backup uses.
+pub(super) fn begin(directory: &Path) -> Result<File, Failure> {
+    let path = directory.join(NAME);
+    if path.try_exists().map_err(unwritable(directory))? {
+        return Err(failure(format!("{} exists already; name another directory, or add --keep", path.display())));
+    }
+    fs::create_dir_all(directory)
+        .and_then(|()| create_private(&directory.join(PARTIAL_NAME)))
+        .map_err(unwritable(directory))
+}
+
+/// Its second half: checks the file that was `written`, and gives it its name.
+pub(super) fn complete(directory: &Path, setup: Option<&Setup>, written: &Written) -> Result<(), Failure> {
+    let (partial, unwritable) = (directory.join(PARTIAL_NAME), unwritable(directory));
+    let file = File::options().read(true).write(true).open(&partial).map_err(unwritable)?;
+    file.sync_all().map_err(unwritable)?;
+    // It is read from the disk, and not from the cache. That is only advice, so its failure changes nothing.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    check(file, written.summary.keys())?;
+    setup.map_or(Ok(()), |setup| setup.save(directory)).map_err(unwritable)?;
+    fs::rename(&partial, directory.join(NAME))
+        .and_then(|()| sync_directory(&File::open(directory)?))
+        .map_err(unwritable)
 }
 
 /// Reads a file as an import would, up to its checksum. It has to have `expected` keys.

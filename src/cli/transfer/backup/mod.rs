@@ -1,12 +1,17 @@
 //! `ringkv backup` and `ringkv restore`. A backup is a directory with one RDB file, which appears whole or not at all.
+//!
+//! A continuous backup adds *increments* to it: `continuous/` writes them, and `restore/` applies them.
 
 mod arguments;
+mod continuous;
 mod file;
+mod increment;
 mod names;
 mod rclone;
 mod restore;
 mod retention;
 mod scheduled;
+mod setup;
 mod store;
 mod survivors;
 
@@ -20,9 +25,11 @@ use super::export::{Attempt, Target, Written, connect, unwritable, write_file};
 use super::progress::{self, Warnings};
 use crate::cli::connection::Reply;
 use crate::cli::{Failure, print};
+use setup::Setup;
 use store::Store;
 
 pub use arguments::{BackupArguments, RestoreArguments};
+pub use continuous::chain;
 pub(in crate::cli) use restore::restore;
 pub(super) use store::is_note;
 
@@ -32,20 +39,25 @@ const ATTEMPTS_MAX: usize = 3;
 pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>) -> Result<(), Failure> {
     let (directory, written) = match (Store::new(arguments.to.as_deref(), arguments.remote.as_deref())?, arguments.keep)
     {
+        (store, Some(days)) if let Some(every) = arguments.every => {
+            return continuous::run(&arguments.cluster.target(config)?, &store, (every, days), arguments);
+        }
         (store, Some(keep)) => {
             return scheduled::run(&mut connect(&arguments.cluster, config)?, &store, keep, arguments);
         }
         (Store::Remote(_), None) => unreachable!("--remote requires --keep"),
         (Store::Directory(directory), None) if arguments.without_quorum => {
             let target = arguments.cluster.target(config)?;
-            let written = file::create(&directory, |file| survivors::write(&target, file))?;
+            let written = file::create(&directory, None, |file| survivors::write(&target, file))?;
             (directory, written)
         }
         (Store::Directory(directory), None) => {
             let mut cluster = connect(&arguments.cluster, config)?;
             // A user who may not call INFO gets a backup all the same.
             let unfinished = info_field(&mut cluster, "persistence", "restore_name").ok().flatten();
-            let written = file::create(&directory, |file| write_moment(&mut cluster, arguments.max_pause, file))?;
+            let setup = Setup::read_or_warn(&mut cluster, &Warnings::default())?;
+            let written =
+                file::create(&directory, setup.as_ref(), |file| write_moment(&mut cluster, arguments.max_pause, file))?;
             if let Some(name) = unfinished {
                 Warnings::last(format!("the restore of {name} is unfinished, so the file has only a part of its keys"));
             }
@@ -81,4 +93,11 @@ fn info_field(cluster: &mut Client, section: &str, name: &str) -> Result<Option<
     let reply = cluster.call(0, &[b"INFO", section.as_bytes()])?;
     let text = reply.text().filter(|_| reply.error().is_none()).ok_or_else(|| cluster.unexpected("INFO", &reply))?;
     Ok(text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::to_owned))
+}
+
+/// As [`report`], for the outcome of a backup, which stays good if the cluster cannot be told.
+fn report_backup(cluster: &mut Client, words: &[&[u8]]) {
+    if let Err(Failure { message, .. }) = report(cluster, words) {
+        progress::note(format!("{message}; so `ringkv status` and the metrics may not show how this backup has gone"));
+    }
 }

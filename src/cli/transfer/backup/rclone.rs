@@ -9,6 +9,8 @@ use std::process::{Command, Stdio};
 use crate::cli::Failure;
 use crate::cli::transfer::failure;
 
+/// With these flags, a transfer shows its progress.
+pub(super) const PROGRESS: [&str; 3] = ["--stats=10s", "--stats-one-line", "--stats-log-level=NOTICE"];
 /// The exit code of rclone for a directory that does not exist.
 const NOT_FOUND: i32 = 3;
 /// Without these, rclone tries to create the bucket before an upload, which few keys may do. They are variables, since a release

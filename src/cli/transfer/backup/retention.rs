@@ -14,6 +14,7 @@ use crate::cli::transfer::summary::keys;
 const DATABASE_KEYS_MIN: u64 = 100;
 /// A held backup goes once so many later ones like it are held. Otherwise a queue that drains every day would fill the disk.
 const SIMILAR_HELD_MAX: usize = 3;
+pub(super) const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The number of keys in each database.
 pub(super) type KeyCounts = BTreeMap<u64, u64>;
@@ -34,7 +35,7 @@ impl Stored {
         self.bytes.is_some()
     }
 
-    fn is_good(&self) -> bool {
+    pub(super) fn is_good(&self) -> bool {
         self.is_whole() && matches!(self.name.series, Series::Cluster(_))
     }
 
@@ -100,14 +101,26 @@ pub(super) fn displaced<'a>(earlier: &'a [Stored], new: &Name, keep: NonZeroUsiz
     earlier.iter().rev().filter(|stored| stored.name.series == new.series && stored.name != *new).filter(goes).collect()
 }
 
-/// The position of the backup that is restored unless one is named.
-pub(super) fn newest_good(all: &[Stored]) -> Option<usize> {
-    all.iter().rposition(Stored::is_good)
+/// How many backups of the series of `new` have to stay, so that each moment of the last `days` can be restored.
+pub(super) fn count_for_days(earlier: &[Stored], new: &Name, days: NonZeroUsize) -> NonZeroUsize {
+    let since = new.time.0.saturating_sub((days.get() as u64).saturating_mul(DAY_MS));
+    let own = earlier.iter().filter(|stored| stored.is_whole() && stored.name.series == new.series);
+    // The first moments of that time belong to the last backup before it.
+    NonZeroUsize::MIN.saturating_add(own.filter(|stored| stored.name.time.0 > since).count() + 1)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_new_chains_displace_no_day_of_history() {
+        let at = |hour: u64| Name { time: crate::time::UnixMs(hour * DAY_MS / 24), series: Series::Cluster(1) };
+        let earlier =
+            [0, 24, 48, 58, 59].map(|hour| Stored { name: at(hour), bytes: Some(1), keys: None, is_held: false });
+        let keep = count_for_days(&earlier, &at(60), NonZeroUsize::MIN);
+        assert_eq!(displaced(&earlier, &at(60), keep), [&earlier[0]]);
+    }
     use crate::time::UnixMs;
 
     const OWN: Series = Series::Cluster(7);
@@ -161,7 +174,7 @@ mod tests {
         assert_eq!(displaced_by(9, Series::Cluster(8), 1), [0; 0]);
         assert_eq!(displaced_by(9, Series::Empty, 3), [4]);
         assert_eq!(displaced_by(9, Series::Inconsistent, 3), [5]);
-        assert_eq!(newest_good(&all), Some(2));
+        assert_eq!(all.iter().rposition(Stored::is_good), Some(2));
     }
 
     #[test]

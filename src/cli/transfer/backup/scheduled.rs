@@ -4,12 +4,13 @@ use std::num::NonZeroUsize;
 
 use super::names::{Name, Series};
 use super::retention::{Stored, displaced, fuller, to_hold};
-use super::store::{HELD, Store};
-use super::{BackupArguments, file, info_field, report, write_moment};
+use super::setup::Setup;
+use super::store::{HELD, Stage, Store};
+use super::{BackupArguments, file, info_field, report_backup, write_moment};
 use crate::cli::transfer::client::Client;
-use crate::cli::transfer::export::Moment;
+use crate::cli::transfer::export::{Moment, Written};
 use crate::cli::transfer::failure;
-use crate::cli::transfer::progress::{self, Warnings};
+use crate::cli::transfer::progress::Warnings;
 use crate::cli::{Failure, print};
 use crate::time::WallClock;
 
@@ -20,17 +21,18 @@ pub(super) fn run(
     arguments: &BackupArguments,
 ) -> Result<(), Failure> {
     let outcome = add(cluster, store, keep, arguments);
-    let mut reported = report(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]);
-    if let Ok(Some(held)) = &outcome {
-        reported = reported.and_then(|()| report(cluster, &[b"SHRUNK", held.to_string().as_bytes()]));
-    }
-    if let Err(Failure { message, .. }) = reported {
-        progress::note(format!("{message}; so `ringkv status` and the metrics may not show how this backup has gone"));
-    }
+    report_outcome(cluster, outcome.as_ref().map(Option::as_ref));
     outcome.map(drop)
 }
 
-/// Returns the largest held backup that has far more than the new one.
+/// Tells the cluster what [`keep_staged`] has returned.
+pub(super) fn report_outcome(cluster: &mut Client, outcome: Result<Option<&Name>, &Failure>) {
+    report_backup(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]);
+    if let Ok(Some(held)) = outcome {
+        report_backup(cluster, &[b"SHRUNK", held.to_string().as_bytes()]);
+    }
+}
+
 fn add(
     cluster: &mut Client,
     store: &Store,
@@ -42,9 +44,10 @@ fn add(
     }
     let stage = store.stage()?;
     // A wrong target shows before the cluster is read.
-    let mut earlier = store.list()?;
+    let earlier = store.list()?;
     let (id, began) = (info_field(cluster, "ring", "cluster_id")?, WallClock::System.now());
-    let written = file::create(stage.path(), |file| write_moment(cluster, arguments.max_pause, file))?;
+    let setup = Setup::read_or_warn(cluster, &Warnings::default())?;
+    let written = file::create(stage.path(), setup.as_ref(), |file| write_moment(cluster, arguments.max_pause, file))?;
     let own = Series::Cluster(id.and_then(|id| id.parse().ok()).unwrap_or(0));
     let series = match written.summary.keys() {
         _ if written.moment != Moment::AsAsked && !arguments.allow_inconsistent => Series::Inconsistent,
@@ -52,6 +55,19 @@ fn add(
         _ => own,
     };
     let name = Name::new(began, series).ok_or_else(|| failure("the clock of this machine is wrong"))?;
+    keep_staged(store, &stage, earlier, (name, own), &written, keep)
+}
+
+/// Stores the backup in `stage`, which is of the cluster with the series `own`, and deletes the `earlier` ones that it displaces.
+/// Returns the largest held backup that has far more than it.
+pub(super) fn keep_staged(
+    store: &Store,
+    stage: &Stage,
+    mut earlier: Vec<Stored>,
+    (name, own): (Name, Series),
+    written: &Written,
+    keep: NonZeroUsize,
+) -> Result<Option<Name>, Failure> {
     let bytes = stage.path().join(file::NAME).metadata().map_err(file::unwritable(stage.path()))?.len();
     let new = Stored { name, bytes: Some(bytes), keys: Some(written.keys_by_database.clone()), is_held: false };
     // This comes first, since later runs take a stored backup as proof that its drop was found.
@@ -59,14 +75,14 @@ fn add(
         store.hold(&earlier[position].name)?;
         earlier[position].is_held = true;
     }
-    store.add(&stage, &new.name, &written.keys_by_database)?;
+    store.add(stage, &new.name, &written.keys_by_database)?;
     print(&format!("Wrote and checked {} with {}", store.locate(&new.name, file::NAME), written.summary))?;
     let gone: Vec<Name> = displaced(&earlier, &new.name, keep).into_iter().map(|stored| stored.name.clone()).collect();
     for name in &gone {
         store.remove(name)?;
         print(&format!("Deleted {name}\n"))?;
     }
-    if series == Series::Inconsistent {
+    if new.name.series == Series::Inconsistent {
         return Err(failure(
             "the file is kept, but does not count, since its keys are from different moments. Try again, or add --allow-inconsistent.",
         ));

@@ -3,8 +3,7 @@
 use std::fs::File;
 
 use crate::cli::Failure;
-use crate::cli::membership::{SURVEY_TIMEOUT, block_on};
-use crate::cli::status::{no_reply_reason, survey};
+use crate::cli::status::no_reply_reason;
 use crate::cli::transfer::client::Target;
 use crate::cli::transfer::endpoint::{Endpoint, Role};
 use crate::cli::transfer::export::{self, Moment, Written, write_items};
@@ -16,8 +15,8 @@ use crate::health::node_report::NodeReport;
 use crate::util::sort;
 
 /// Each key is taken from the first node that has it. Those that have caught up come first.
-pub(super) fn write(Target { addresses, access, .. }: &Target, mut file: &File) -> Result<Written, Failure> {
-    let found = block_on(async { Ok(survey(addresses, access, SURVEY_TIMEOUT).await) })?;
+pub(super) fn write(target: &Target, mut file: &File) -> Result<Written, Failure> {
+    let found = target.survey()?;
     let mut nodes: Vec<(&String, &NodeReport)> = found.reports.iter().collect();
     sort::by_key(&mut nodes, |(_, report)| report.slots_syncing);
     let total = nodes.iter().map(|(_, report)| report.keys_held.unwrap_or(0)).max();
@@ -31,7 +30,7 @@ pub(super) fn write(Target { addresses, access, .. }: &Target, mut file: &File) 
     ));
     let written = write_items(export::Target::Backup, None, total, &warnings, &mut file, |visit| {
         for (address, _) in nodes {
-            let endpoint = Endpoint { address: address.clone(), access: access.clone(), role: Role::Node };
+            let endpoint = Endpoint { address: address.clone(), access: target.access.clone(), role: Role::Node };
             let snapshot =
                 Snapshot::of_own_copy(&endpoint).map_err(|error| SnapshotError::Interrupted(error.to_string()));
             match snapshot.and_then(|snapshot| {

@@ -69,7 +69,7 @@ impl<'a> Follower<'a> {
         let mut progress = Progress::new();
         let mut passed_at = Instant::now();
         let mut done = 0;
-        while let Some(page) = self.capture.next_page(self.cluster)? {
+        while let Some(page) = self.capture.next_page(self.cluster, None)? {
             done += page.iter().filter_map(Captured::dumped).count() as u64;
             self.write(page)?;
             progress.show(|| format!("Copying {} {}", bar(done, total), keys(done)));
@@ -137,7 +137,7 @@ impl<'a> Follower<'a> {
         let due: Vec<_> = self.due.drain().filter(|key| !self.large_keys.holds_back(key, self.complete_at)).collect();
         let mut left = due.as_slice();
         while !left.is_empty() {
-            let entries = self.capture.read(self.cluster, left)?;
+            let entries = self.capture.read(self.cluster, left, None)?;
             left = &left[entries.len()..];
             self.changes += entries.len() as u64;
             self.write(entries)?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::codec::Protocol;
 use crate::command::admin::acl::{Login, PeerClaim};
 use crate::command::admin::metrics::MonitorFeed;
+use crate::command::admin::restore_lock::RestoreLease;
 use crate::command::catalog::spec::CommandId;
 use crate::command::server::Server;
 use crate::command::services::pubsub::subscriber::Subscriber;
@@ -35,6 +36,8 @@ pub struct SessionState {
     pub(crate) claim: Option<Box<PeerClaim>>,
     /// What SYNC may send.
     pub(crate) sync_options: SyncOptions,
+    /// Set if this is the connection of a restore.
+    pub(crate) restore_lease: Option<Box<RestoreLease>>,
     /// Whether the client has authenticated, or connected while no password was set.
     pub authenticated: bool,
     /// The database that SELECT has chosen.
@@ -83,6 +86,7 @@ impl SessionState {
             claim: None,
             told_incarnation: None,
             sync_options: SyncOptions::default(),
+            restore_lease: None,
             database: Database::DEFAULT,
             may_qualify: true,
             names_are_keys: false,

@@ -13,7 +13,7 @@ use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable};
 use super::settings_trial::Trial;
 use super::{eviction_policy, live_settings};
 use crate::codec::reply;
-use crate::command::admin::backup_state;
+use crate::command::admin::{backup_state, standby};
 use crate::command::errors::CommandError;
 use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
@@ -22,6 +22,8 @@ use crate::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerConfig, 
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, VALUE_PREFIX};
 use crate::node::shared_table::{SharedTable, Sharing};
+use crate::peer::{PeerReply, Release, ServerRequest};
+use crate::replica::FanOut;
 use crate::util::fsync::SmallFiles;
 
 const OK: Bytes = Bytes::from_static(b"+OK\r\n");
@@ -84,6 +86,33 @@ pub(in crate::command) fn serve_peer(server: &Server, json: &[u8]) -> Result<Flo
 pub(in crate::command) fn show_to_peer(context: &mut Context<'_>) -> Flow {
     reply::bulk(&mut context.batch.out, &context.server.runtime_config.of_cluster.to_json());
     Flow::Next
+}
+
+/// Takes over the settings of a majority, or of all nodes that answer. Returns how many nodes these are, with this one.
+pub(in crate::command::admin) async fn fetch_settings(server: &Server) -> usize {
+    let (Server { coordinator, replica, .. }, table) = (server, &server.runtime_config.of_cluster);
+    // By then, a node that starts has tried its links.
+    server.users().loaded().await;
+    let enough = (replica.topology.members().len() / 2 + 1).max(replica.topology.quorum.write.into());
+    let (current, earlier): (Vec<_>, Vec<_>) =
+        coordinator.linked_nodes().partition(|&node| replica.peer_has(node, Release::V0_5));
+    let mut asked = FanOut::to_all(&*coordinator.peers, current, &ServerRequest::GetSettings.into());
+    let mut heard = 1;
+    while heard < enough
+        && let Some((node, mut response)) = asked.next(coordinator.until_suspect()).await
+    {
+        if let Some(PeerReply::Text(json)) = response.replies.pop() {
+            match table.merge(&json) {
+                Ok(()) => heard += 1,
+                Err(error) => {
+                    tracing::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer");
+                }
+            }
+        }
+    }
+    table.until_applied().await;
+    // Nodes of 0.4.0 cannot be asked, and eviction has to go on beside them.
+    heard + earlier.len()
 }
 
 /// `configured` with the settings of the cluster in `directory`. A node needs them before it opens its data, because a log
@@ -200,6 +229,7 @@ fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
             }
         }
     }
+    standby::follow_table(server);
     table.applied.send_replace(Applied { generation, entries, refusals });
     memory
 }

@@ -7,12 +7,10 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::cluster_settings::sharing;
+use super::cluster_settings::{fetch_settings, sharing};
 use crate::command::server::Server;
 use crate::config::MaxmemoryPolicy;
 use crate::coordinator::PolicySource;
-use crate::peer::{PeerReply, Release, ServerRequest};
-use crate::replica::FanOut;
 use crate::util::task::{self, BoxedFuture};
 
 const KEY: &str = "maxmemory_policy";
@@ -71,31 +69,4 @@ impl PolicySource for ClusterPolicy {
             is_known
         })
     }
-}
-
-/// Takes over the settings of a majority, or of all nodes that answer. Returns how many nodes these are, with this one.
-async fn fetch_settings(server: &Server) -> usize {
-    let (Server { coordinator, replica, .. }, table) = (server, &server.runtime_config.of_cluster);
-    // By then, a node that starts has tried its links.
-    server.users().loaded().await;
-    let enough = (replica.topology.members().len() / 2 + 1).max(replica.topology.quorum.write.into());
-    let (current, earlier): (Vec<_>, Vec<_>) =
-        coordinator.linked_nodes().partition(|&node| replica.peer_has(node, Release::V0_5));
-    let mut asked = FanOut::to_all(&*coordinator.peers, current, &ServerRequest::GetSettings.into());
-    let mut heard = 1;
-    while heard < enough
-        && let Some((node, mut response)) = asked.next(coordinator.until_suspect()).await
-    {
-        if let Some(PeerReply::Text(json)) = response.replies.pop() {
-            match table.merge(&json) {
-                Ok(()) => heard += 1,
-                Err(error) => {
-                    tracing::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer");
-                }
-            }
-        }
-    }
-    table.until_applied().await;
-    // Nodes of 0.4.0 cannot be asked, and eviction has to go on beside them.
-    heard + earlier.len()
 }

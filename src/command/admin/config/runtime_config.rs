@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::settings_table::SettingsTable;
 use crate::command::admin::acl::Users;
+use crate::command::admin::restore_lock::RestoreLock;
 use crate::config::{ClientView, OutputLimit, QuorumErrors, ServerConfig};
 
 /// The settings that can change at run time.
@@ -24,6 +25,8 @@ pub struct RuntimeConfig {
     pub users: Arc<Users>,
     /// The values that were set for all nodes.
     pub(in crate::command::admin) of_cluster: Arc<SettingsTable>,
+    /// Whether that table keeps clients from the keys.
+    pub(crate) restore_lock: RestoreLock,
 }
 
 impl RuntimeConfig {
@@ -36,6 +39,7 @@ impl RuntimeConfig {
             changing: Mutex::default(),
             users: Arc::new(Users::new(config.requirepass.as_ref())),
             of_cluster: Arc::default(),
+            restore_lock: RestoreLock::default(),
         }
     }
 

@@ -19,6 +19,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) enum CaptureError {
     #[error("NOQUORUM too few replicas of some keys can be reached and are in sync")]
     NoQuorum,
+    #[error("LOADING the cluster is a standby, or has only a part of a backup")]
+    Restoring,
     #[error("TRYAGAIN {node} {problem}")]
     Obstacle { node: String, problem: &'static str },
     #[error(

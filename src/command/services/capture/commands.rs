@@ -8,11 +8,11 @@ use bytes::Bytes;
 use super::cluster::{CaptureError, Cluster};
 use super::follow::{self, Cursor};
 use super::messages::Request;
-use super::moment;
+use super::moment::{self, Moment};
 use super::values::{self, Entry};
 use crate::codec::reply;
 use crate::command::admin::acl;
-use crate::command::admin::backup_state;
+use crate::command::admin::{backup_state, standby};
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
@@ -29,19 +29,24 @@ const READ_BYTES_MAX: usize = 4 << 20;
 enum Action {
     Snapshot(Duration),
     Follow,
+    /// As `Snapshot` and `Follow`, for a continuous backup.
+    Moment(Duration),
+    Chain,
     Page(Position),
     Changes(Cursor),
     Read(Vec<Bytes>),
     Close,
 }
 
-/// CAPTURE SNAPSHOT milliseconds | FOLLOW | PAGE id position | CHANGES id cursor | READ id key \[key ...\] | CLOSE id | INDEXES | REPORT what.
+/// CAPTURE, whose forms are listed in `docs/internals/captures.md`.
 pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     // It shows all keys, so a user who is kept from SYNC must not get it by a category.
     acl::check(context, table::resolve([&b"SYNC"[..]].into_iter())?)?;
     if context.request.arg(1).eq_ignore_ascii_case(b"REPORT") {
-        let words: Vec<&[u8]> = context.request.args().skip(2).collect();
-        return backup_state::report(context.server, &words).ok_or(CommandError::Syntax);
+        return backup_state::report(context);
+    }
+    if context.request.arg(1).eq_ignore_ascii_case(b"RESTORE") {
+        return standby::serve(context);
     }
     if context.request.len() == 2 && context.request.arg(1).eq_ignore_ascii_case(b"INDEXES") {
         let indexes = Arc::clone(&context.server.indexes);
@@ -51,23 +56,31 @@ pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, Com
             out
         }));
     }
-    let (id, action) = parse(context).ok_or(CommandError::Syntax)?;
+    let (id, action, chain) = parse(context).ok_or(CommandError::Syntax)?;
     context.client.update_info(|client_info| client_info.no_evict = true);
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
-            if let Err(error) = run(Cluster::new(server, id), action, &mut batch.out).await {
+            if let Err(error) = run(Cluster::new(server, id), action, chain, &mut batch.out).await {
                 reply::error(&mut batch.out, &error.to_string());
             }
         })
     }))
 }
 
-fn parse(context: &Context<'_>) -> Option<(Version, Action)> {
+fn parse(context: &Context<'_>) -> Option<(Version, Action, Option<Cursor>)> {
     let request = context.request;
-    let args: Vec<&[u8]> = request.args().skip(2).collect();
+    let words: Vec<&[u8]> = request.args().skip(1).collect();
+    let (chain, words) = match &words[..] {
+        [with, cursor, rest @ ..] if with.eq_ignore_ascii_case(b"WITH") => (Some(Cursor::parse(cursor)?), rest),
+        all => (None, all),
+    };
+    let (verb, args) = words.split_first()?;
+    let duration = |word| Some(Duration::from_millis(parse_i64(word)?.try_into().ok()?));
     let fits = |keys: usize| keys == 1 || (2..=READ_KEYS_MAX).contains(&keys) && request.frame_len() <= READ_BYTES_MAX;
-    let action = match (request.arg(1).to_ascii_uppercase().as_slice(), args.as_slice()) {
-        (b"SNAPSHOT", [pause]) => Action::Snapshot(Duration::from_millis(parse_i64(pause)?.try_into().ok()?)),
+    let action = match (verb.to_ascii_uppercase().as_slice(), args) {
+        (b"SNAPSHOT", [pause]) => Action::Snapshot(duration(pause)?),
+        (b"MOMENT", [pause]) => Action::Moment(duration(pause)?),
+        (b"CHAIN", []) => Action::Chain,
         (b"FOLLOW", []) => Action::Follow,
         (b"PAGE", [_, position]) => Action::Page(Position(parse_i64(position)?.try_into().ok()?)),
         (b"CHANGES", [_, cursor]) => Action::Changes(Cursor::parse(cursor)?),
@@ -77,28 +90,53 @@ fn parse(context: &Context<'_>) -> Option<(Version, Action)> {
         (b"CLOSE", [_]) => Action::Close,
         _ => return None,
     };
-    let is_new = matches!(action, Action::Snapshot(_) | Action::Follow);
+    let is_new = matches!(action, Action::Snapshot(_) | Action::Follow | Action::Moment(_) | Action::Chain);
     let id = if is_new { context.server.replica.next_id() } else { Version::parse(args.first()?)? };
-    Some((id, action))
+    (chain.is_none() || matches!(action, Action::Page(_) | Action::Read(_))).then_some((id, action, chain))
 }
 
 /// Appends the reply, or nothing if it fails.
-async fn run(cluster: Cluster<'_>, action: Action, out: &mut Vec<u8>) -> Result<(), CaptureError> {
+async fn run(
+    cluster: Cluster<'_>,
+    action: Action,
+    mut chain: Option<Cursor>,
+    out: &mut Vec<u8>,
+) -> Result<(), CaptureError> {
     match action {
         Action::Snapshot(pause_max) => {
-            let libraries = moment::begin(cluster, pause_max).await?;
+            let Moment { libraries, pause, nodes, .. } = moment::begin(cluster, pause_max).await?;
+            tracing::info!(?pause, nodes, "began a snapshot of the cluster");
             reply::array(out, 2);
             reply::bulk(out, &cluster.id.to_text());
             write_strings(libraries.iter(), out);
         }
+        Action::Moment(pause_max) => {
+            require_whole(cluster).await?;
+            let Moment { time, libraries, pause, nodes } = moment::begin(cluster, pause_max).await?;
+            require_whole(cluster).await?;
+            tracing::debug!(?pause, nodes, "began a snapshot of the cluster");
+            reply::array(out, 3);
+            reply::bulk(out, &cluster.id.to_text());
+            reply::count(out, time.0);
+            write_strings(libraries.iter(), out);
+        }
+        Action::Chain => {
+            let cursor = follow::begin(cluster, true).await?;
+            let source = backup_state::source_id(cluster.server).await;
+            reply::array(out, 3);
+            reply::bulk(out, &cluster.id.to_text());
+            reply::bulk(out, cursor.to_string().as_bytes());
+            reply::bulk(out, source.as_bytes());
+        }
         Action::Follow => {
-            let cursor = follow::begin(cluster).await?;
+            let cursor = follow::begin(cluster, false).await?;
             reply::array(out, 2);
             reply::bulk(out, &cluster.id.to_text());
             reply::bulk(out, cursor.to_string().as_bytes());
         }
         Action::Page(from) => {
-            let (entries, next) = values::page(cluster, from).await?;
+            let (entries, next) = values::page(cluster, from, chain.as_mut()).await?;
+            begin_with_cursor(chain, out);
             reply::array(out, 2);
             reply::count(out, if next < Position::END { next.0 } else { 0 });
             write_entries(&entries, out);
@@ -111,13 +149,34 @@ async fn run(cluster: Cluster<'_>, action: Action, out: &mut Vec<u8>) -> Result<
             reply::integer(out, changes.has_intents.into());
             write_strings(changes.keys.iter(), out);
         }
-        Action::Read(keys) => write_entries(&values::read(cluster, &keys).await?, out),
+        Action::Read(keys) => {
+            let entries = values::read(cluster, &keys, chain.as_mut()).await?;
+            begin_with_cursor(chain, out);
+            write_entries(&entries, out);
+        }
         Action::Close => {
             cluster.close().await;
             reply::ok(out);
         }
     }
     Ok(())
+}
+
+/// Fails while a restore writes, since the cluster then has a state that no client has seen.
+async fn require_whole(cluster: Cluster<'_>) -> Result<(), CaptureError> {
+    if backup_state::is_restoring(cluster.server) {
+        cluster.close().await;
+        return Err(CaptureError::Restoring);
+    }
+    Ok(())
+}
+
+/// After WITH, the reply is a pair of the cursor and the usual reply.
+fn begin_with_cursor(chain: Option<Cursor>, out: &mut Vec<u8>) {
+    if let Some(cursor) = chain {
+        reply::array(out, 2);
+        reply::bulk(out, cursor.to_string().as_bytes());
+    }
 }
 
 fn write_strings<'a>(strings: impl ExactSizeIterator<Item = &'a Bytes>, out: &mut Vec<u8>) {

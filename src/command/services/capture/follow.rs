@@ -7,11 +7,19 @@ use bytes::Bytes;
 
 use super::cluster::{Answers, CaptureError, Cluster, nodes_with};
 use super::messages::{Answer, Batch, Step};
+use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
+
+/// Begins the text of the cursor of a chain.
+const CHAIN: &str = "chain,";
 
 /// How far the client has read the changes of each node. The client keeps it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Cursor(BTreeMap<NodeNumber, Source>);
+pub(super) struct Cursor {
+    sources: BTreeMap<NodeNumber, Source>,
+    /// In the chain of a continuous backup, a node that has ceased to count never counts again.
+    is_of_chain: bool,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Source {
@@ -30,25 +38,26 @@ pub(super) struct Changes {
 }
 
 /// Begins live captures. The client has to read all keys afterwards.
-pub(super) async fn begin(cluster: Cluster<'_>) -> Result<Cursor, CaptureError> {
+pub(super) async fn begin(cluster: Cluster<'_>, is_of_chain: bool) -> Result<Cursor, CaptureError> {
     let answers = cluster.ask_all(&cluster.nodes(), &Step::Follow).await;
     if let Err(error) = cluster.require(&answers, |_, answer| matches!(answer, Answer::Changes(_))) {
         cluster.close().await;
         return Err(error);
     }
-    Ok(Cursor(batches(&answers).map(|(node, batch)| (node, Source { batch: batch.number, counts: true })).collect()))
+    let sources = batches(&answers).map(|(node, batch)| (node, Source { batch: batch.number, counts: true })).collect();
+    Ok(Cursor { sources, is_of_chain })
 }
 
 /// The changes after `cursor`. A node that it does not name, such as one that has restarted, begins a capture.
 pub(super) async fn next(cluster: Cluster<'_>, cursor: &Cursor) -> Result<Changes, CaptureError> {
-    let step = |node| (node, cursor.0.get(&node).map_or(Step::Follow, |source| Step::Changes(source.batch)));
+    let step = |node| (node, cursor.sources.get(&node).map_or(Step::Follow, |source| Step::Changes(source.batch)));
     let answers = cluster.ask_each(cluster.nodes().into_iter().map(step).collect()).await;
     cluster.require(&answers, |node, answer| cursor.counts(node) && matches!(answer, Answer::Changes(_)))?;
     let emptied = nodes_with(&answers, |node, answer| {
         cursor.counts(node) && matches!(answer, Answer::Changes(Batch { is_last: true, .. }))
     });
     let mut cursor = cursor.clone();
-    if cluster.is_covered_by(&emptied) {
+    if (!cursor.is_of_chain || is_on(Mutation::ReturnedNodeCounts)) && cluster.is_covered_by(&emptied) {
         cursor.count_all();
     }
     cursor.advance(&answers);
@@ -73,31 +82,46 @@ impl Cursor {
             let (batch, counts) = rest.split_once(':')?;
             Some((NodeNumber(node.parse().ok()?), Source { batch: batch.parse().ok()?, counts: counts.parse().ok()? }))
         };
-        str::from_utf8(text).ok()?.split_terminator(',').map(source).collect::<Option<_>>().map(Self)
+        let text = str::from_utf8(text).ok()?;
+        let of_chain = text.strip_prefix(CHAIN);
+        let sources = of_chain.unwrap_or(text).split_terminator(',').map(source).collect::<Option<_>>()?;
+        Some(Self { sources, is_of_chain: of_chain.is_some() })
+    }
+
+    /// Lets no other nodes count than these, which have shown some keys. Any other may have a write of these keys that it will not report again.
+    pub(super) fn restrict_to(&mut self, nodes: &[NodeNumber]) {
+        for (node, source) in &mut self.sources {
+            source.counts &= nodes.contains(node) || is_on(Mutation::SilentNodeCounts);
+        }
     }
 
     fn counts(&self, node: NodeNumber) -> bool {
-        self.0.get(&node).is_some_and(|source| source.counts)
+        self.sources.get(&node).is_some_and(|source| source.counts)
     }
 
     fn count_all(&mut self) {
-        for source in self.0.values_mut() {
+        for source in self.sources.values_mut() {
             source.counts = true;
         }
     }
 
     /// Moves past these answers. A node that has given none goes on noting changes, so it keeps its place.
     fn advance(&mut self, answers: &Answers) {
-        self.0.retain(|&node, _| !answers.contains(&(node, Answer::Lost)));
+        self.sources.retain(|&node, _| !answers.contains(&(node, Answer::Lost)));
         for (node, batch) in batches(answers) {
-            self.0.insert(node, Source { batch: batch.number, counts: self.counts(node) });
+            self.sources.insert(node, Source { batch: batch.number, counts: self.counts(node) });
         }
     }
 }
 
 impl Display for Cursor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(node, source)| write!(formatter, "{}:{}:{},", node.0, source.batch, source.counts))
+        if self.is_of_chain {
+            formatter.write_str(CHAIN)?;
+        }
+        self.sources
+            .iter()
+            .try_for_each(|(node, source)| write!(formatter, "{}:{}:{},", node.0, source.batch, source.counts))
     }
 }
 

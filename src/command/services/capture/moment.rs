@@ -10,6 +10,7 @@ use super::member::pause_limit;
 use super::messages::{Answer, Step};
 use crate::command::services::scripting::functions::replication;
 use crate::ring::NodeNumber;
+use crate::time::UnixMs;
 
 const BUSY: &str = "has just paused for a snapshot, or is switching to other members";
 const NOT_DRAINED: &str = "has not finished its requests within the pause for the snapshot";
@@ -17,8 +18,18 @@ const NOT_MARKED: &str = "has not seen its transactions end within the pause for
 const NOT_STILL: &str =
     "has taken writes during the pause for the snapshot, perhaps of a node that this one cannot reach";
 
-/// Makes one attempt, and returns the texts of the function libraries at its moment.
-pub(super) async fn begin(cluster: Cluster<'_>, pause_max: Duration) -> Result<Vec<Bytes>, CaptureError> {
+/// A snapshot that has begun.
+pub(super) struct Moment {
+    /// It has no write that was sent after this time.
+    pub(super) time: UnixMs,
+    /// The texts of the function libraries.
+    pub(super) libraries: Vec<Bytes>,
+    pub(super) pause: Duration,
+    pub(super) nodes: usize,
+}
+
+/// Makes one attempt.
+pub(super) async fn begin(cluster: Cluster<'_>, pause_max: Duration) -> Result<Moment, CaptureError> {
     replication::catch_up(cluster.server).await;
     // A node that hangs is found out here, while no client waits.
     let answers = cluster.ask_all(&cluster.nodes(), &Step::Check).await;
@@ -43,16 +54,17 @@ async fn mark(
     all: &[NodeNumber],
     sources: &[NodeNumber],
     pause_max: Duration,
-) -> Result<Vec<Bytes>, CaptureError> {
+) -> Result<Moment, CaptureError> {
     let began = Instant::now();
     let deadline = began + pause_limit(&cluster.server.replica, pause_max);
     reach(cluster, all, &Step::Pause(pause_max), deadline).await.map_err(|node| cluster.obstacle(node, NOT_DRAINED))?;
     reach(cluster, sources, &Step::Mark, deadline).await.map_err(|node| cluster.obstacle(node, NOT_MARKED))?;
     let libraries = cluster.server.libraries.all();
+    let time = cluster.server.replica.wall.now();
     let resume = Step::Resume(all.to_vec());
     reach(cluster, all, &resume, deadline).await.map_err(|node| cluster.obstacle(node, NOT_STILL))?;
-    tracing::info!(pause = ?began.elapsed(), nodes = sources.len(), "began a snapshot of the cluster");
-    Ok(libraries.iter().map(|library| Bytes::copy_from_slice(&library.source)).collect())
+    let libraries = libraries.iter().map(|library| Bytes::copy_from_slice(&library.source)).collect();
+    Ok(Moment { time, libraries, pause: began.elapsed(), nodes: sources.len() })
 }
 
 /// Repeats a step until all nodes have done it. The error is a node that has not.

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{CaptureError, Cluster, POLL_INTERVAL};
+use super::cluster::{CaptureError, Cluster, POLL_INTERVAL, nodes_with};
+use super::follow::Cursor;
 use super::member::LEASE;
 use super::merge::{Located, Merged};
 use super::messages::{Answer, Dumped, Step};
@@ -25,8 +26,12 @@ pub(super) struct Entry {
 }
 
 /// Some keys from a position on, and the position of the next ones.
-pub(super) async fn page(cluster: Cluster<'_>, from: Position) -> Result<(Vec<Entry>, Position), CaptureError> {
-    let (merged, mut end) = list(cluster, &Step::List(from)).await?;
+pub(super) async fn page(
+    cluster: Cluster<'_>,
+    from: Position,
+    chain: Option<&mut Cursor>,
+) -> Result<(Vec<Entry>, Position), CaptureError> {
+    let (merged, mut end) = list(cluster, &Step::List(from), chain).await?;
     let mut keys: Vec<_> = merged.keys().map(|key| (Position::of_key(key), key)).collect();
     sort::by_key(&mut keys, |(position, _)| *position);
     let mut located: Vec<_> = keys.iter().map(|(_, key)| merged.locate(key)).collect();
@@ -39,8 +44,12 @@ pub(super) async fn page(cluster: Cluster<'_>, from: Position) -> Result<(Vec<En
 }
 
 /// As many of these keys as fit into a reply, from the first on.
-pub(super) async fn read(cluster: Cluster<'_>, keys: &[Bytes]) -> Result<Vec<Entry>, CaptureError> {
-    let (merged, _) = list(cluster, &Step::Find(keys.to_vec())).await?;
+pub(super) async fn read(
+    cluster: Cluster<'_>,
+    keys: &[Bytes],
+    chain: Option<&mut Cursor>,
+) -> Result<Vec<Entry>, CaptureError> {
+    let (merged, _) = list(cluster, &Step::Find(keys.to_vec()), chain).await?;
     let mut located: Vec<_> = keys.iter().map(|key| merged.locate(key)).collect();
     if let Some(last) = last_of_reply(&located) {
         located.truncate(last + 1);
@@ -49,9 +58,17 @@ pub(super) async fn read(cluster: Cluster<'_>, keys: &[Bytes]) -> Result<Vec<Ent
 }
 
 /// The listings of all nodes, and the position up to which each is complete.
-async fn list<'a>(cluster: Cluster<'a>, step: &Step) -> Result<(Merged<'a>, Position), CaptureError> {
+async fn list<'a>(
+    cluster: Cluster<'a>,
+    step: &Step,
+    chain: Option<&mut Cursor>,
+) -> Result<(Merged<'a>, Position), CaptureError> {
     let answers = cluster.ask_all(&cluster.nodes(), step).await;
-    cluster.require(&answers, |_, answer| matches!(answer, Answer::Listing(_)))?;
+    let is_listing = |_, answer: &Answer| matches!(answer, Answer::Listing(_));
+    cluster.require(&answers, is_listing)?;
+    if let Some(cursor) = chain {
+        cursor.restrict_to(&nodes_with(&answers, is_listing));
+    }
     let mut merged = Merged::new(cluster.topology);
     let mut end = Position::END;
     for (node, answer) in answers {

@@ -17,6 +17,7 @@ pub(in crate::command) mod watch;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::command::admin::standby;
 use crate::ring::Slot;
 
 use super::scripting;
@@ -116,7 +117,8 @@ impl Context<'_> {
         }
         let (mut transaction, watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
         if self.batch.checks_writes
-            && let Some(refusal) = transaction.queue.iter().find_map(|args| refusal_of(self.server, &args))
+            && let Some(refusal) = standby::refusal(self.server, self.state)
+                .or_else(|| transaction.queue.iter().find_map(|args| refusal_of(self.server, &args)))
         {
             return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {refusal}")));
         }

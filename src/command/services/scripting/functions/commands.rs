@@ -146,7 +146,7 @@ async fn load_payload(payload: Bytes) -> Result<Vec<Library>, CommandError> {
     let sources = off_thread(Lane::Reads, move || rdb::libraries_in(&payload)).await.map_err(|error| match error {
         RdbError::Checksum => CommandError::PayloadVersionOrChecksum,
         RdbError::UnknownType(_) => CommandError::text("ERR given type is not a function"),
-        RdbError::Io(_) | RdbError::NotRdb | RdbError::Truncated | RdbError::Invalid(_) => {
+        RdbError::Io(_) | RdbError::NotRdb | RdbError::Increment | RdbError::Truncated | RdbError::Invalid(_) => {
             CommandError::text("ERR Failed loading library payload")
         }
     })?;

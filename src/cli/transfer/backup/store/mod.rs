@@ -1,6 +1,8 @@
 //! Where scheduled backups are kept: in a directory, or at a remote, for which the program rclone is run.
 //!
-//! A backup is a directory with its file, and with up to two small *notes*. These outlive the cluster, and go with their backup.
+//! A backup is a directory with its file, and with a few small *notes*. These outlive the cluster, and go with their backup.
+
+mod increments;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -13,8 +15,9 @@ use tempfile::TempDir;
 
 use super::file::{self, unwritable};
 use super::names::Name;
-use super::rclone::{ignore, output_of, rclone};
+use super::rclone::{PROGRESS, ignore, output_of, rclone};
 use super::retention::{KeyCounts, Stored, total};
+use super::setup;
 use crate::cli::Failure;
 use crate::cli::transfer::failure;
 use crate::cli::transfer::progress::Warnings;
@@ -23,14 +26,16 @@ use crate::util::sort;
 
 /// Where a backup lies in a directory until it has its name.
 const STAGE: &str = "partial";
+/// So many increments are fetched without a line of progress.
+const FEW_FILES: usize = 100;
 /// The note with a line of [`Counted`].
 const KEYS: &str = "keys.json";
 /// The note of a backup that is held.
 pub(super) const HELD: &str = "held.txt";
 const HELD_TEXT: &str =
     "This is the last backup before a sharp drop. Delete this file to let `ringkv backup --keep` delete the backup.\n";
-/// All that ringkv puts into the directory of a backup.
-const FILES: [&str; 4] = [file::NAME, file::PARTIAL_NAME, KEYS, HELD];
+/// The files that ringkv puts into the directory of a backup.
+const FILES: [&str; 5] = [file::NAME, file::PARTIAL_NAME, KEYS, HELD, setup::FILE];
 
 /// It names its backup, since those of a remote are read in one piece.
 #[derive(Serialize, Deserialize)]
@@ -58,6 +63,12 @@ pub(super) enum Stage {
 }
 
 impl Stage {
+    /// Makes it empty, for another backup.
+    pub(super) fn clear(&self) -> Result<(), Failure> {
+        let removed = FILES.map(|name| fs::remove_file(self.path().join(name)));
+        first_harm(removed).map_err(unwritable(self.path()))
+    }
+
     pub(super) fn path(&self) -> &Path {
         match self {
             Self::InStore { path, .. } => path,
@@ -76,6 +87,8 @@ impl Store {
                 "give the options of a remote to rclone by its variables or its file, since other users can read arguments"
             }
             Some((name, path)) if !name.is_empty() && !name.contains('/') && !path.starts_with("//") => {
+                // The remote may be a directory of this machine, in which rclone would create files that all users can read.
+                rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
                 return Ok(Self::Remote(remote.to_owned()));
             }
             _ => "write it as rclone does, such as :s3:BUCKET/PATH or NAME:PATH",
@@ -146,9 +159,13 @@ impl Store {
             return fs::rename(path, &named).and_then(|()| sync_directory(lock)).map_err(unwritable(&named));
         }
         let (local, partial) = (stage.path().join(file::NAME), self.locate(name, file::PARTIAL_NAME));
-        rclone(&["copyto"], &[&local.to_string_lossy(), &partial], ignore)?;
+        rclone(&[&["copyto"][..], &PROGRESS].concat(), &[&local.to_string_lossy(), &partial], ignore)?;
         rclone(&["cat"], &[&partial], |output| file::check(output, total(keys)))?;
         self.add_note(name, KEYS, &note)?;
+        let local = stage.path().join(setup::FILE);
+        if local.exists() {
+            rclone(&["copyto"], &[&local.to_string_lossy(), &self.locate(name, setup::FILE)], ignore)?;
+        }
         rclone(&["moveto"], &[&partial, &self.locate(name, file::NAME)], ignore)
     }
 
@@ -169,23 +186,34 @@ impl Store {
     pub(super) fn remove(&self, name: &Name) -> Result<(), Failure> {
         match self {
             Self::Directory(directory) => {
-                remove_files(&directory.join(name.to_string())).map_err(unwritable(directory))
+                let path = directory.join(name.to_string());
+                increments::remove_all(&path).and_then(|()| remove_files(&path)).map_err(unwritable(directory))
             }
             Self::Remote(remote) => {
-                rclone(&["delete", &format!("--include=/{{{}}}", FILES.join(","))], &[&self.locate(name, "")], ignore)?;
+                rclone(
+                    &["delete", &format!("--include=/{{{}}}", FILES.join(",")), increments::FILTER],
+                    &[&self.locate(name, "")],
+                    ignore,
+                )?;
                 rclone(&["rmdirs", "--leave-root", &format!("--include=/{name}/**")], &[remote], ignore)
             }
         }
     }
 
-    /// The file of a backup on this machine, with what has to be kept while it is read.
-    pub(super) fn fetch(&self, name: &Name) -> Result<(PathBuf, Option<Stage>), Failure> {
+    /// A directory on this machine with those of these `files` that a backup has, and what has to be kept while they are read.
+    pub(super) fn fetch(&self, name: &Name, files: &[String]) -> Result<(PathBuf, Option<Stage>), Failure> {
         if let Self::Directory(directory) = self {
-            return Ok((directory.join(name.to_string()).join(file::NAME), None));
+            return Ok((directory.join(name.to_string()), None));
         }
         let stage = temporary()?;
-        let path = stage.path().join(file::NAME);
-        rclone(&["copyto"], &[&self.locate(name, file::NAME), &path.to_string_lossy()], ignore)?;
+        let (list, path) = (stage.path().join("list"), stage.path().join(name.to_string()));
+        fs::write(&list, files.join("\n") + "\n").map_err(unwritable(stage.path()))?;
+        let listed = format!("--files-from={}", list.display());
+        let mut words = vec!["copy", "--no-traverse", &listed];
+        if files.len() > FEW_FILES || files.iter().any(|own| own == file::NAME) {
+            words.extend(PROGRESS);
+        }
+        rclone(&words, &[&self.locate(name, ""), &path.to_string_lossy()], ignore)?;
         Ok((path, Some(stage)))
     }
 
@@ -214,7 +242,7 @@ fn temporary() -> Result<Stage, Failure> {
 
 /// Whether a file is a note of a backup, and so has nothing to import.
 pub(in crate::cli::transfer) fn is_note(path: &Path) -> bool {
-    path.ends_with(KEYS) || path.ends_with(HELD)
+    path.ends_with(KEYS) || path.ends_with(HELD) || path.ends_with(setup::FILE)
 }
 
 fn write_note(directory: &Path, note: &str, text: &str) -> Result<(), Failure> {
@@ -257,8 +285,13 @@ fn list_directory(directory: &Path) -> io::Result<Vec<Listed>> {
 /// Removes the files of a backup, and their directory unless somebody has put others there.
 fn remove_files(directory: &Path) -> io::Result<()> {
     let removed = FILES.map(|name| fs::remove_file(directory.join(name)));
+    first_harm(removed.into_iter().chain([fs::remove_dir(directory)]))
+}
+
+/// The first error of these removals that matters.
+fn first_harm(removals: impl IntoIterator<Item = io::Result<()>>) -> io::Result<()> {
     let is_harmless = |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty);
-    let mut errors = removed.into_iter().chain([fs::remove_dir(directory)]).filter_map(Result::err);
+    let mut errors = removals.into_iter().filter_map(Result::err);
     errors.find(|error| !is_harmless(error)).map_or(Ok(()), Err)
 }
 

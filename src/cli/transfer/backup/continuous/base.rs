@@ -1,0 +1,81 @@
+//! Begins a chain with its base, which is a backup like any other.
+
+use std::sync::atomic::Ordering;
+
+use super::Options;
+use super::recorder::Recorder;
+use super::source::{Moment, Source};
+use crate::cli::Failure;
+use crate::cli::transfer::backup::increment::FileId;
+use crate::cli::transfer::backup::names::{Name, Series};
+use crate::cli::transfer::backup::retention::count_for_days;
+use crate::cli::transfer::backup::{file, scheduled};
+use crate::cli::transfer::client::Backoff;
+use crate::cli::transfer::export::{self, Target, Written, write_items};
+use crate::cli::transfer::progress::Warnings;
+use crate::cli::transfer::scan::Scan;
+use crate::cli::transfer::{failure, reason_of, with_advice};
+use crate::rdb::Item;
+
+pub(super) fn begin_chain(options: &Options<'_>) -> Result<Recorder, Failure> {
+    let begun = store_base(options);
+    // A part of a base may have filled the disk that the increments need.
+    let cleared = options.stage.clear();
+    begun.and_then(|recorder| cleared.map(|()| recorder))
+}
+
+fn store_base(options: &Options<'_>) -> Result<Recorder, Failure> {
+    let Options { store, stage, days, .. } = options;
+    // A wrong target shows before the cluster is read.
+    let earlier = store.list()?;
+
+    let mut source = Source::open(options)?;
+    let total = Scan::new(&mut source.cluster, &options.warnings)?.total();
+    let mut moment = mark(&mut source, options)?;
+    let written = write(&mut source, &mut moment, total, options);
+    moment.snapshot.close(&mut source.cluster);
+    let written = written?;
+    let series = Series::Cluster(source.id);
+    let name = Name::new(moment.time, series).ok_or_else(|| failure("the clock of the cluster is wrong"))?;
+    let keep = count_for_days(&earlier, &name, *days);
+    let (id, held) = source.poll_during(|| {
+        file::complete(stage.path(), moment.definitions.setup.as_ref(), &written)?;
+        let id = FileId::of(&stage.path().join(file::NAME), name.time)?;
+        scheduled::keep_staged(store, stage, earlier, (name.clone(), series), &written, keep).map(|held| (id, held))
+    })?;
+    scheduled::report_outcome(&mut source.cluster, Ok(held.as_ref()));
+    Ok(Recorder::new(source, name, id))
+}
+
+fn mark(source: &mut Source, options: &Options<'_>) -> Result<Moment, Failure> {
+    let mut backoff = Backoff::new(source.cluster.retry_period());
+    loop {
+        match source.mark(options) {
+            Ok(moment) => return Ok(moment),
+            Err(failure) => backoff
+                .pause(reason_of(&failure))
+                .map_err(|failure| with_advice(failure, "If the nodes are slow or far apart, raise --max-pause."))?,
+        }
+        source.poll()?;
+    }
+}
+
+fn write(source: &mut Source, moment: &mut Moment, total: u64, options: &Options<'_>) -> Result<Written, Failure> {
+    let mut file = file::begin(options.stage.path())?;
+    let written = write_items(Target::Backup, None, total, &Warnings::default(), &mut file, |visit| {
+        moment.definitions.libraries.iter().try_for_each(|text| visit(Item::Library(text.clone())))?;
+        moment.definitions.indexes.iter().try_for_each(|index| visit(Item::Index(index.clone())))?;
+        while let Some(page) = moment.snapshot.next_page(&mut source.cluster, Some(&mut source.live))? {
+            for entry in page {
+                entry.dumped().map_or(Ok(()), |dumped| visit(dumped.decode()?))?;
+                source.note_read(entry);
+            }
+            source.poll()?;
+            if options.has_ended.load(Ordering::Relaxed) {
+                return Err(failure("the backup has ended").into());
+            }
+        }
+        Ok(export::Moment::AsAsked)
+    });
+    Ok(written?)
+}

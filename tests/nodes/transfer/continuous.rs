@@ -1,0 +1,249 @@
+//! Continuous backups: going back to a time, a standby, and files that are missing or damaged.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use super::bank::Bank;
+use super::setup::{Transfer, ask, run};
+use crate::harness::{Cluster, Layout, RawClient, Reply, require, wait_until};
+
+/// A chain of 0.5.0. Its four increments have `step` from 0 to 3.
+const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nodes/transfer/chain");
+
+fn files_below(path: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(path) else { return vec![path.to_owned()] };
+    entries.flat_map(|entry| files_below(&entry.unwrap().path())).collect()
+}
+
+/// The increments in a store with their times, the oldest first.
+fn increments(store: &Path) -> Vec<(String, PathBuf)> {
+    let with_time = |path: PathBuf| {
+        Some((path.file_name()?.to_str()?.strip_suffix(".changes")?.rsplit_once('-')?.0.to_owned(), path))
+    };
+    let mut found: Vec<_> = files_below(store).into_iter().filter_map(with_time).collect();
+    found.sort();
+    found
+}
+
+/// Waits for a moment that begins after the call, and returns its time.
+fn next_moment(store: &Path) -> String {
+    let count = increments(store).len() + 2;
+    wait_until("a moment is stored", || increments(store).len() >= count);
+    increments(store).pop().unwrap().0
+}
+
+fn begin(options: &str, port: u16) -> Transfer {
+    let mut backup = Transfer::start(&format!("backup {options} --keep 1 --every 1 --max-pause 2000"), port);
+    backup.wait_for("Stored the moment");
+    backup
+}
+
+fn error_of(reply: Reply) -> String {
+    let Reply::Error(text) = reply else { panic!("{reply:?} is no error") };
+    text
+}
+
+/// `to` and `from` name the same store, which lies in `store`.
+fn goes_back_to_the_moment_before_a_flush(store: &Path, to: &str, from: &str) {
+    let cluster = Cluster::start(&Layout::of(1));
+    let port = cluster.ports[0];
+    run(port, &["MSET kept 1 deleted 2", "SET lasting 3 EX 9999"]);
+    let mut backup = begin(to, port);
+    run(port, &["DEL deleted", "PERSIST lasting", "HSET doc title word", "FT.CREATE docs SCHEMA title TEXT"]);
+    run(
+        port,
+        &["CLUSTER SET databases 32", "ACL SETUSER app on >sesame ~* +get (+set ~own)", "SELECT 20", "RPUSH list a b"],
+    );
+    let time = next_moment(store);
+    run(port, &["FLUSHALL", "SET later 1"]);
+    backup.interrupt();
+    backup.expect(0, "Stored the last moment");
+    for file in files_below(store).iter().filter(|file| !file.ends_with("keys.json")) {
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{}", file.display());
+    }
+    Transfer::start_in(&[], &format!("restore {from} --list")).expect(0, "  4  ");
+    Transfer::start(&format!("restore {from} --at {time}"), port).expect(1, "--flush-target");
+
+    let other = Cluster::start(&Layout::of(3));
+    for port in [port, other.ports[0]] {
+        let mut waiting = RawClient::connect(port);
+        waiting.send("BLPOP absent 0\r\n");
+        Transfer::start(&format!("restore {from} --at {time} --flush-target"), port).expect(0, "with 4 keys");
+        assert!(error_of(waiting.reply()).starts_with("UNBLOCKED"));
+        let replies = run(
+            port,
+            &["EXISTS deleted later", "TTL lasting", "FT.SEARCH docs word LIMIT 0 0", "SELECT 20", "LLEN list"],
+        );
+        assert_eq!(
+            replies,
+            [
+                Reply::Integer(0),
+                Reply::Integer(-1),
+                Reply::Array(vec![Reply::Integer(1)]),
+                Reply::ok(),
+                Reply::Integer(2)
+            ]
+        );
+        assert_eq!(run(port, &["AUTH app sesame", "SET own 1", "GET kept"])[2].text(), "1");
+    }
+
+    // Of two chains that began before the time to keep, only the later one reaches into it.
+    for year in ["2020", "2021"] {
+        let mut names = fs::read_dir(store).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let name = names.find(|name| name.starts_with('2') && !name.starts_with("2020")).unwrap();
+        fs::rename(store.join(&name), store.join(format!("{year}-01-01{}", &name[10..]))).unwrap();
+        let mut backup = begin(to, port);
+        backup.interrupt();
+        backup.expect(0, "Stored the last moment");
+    }
+    let mut years: Vec<_> = fs::read_dir(store)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().to_string_lossy()[..4].to_owned())
+        .collect();
+    years.sort();
+    assert!(years.len() == 2 && years[0] == "2021", "{years:?}");
+}
+
+#[test]
+fn a_directory_has_the_moment_before_a_flush() {
+    let store = tempfile::tempdir().unwrap();
+    let path = store.path().display();
+    goes_back_to_the_moment_before_a_flush(store.path(), &format!("--to {path}"), &format!("--from {path}"));
+}
+
+#[test]
+fn a_remote_has_the_moment_before_a_flush() {
+    require!(Rclone);
+    let store = tempfile::tempdir().unwrap();
+    let remote = format!("--remote :local:{}", store.path().display());
+    goes_back_to_the_moment_before_a_flush(store.path(), &remote, &remote);
+}
+
+#[test]
+fn a_standby_follows_across_a_kill_and_further_bases_and_then_takes_over() {
+    let store = tempfile::tempdir().unwrap();
+    let restore = format!("restore --from {}", store.path().display());
+    let (mut source, standby) = (Cluster::start(&Layout::of(3)), Cluster::start(&Layout::of(3)));
+    let (bank, port) = (Bank::open(&source.ports[1..]), standby.ports[0]);
+    let mut queued = RawClient::connect(standby.ports[1]);
+    assert_eq!([queued.ask(&["MULTI"]), queued.ask(&["SET", "a", "1"])].map(|reply| reply.text()), ["OK", "QUEUED"]);
+    let mut backup = begin(&format!("--to {} --base-every 1", store.path().display()), source.ports[0]);
+    let mut follower = Transfer::start(&format!("{restore} --follow"), port);
+    follower.wait_for("The standby has the moment");
+    assert!(error_of(queued.ask(&["EXEC"])).contains("LOADING"));
+    for words in
+        [&["GET", "a"][..], &["EVAL", "return 1", "0"], &["SCAN", "0"], &["FLUSHALL"], &["CAPTURE", "MOMENT", "100"]]
+    {
+        assert!(error_of(queued.ask(words)).starts_with("LOADING"), "{words:?}");
+    }
+    Transfer::start("status", port).wait_for("is a standby, with the state of");
+
+    source.kill(0);
+    let bases = backup.text().matches("Wrote and checked").count();
+    wait_until("a further base is stored", || backup.text().matches("Wrote and checked").count() > bases);
+    let transfers = bank.work();
+    ask(source.ports[1], "ACL SETUSER marker");
+    follower.wait_for("Applied the user marker");
+    backup.interrupt();
+    backup.expect(0, "Stored the last moment");
+    Transfer::start(&restore, port).expect(0, "The cluster serves");
+    follower.expect(1, "another restore has taken over");
+    assert_eq!(follower.text().matches("Loading ").count(), 1, "{}{}", follower.text(), backup.text());
+    bank.audit(port, transfers);
+    bank.close();
+    ask(port, "FLUSHALL");
+    Transfer::start(&format!("{restore} --follow"), port).expect(1, "has taken over from these backups");
+}
+
+#[test]
+fn a_standby_loads_a_new_chain_but_not_that_of_a_cluster_that_has_lost_its_data() {
+    let store = tempfile::tempdir().unwrap();
+    let [to, restore] = ["--to", "restore --from"].map(|words| format!("{words} {}", store.path().display()));
+    let (mut source, standby) = (Cluster::start(&Layout::of(1)), Cluster::start(&Layout::of(1)));
+    run(source.ports[0], &["MSET a 1 b 2", "ACL SETUSER former"]);
+    let backup = begin(&to, source.ports[0]);
+    let mut follower = Transfer::start(&format!("{restore} --follow"), standby.ports[0]);
+    follower.wait_for("The standby has the moment");
+    drop(backup);
+    run(source.ports[0], &["DEL a", "ACL DELUSER former"]);
+    let _backup = begin(&to, source.ports[0]);
+    follower.wait_for("Applied the deletion of the user former");
+    source.kill(0);
+    source.spawn(0);
+    follower.wait_for("the standby does not follow them");
+    Transfer::start(&restore, standby.ports[0]).expect(0, "with 1 key");
+    assert_eq!(ask(standby.ports[0], "GET b").text(), "2");
+}
+
+#[test]
+fn a_missing_or_damaged_file_restores_nothing_wrong() {
+    let store = tempfile::tempdir().unwrap();
+    for file in files_below(Path::new(SAMPLE)) {
+        let copy = store.path().join(file.strip_prefix(SAMPLE).unwrap());
+        fs::create_dir_all(copy.parent().unwrap()).and_then(|()| fs::copy(file, &copy)).unwrap();
+    }
+    let cluster = Cluster::start(&Layout::of(1));
+    let port = cluster.ports[0];
+    let restore = |options: &str| {
+        Transfer::start(&format!("restore --flush-target --from {} {options}", store.path().display()), port)
+    };
+    let [_, (second, _), (third, file), (_, last)] = &increments(store.path())[..] else {
+        panic!("the sample has changed")
+    };
+    restore("").expect(0, "Applied the user app");
+    let replies = run(port, &["GET step", "EXISTS deleted", "FCALL one 0", "FT.INFO docs"]);
+    assert_eq!((replies[0].text().as_str(), &replies[1..3]), ("3", &[0, 1].map(Reply::Integer)[..]));
+    for time in ["2020-01-01T00:00Z", "2999-01-01T00:00Z"] {
+        restore(&format!("--at {time}")).expect(1, "name a time from 2027-");
+    }
+    restore("--at 2027-01-01T00:00").expect(2, "no time zone");
+    Transfer::start(&format!("import {}", file.display()), port).expect(1, "only `ringkv restore` can apply");
+
+    let bytes = fs::read(file).unwrap();
+    let mut flipped = bytes.clone();
+    flipped[bytes.len() - 10] ^= 1;
+    for content in [Some(flipped), Some(bytes[..bytes.len() / 2].to_vec()), Some(fs::read(last).unwrap()), None] {
+        content.map_or_else(|| fs::remove_file(file), |content| fs::write(file, content)).unwrap();
+        for options in [String::new(), format!("--at {third}")] {
+            restore(&options).expect(1, &format!("{}; give that to --at", &second[15..]));
+            assert_eq!(ask(port, "GET step").text(), "3");
+        }
+    }
+    restore(&format!("--at {second}")).expect(0, "The cluster serves");
+    assert_eq!(ask(port, "GET step").text(), "1");
+}
+
+#[test]
+fn a_whole_backup_brings_users_and_settings_and_locks_nobody_out() {
+    let directory = tempfile::tempdir().unwrap();
+    let (source, target) = (Cluster::start(&Layout::of(1)), Cluster::start(&Layout::of(1)));
+    let port = target.ports[0];
+    run(
+        source.ports[0],
+        &[
+            "SET k v",
+            "CLUSTER SET timeout 77",
+            "ACL SETUSER admin on >old +@all ~*",
+            "ACL SETUSER app on >sesame +get ~*",
+            "ACL SETUSER default off",
+        ],
+    );
+    Transfer::start(
+        &format!("backup --user admin --password old --to {}", directory.path().display()),
+        source.ports[0],
+    )
+    .expect(0, "1 key");
+    ask(port, "ACL SETUSER admin on >new +@all ~*");
+    let mut restore =
+        Transfer::start(&format!("restore --user admin --password new --from {}", directory.path().display()), port);
+    for line in [
+        "Applied the setting timeout = \"77\"",
+        "Applied the user app",
+        "Left out the user admin",
+        "Left out the user default",
+    ] {
+        restore.expect(0, line);
+    }
+    assert_eq!(run(port, &["GET k", "AUTH admin new", "AUTH app sesame", "GET k"])[3].text(), "v");
+}
