@@ -56,6 +56,15 @@ groups:
           description: "Its own clients wait, and all do if another node fails. INFO ring shows its delays."
           runbook: "docs/troubleshooting.md#a-node-is-slow"
 
+      - alert: RingkvLatencyHigh
+        expr: sum without (cmd) (rate(redis_commands_latencies_usec_sum{job="ringkv"}[5m])) / sum without (cmd) (rate(redis_commands_latencies_usec_count[5m])) > 100000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Commands at {{ $labels.instance }} take over 100 ms on average"
+          description: "`ringkv top` names the cause."
+          runbook: "docs/top.md#troubles"
+
       - alert: RingkvReplicasLag
         expr: ringkv_peer_lag_seconds > 600 and ringkv_peer_up == 1
         for: 10m
@@ -64,6 +73,33 @@ groups:
           summary: "{{ $labels.instance }} has long differed from {{ $labels.peer }}"
           description: "Reads with R = 1 may be stale. See INFO convergence."
           runbook: "docs/troubleshooting.md#replicas-differ"
+
+      - alert: RingkvCertificateExpires
+        expr: ringkv_tls_cert_expires_soon == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A TLS certificate of {{ $labels.instance }} expires soon"
+          description: "New connections of clients and nodes will fail. Replace its file."
+          runbook: "docs/tls.md#renewing-certificates"
+
+      - alert: RingkvDiskSpaceLow
+        expr: ringkv_disk_space_low == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has little free disk space"
+          description: "The next snapshots may not fit. Free space, or enlarge the disk."
+          runbook: "docs/troubleshooting.md#a-disk-is-full-slow-or-broken"
+
+      - alert: RingkvFilesDamaged
+        expr: ringkv_disk_damage_found > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged files at its start"
+          description: "Its log names them. Check the disk."
+          runbook: "docs/troubleshooting.md#a-disk-is-full-slow-or-broken"
 
       - alert: RingkvDiskUnwell
         expr: ringkv_disk_unwell == 1
@@ -82,6 +118,15 @@ groups:
           summary: "{{ $labels.instance }} could not write its last snapshot"
           description: "The log of the node says why."
           runbook: "docs/troubleshooting.md#a-disk-is-full-slow-or-broken"
+
+      - alert: RingkvBackupMissing
+        expr: min without (instance, pod) (ringkv_backup_missing) == 1
+        for: 26h
+        labels: { severity: warning }
+        annotations:
+          summary: "No scheduled backup has ever run"
+          description: "Start one, or send CAPTURE REPORT NONE if none is wanted."
+          runbook: "docs/backups.md#monitoring"
 
       - alert: RingkvBackupFailed
         expr: max without (instance, pod) (ringkv_last_backup_status) == 0

@@ -68,6 +68,8 @@ pub struct Server {
     pub barriers: Barriers,
     /// What this node keeps for backups and exports.
     pub(super) captures: OpenCaptures,
+    /// The free space for its directory, as it was last measured.
+    pub(crate) free_disk_bytes: parking_lot::Mutex<Option<u64>>,
     /// The search indexes.
     pub(super) indexes: Arc<Indexes>,
     /// Metrics of the commands.
@@ -120,6 +122,7 @@ impl Server {
             pause: Pause::default(),
             barriers: Barriers::default(),
             captures: OpenCaptures::default(),
+            free_disk_bytes: None.into(),
             shutdown: CancellationToken::new(),
             rejected_peers: RejectedPeers::default(),
             sentinel: OnceLock::new(),

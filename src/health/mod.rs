@@ -7,7 +7,7 @@ pub(crate) mod ring;
 pub(crate) mod settings;
 pub(crate) mod stop;
 pub(crate) mod verdict;
-mod warnings;
+pub(crate) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -70,6 +70,11 @@ pub(crate) struct NodeReport {
     pub(crate) slow_cause: Option<String>,
     /// Whether it has found damaged files at its start.
     pub(crate) has_found_damage: bool,
+    pub(crate) is_disk_space_low: bool,
+    /// The seconds that its certificates have left, if these are few.
+    pub(crate) certificate_expires_in: Option<i64>,
+    /// For how many seconds it has run, if its data has never had a scheduled backup.
+    pub(crate) seconds_without_backup: Option<u64>,
     /// Whether it is at its `maxmemory` and cannot evict.
     pub(crate) is_full: bool,
     /// Whether it is near the memory limit of its container or machine.
@@ -193,6 +198,14 @@ impl NodeReport {
                 .then(|| sanitize(fields.get("disk_error").unwrap_or(&"too slow"))),
             slow_cause: fields.get("slow_cause").map(|word| sanitize(word)).filter(|word| word != "none"),
             has_found_damage: number::<u64>(&fields, "disk_damage_found").is_some_and(|count| count > 0),
+            is_disk_space_low: number(&fields, "disk_space_low") == Some(1),
+            certificate_expires_in: ["tls_server_cert_expires_in_seconds", "tls_ca_cert_expires_in_seconds"]
+                .iter()
+                .filter_map(|name| number(&fields, name))
+                .min()
+                .filter(|_| number(&fields, "tls_cert_expires_soon") == Some(1)),
+            seconds_without_backup: number(&fields, "uptime_in_seconds")
+                .filter(|_| number(&fields, "backup_missing") == Some(1)),
             is_full: number(&fields, "maxmemory_reached") == Some(1),
             is_near_system_limit: number(&fields, "system_memory_limit_near") == Some(1),
             dropped_indexes: number(&fields, "search_indexes_out_of_memory").unwrap_or(0),

@@ -4,6 +4,10 @@ use super::node_report::{Backups, NodeReport, NodeState, ReportedClock};
 use super::settings;
 use super::verdict::{Row, UNSUPPORTED_RELEASE, Verdict};
 
+/// By then a daily backup has run.
+const FIRST_BACKUP_SECONDS: u64 = 26 * 3600;
+pub(crate) const NO_BACKUP: &str = "no scheduled backup has ever run; start `ringkv backup --keep 7 --every 10`, or send CAPTURE REPORT NONE if none is wanted";
+
 pub(super) fn of(reports: &[&NodeReport], rows: &[Row], backups: Option<Backups>, verdict: &Verdict) -> Vec<String> {
     let unsupported = reports.iter().filter(|report| report.is_unsupported);
     let settings: Vec<_> = reports.iter().map(|report| (report.id.as_str(), &report.settings)).collect();
@@ -12,14 +16,48 @@ pub(super) fn of(reports: &[&NodeReport], rows: &[Row], backups: Option<Backups>
         .chain(unsupported.map(|report| format!("{} {UNSUPPORTED_RELEASE}", report.id)))
         .chain(rows.iter().filter_map(|row| slow_warning(reports, row)))
         .chain(settings::warnings(&settings))
+        .chain(expiry_warning(reports))
+        .chain(space_warning(reports))
         .chain(damage_warning(reports))
         .chain(build_warning(reports))
         .chain(refusal_warning(reports))
         .chain(backups.and_then(backup_warning).map(str::to_owned))
+        .chain(
+            reports
+                .iter()
+                .any(|report| report.seconds_without_backup > Some(FIRST_BACKUP_SECONDS))
+                .then(|| NO_BACKUP.to_owned()),
+        )
         .chain(drop_warning(reports))
         .chain(standby_warning(reports))
         .chain(recovery_advice(verdict, rows))
         .collect()
+}
+
+/// What is said of a certificate that has so many seconds left.
+pub(crate) fn certificate_warning(owner: &str, seconds: i64) -> String {
+    let when = match seconds {
+        ..=0 => "has expired".to_owned(),
+        1..7200 => format!("expires in {} min", seconds / 60),
+        7200..172_800 => format!("expires in {} hours", seconds / 3600),
+        _ => format!("expires in {} days", seconds / 86_400),
+    };
+    format!(
+        "a TLS certificate of {owner} {when}, so that new connections fail; replace its file (`ringkv init --renew` makes one)"
+    )
+}
+
+fn expiry_warning(reports: &[&NodeReport]) -> Option<String> {
+    let (ids, seconds): (Vec<_>, Vec<_>) =
+        reports.iter().filter_map(|report| Some((&*report.id, report.certificate_expires_in?))).unzip();
+    Some(certificate_warning(&ids.join(", "), seconds.into_iter().min()?))
+}
+
+fn space_warning(reports: &[&NodeReport]) -> Option<String> {
+    let ids: Vec<&str> = reports.iter().filter(|report| report.is_disk_space_low).map(|report| &*report.id).collect();
+    (!ids.is_empty()).then(|| {
+        format!("the disk of {} may be too full for the next snapshots; free space, or enlarge it", ids.join(", "))
+    })
 }
 
 fn backup_warning(backups: Backups) -> Option<&'static str> {

@@ -2,6 +2,7 @@
 
 mod accept;
 mod directory;
+mod disk_space;
 mod error;
 mod instance;
 mod log;
@@ -150,6 +151,9 @@ impl RunningNode {
         instance.spawn_background(incoming.serve());
         instance.spawn_background(rates::sample(Arc::clone(server), workers));
         instance.spawn_background(membership::reserve_files_for_new_members(Arc::clone(server)));
+        if let Some(directory) = &server.settings.dir {
+            instance.spawn_background(disk_space::measure(Arc::clone(server), directory.clone()));
+        }
         if let Some(tls) = &server.tls {
             instance.spawn_background(Arc::clone(tls).watch_files());
         }

@@ -5,6 +5,7 @@
 
 mod algorithms;
 mod connector;
+mod expiry;
 mod files;
 mod trust;
 
@@ -21,7 +22,10 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::rustls::{ConnectionCommon, ServerConfig};
 
 use crate::config::{TlsAuthClients, TlsConfig};
+use crate::health::warnings::certificate_warning;
+use crate::time::WallClock;
 use crate::util::task;
+use expiry::Expiry;
 use trust::ClientVerifier;
 
 pub use connector::{BlockingStream, ClientOptions, ClientStream, Connector};
@@ -31,6 +35,9 @@ pub use files::TlsError;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between two warnings about failed handshakes.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a certificate that expires soon.
+const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_hours(6);
+
 /// The application protocol (ALPN) that nodes offer, which tells them from clients before the handshake.
 const NODE_PROTOCOL: &[u8] = b"ringkv-node";
 
@@ -54,6 +61,7 @@ struct Loaded {
     config: TlsConfig,
     server: Arc<ServerConfig>,
     connector: Option<Connector>,
+    expiry: Expiry,
 }
 
 impl Tls {
@@ -80,6 +88,11 @@ impl Tls {
     #[must_use]
     pub fn config(&self) -> TlsConfig {
         self.current.lock().config.clone()
+    }
+
+    /// When the current certificates expire.
+    pub(crate) fn expiry(&self) -> Expiry {
+        self.current.lock().expiry
     }
 
     /// Uses these settings for new connections.
@@ -111,7 +124,12 @@ impl Tls {
 
     /// Loads the files again whenever they change, until it is dropped.
     pub async fn watch_files(self: Arc<Self>) {
+        let mut warn_at = Instant::now();
         loop {
+            if let Some(seconds) = self.expiry().soon(WallClock::System.now()).filter(|_| Instant::now() >= warn_at) {
+                tracing::warn!("{}", certificate_warning("this node", seconds));
+                warn_at = Instant::now() + EXPIRY_WARNING_INTERVAL;
+            }
             tokio::time::sleep(RENEWAL_INTERVAL).await;
             let tls = Arc::clone(&self);
             if let Err(error) = task::spawn_blocking(move || tls.renew()).await {
@@ -158,7 +176,10 @@ impl Loaded {
             trust::check_algorithms(ca_cert_file, &config.cert_file)?;
         }
         let connector = config.replication.then(|| Connector::of_node(&config)).transpose()?;
-        Ok(Self { config, server, connector })
+        // A node that verifies nobody starts without a usable file of authorities.
+        let trusted =
+            config.ca_cert_file.as_deref().and_then(|file| files::certificates(file).ok()).unwrap_or_default();
+        Ok(Self { expiry: Expiry::of(&files::certificates(&config.cert_file)?, &trusted), config, server, connector })
     }
 }
 

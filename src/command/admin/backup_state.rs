@@ -129,7 +129,9 @@ pub(super) fn info_fields(server: &Server, now: UnixMs) -> impl Iterator<Item = 
     let table = &server.runtime_config.of_cluster;
     let age = |key| Some((now.0.saturating_sub(table.value(key)?.parse().ok()?) / 1000).to_string());
     let flag = |key| Some(u8::from(table.value(key).is_some()).to_string());
+    let is_missing = server.settings.dir.is_some() && !table.has_entry(STATUS) && !is_restoring(server);
     let fields = [
+        ("backup_missing", Some(u8::from(is_missing).to_string())),
         ("last_backup_status", table.value(STATUS)),
         ("last_backup_age_seconds", age(GOOD_AT)),
         ("backup_interval_seconds", table.value(INTERVAL)),

@@ -197,6 +197,14 @@ impl<'a> Report<'a> {
         self.field("executable", env::current_exe().unwrap_or_default().display());
         self.field("config_file", server.config_file.as_deref().unwrap_or(Path::new("")).display());
         self.field("io_threads_active", u8::from(server.settings.worker_threads > 1));
+        if let Some(expiry) = server.tls.as_ref().map(|tls| tls.expiry()) {
+            for (name, life) in [("server", expiry.own), ("ca", expiry.authority)] {
+                if let Some(life) = life {
+                    self.field(format_args!("tls_{name}_cert_expires_in_seconds"), life.seconds_left(self.now));
+                }
+            }
+            self.field("tls_cert_expires_soon", u8::from(expiry.soon(self.now).is_some()));
+        }
     }
 
     fn add_clients(&mut self) {

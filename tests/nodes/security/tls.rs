@@ -316,3 +316,24 @@ fn a_subcommand_says_which_argument_for_tls_is_missing() {
         }
     }
 }
+
+#[test]
+fn the_end_of_a_certificate_is_announced_until_it_is_renewed() {
+    require!(Openssl);
+    let files = Certificates::new();
+    let sign = |days| {
+        files.openssl(&format!(
+            "x509 -req -in node.csr -copy_extensions copy -CA ca.crt -CAkey ca.key -days {days} -out node.crt"
+        ));
+    };
+    sign(0);
+    let (cluster, _ports) = start(files.configure(1, ""));
+    let node = cluster.node(0);
+    wait_until("the log warns", || node.log().contains("a TLS certificate of this node has expired"));
+    let status = ringkv_command(None).args(["status", "--addr", &format!("127.0.0.1:{}", node.port)]).output().unwrap();
+    assert!(String::from_utf8(status.stdout).unwrap().contains("warning: a TLS certificate of node-1 has expired"));
+    sign(2);
+    wait_until("it is renewed", || node.info("tls_cert_expires_soon").as_deref() == Some("0"));
+    let left: u64 = node.info("tls_server_cert_expires_in_seconds").unwrap().parse().unwrap();
+    assert!((86_400..=172_800).contains(&left) && node.info("tls_ca_cert_expires_in_seconds").is_some());
+}

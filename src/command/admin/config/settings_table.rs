@@ -125,6 +125,11 @@ impl SettingsTable {
         self.entries.lock().get(key)?.value.clone()
     }
 
+    /// Whether a key was ever set or reset.
+    pub(in crate::command::admin) fn has_entry(&self, key: &str) -> bool {
+        self.entries.lock().contains_key(key)
+    }
+
     /// The generation and its entries.
     pub(in crate::command::admin) fn snapshot(&self) -> (u64, Entries) {
         let entries = self.entries.lock();

@@ -10,6 +10,9 @@ use crate::time::UnixMs;
 
 use super::{Report, sync_percent};
 
+/// Less free space is low however little data the node has.
+const FREE_BYTES_MIN: u64 = 256 << 20;
+
 impl Report<'_> {
     pub(super) fn add_persistence(&mut self) {
         let (node, replica) = (&self.server.node, &self.server.replica);
@@ -60,6 +63,11 @@ impl Report<'_> {
         self.field("disk_state", state);
         self.field("disk_unwell", u8::from(status.health != Health::Well));
         self.field("disk_damage_found", disk.map_or(0, |disk| disk.loaded.damage.len()));
+        if let Some(free) = *self.server.free_disk_bytes.lock() {
+            self.field("disk_free_bytes", free);
+            // The log grows to the size of a snapshot, and both stay until the next snapshot is written.
+            self.field("disk_space_low", u8::from(free < 2 * status.snapshot_bytes + FREE_BYTES_MIN));
+        }
         if let Health::Failed(error) = status.health {
             self.field("disk_error", error);
         }
