@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::report::{Contention, Name, Report, Request, Tables};
+use super::report::{Contention, Failed, Name, Report, Request, Tables, hit_percent};
 use super::text::{bytes, duration, number};
 use super::{ROWS_MAX, errors, keep_largest_of_each, ratio};
 use crate::util::phases::Phase;
@@ -23,6 +23,7 @@ const ERRORS_MIN: u64 = 10;
 const ERROR_SHARE_MIN: f64 = 0.01;
 /// Another delay explains one that is less than so many times as long.
 const DELAY_FACTOR: u64 = 4;
+const PROCESSOR_DELAY_MIN: u64 = 100 * MILLISECOND;
 const SCRIPT_TIME_MIN: u64 = 100 * MILLISECOND;
 /// A key is contended if its waits have this sum and this mean, or if it has so many conflicts.
 const WAITED_MIN: u64 = 10 * SECOND;
@@ -33,6 +34,7 @@ const UNREAD_TIME_MIN: u64 = 2 * SECOND;
 const UNREAD_BYTES_MIN: u64 = 8 << 20;
 /// A node is overloaded if its mean latency is so long, and mostly a wait for the throttle.
 const THROTTLED_MEAN_MIN: u64 = 100 * MILLISECOND;
+const LOST_HIT_PERCENT_MIN: f64 = 20.0;
 const REQUEST_TIME_MIN: u64 = SECOND;
 /// So many findings of one cause are shown.
 const FINDINGS_MAX: usize = 3;
@@ -42,6 +44,7 @@ const FINDINGS_MAX: usize = 3;
 pub(crate) enum Cause {
     FailingRequests,
     OutOfMemory,
+    Evictions,
     RefusedConnections,
     Paused,
     SlowDisk,
@@ -75,8 +78,9 @@ pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
         reports.iter().filter_map(|(node, report)| rule(node, report)).collect()
     };
     let mut texts: Vec<(Cause, Vec<String>)> = vec![
-        (Cause::FailingRequests, failing_requests(reports).into_iter().collect()),
+        (Cause::FailingRequests, failing_requests(reports, tables).into_iter().collect()),
         (Cause::OutOfMemory, refused_clients(tables)),
+        (Cause::Evictions, evictions(reports).into_iter().collect()),
         (Cause::RefusedConnections, of_nodes(refused_connections)),
         (Cause::Paused, of_nodes(paused)),
         (Cause::SlowDisk, of_nodes(slow_disk)),
@@ -92,6 +96,7 @@ pub(super) fn of(reports: &Reports<'_>, tables: &Tables) -> Vec<Finding> {
             cause,
             Cause::FailingRequests
                 | Cause::OutOfMemory
+                | Cause::Evictions
                 | Cause::RefusedConnections
                 | Cause::Paused
                 | Cause::SlowLink
@@ -113,7 +118,7 @@ fn subject(noun: &str, name: &Name) -> String {
     name.as_ref().map_or_else(|| format!("A {noun}"), |name| format!("The {noun} {name}"))
 }
 
-fn failing_requests(reports: &Reports<'_>) -> Option<String> {
+fn failing_requests(reports: &Reports<'_>, tables: &Tables) -> Option<String> {
     let (mut counts, mut nodes) = (BTreeMap::<String, u64>::new(), Vec::new());
     for &(node, report) in reports {
         for (code, count) in report.errors.iter().filter(|(code, _)| !ROUTINE_ERRORS.contains(&code.as_str())) {
@@ -131,14 +136,36 @@ fn failing_requests(reports: &Reports<'_>) -> Option<String> {
         errors::hide_other_words(&mut counts);
     }
     let counts: Vec<String> = counts.iter().map(|(code, count)| format!("{count} with {code}")).collect();
+    let mut shown = tables.failed_requests.iter().filter(|row| !ROUTINE_ERRORS.contains(&row.code.as_str()));
+    let example = shown.next().map(|Failed { code, command, key, client, .. }| {
+        let [key, client] = [(" ", key), (" of ", client)]
+            .map(|(joint, name)| name.as_ref().map(|name| format!("{joint}{name}")).unwrap_or_default());
+        format!(" For example, {command}{key}{client} got {code}.")
+    });
     is_trouble.then(|| {
-        format!("Requests fail at {}: {} in the last {}.", nodes.join(", "), counts.join(", "), duration(window))
+        format!(
+            "Requests fail at {}: {} in the last {}.{}",
+            nodes.join(", "),
+            counts.join(", "),
+            duration(window),
+            example.unwrap_or_default()
+        )
     })
 }
 
 fn refused_clients(tables: &Tables) -> Vec<String> {
     let refused = tables.refused_clients.iter().map(|client| subject("client", &client.name));
     refused.map(|subject| format!("{subject} has sent requests that were refused for lack of memory.")).collect()
+}
+
+/// A cache evicts all the time, which is a trouble only if that has cost it half of its hits.
+fn evictions(reports: &Reports<'_>) -> Option<String> {
+    let evicted: f64 = reports.iter().map(|(_, report)| report.figures.evictions_per_second).sum();
+    let mut rates =
+        reports.iter().filter_map(|(_, report)| report.best_hit_percent.zip(hit_percent([&report.figures])));
+    let (best, now) =
+        rates.find(|&(best, now)| evicted > 0.0 && now < best / 2.0 && best - now >= LOST_HIT_PERCENT_MIN)?;
+    Some(format!("Hits have fallen from {best:.0}% to {now:.0}% while {} keys a second are evicted.", number(evicted)))
 }
 
 fn refused_connections(node: &str, &Report { refused_connections, window_usec, .. }: &Report) -> Option<String> {
@@ -173,7 +200,10 @@ fn slow_disk(node: &str, Report { figures, delays, .. }: &Report) -> Option<Stri
 }
 
 fn slow_processor(node: &str, Report { delays, .. }: &Report) -> Option<String> {
-    (delays.has_slow_processor && delays.processor_usec >= delays.limit_usec / 2).then(|| {
+    // If all nodes are late, none is slow beside the others.
+    let limit =
+        if delays.has_slow_processor { delays.limit_usec / 2 } else { delays.limit_usec.max(PROCESSOR_DELAY_MIN) };
+    (delays.processor_usec >= limit).then(|| {
         format!("{node} gets too little processor time: its tasks run {} late.", duration(delays.processor_usec))
     })
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use slab::Slab;
 use tokio::time::Instant;
 
-use super::report::{Contention, Point, Rate, Report, Request, Script, Tables};
+use super::report::{Contention, Failed, Name, Point, Rate, Report, Request, Script, Tables, hit_percent};
 use super::tally::{Amounts, Tally};
 use super::totals::{Latencies, Levels, Reading, Totals, per_second};
 use super::{ROWS_MAX, keep_largest, keep_largest_of_each, micros, text};
@@ -27,6 +27,8 @@ pub(super) const HISTORY_PERIODS: usize = 720;
 const SAMPLES_PER_PERIOD: u64 = 500;
 /// A name with fewer samples is likely there by chance.
 const SAMPLES_MIN: u64 = 4;
+/// A script can make up any number of error codes.
+const FAILURE_KINDS_MAX: usize = 64;
 /// Of a request with more keys, only the first so many count.
 pub(crate) const KEYS_MAX: usize = 16;
 /// A shorter wait for a key is the normal wait for the next round.
@@ -72,6 +74,7 @@ struct Tallies {
     scripts: Tally,
     closed_clients: Tally,
     refused_clients: Tally,
+    failed: Vec<Failed>,
 }
 
 /// Takes the names of a command that is sampled.
@@ -186,6 +189,16 @@ impl Recorder {
         self.state.lock().periods[0].tallies.refused_clients.add(client.as_bytes(), count);
     }
 
+    /// Notes that a request has got an error. It is asked for its key and its client only if it is the first of its kind in the period.
+    pub(crate) fn note_failure(&self, code: String, command: String, names: impl FnOnce() -> (Name, Name)) {
+        let rows = &mut self.state.lock().periods[0].tallies.failed;
+        let is_new = !rows.iter().any(|row| row.code == code && row.command == command);
+        if !is_new || rows.len() < FAILURE_KINDS_MAX {
+            let (key, client) = if is_new { names() } else { (None, None) };
+            Failed { code, command, key, client, count: 1 }.add_to(rows);
+        }
+    }
+
     /// Notes that a client was closed for a limit of memory.
     pub(crate) fn note_closed(&self, client: &str) {
         self.state.lock().periods[0].tallies.closed_clients.add(client.as_bytes(), 1);
@@ -241,6 +254,12 @@ impl Recorder {
             refused_connections: reading.refusals_since(at_start),
             points: state.history.iter().rev().take(WINDOW_PERIODS).copied().collect(),
             slowest_in_window: slowest.map(|(_, request)| Request { key: None, client: None, ..request.clone() }),
+            best_hit_percent: state
+                .history
+                .iter()
+                .zip(state.history.iter().skip(1))
+                .filter_map(|(one, next)| hit_percent([&one.1, &next.1]))
+                .reduce(f64::max),
             tables: state.tables(node, window),
             ..Report::default()
         }
@@ -289,6 +308,9 @@ impl State {
             busiest_clients: rates(|tallies| &tallies.clients, SAMPLES_MIN, as_it_is),
             closed_clients: rates(|tallies| &tallies.closed_clients, 1, as_it_is),
             refused_clients: rates(|tallies| &tallies.refused_clients, 1, as_it_is),
+            failed_requests: Failed::most_frequent(
+                self.periods.iter().flat_map(|period| period.tallies.failed.clone()),
+            ),
             ..Tables::default()
         }
     }

@@ -34,6 +34,8 @@ pub(crate) struct Report {
     pub(crate) since_pause_usec: Option<u64>,
     /// The end of its history.
     pub(crate) points: Vec<Point>,
+    /// The highest share of hits in a window of its history. A node of 0.4.0 does not report it.
+    pub(crate) best_hit_percent: Option<f64>,
     pub(crate) delays: Delays,
     /// Without its names. In the table, slower ones from before the window may have taken its place.
     pub(crate) slowest_in_window: Option<Request>,
@@ -59,6 +61,16 @@ pub(crate) struct Figures {
     pub(crate) keys: u64,
     pub(crate) slots: u64,
     pub(crate) clients: u64,
+}
+
+/// The share of hits in these periods, if each has enough lookups to tell.
+pub(super) fn hit_percent<'a>(periods: impl IntoIterator<Item = &'a Figures>) -> Option<f64> {
+    const LOOKUPS_PER_SECOND_MIN: f64 = 10.0;
+    let (hits, lookups) = periods.into_iter().try_fold((0.0, 0.0), |(hits, lookups), figures| {
+        let own = figures.hits_per_second + figures.misses_per_second;
+        (own >= LOOKUPS_PER_SECOND_MIN).then_some((hits + figures.hits_per_second, lookups + own))
+    })?;
+    Some(100.0 * hits / lookups)
 }
 
 /// The figures of one period, and the Unix time of its end in seconds.
@@ -100,6 +112,36 @@ pub(crate) struct Tables {
     /// Those whose requests were refused for lack of memory. A node of 0.4.0 does not report them.
     #[serde(default)]
     pub(crate) refused_clients: Vec<Rate>,
+    #[serde(default)]
+    pub(crate) failed_requests: Vec<Failed>,
+}
+
+/// The requests of one command that have got one kind of error, with the key and the client of one of them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Failed {
+    pub(crate) code: String,
+    pub(crate) command: String,
+    pub(crate) key: Name,
+    pub(crate) client: Name,
+    /// Of a pipeline, only the first error counts.
+    pub(crate) count: u64,
+}
+
+impl Failed {
+    /// Adds it to the row that is like it, or as a new one.
+    pub(super) fn add_to(self, rows: &mut Vec<Self>) {
+        match rows.iter_mut().find(|row| row.code == self.code && row.command == self.command) {
+            Some(row) => row.count += self.count,
+            None => rows.push(self),
+        }
+    }
+
+    pub(super) fn most_frequent(all: impl Iterator<Item = Self>) -> Vec<Self> {
+        let mut rows = Vec::new();
+        all.for_each(|row| row.add_to(&mut rows));
+        super::keep_largest(&mut rows, |row| row.count);
+        rows
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -223,6 +265,7 @@ impl Report {
             largest_clients,
             closed_clients,
             refused_clients,
+            failed_requests,
         } = &mut self.tables;
         let requests = running_requests.iter_mut().chain(slowest_requests);
         let rates = [busiest_keys, distributed_prefixes, busiest_clients, closed_clients, refused_clients]
@@ -236,6 +279,12 @@ impl Report {
             .chain(largest_clients.iter_mut().map(|row| &mut row.name));
         for name in names {
             *name = None;
+        }
+        for row in failed_requests {
+            (row.key, row.client) = (None, None);
+            if !errors::is_server_code(&row.code) {
+                errors::OTHER_CODE.clone_into(&mut row.code);
+            }
         }
         errors::hide_other_words(&mut self.errors);
         self.hides_names = true;

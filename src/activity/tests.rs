@@ -195,3 +195,20 @@ fn names_stay_text() {
         assert_eq!(text::prefix(key.as_bytes()), prefix.as_bytes());
     }
 }
+
+#[test]
+fn a_late_node_is_named_although_it_is_not_slower_than_the_others() {
+    assert_eq!(causes(|report| report.delays.processor_usec = 60_000), []);
+    assert_eq!(causes(|report| report.delays.processor_usec = 250_000), [Cause::SlowProcessor]);
+}
+
+#[test]
+fn evictions_are_a_trouble_only_if_they_cost_hits() {
+    let with = |best, evictions| {
+        causes(|report| {
+            (report.best_hit_percent, report.figures.evictions_per_second) = (Some(best), evictions);
+            (report.figures.hits_per_second, report.figures.misses_per_second) = (50.0, 950.0);
+        })
+    };
+    assert_eq!([with(83.0, 900.0), with(83.0, 0.0), with(12.0, 900.0)], [vec![Cause::Evictions], vec![], vec![]]);
+}

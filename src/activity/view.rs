@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::findings::{self, Finding};
-use super::report::{Contention, Figures, Name, Phases, Rate, Report, Request, Tables};
+use super::report::{Contention, Failed, Figures, Name, Phases, Rate, Report, Request, Tables};
 use super::{keep_largest, keep_largest_of_each};
 
 #[derive(Debug, Serialize)]
@@ -73,6 +73,7 @@ fn merge(all: &[&Tables]) -> Tables {
         largest_clients: largest(rows_of(all, |tables| &tables.largest_clients), |row| row.memory_bytes),
         closed_clients: rates(|tables| &tables.closed_clients),
         refused_clients: rates(|tables| &tables.refused_clients),
+        failed_requests: Failed::most_frequent(rows_of(all, |tables| &tables.failed_requests).into_iter()),
     }
 }
 

@@ -68,6 +68,7 @@ pub(crate) use admin::config::eviction_policy::ClusterPolicy;
 pub(crate) use admin::config::live_settings::{apply_settings, on_log_level};
 pub(crate) use admin::metrics::OpsPerSecond;
 pub(crate) use admin::metrics::Pressure;
+pub(crate) use admin::metrics::error_code;
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;
 pub(crate) use admin::slowlog::{Served, first_key, log_slow};

@@ -392,12 +392,13 @@ impl Session {
         if is_activity {
             sampling::count(&self.server, &self.client, self.state.database, &self.requests, first);
         }
+        if self.batch.timer.pressure.any() {
+            sampling::note_error(self, first);
+            Box::pin(pressure::respond(&self.server, &self.client, &mut self.batch)).await;
+        }
         if end == BatchEnd::Drained {
             self.state.detach_transaction();
             self.requests.release();
-        }
-        if self.batch.timer.pressure.any() {
-            Box::pin(pressure::respond(&self.server, &self.client, &mut self.batch)).await;
         }
         if self.state.subscriber.is_some() {
             Box::pin(self.append_pushes()).await?;

@@ -34,7 +34,7 @@ pub(super) async fn wait_for_input_room(
 
 /// Names a client whose requests were refused, and slows down one that writes faster than keys are evicted.
 pub(super) async fn respond(server: &Server, client: &Client, batch: &mut RequestBatch) {
-    let Pressure { refusals, outruns_eviction } = std::mem::take(&mut batch.timer.pressure);
+    let Pressure { refusals, outruns_eviction, .. } = std::mem::take(&mut batch.timer.pressure);
     if refusals > 0 {
         server.replica.activity.note_refused(&client.application(), refusals.into());
     }

@@ -239,7 +239,7 @@ impl Session {
         let took = phases.began.elapsed();
         server.metrics.add_deferred(spec.id, took, &batch.out[reply_at..]);
         if let Some(error) = batch.out[reply_at..].strip_prefix(b"-") {
-            batch.timer.pressure.note_error(error);
+            batch.timer.pressure.note_error(Some(spec), crate::command::error_code(error));
         }
         let took = took + queued;
         if spec.is_of_applications() {

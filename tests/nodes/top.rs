@@ -36,6 +36,25 @@ fn a_pause_is_named_and_its_wait_is_measured() {
 }
 
 #[test]
+fn failed_requests_are_named_but_not_the_probes_of_libraries() {
+    let cluster = Cluster::start(&Layout::of(3));
+    let (port, mut client) = (cluster.node(0).port, cluster.node(0).client());
+    assert_eq!(
+        [client.ask(&["CLIENT", "SETNAME", "shop"]), client.ask(&["SET", "cart", "x"])],
+        [Reply::ok(), Reply::ok()]
+    );
+    let mut fail = |words: &[&str]| (0..100).for_each(|_| assert!(matches!(client.ask(words), Reply::Error(_))));
+    fail(&["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
+    assert!(!names(&view(port), "failing_requests"));
+    fail(&["LPUSH", "cart", "1"]);
+    let (_, text) = top(port, &[]);
+    assert!(
+        text.contains("100 with WRONGTYPE") && text.contains("LPUSH cart of shop (127.0.0.1) got WRONGTYPE"),
+        "{text}"
+    );
+}
+
+#[test]
 fn refused_connections_are_named() {
     let cluster = Cluster::start(&Layout::of(1));
     let (port, mut admin) = (cluster.node(0).port, cluster.node(0).client());

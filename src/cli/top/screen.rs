@@ -67,7 +67,11 @@ fn tables(all: &Tables, rows_max: usize) -> Vec<String> {
     let largest = rows(&all.largest_clients, |row| {
         vec![name(&row.name), row.node.clone(), bytes(row.memory_bytes), bytes(row.unread_bytes)]
     });
-    let tables: [(&[&str], _, _); 8] = [
+    let failed = rows(&all.failed_requests, |row| {
+        vec![row.command.clone(), name(&row.key), name(&row.client), row.code.clone(), row.count.to_string()]
+    });
+    let tables: [(&[&str], _, _); 9] = [
+        (&["failed requests", "key", "client", "error", "times"], 4, failed),
         (&["running requests", "key", "client", "node", "for"], 4, running),
         (&["slowest requests", "key", "client", "node", "phases", "took", "ago"], 5, slowest),
         (&["slow scripts", "node", "runs", "longest"], 2, scripts),

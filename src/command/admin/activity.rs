@@ -62,7 +62,7 @@ fn measure(Server { metrics, node, replica, clients, statistics, .. }: &Server) 
         disk_bytes: process::written_bytes(),
         ..Totals::default()
     };
-    totals.errors.extend(metrics.errors.all());
+    totals.errors.extend(metrics.errors.unexpected());
     let levels = Levels {
         memory_bytes: process::memory().resident,
         keys: replica.store.counts().live_keys as u64,

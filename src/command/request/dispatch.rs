@@ -233,8 +233,8 @@ fn record_time(flow: &Flow, elapsed: Option<Duration>, batch: &mut RequestBatch)
 /// Counts a command whose reply, at `reply_at`, is an error.
 #[cold]
 #[inline(never)]
-fn count_error(spec: &CommandSpec, server: &Server, batch: &mut RequestBatch, reply_at: usize) {
-    batch.timer.pressure.note_error(&batch.out[reply_at + 1..]);
+fn count_error(spec: &'static CommandSpec, server: &Server, batch: &mut RequestBatch, reply_at: usize) {
+    batch.timer.pressure.note_error(Some(spec), error_code(&batch.out[reply_at..]));
     server.metrics.add_failure(spec.id, error_code(&batch.out[reply_at..]));
 }
 
@@ -249,7 +249,7 @@ fn is_http(word: &[u8]) -> bool {
 #[inline(never)]
 fn reject(
     error: &CommandError,
-    spec: Option<&CommandSpec>,
+    spec: Option<&'static CommandSpec>,
     server: &Server,
     state: &mut SessionState,
     request: &Request<'_>,
@@ -261,8 +261,14 @@ fn reject(
         _ => spec,
     };
     let text = error.to_string();
-    server.metrics.add_rejection(spec.map(|spec| spec.id), text.as_bytes());
-    batch.timer.pressure.note_error(text.as_bytes());
+
+    // Libraries try subcommands of CLIENT on each new connection, to learn what the server has.
+    if spec.is_none() && request.arg(0).eq_ignore_ascii_case(b"CLIENT") {
+        server.metrics.errors.add_probe();
+    } else {
+        server.metrics.add_rejection(spec.map(|spec| spec.id), text.as_bytes());
+        batch.timer.pressure.note_error(spec, error_code(text.as_bytes()));
+    }
     batch.timer.exclude_up_to(request.frame_len());
     match state.fail_transaction(error) {
         Some(error) => reply_error(&error, batch),

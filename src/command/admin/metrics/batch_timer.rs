@@ -192,7 +192,7 @@ impl BatchTimer {
 
     /// Counts a failed command of this batch.
     pub(crate) fn add_failure(&mut self, command: CommandId, code: &str) {
-        self.pressure.note_error(code.as_bytes());
+        self.pressure.note_error(Some(table::spec_of(command)), code);
         self.failures.push((command, code.to_owned()));
     }
 

@@ -3,6 +3,7 @@
 //! Each code of the server is always counted. Other words share a limited table, since a script may begin its error with any text.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -18,7 +19,11 @@ const DEFAULT_CODE: &str = "ERR";
 
 /// The number of error replies with each code.
 #[derive(Debug, Default)]
-pub(crate) struct ErrorCounts(Mutex<BTreeMap<String, u64>>);
+pub(crate) struct ErrorCounts {
+    by_code: Mutex<BTreeMap<String, u64>>,
+    /// How many of those with [`DEFAULT_CODE`] have answered a probe of a library.
+    probes: AtomicU64,
+}
 
 impl ErrorCounts {
     /// Counts one error reply.
@@ -29,7 +34,7 @@ impl ErrorCounts {
     /// Counts so many error replies.
     pub(super) fn add_several(&self, code: &str, replies: u64) {
         let escaped = (!is_server_code(code)).then(|| escape(code));
-        let mut counts = self.0.lock();
+        let mut counts = self.by_code.lock();
         let code = match &escaped {
             None => code,
             Some(word) if counts.len() < CODES_MAX || counts.contains_key(word) => word,
@@ -44,16 +49,34 @@ impl ErrorCounts {
 
     /// Every code that was sent, and how often.
     pub(crate) fn all(&self) -> Vec<(String, u64)> {
-        self.0.lock().iter().map(|(code, count)| (code.clone(), *count)).collect()
+        self.by_code.lock().iter().map(|(code, count)| (code.clone(), *count)).collect()
+    }
+
+    /// Counts an error that its client had to expect.
+    pub(crate) fn add_probe(&self) {
+        let mut counts = self.by_code.lock();
+        *counts.entry(DEFAULT_CODE.to_owned()).or_default() += 1;
+        self.probes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// As [`Self::all`], without such errors.
+    pub(crate) fn unexpected(&self) -> BTreeMap<String, u64> {
+        let locked = self.by_code.lock();
+        let mut counts = locked.clone();
+        if let Some(count) = counts.get_mut(DEFAULT_CODE) {
+            *count = count.saturating_sub(self.probes.load(Ordering::Relaxed));
+        }
+        counts
     }
 
     /// How many errors were sent.
     pub(crate) fn total(&self) -> u64 {
-        self.0.lock().values().sum()
+        self.by_code.lock().values().sum()
     }
 
     pub(super) fn reset(&self) {
-        self.0.lock().clear();
+        self.by_code.lock().clear();
+        self.probes.store(0, Ordering::Relaxed);
     }
 }
 

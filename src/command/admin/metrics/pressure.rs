@@ -1,21 +1,29 @@
-//! How the commands of a batch have met the memory limit of their node.
+//! How the commands of a batch have met the memory limit of their node, and its first error. A session looks at both in one step.
 
-#[derive(Clone, Copy, Debug, Default)]
+use crate::command::catalog::spec::CommandSpec;
+
+#[derive(Debug, Default)]
 pub(crate) struct Pressure {
     /// How many were refused.
     pub(crate) refusals: u16,
     /// Whether one has written while the eviction was far behind.
     pub(crate) outruns_eviction: bool,
+    /// The code of the first error, and its command if that is known.
+    pub(crate) first_error: Option<Box<(String, Option<&'static CommandSpec>)>>,
 }
 
 impl Pressure {
     #[inline]
-    pub(crate) fn any(self) -> bool {
-        (self.refusals > 0) | self.outruns_eviction
+    pub(crate) fn any(&self) -> bool {
+        self.first_error.is_some() | self.outruns_eviction
     }
 
     /// Counts an error by its code.
-    pub(crate) fn note_error(&mut self, text: &[u8]) {
-        self.refusals = self.refusals.saturating_add(text.starts_with(b"OOM").into());
+    pub(crate) fn note_error(&mut self, spec: Option<&'static CommandSpec>, code: &str) {
+        if spec.is_some_and(CommandSpec::is_internal) {
+            return;
+        }
+        self.first_error.get_or_insert_with(|| Box::new((code.to_owned(), spec)));
+        self.refusals = self.refusals.saturating_add((code == "OOM").into());
     }
 }

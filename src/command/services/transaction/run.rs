@@ -143,7 +143,7 @@ pub(in crate::command) async fn run(
         for (place, words) in others {
             if charge.bytes() > LONG_REPLIES_BYTES && server.node.memory.is_short() {
                 replies[place] = refusal.get_or_insert_with(|| reply::encoded_error(&NO_ROOM)).clone();
-                batch.timer.pressure.note_error(NO_ROOM.as_bytes());
+                batch.timer.pressure.note_error(Some(table::spec_of(CommandId::Exec)), "OOM");
                 continue;
             }
             replies[place] = serve_alone(server, client, state, &words, batch).await;
