@@ -53,7 +53,7 @@ Columns:
   caught up  how far it has caught up since its start; during a change, how much of its next slots it has copied
   clock      how far its clock is ahead of those of the others
   owed       writes that it missed and that others keep for it
-  lag        the time since all its slots were last seen to be equal to the others'
+  lag        the time since each of its slots was seen to be equal to the others', or being written
 
 Exit codes:
   0  converged: all nodes are alive, and nothing is known to differ

@@ -262,3 +262,16 @@ async fn one_write_of_a_transaction_does_not_stand_in_for_another() {
         assert_eq!(cluster.version_at(2, "kept"), Some(written));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_written_all_the_time_is_no_lag() {
+    let cluster = Setup::new(3, (3, 2, 1)).start().await;
+    cluster.delay(0, &[1, 2], 5);
+    while cluster.elapsed_ms() < 20_000 {
+        cluster.call(0, "INCR busy").await;
+    }
+    let node = cluster.node(0);
+    let agreement = node.local().repairs.agreement(crate::support::cluster::index(1));
+    assert_eq!((agreement.equal, agreement.differing), (16383, 0));
+    assert!(node.replica().wall.now().0 - agreement.agreed_at.unwrap().0 < 3000, "{agreement:?}");
+}

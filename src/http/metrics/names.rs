@@ -166,7 +166,7 @@ pub(super) const PEER: &[Mapping] = &[
         "ringkv_peer_slots_differing",
         "Shared slots that differed in the same way in the last two comparisons.",
     ),
-    ("agreed_age_ms", "ringkv_peer_lag_seconds", "Time since all shared slots were seen to be equal."),
+    ("agreed_age_ms", "ringkv_peer_lag_seconds", "Time since each shared slot was equal, or being written."),
     ("hints", "ringkv_peer_hints", "Writes that the peer missed and that are kept for it."),
     ("hint_bytes", "ringkv_peer_hint_bytes", "Bytes of the hints for the peer."),
     ("hints_dropped", "ringkv_peer_hints_dropped_total", "Hints that were left to anti-entropy."),

@@ -24,8 +24,8 @@ use crate::config::ClusterConfig;
 use crate::mutation::{Mutation, is_on};
 use crate::node::{LogReports, Node};
 use crate::peer::{
-    Digest, DigestScope, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
-    PeerResponse,
+    Digest, DigestScope, DigestState, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply,
+    PeerRequest, PeerResponse,
 };
 use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
@@ -99,6 +99,8 @@ struct PeerComparison {
 struct Findings {
     equal: usize,
     differing: usize,
+    /// Whether either node has yet to catch up on a slot.
+    is_syncing: bool,
     /// Slots whose records are to be exchanged, in order.
     due: Vec<Slot>,
 }
@@ -212,6 +214,7 @@ impl AntiEntropy {
                 CompareResult::Wait => {}
                 CompareResult::Exchange => findings.due.push(slot),
             }
+            findings.is_syncing |= ours.state.max(theirs.state) == DigestState::Syncing;
             findings.differing += usize::from(history.is_some_and(MismatchHistory::is_lasting));
         }
     }
@@ -277,7 +280,11 @@ impl AntiEntropy {
             equal: count(findings.equal),
             differing: count(findings.differing),
             compared_at: Some(now),
-            agreed_at: if is_equal { Some(now) } else { before.agreed_at },
+            agreed_at: match findings {
+                _ if is_equal => Some(now),
+                Findings { differing: 0, is_syncing: false, .. } => before.compared_at,
+                _ => before.agreed_at,
+            },
         });
     }
 

@@ -22,7 +22,7 @@ pub struct PeerAgreement {
     pub differing: u32,
     /// When the nodes last compared; `None` before the first time.
     pub compared_at: Option<UnixMs>,
-    /// When all slots were last found equal.
+    /// Since then, each slot was found equal or being written. The latter may never be found equal, and is exchanged from time to time.
     pub agreed_at: Option<UnixMs>,
 }
 
