@@ -44,8 +44,8 @@ Exit codes: 0 done, 1 failed, 2 a mistake in the arguments or the file";
 const STATUS_EXIT_CODES: &str = "\
 Any node will do: the others are learnt from it. A node's state is what most of those that answer say of it.
 
-States: alive; suspect, slow to answer; syncing, it has not caught up and does not count yet; noquorum, it answers but
-reaches too few others; down. In brackets: it does not answer here, and others say so.
+States: alive; suspect, slow to answer; syncing, it has not caught up and does not count yet; noquorum, it answers but reaches too few others; loading, it reads its directory; down.
+In brackets: it does not answer here, and others say so.
 
 Columns:
   keys       how many keys the node holds

@@ -1,5 +1,6 @@
 //! The health of a whole cluster, worked out from the INFO of its nodes, for `ringkv status` and the dashboard.
 
+pub(crate) mod loading;
 pub(crate) mod node_report;
 mod order;
 pub(crate) mod placement;
@@ -28,6 +29,8 @@ pub(crate) struct Survey {
     pub(crate) refused: BTreeSet<String>,
     /// Those at which a node has replied with another error, as when it has too many clients.
     pub(crate) busy: BTreeSet<String>,
+    /// Those at which a node is loading its directory.
+    pub(crate) loading: BTreeSet<String>,
 }
 
 impl Survey {

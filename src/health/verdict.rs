@@ -44,6 +44,8 @@ pub(crate) struct Row {
     pub(crate) address: String,
     pub(crate) zone: Option<String>,
     pub(crate) state: NodeState,
+    /// Whether it is down only until it has loaded its directory.
+    pub(crate) is_loading: bool,
     /// Why it did not answer, if it did not.
     pub(crate) error: Option<String>,
     pub(crate) keys_held: Option<u64>,
@@ -56,6 +58,12 @@ pub(crate) struct Row {
     pub(crate) hints: Option<(u64, u64)>,
     /// The longest time since it last agreed with one of the other nodes.
     pub(crate) lag_ms: Option<u64>,
+}
+
+impl Row {
+    pub(crate) fn state_word(&self) -> &'static str {
+        if self.is_loading { "loading" } else { self.state.word() }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -195,6 +203,7 @@ fn row(survey: &Survey, reports: &[&NodeReport], ring: Option<&Ring>, index: usi
         id: id.to_owned(),
         zone: zone.map(sanitize),
         state: majority(reports, id),
+        is_loading: survey.loading.contains(&address),
         error: own.is_none().then(|| survey.errors.get(&address).cloned().unwrap_or_default()),
         address,
         keys_held: own.and_then(|report| report.keys_held),
@@ -303,10 +312,15 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
     let named = |is_so: &dyn Fn(&Row) -> bool| -> Vec<&str> {
         rows.iter().filter(|row| is_so(row)).map(|row| row.id.as_str()).collect()
     };
-    let down = named(&|row| row.state == NodeState::Down);
+    let down = named(&|row| row.state == NodeState::Down && !row.is_loading);
+    let loading = named(&|row| row.is_loading);
     let slow = named(&|row| row.state == NodeState::Suspect && row.error.is_none());
     let mut troubles = Vec::new();
-    for (ids, one, many) in [(down, "is down", "are down"), (slow, "is slow to answer", "are slow to answer")] {
+    for (ids, one, many) in [
+        (down, "is down", "are down"),
+        (loading, "is loading its data", "are loading their data"),
+        (slow, "is slow to answer", "are slow to answer"),
+    ] {
         match ids.as_slice() {
             [] => {}
             [id] => troubles.push(format!("{id} {one}")),

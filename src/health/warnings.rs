@@ -105,7 +105,8 @@ fn slow_warning(reports: &[&NodeReport], Row { id, .. }: &Row) -> Option<String>
 
 /// What to do if the quorum is lost with nodes that do not come back.
 fn recovery_advice(verdict: &Verdict, rows: &[Row]) -> Option<String> {
-    let down: Vec<&str> = rows.iter().filter(|row| row.state == NodeState::Down).map(|row| row.id.as_str()).collect();
+    let down: Vec<&str> =
+        rows.iter().filter(|row| row.state == NodeState::Down && !row.is_loading).map(|row| row.id.as_str()).collect();
     (matches!(verdict, Verdict::Unavailable(_)) && !down.is_empty()).then(|| {
         format!(
             "start the nodes that are down. If they are lost for good, save what is left with `ringkv backup --without-quorum --to DIR`, \

@@ -3,7 +3,7 @@
 //! The other nodes are asked for their INFO over the links, so they need no HTTP port and no password leaves this node.
 //! States and verdict are those of `ringkv status`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use crate::activity::report::{ACTIVITY, HISTORY, Point, Report, decode};
 use crate::command::Server;
 use crate::command::catalog::table;
 use crate::health::Survey;
+use crate::health::loading::is_loading;
 use crate::health::node_report::{NodeReport, NodeState};
 use crate::health::settings::VALUE_PREFIX;
 use crate::health::verdict::{Assessment, Row, assess};
@@ -83,8 +84,9 @@ pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Va
     let server = Arc::clone(&service.server);
     let (infos, change) =
         tokio::join!(ask_peers(&server, &SECTIONS, &own_info, shows_settings), describe_change(&server));
+    let loading = loading_nodes(&server).await;
     // The verdict visits every slot for every node, which clients should not wait for.
-    let overview = task::spawn_blocking(move || describe(&server, &infos, shows_names)).await;
+    let overview = task::spawn_blocking(move || describe(&server, &infos, loading, shows_names)).await;
     let mut overview = overview.map_err(HttpError::internal)??;
     overview["change"] = change.into();
     Ok(cache.insert((Instant::now(), overview)).1.clone())
@@ -126,9 +128,23 @@ async fn ask_peers(server: &Server, sections: &[&str], own_info: &str, shows_set
     replica.topology.numbers().map(|node| (replica.topology.name(node).to_owned(), info_of(node))).collect()
 }
 
-fn describe(server: &Server, infos: &[NodeInfo], shows_names: bool) -> Result<Value, HttpError> {
+/// The addresses of the members without a link that say that they are loading.
+async fn loading_nodes(Server { replica, coordinator, .. }: &Server) -> BTreeSet<String> {
+    let linked: Vec<_> = coordinator.linked_nodes().chain([replica.number]).collect();
+    let absent = replica.topology.members().iter().filter(|member| !linked.contains(&member.number));
+    let ask = |address: String| task::boxed(async { is_loading(&address).await.then_some(address) });
+    let asked = absent.map(|member| ask(member.node.announced().to_owned())).collect();
+    task::join_all(asked).await.into_iter().flatten().collect()
+}
+
+fn describe(
+    server: &Server,
+    infos: &[NodeInfo],
+    loading: BTreeSet<String>,
+    shows_names: bool,
+) -> Result<Value, HttpError> {
     let replica = &server.replica;
-    let (mut survey, mut fields) = (Survey::default(), VecMap::new());
+    let (mut survey, mut fields) = (Survey { loading, ..Survey::default() }, VecMap::new());
     let topology = &*replica.topology;
     for (node, (_, info)) in topology.members().iter().map(|member| &member.node).zip(infos) {
         let address = node.announced().to_owned();
@@ -168,7 +184,7 @@ fn describe_node(row: &Row, survey: &Survey, info: Option<&Fields<'_>>, internal
     let mut node = json!({
         "id": row.id,
         "address": row.address,
-        "state": row.state.word(),
+        "state": row.state_word(),
         "in_trouble": row.state != NodeState::Alive || !is_well,
         "keys": row.keys_held,
         "slots": row.slots_owned,

@@ -5,6 +5,7 @@ mod listeners;
 mod peer_candidates;
 mod sentinel_port;
 mod unix_socket;
+mod while_loading;
 
 use std::future::pending;
 use std::io;

@@ -110,7 +110,7 @@ impl RunningNode {
             let tls = if settings.tls_replication { tls.clone() } else { None };
             check_members(dir, &cluster, saved.as_ref(), index, tls).await?;
         }
-        let listeners = Listeners::of_node(&node_config, &settings).await?;
+        let mut listeners = Listeners::of_node(&node_config, &settings).await?;
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;
         let options = InstanceOptions {
@@ -124,10 +124,12 @@ impl RunningNode {
             directory: settings.disk().map(NodeDirectory::lock).transpose()?,
             server: ServerOptions { node_config, settings, config_file, tls, port: address.port() },
         };
-        let (instance, writer) = Instance::new(options, |node, options, link_options| {
-            own_address::start(node, &mut options.node_config, address, &options.settings, &seeds)?;
-            Ok(communicator(node, link_options))
-        })?;
+        let (instance, writer) = listeners.while_loading(|| {
+            Instance::new(options, |node, options, link_options| {
+                own_address::start(node, &mut options.node_config, address, &options.settings, &seeds)?;
+                Ok(communicator(node, link_options))
+            })
+        })??;
         let server = Arc::clone(&instance.server);
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&server.node), writer)).transpose()?;
         server.runtime_config.reserve_open_files(server.replica.topology.members().len() - 1)?;

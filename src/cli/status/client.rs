@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use crate::cli::connection::{Access, Refusal, Reply, Request, send_request};
 use crate::config::NODES_MAX;
 use crate::health::Survey;
+use crate::health::loading::is_loading;
 use crate::health::node_report::{NodeReport, sanitize};
 use crate::util::sort;
 
@@ -22,6 +23,8 @@ enum NoReport {
     Refused(String),
     /// The node may be alive: it replies with another error, or this program has failed.
     Busy(String),
+    /// The node is loading its directory.
+    Loading(String),
 }
 
 /// Asks `seeds`, and then all nodes that these know.
@@ -54,7 +57,7 @@ pub(in crate::cli) async fn info_at(
 
 impl NoReport {
     fn into_reason(self) -> String {
-        let (Self::Silent(reason) | Self::Refused(reason) | Self::Busy(reason)) = self;
+        let (Self::Silent(reason) | Self::Refused(reason) | Self::Busy(reason) | Self::Loading(reason)) = self;
         reason
     }
 }
@@ -100,6 +103,7 @@ impl Survey {
     fn note(&mut self, address: String, why: NoReport) {
         match &why {
             NoReport::Silent(_) => {}
+            NoReport::Loading(_) => drop(self.loading.insert(address.clone())),
             NoReport::Refused(_) => drop(self.refused.insert(address.clone())),
             NoReport::Busy(_) => drop(self.busy.insert(address.clone())),
         }
@@ -116,6 +120,9 @@ async fn report_of(address: String, access: Access, timeout: Duration) -> Result
 /// The INFO of the node at `address`.
 async fn info(address: &str, access: &Access, words: &[&[u8]], timeout: Duration) -> Result<String, NoReport> {
     let reply = tokio::time::timeout(timeout, send_request(address, access, Request::new(words))).await;
+    if reply.is_err() && is_loading(address).await {
+        return Err(NoReport::Loading("it is loading its data".to_owned()));
+    }
     match reply.map_err(|_| NoReport::Silent(format!("no answer within {} ms", timeout.as_millis())))? {
         Ok(Reply::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
         Ok(Reply::Error(text)) => Err(NoReport::Busy(sanitize(&text))),

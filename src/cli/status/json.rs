@@ -81,7 +81,7 @@ fn node(row: &Row) -> NodeStatus<'_> {
     NodeStatus {
         id: &row.id,
         address: &row.address,
-        state: row.state.word(),
+        state: row.state_word(),
         answered: row.error.is_none(),
         keys_held: row.keys_held,
         slots_owned: row.slots_owned,
@@ -119,6 +119,7 @@ mod tests {
             clock_offset_ms: Some(-3),
             hints: Some((12, 3456)),
             lag_ms: None,
+            is_loading: false,
         };
         let verdict = Verdict::Degraded("node-2 is down".to_owned());
         let (cluster, warnings) = ("a \"b\"".to_owned(), vec!["late".to_owned()]);

@@ -64,7 +64,7 @@ fn cells(row: &Row) -> [String; COLUMNS] {
 
 /// The state, in brackets if the node itself did not reply.
 fn state(row: &Row) -> String {
-    let word = row.state.word();
+    let word = row.state_word();
     match (row.state, &row.error) {
         (NodeState::Down, _) | (_, None) => word.to_owned(),
         (_, Some(_)) => format!("({word})"),
@@ -101,6 +101,7 @@ mod tests {
             clock_offset_ms: Some(-3),
             hints: Some((12, 3456)),
             lag_ms: Some(1200),
+            is_loading: false,
         };
         let unknown = Row {
             id: "b".to_owned(),
@@ -145,6 +146,7 @@ degraded: b is down
             clock_offset_ms: None,
             hints: None,
             lag_ms: None,
+            is_loading: false,
         };
         assert_eq!(state(&row(NodeState::Suspect, Some(""))), "(suspect)");
         assert_eq!(state(&row(NodeState::Syncing, None)), "syncing");

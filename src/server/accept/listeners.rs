@@ -14,6 +14,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
 use super::unix_socket::UnixSocket;
+use super::while_loading::{self, Waiting};
 use crate::config::{NodeConfig, ServerConfig};
 use crate::server::ServeError;
 
@@ -25,6 +26,8 @@ pub(in crate::server) struct Listeners {
     sockets: Vec<TcpListener>,
     /// Which socket to check first next time, so that none delays the others.
     next: usize,
+    /// The connections that have arrived while the node was loading.
+    waiting: Waiting,
     /// Its connections have no addresses, so it is served apart from the others.
     pub(super) unix_socket: Option<UnixSocket>,
 }
@@ -34,7 +37,7 @@ impl Listeners {
     /// such a socket and the port 0 has no other.
     pub(in crate::server) async fn of_node(node: &NodeConfig, settings: &ServerConfig) -> Result<Self, ServeError> {
         let mut listeners = match (node.port(), &settings.unixsocket) {
-            (0, Some(_)) => Self { sockets: Vec::new(), next: 0, unix_socket: None },
+            (0, Some(_)) => Self { sockets: Vec::new(), next: 0, waiting: Waiting::new(), unix_socket: None },
             _ => Self::bind(&node.addr).await?,
         };
         if let Some(port) = settings.tls_port.filter(|&port| port != node.port()) {
@@ -71,7 +74,11 @@ impl Listeners {
                 Err(error) => return Err(error),
             }
         }
-        if sockets.is_empty() { Err(missing) } else { Ok(Self { sockets, next: 0, unix_socket: None }) }
+        if sockets.is_empty() {
+            Err(missing)
+        } else {
+            Ok(Self { sockets, next: 0, waiting: Waiting::new(), unix_socket: None })
+        }
     }
 
     /// The first of the addresses; one with the port 0 if there is only a Unix socket.
@@ -79,8 +86,19 @@ impl Listeners {
         self.sockets.first().map_or(Ok((Ipv4Addr::LOCALHOST, 0).into()), TcpListener::local_addr)
     }
 
+    /// Runs `load`, which blocks, and meanwhile tells those who ask that the node is loading.
+    pub(in crate::server) fn while_loading<T>(&mut self, load: impl FnOnce() -> T) -> io::Result<T> {
+        let copies = self.sockets.iter().map(|socket| socket2::SockRef::from(socket).try_clone().map(Into::into));
+        let (loaded, waiting) = while_loading::run(&copies.collect::<io::Result<Vec<_>>>()?, load);
+        self.waiting = waiting;
+        Ok(loaded)
+    }
+
     /// The next connection. No connection is lost if the future is dropped.
     pub(super) async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
+        if let Some((socket, address)) = self.waiting.pop_front() {
+            return Ok((TcpStream::from_std(socket)?, address));
+        }
         poll_fn(|context| {
             for offset in 0..self.sockets.len() {
                 let index = (self.next + offset) % self.sockets.len();
