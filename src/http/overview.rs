@@ -154,7 +154,7 @@ fn describe(
         }
         fields.extend(info.as_deref().ok().map(|info| (node.id.as_str(), Fields::of_info(info))));
     }
-    let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict, .. } =
+    let Assessment { cluster, quorum: (n, w, r), rows, backups, warnings, verdict } =
         assess(&survey).ok_or_else(|| HttpError::internal("no node has reported its state"))?;
     let internal = table::everything().filter(|spec| spec.is_internal()).map(|spec| spec.name).collect();
     let nodes: Value =
@@ -173,6 +173,7 @@ fn describe(
         "verdict": verdict.word().to_lowercase(),
         "reason": verdict.reason(),
         "warnings": warnings,
+        "last_backup_age_seconds": backups.and_then(|backups| backups.age_seconds),
         "nodes": nodes,
         "ranges": ranges,
     }))

@@ -143,7 +143,9 @@ function draw(overview, previous) {
   const rates = previous && nodes.flatMap((node) => node.rates ?? []);
 
   show("cluster", overview.cluster);
-  show("summary", `Replicas ${quorum.n} · write quorum ${quorum.w} · read quorum ${quorum.r} · seen from ${overview.node}`);
+  const age = overview.last_backup_age_seconds;
+  const backup = age === null ? "no scheduled backup" : `last backup ${age ? `${duration(1e6 * age)} ago` : "just now"}`;
+  show("summary", `Replicas ${quorum.n} · write quorum ${quorum.w} · read quorum ${quorum.r} · ${backup} · seen from ${overview.node}`);
   drawStatus(...statusOf(overview));
   show("warnings", ...overview.warnings.map((warning) => html("li", {}, warning)));
   drawCharts(overview);
