@@ -8,6 +8,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use crate::config::{Secret, check_announced};
 
+use super::check::CheckArguments;
 use super::join::JoinArguments;
 use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments};
 use super::pod::PodArguments;
@@ -90,11 +91,8 @@ pub struct Cli {
 /// The subcommands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Say what is wrong with a configuration, by line, or what it promises
-    Check {
-        /// A cluster's file if its name ends in .toml, otherwise a redis.conf [default: that of --config, else cluster.toml]
-        file: Option<PathBuf>,
-    },
+    /// Say what is wrong with a configuration, by line, and what it or a running cluster lacks for production
+    Check(CheckArguments),
     /// Show how the ring shares out the slots, and which nodes keep a key: in the cluster at --addr, or in the one that began
     /// as the file says (cluster.toml unless --config names another)
     // Here --key is a key of the cluster, so the private key needs another name.
@@ -252,7 +250,7 @@ mod tests {
     fn file_may_be_named_before_or_after_the_subcommand() {
         for arguments in [["--config", "a.toml", "check"], ["check", "--config", "a.toml"]] {
             let cli = parse(&arguments).unwrap();
-            assert!(matches!(cli.command, Some(Command::Check { file: None })));
+            assert!(matches!(cli.command, Some(Command::Check(CheckArguments { file: None, .. }))));
             assert_eq!(cli.config, Some(PathBuf::from("a.toml")));
         }
     }

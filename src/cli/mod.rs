@@ -4,6 +4,7 @@
 //! ask running nodes. The binary passes in the function that serves, so this module does not depend on a node's parts.
 
 mod arguments;
+mod check;
 mod connection;
 mod environment;
 #[cfg(any(fuzzing, debug_assertions))]
@@ -17,7 +18,6 @@ mod output;
 mod pod;
 mod redis_conf;
 mod redis_flags;
-mod report;
 mod restart;
 mod ring;
 mod secrets;
@@ -41,6 +41,7 @@ use output::{FAILURE, Failure, USAGE_ERROR, print, warn, write_final};
 
 pub use crate::config::{is_foreign_log_filter, log_filter};
 pub use arguments::{Cli, Command, Directives, ServeArguments};
+pub use check::CheckArguments;
 pub use join::{JoinArguments, JoinedNode};
 pub use membership::{ChangeArguments, LeaveArguments, RecoverArguments};
 pub use pod::PodArguments;
@@ -82,7 +83,6 @@ pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Ex
 }
 
 fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Result<u8, Failure> {
-    let file = cli.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
     let config = cli.config.as_deref();
     let serve = |options: ServeOptions| {
         warn(secrets::node_warnings(&options.cluster, &options.server));
@@ -102,10 +102,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         }
         Some(Command::Completions { shell }) => print(&manual::completions(shell))?,
         Some(Command::Man) => print(&manual::man_page().map_err(|error| Failure::from_error(&error))?)?,
-        Some(Command::Check { file: Some(file) }) if file.extension() != Some("toml".as_ref()) => {
-            print(&report::check_redis_conf(&file, cli.serve)?)?;
-        }
-        Some(Command::Check { file: named }) => print(&report::check(named.as_deref().unwrap_or(file), &cli.serve)?)?,
+        Some(Command::Check(arguments)) => return arguments.run(config, cli.serve),
         Some(Command::Ring { simulation, .. }) if simulation.simulate => print(&simulate::report(&simulation))?,
         Some(Command::Ring { keys, source, .. }) => source.run(&keys, config, Path::new(DEFAULT_FILE))?,
         Some(Command::Join(arguments)) => serve(arguments.options(None, config)?)?,

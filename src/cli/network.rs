@@ -19,3 +19,12 @@ pub(super) fn host_toward_any(others: &[String]) -> Option<IpAddr> {
     let toward = |any: IpAddr| others.iter().find_map(|other| host_toward(other, any));
     toward(Ipv4Addr::UNSPECIFIED.into()).or_else(|| toward(Ipv6Addr::UNSPECIFIED.into()))
 }
+
+/// The address that a host is, unless it is a name. One of IPv6 may have its brackets.
+pub(super) fn ip_of(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
+pub(super) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || ip_of(host).is_some_and(|ip| ip.is_loopback())
+}

@@ -14,11 +14,43 @@ pub(crate) const REFUSAL_PREFIX: &str = "refused_setting_";
 /// The settings that INFO also shows to users without CONFIG GET.
 const SHOWN_TO_ALL: [&str; 2] = ["maxmemory_policy", "read_quorum"];
 
+/// The field with the [`Safeguard`]s that a node has.
+pub(crate) const SAFEGUARDS_FIELD: &str = "safeguards";
+
+/// What `ringkv check` has to know of a node, and cannot tell from the values of its settings.
+#[derive(Clone, Copy)]
+pub(crate) enum Safeguard {
+    Log,
+    Login,
+    Users,
+    OwnSecret,
+    OnlyTls,
+    Http,
+    OpenFiles,
+    MemoryMargin,
+}
+
+impl Safeguard {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Log => "log",
+            Self::Login => "login",
+            Self::Users => "users",
+            Self::OwnSecret => "own_secret",
+            Self::OnlyTls => "only_tls",
+            Self::Http => "http",
+            Self::OpenFiles => "open_files",
+            Self::MemoryMargin => "memory_margin",
+        }
+    }
+}
+
 /// The settings of one node, by their keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ReportedSettings {
     values: BTreeMap<String, String>,
     pub(crate) refusals: BTreeMap<String, String>,
+    pub(crate) safeguards: Option<String>,
 }
 
 impl ReportedSettings {
@@ -34,7 +66,19 @@ impl ReportedSettings {
         for key in SHOWN_TO_ALL {
             values.extend(fields.get(key).map(|value| (key.to_owned(), sanitize(value))));
         }
-        Self { values, refusals: with_prefix(REFUSAL_PREFIX) }
+        Self {
+            values,
+            refusals: with_prefix(REFUSAL_PREFIX),
+            safeguards: fields.get(SAFEGUARDS_FIELD).map(|text| sanitize(text)),
+        }
+    }
+
+    pub(crate) fn value(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(String::as_str)
+    }
+
+    pub(crate) fn has(&self, safeguard: Safeguard) -> bool {
+        self.safeguards.iter().flat_map(|words| words.split(' ')).any(|word| word == safeguard.word())
     }
 }
 

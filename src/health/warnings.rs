@@ -5,7 +5,7 @@ use super::settings;
 use super::verdict::{Row, UNSUPPORTED_RELEASE, Verdict};
 
 /// By then a daily backup has run.
-const FIRST_BACKUP_SECONDS: u64 = 26 * 3600;
+pub(crate) const DAILY_BACKUP_SECONDS: u64 = 26 * 3600;
 pub(crate) const NO_BACKUP: &str = "no scheduled backup has ever run; start `ringkv backup --keep 7 --every 10`, or send CAPTURE REPORT NONE if none is wanted";
 
 pub(super) fn of(reports: &[&NodeReport], rows: &[Row], backups: Option<Backups>, verdict: &Verdict) -> Vec<String> {
@@ -25,7 +25,7 @@ pub(super) fn of(reports: &[&NodeReport], rows: &[Row], backups: Option<Backups>
         .chain(
             reports
                 .iter()
-                .any(|report| report.seconds_without_backup > Some(FIRST_BACKUP_SECONDS))
+                .any(|report| report.seconds_without_backup > Some(DAILY_BACKUP_SECONDS))
                 .then(|| NO_BACKUP.to_owned()),
         )
         .chain(drop_warning(reports))

@@ -73,7 +73,7 @@ fn check_takes_a_file_of_either_kind_and_flags() {
         ("--maxclients 7 check redis.conf", 0, "clients <= 7,"),
         ("check redis.conf", 0, "warning: redis.conf: line 3: `replicaof` is ignored"),
         ("check users.conf", 2, "`app` on line 1: rule 2 is wrong: A user cannot be limited to some databases"),
-        ("--hz 10 check c.toml", 0, "c.toml: good"),
+        ("--hz 10 check c.toml", 0, "c.toml: valid, but not ready for production"),
         ("--daemonize yes check c.toml", 0, "warning: the command line: `daemonize` is ignored: the node stays"),
         ("--timeout soon check c.toml", 2, "the command line: `timeout`: "),
         ("--user app sesame check redis.conf", 2, "declares this user too"),

@@ -230,6 +230,10 @@ impl Users {
         self.get(DEFAULT_USER).expect("the default user cannot be deleted")
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.state.lock().accounts.len()
+    }
+
     /// All users, sorted by name.
     pub(super) fn all(&self) -> Vec<Arc<Account>> {
         self.state.lock().accounts.values().cloned().collect()
@@ -241,7 +245,7 @@ impl Users {
     }
 
     /// Whether a new connection has to log in.
-    pub(in crate::command) fn requires_login(&self) -> bool {
+    pub(crate) fn requires_login(&self) -> bool {
         !self.default_account().user.is_open()
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::settings_change::{MemoryChange, SettingsChange};
 use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable};
 use super::settings_trial::Trial;
-use super::{eviction_policy, live_settings};
+use super::{eviction_policy, live_settings, safeguards};
 use crate::codec::reply;
 use crate::command::admin::{backup_state, standby};
 use crate::command::errors::CommandError;
@@ -20,7 +20,7 @@ use crate::command::server::Server;
 use crate::command::services::notifications;
 use crate::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerConfig, Setting, Source};
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, VALUE_PREFIX};
+use crate::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, SAFEGUARDS_FIELD, VALUE_PREFIX};
 use crate::node::shared_table::{SharedTable, Sharing};
 use crate::peer::{PeerReply, Release, ServerRequest};
 use crate::replica::FanOut;
@@ -182,6 +182,7 @@ pub(in crate::command::admin) fn info_fields(server: &Server, with_values: bool)
     let compared = Setting::all().filter(|setting| with_values && !setting.is_of_machine && !setting.names.is_empty());
     let mut fields = vec![(OF_CLUSTER_FIELD.to_owned(), of_cluster.join(" "))];
     fields.extend(compared.map(|setting| (format!("{VALUE_PREFIX}{}", setting.key), setting.show(&config))));
+    fields.extend(with_values.then(|| (SAFEGUARDS_FIELD.to_owned(), safeguards::of(server, &config))));
     fields.extend(applied.refusals.iter().map(|(key, why)| (format!("{REFUSAL_PREFIX}{key}"), why.clone())));
     fields
 }
