@@ -162,7 +162,8 @@ pub enum Command {
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Serving")]
 pub struct ServeArguments {
-    /// Which node of the file this process is; may be omitted if there is only one. With `join`, or with --dir and
+    /// Which node of the file this process is; may be omitted if only one has an address of this machine.
+    /// With `join`, or with --dir and
     /// no file, its name
     #[arg(long, value_name = "ID", env = "RINGKV_NODE")]
     pub node: Option<String>,

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{self, Path, PathBuf};
 
+use super::network::local_ip;
 use super::redis_conf::{Arguments, RedisConf, STANDARD_INPUT, asks_for_disk, locate, read_acl_file};
 use super::{Failure, ServeArguments};
 use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig, check_name};
@@ -159,7 +160,7 @@ impl ServeArguments {
         let mut config = ClusterConfig::load(file)?;
         let node = match &self.node {
             Some(id) => config.cluster.node(id).map_err(|error| Failure::usage_error(format!("{shown}: {error}")))?,
-            None => only_node(&config.cluster).map_err(|why| Failure::usage_error(format!("{shown}: {why}")))?,
+            None => own_node(&config.cluster).map_err(|why| Failure::usage_error(format!("{shown}: {why}")))?,
         };
         config.select_node(node);
         Ok((config, node))
@@ -198,10 +199,14 @@ fn persistence_warning(server: &ServerConfig, has_redis_conf: bool) -> Option<&'
     }
 }
 
-/// The only node of a cluster, or an error that asks for --node.
-fn only_node(cluster: &ClusterConfig) -> Result<NodeNumber, String> {
+/// The only node of a cluster, or the only one with an address of this machine, or an error that asks for --node.
+fn own_node(cluster: &ClusterConfig) -> Result<NodeNumber, String> {
     if let [_] = cluster.nodes.as_slice() {
         return Ok(NodeNumber(0));
+    }
+    let mut local = cluster.node_numbers().zip(&cluster.nodes).filter(|(_, node)| local_ip(node.announced()).is_some());
+    if let (Some((number, _)), None) = (local.next(), local.next()) {
+        return Ok(number);
     }
     let ids: Vec<&str> = cluster.nodes.iter().map(node_id).collect();
     Err(format!("there are {} nodes; say which one to be with --node: {}", ids.len(), ids.join(", ")))
@@ -218,6 +223,15 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+
+    #[test]
+    fn a_node_is_the_only_one_with_an_address_of_this_machine() {
+        let own = |first: &str| {
+            let text = format!("[[nodes]]\nid = 'a'\naddr = '{first}:1'\n[[nodes]]\nid = 'b'\naddr = '127.0.0.1:2'");
+            own_node(&ClusterConfig::parse(&text, "file").unwrap().cluster).ok()
+        };
+        assert_eq!([own("198.51.100.77"), own("127.0.0.1")], [Some(NodeNumber(1)), None]);
+    }
     use crate::cli::Cli;
 
     const THREE_NODES: &str = include_str!("../../cluster.toml");

@@ -41,6 +41,24 @@ impl LoadedConfig {
         self.apply_default_tls_port();
     }
 
+    /// Takes a TLS file from beside the configuration at `path`, if neither the working directory nor that of a node has it.
+    fn with_files_beside(mut self, path: &Path) -> Self {
+        let Self { cluster, server } = &mut self;
+        for file in
+            [&mut server.tls_cert_file, &mut server.tls_key_file, &mut server.tls_ca_cert_file].into_iter().flatten()
+        {
+            let mut directories = cluster
+                .nodes
+                .iter()
+                .filter_map(|node| Some(server.dir.as_ref()?.join(directory_name(node.id.as_str()))));
+            let beside = path.with_file_name(&*file);
+            if !file.exists() && !directories.any(|directory| directory.join(&*file).exists()) && beside.exists() {
+                *file = beside;
+            }
+        }
+        self
+    }
+
     fn apply_default_tls_port(&mut self) {
         let Some(port) = self.server.tls_port else { return };
         for node in &self.cluster.nodes {
@@ -74,7 +92,7 @@ impl ClusterConfig {
     /// If it cannot be read, and for the first mistake in it.
     pub fn load(path: impl AsRef<Path>) -> Result<LoadedConfig, ConfigError> {
         let file = path.as_ref().to_string_lossy();
-        Self::parse(&read(path.as_ref(), &file)?, &file)
+        Ok(Self::parse(&read(path.as_ref(), &file)?, &file)?.with_files_beside(path.as_ref()))
     }
 
     /// Reads `text`, naming it `file_name` in errors.

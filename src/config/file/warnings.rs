@@ -19,7 +19,7 @@ impl ClusterConfig {
         let file = path.as_ref().to_string_lossy();
         // The file is read only once, because it may be a pipe.
         let text = read(path.as_ref(), &file)?;
-        let config = Self::parse(&text, &file)?;
+        let config = Self::parse(&text, &file)?.with_files_beside(path.as_ref());
         let document = Document { file: &file, text: &text };
         let mut raw = document.read()?;
         let ids = raw.nodes.take().into_iter().flat_map(Spanned::into_inner).map(|node| node.into_inner().0.id);
