@@ -21,7 +21,7 @@ export_server() {
 }
 
 note_missing_servers() {
-    note_missing_tools redis-cli:redis-tools redis-server openssl rclone
+    note_missing_tools redis-cli:redis-tools redis-server openssl rclone haproxy
     if command -v redis-server >/dev/null && [[ $(redis-server --version) != *' v=7.0.'* ]]; then
         note_missing 'redis-server 7.0' 'put it first on the PATH; Debian 12 and Ubuntu 24.04 have that release'
     fi
@@ -52,7 +52,6 @@ note_missing_tools_of() {
     fi
     if [[ $stages =~ \ (clients|job-queue|workers|growth|trouble|dashboard)\  ]]; then note_missing_node; fi
     if [[ $stages == *' script-lints '* ]]; then note_missing_tools shellcheck; fi
-    if [[ $stages == *' clients '* ]]; then note_missing_tools haproxy; fi
     if [[ $stages == *' dashboard '* ]]; then note_missing_tools "${CHROMIUM:-chromium}:chromium"; fi
     if [[ $stages == *' budget '* ]]; then note_missing_tools valgrind vgdb:valgrind; fi
 }

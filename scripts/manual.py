@@ -29,9 +29,10 @@ ROOT = Path(__file__).resolve().parent.parent
 # The reasons, by the page and the beginning of the command.
 NOT_RUN = {
     ("docs/getting-started.md", "target/release/ringkv status"): "its table depends on the timing",
-    ("docs/installing.md", "sudo ringkv status"): "it needs an installed cluster",
-    ("docs/installing.md", "REDISCLI_AUTH=PASSWORD redis-cli -h"): "it needs another machine, with TLS and a password",
-    ("docs/installing.md", "curl --cacert"): "it needs another machine, with TLS and a password",
+    **{
+        ("docs/installing.md", beginning): "it needs a cluster of its own, on which tests/nodes/init.rs runs it"
+        for beginning in ["ringkv init", "for n in", "ringkv status --config ringkv-cluster", "haproxy -f", "redis-cli -u"]
+    },
     ("docs/migrating.md", "redis-cli -p 6379 --rdb"): "it is sent to the Redis that the reader migrates from",
     ("docs/migrating.md", "redis-cli -p 6379 CLIENT PAUSE"): "it is sent to the Redis that the reader migrates from",
     ("docs/migrating.md", "ringkv import dump.rdb"): "it needs the file of the reader's Redis",

@@ -9,6 +9,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use crate::config::{Secret, check_announced};
 
 use super::check::CheckArguments;
+use super::init::InitArguments;
 use super::join::JoinArguments;
 use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments};
 use super::pod::PodArguments;
@@ -29,6 +30,7 @@ Examples:
   ringkv --dir data --http 127.0.0.1:8001        One node with its data on disk, and a dashboard
   ringkv redis.conf                              One node with the settings of a Redis
   ringkv --save 60 1 --timeout 300               The same by flags, as for redis-server
+  ringkv init 10.0.0.1 10.0.0.2 10.0.0.3         Write the files of an encrypted cluster
   ringkv --config cluster.toml --node node-1     One of the nodes of a cluster
   ringkv check --config cluster.toml             What is wrong with the file, or what it promises
   ringkv ring --config cluster.toml --key foo    Which nodes keep how much, and who keeps `foo`
@@ -91,6 +93,8 @@ pub struct Cli {
 /// The subcommands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
+    /// Write the files of a cluster for production: secrets, certificates, and configurations of nodes, balancer and monitoring
+    Init(InitArguments),
     /// Say what is wrong with a configuration, by line, and what it or a running cluster lacks for production
     Check(CheckArguments),
     /// Show how the ring shares out the slots, and which nodes keep a key: in the cluster at --addr, or in the one that began

@@ -9,6 +9,7 @@ mod connection;
 mod environment;
 #[cfg(any(fuzzing, debug_assertions))]
 pub mod fuzzing;
+mod init;
 mod join;
 mod manual;
 mod membership;
@@ -42,6 +43,7 @@ use output::{FAILURE, Failure, USAGE_ERROR, print, warn, write_final};
 pub use crate::config::{is_foreign_log_filter, log_filter};
 pub use arguments::{Cli, Command, Directives, ServeArguments};
 pub use check::CheckArguments;
+pub use init::InitArguments;
 pub use join::{JoinArguments, JoinedNode};
 pub use membership::{ChangeArguments, LeaveArguments, RecoverArguments};
 pub use pod::PodArguments;
@@ -102,6 +104,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         }
         Some(Command::Completions { shell }) => print(&manual::completions(shell))?,
         Some(Command::Man) => print(&manual::man_page().map_err(|error| Failure::from_error(&error))?)?,
+        Some(Command::Init(arguments)) => arguments.run()?,
         Some(Command::Check(arguments)) => return arguments.run(config, cli.serve),
         Some(Command::Ring { simulation, .. }) if simulation.simulate => print(&simulate::report(&simulation))?,
         Some(Command::Ring { keys, source, .. }) => source.run(&keys, config, Path::new(DEFAULT_FILE))?,

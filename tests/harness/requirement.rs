@@ -19,6 +19,7 @@ pub(crate) enum Requirement {
     RedisCliWithTls,
     Openssl,
     Rclone,
+    Haproxy,
     Network,
 }
 
@@ -68,6 +69,7 @@ impl Requirement {
             Self::RedisCli | Self::RedisCliWithTls => "redis-cli".to_owned(),
             Self::Openssl => "openssl".to_owned(),
             Self::Rclone => "rclone".to_owned(),
+            Self::Haproxy => "haproxy".to_owned(),
             Self::Network => panic!("the network is no program"),
         })
     }
@@ -81,6 +83,7 @@ impl Requirement {
             Self::RedisCliWithTls => "a redis-cli with TLS",
             Self::Openssl => "openssl 3",
             Self::Rclone => "rclone",
+            Self::Haproxy => "HAProxy",
             Self::Network => "a network address other than loopback",
         }
     }
@@ -94,6 +97,7 @@ impl Requirement {
             Self::RedisCliWithTls => self.prints("--help", "--tls"),
             Self::Openssl => self.prints("version", "OpenSSL 3."),
             Self::Rclone => self.prints("--version", "rclone"),
+            Self::Haproxy => self.prints("-v", "HAProxy"),
             Self::Network => outer_address().is_some(),
         }
     }

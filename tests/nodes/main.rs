@@ -18,6 +18,8 @@ mod conformance;
 mod examples;
 mod functions;
 mod http;
+#[cfg(target_os = "linux")]
+mod init;
 mod message_order;
 mod monitoring;
 mod peers;

@@ -1,0 +1,79 @@
+//! What `ringkv init` prints: which files go where, and what to run. It shows no secret.
+
+use std::path::Path;
+
+use super::certificates::NODE_DAYS;
+use super::files::{join_arguments, url};
+use super::plan::Plan;
+
+const INSTALL: &str = "sudo install -m 640 -g ringkv";
+const ENABLE: &str = "sudo systemctl enable --now ringkv";
+
+/// A path as a shell takes it.
+fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let is_plain = text.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
+    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+pub(super) fn after_founding(plan: &Plan, directory: &Path, maxmemory: &str) -> String {
+    let dir = quoted(directory);
+    let start = |(id, _)| format!("\n     ringkv --config {dir}/node/cluster.toml --node {id} &");
+    let nodes = match plan.is_local() {
+        true => "Start the nodes:".to_owned() + &plan.nodes().map(start).collect::<String>(),
+        false => format!(
+            "Copy {dir}/node to each host, and run there:\n     {INSTALL} node/* /etc/ringkv/ && {ENABLE}\n   Without the package: ringkv --config node/cluster.toml"
+        ),
+    };
+    let place = plan.balancers.first().map_or("each machine of your application", String::as_str);
+    let (url, host, http_port) = (url(plan, "PASSWORD"), &plan.hosts[0].name, plan.http_port);
+    format!(
+        "Wrote {dir}. Keep it, and keep it private: it has all secrets.
+Each node may use {maxmemory} for its keys (--maxmemory). The certificate lasts {NODE_DAYS} days (--renew).
+
+1. {nodes}
+2. Start the balancer, on {place}:
+     haproxy -f {dir}/haproxy/haproxy.cfg
+3. Applications connect to {url}
+   {dir}/application has that URL with its password, and the ca.crt that they have to trust.
+4. Start a backup and the monitoring, and see whether anything is missing:
+     ringkv backup --config {dir}/node/cluster.toml --to backups --keep 7 --every 10
+     prometheus --config.file {dir}/prometheus/prometheus.yml
+     ringkv check {dir}/node/cluster.toml --running
+   The dashboard is at https://{host}:{http_port}/, for the user `default` with the `requirepass` of cluster.toml.
+"
+    )
+}
+
+pub(super) fn after_adding(plan: &Plan, update: &Path) -> String {
+    let dir = quoted(update);
+    let node = match plan.is_local() {
+        true => {
+            format!("Start the new node:\n     ringkv {} &", join_arguments(plan, &format!("{dir}/node/cluster.toml")))
+        }
+        false => format!(
+            "Copy {dir}/node and {dir}/join.conf to the new host, and run there:
+     {INSTALL} node/* /etc/ringkv/
+     sudo install -D -m 644 join.conf /etc/systemd/system/ringkv.service.d/join.conf && {ENABLE}
+   Without the package: ringkv {}",
+            join_arguments(plan, "node/cluster.toml")
+        ),
+    };
+    format!(
+        "Wrote {dir}. The other nodes keep their files.
+
+1. {node}
+2. Give the balancers {dir}/haproxy/haproxy.cfg, and the monitoring {dir}/prometheus/prometheus.yml.
+"
+    )
+}
+
+pub(super) fn after_renewal(update: &Path) -> String {
+    format!(
+        "Wrote {}/node/node.pem, which lasts {NODE_DAYS} days. Put it beside the cluster.toml of each node:
+     {INSTALL} node.pem /etc/ringkv/
+The nodes use it within a second. Nothing else changes.
+",
+        quoted(update)
+    )
+}

@@ -1,0 +1,113 @@
+//! `ringkv init`, by the commands that it prints. Only Linux has several loopback addresses.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use crate::harness::{Ports, require, ringkv_command, wait_until};
+
+const CONFIG: &str = "--config ringkv-cluster/node/cluster.toml";
+
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+fn command(directory: &Path, line: &str) -> Command {
+    let mut words = line.split_whitespace().filter(|word| *word != "&");
+    let mut command =
+        words.next().filter(|program| *program != "ringkv").map_or_else(|| ringkv_command(None), Command::new);
+    command.args(words).current_dir(directory).stdin(Stdio::null());
+    command
+}
+
+fn run(directory: &Path, line: &str) -> (i32, String) {
+    let output = command(directory, line).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn expect(directory: &Path, line: &str, code: i32, part: &str) -> String {
+    let (seen, text) = run(directory, line);
+    assert!(seen == code && text.contains(part), "{line}: {seen}\n{text}");
+    text
+}
+
+/// Starts the printed commands that begin with these words.
+fn start(directory: &Path, printed: &str, words: &str) -> Vec<Process> {
+    let lines = printed.lines().filter(|line| line.trim_start().starts_with(words));
+    lines
+        .map(|line| Process(command(directory, line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()))
+        .collect()
+}
+
+#[test]
+fn its_files_pass_the_checklist_and_are_private_and_never_overwritten() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path();
+    let printed = expect(dir, "ringkv init db-1.example=a 198.51.100.2=b 2001:db8::3=c", 0, "systemctl");
+    let path = dir.join("ringkv-cluster/node/cluster.toml");
+    let before = fs::read_to_string(&path).unwrap();
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let secrets: Vec<_> = before
+        .split(['"', '>', ' '])
+        .filter(|word| u128::from_str_radix(word, 16).is_ok() && word.len() == 32)
+        .collect();
+    assert!(secrets.len() == 5 && !secrets.iter().any(|secret| printed.contains(secret)), "{printed}");
+    expect(dir, &format!("ringkv check --strict {CONFIG}"), 0, "cluster.toml: good\n");
+    expect(dir, "ringkv init a b c", 1, "nothing is overwritten");
+    expect(dir, "ringkv init --add db-4.example=a", 0, "--node node-4 --zone a");
+    for (line, advice) in [
+        ("--add db-4.example=a", "has a node already"),
+        ("--add db-5.example", "a zone"),
+        ("a b --to other", "at least three"),
+        ("a b c --to other --maxmemory 8", "with a unit"),
+    ] {
+        expect(dir, &format!("ringkv init {line}"), 2, advice);
+    }
+    assert_eq!((fs::read_to_string(path).unwrap(), fs::read_dir(dir).unwrap().count()), (before, 1));
+}
+
+#[test]
+fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certificate() {
+    require!(Haproxy, RedisCliWithTls);
+    let (directory, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(3));
+    let (dir, &[port, http, balancer]) = (directory.path(), &ports.numbers[..]) else { unreachable!() };
+    let printed = expect(
+        dir,
+        &format!("ringkv init 127.0.0.2 127.0.0.3 127.0.0.4 --port {port} --http-port {http} --maxmemory 100mb"),
+        0,
+        "Start the nodes",
+    );
+    let mut nodes = start(dir, &printed, "ringkv --config");
+    expect(dir, &format!("ringkv status {CONFIG} --wait ready"), 0, "");
+    // The port after that of the nodes may belong to another test.
+    let read = |file| {
+        fs::read_to_string(dir.join(file)).unwrap().replace(&format!("1:{}\n", port + 1), &format!("1:{balancer}\n"))
+    };
+    fs::write(dir.join("ringkv-cluster/haproxy/haproxy.cfg"), read("ringkv-cluster/haproxy/haproxy.cfg")).unwrap();
+    let _balancer = start(dir, &printed, "haproxy");
+    let client =
+        format!("redis-cli -u {} --cacert ringkv-cluster/application/ca.crt", read("ringkv-cluster/application/url"));
+    wait_until("the balancer serves", || run(dir, &format!("{client} SET greeting hello")).1.contains("OK"));
+    expect(dir, &format!("{client} FLUSHALL"), 0, "NOPERM");
+
+    let check = format!("ringkv check {CONFIG} --running");
+    expect(dir, &check, 0, "no scheduled backup has ever run");
+    expect(dir, &format!("{check} --strict"), 1, "not ready for production");
+    expect(dir, &format!("ringkv backup {CONFIG} --to backups --keep 1"), 0, "with 1 key");
+    // What else it finds depends on the machine.
+    let findings = expect(dir, &check, 0, "production");
+    assert!(!findings.contains("backup") && !findings.contains("; set `"), "{findings}");
+
+    expect(dir, "ringkv init --renew", 0, "update-1/node/node.pem");
+    fs::copy(dir.join("ringkv-cluster/update-1/node/node.pem"), dir.join("ringkv-cluster/node/node.pem")).unwrap();
+    nodes.extend(start(dir, &expect(dir, "ringkv init --add 127.0.0.5", 0, "update-2"), "ringkv join"));
+    wait_until("the node has joined", || run(dir, &format!("ringkv status {CONFIG}")).1.contains("4 nodes alive"));
+    drop(nodes.remove(0));
+    wait_until("the others serve", || run(dir, &format!("{client} GET greeting")).1.contains("hello"));
+}
