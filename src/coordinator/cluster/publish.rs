@@ -245,8 +245,7 @@ impl ConsistentHashingKvStore {
     /// The name of a node that has too many of them.
     pub async fn find_subscriptions(&self, query: SubscriptionQuery<'_>) -> Result<BTreeMap<Bytes, u64>, String> {
         let deadline = Instant::now() + self.replica.config.request_timeout() / ANSWER_DIVISOR;
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Subscriptions(query.clone()));
+        let message = PeerMessage::from(PeerRequest::Subscriptions(query.clone()));
         let mut found = BTreeMap::new();
         let mut add = |names: Vec<SubscriberCount>| {
             for (name, count) in names {

@@ -136,8 +136,7 @@ impl ConsistentHashingKvStore {
         let own = self.replica.number;
         let mut asked = FanOut::default();
         for &node in nodes.iter().filter(|&&node| node != own) {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Scan(request.clone()));
+            let message = PeerMessage::from(PeerRequest::Scan(request.clone()));
             asked.send(&*self.peers, node, message.repeatable());
         }
         let own_reply = nodes.contains(&own).then(|| (own, Some(self.replica.scan(request, self.replica.wall.now()))));

@@ -324,8 +324,7 @@ impl Evictor {
         let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let Some(horizon) = self.new_horizon() else { return };
         for peer in replica.topology.numbers().filter(|&node| node != replica.number) {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Evict { horizon });
+            let message = PeerMessage::from(PeerRequest::Evict { horizon });
             drop(self.coordinator.peers.exchange(peer, message));
         }
         for slot in Slot::all() {

@@ -62,8 +62,9 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
 async fn report_answers(coordinator: &ConsistentHashingKvStore) {
     let replica = &coordinator.replica;
     loop {
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Ledger(LedgerRequest::Answered(replica.store.ledger.answers_to_report().await)));
+        let message = PeerMessage::from(PeerRequest::Ledger(LedgerRequest::Answered(
+            replica.store.ledger.answers_to_report().await,
+        )));
         for node in coordinator.linked_nodes().filter(|&node| replica.peer_has(node, Release::V0_5)) {
             drop(coordinator.peers.exchange(node, message.clone()));
         }

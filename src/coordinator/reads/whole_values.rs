@@ -67,8 +67,7 @@ impl ConsistentHashingKvStore {
         version: Version,
     ) -> Result<ReadRecord, QuorumError> {
         for node in self.reading_order(Slot::of_key(key)).into_iter().filter(|&node| node != self.replica.number) {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::ReadWhole { key });
+            let message = PeerMessage::from(PeerRequest::ReadWhole { key });
             // A node that catches up is also sent what depends on an undecided transaction.
             let may_be_newer = self.replica.syncing.count() == 0;
             if let Some(PeerReply::Record(record)) = self.peers.exchange(node, message.repeatable()).await.replies.pop()

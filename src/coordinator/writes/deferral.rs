@@ -70,8 +70,7 @@ impl ConsistentHashingKvStore {
         if node == replica.number {
             return Some((replica.deferred_ack(key, version, replica.wall.now()), replica.incarnation()));
         }
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Transaction(TransactionRequest::Ask { version, key }));
+        let message = PeerMessage::from(PeerRequest::Transaction(TransactionRequest::Ask { version, key }));
         let mut response = self.peers.exchange(node, message).await;
         Some((response.replies.pop()?, response.incarnation))
     }

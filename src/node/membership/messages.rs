@@ -67,9 +67,7 @@ pub(super) struct Status {
 
 impl Request {
     pub(super) fn message(&self) -> PeerMessage {
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Membership(&to_json(self)));
-        message
+        PeerMessage::from(PeerRequest::Membership(&to_json(self)))
     }
 }
 

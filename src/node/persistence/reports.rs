@@ -142,8 +142,7 @@ impl LogReports<'_> {
     /// The reports of those of `nodes` that reply.
     async fn ask(self, nodes: &[NodeNumber], request: DiskRequest) -> Vec<(NodeNumber, DiskReport)> {
         let replica = &self.node.replica;
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Disk(request));
+        let message = PeerMessage::from(PeerRequest::Disk(request));
         let asked = FanOut::to_all(self.peers, nodes.iter().copied().filter(|&node| node != replica.number), &message);
         let own = nodes
             .contains(&replica.number)

@@ -65,8 +65,7 @@ impl Removals<'_> {
             let reply = serve(self.node, request, self.node.replica.wall.now());
             own = Some(RemovalReply { node, incarnation: self.node.replica.incarnation(), reply });
         } else if self.can_ask(node) {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Removal(request));
+            let message = PeerMessage::from(PeerRequest::Removal(request));
             exchange = Some(self.peers.exchange(node, message));
         }
         async move {

@@ -68,8 +68,7 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
 /// Tells the peers at once that this node is in sync. Any request does, since the watermark ahead of it says so.
 async fn notify_peers(replica: &Replica, peers: &dyn NodeCommunicator) {
     let up = replica.topology.numbers().filter(|&node| peers.link_state(node) == LinkState::Up);
-    let mut message = PeerMessage::new();
-    message.push(&PeerRequest::Clock);
+    let message = PeerMessage::from(PeerRequest::Clock);
     // A peer that does not reply learns it from the next watermark or handshake.
     FanOut::to_all(peers, up, &message).replies(Patience::UntilDown).await;
 }

@@ -68,8 +68,7 @@ impl LeftIntents {
         if !self.others().all(|node| self.is_in_sync(node)) {
             return None;
         }
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Transaction(TransactionRequest::List));
+        let message = PeerMessage::from(PeerRequest::Transaction(TransactionRequest::List));
         let ask = |node| (node, self.peers.incarnation(node), self.peers.exchange(node, message.clone()));
         let mut ballots = Vec::new();
         for (node, incarnation, exchange) in self.others().map(ask).collect::<Vec<_>>() {

@@ -313,8 +313,14 @@ impl PeerMessage {
 
 impl From<ServerRequest<'_>> for PeerMessage {
     fn from(request: ServerRequest<'_>) -> Self {
+        PeerRequest::Server(request).into()
+    }
+}
+
+impl From<PeerRequest<'_>> for PeerMessage {
+    fn from(request: PeerRequest<'_>) -> Self {
         let mut message = Self::new();
-        message.push(&PeerRequest::Server(request));
+        message.push(&request);
         message
     }
 }

@@ -116,8 +116,7 @@ pub(in crate::peer) async fn run(
 ) -> Infallible {
     loop {
         tokio::time::sleep(PERIOD).await;
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Heartbeat);
+        let message = PeerMessage::from(PeerRequest::Heartbeat);
         let request = ClockRequest::start();
         // A failed request is no measurement. The link decides what it says about the peer's health.
         if let [PeerReply::Integer(theirs)] = exchange(message).await.replies.as_slice() {

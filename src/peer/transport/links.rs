@@ -45,8 +45,7 @@ pub trait PeerLink: Send + Sync + 'static {
     /// that the peer replies.
     fn transfer_value(&self, value: &Bytes) -> ValueTransfer {
         let _ = value;
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Heartbeat);
+        let message = PeerMessage::from(PeerRequest::Heartbeat);
         ValueTransfer::probing(self.exchange(message))
     }
 

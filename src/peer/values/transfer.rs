@@ -160,8 +160,8 @@ impl Put {
         }
         self.sent += chunk.len();
         if self.omits_zeros && *chunk == super::ZERO_CHUNK {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Value(ValueRequest::Zeros { number: *number, bytes: self.value.len() }));
+            let message =
+                PeerMessage::from(PeerRequest::Value(ValueRequest::Zeros { number: *number, bytes: self.value.len() }));
             return Some(message);
         }
         Some(PeerMessage::value_chunk(*number, self.value.len(), chunk))
@@ -184,8 +184,7 @@ impl Get {
             return None;
         }
         self.requested += count;
-        let mut batch = PeerMessage::new();
-        batch.push(&PeerRequest::Value(ValueRequest::Get { number: *number, bytes: count }));
+        let batch = PeerMessage::from(PeerRequest::Value(ValueRequest::Get { number: *number, bytes: count }));
         Some(batch)
     }
 

@@ -125,8 +125,7 @@ async fn confirm(coordinator: Arc<ConsistentHashingKvStore>, asker: NodeNumber, 
 async fn wait_for_own_writes(coordinator: &ConsistentHashingKvStore) {
     let replica = &coordinator.replica;
     let alive = || peers::alive(coordinator);
-    let mut message = PeerMessage::new();
-    message.push(&PeerRequest::Heartbeat);
+    let message = PeerMessage::from(PeerRequest::Heartbeat);
     FanOut::to_all(&*coordinator.peers, alive(), &message).replies(coordinator.until_suspect()).await;
     let is_owed_a_hint = replica.watch_present_hints();
     while alive().any(&is_owed_a_hint) && !is_on(Mutation::BarrierIgnoresHints) {

@@ -369,8 +369,7 @@ impl<'a> Proposer<'a> {
                 self.last_lost = last_lost;
             }
         } else {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Ledger(LedgerRequest::Lost));
+            let message = PeerMessage::from(PeerRequest::Ledger(LedgerRequest::Lost));
             self.question = Some(self.engine.coordinator.peers.exchange(self.node, message));
         }
     }

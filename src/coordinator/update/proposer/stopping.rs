@@ -15,8 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Announces the stop until no peer awaits a result. A peer that cannot be reached could not be sent its results either.
 pub(in crate::coordinator::update) async fn announce(replica: &Replica, peers: &dyn NodeCommunicator) {
     let tell = |node| {
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Update(UpdateRequest::Stop(replica.incarnation())));
+        let message = PeerMessage::from(PeerRequest::Update(UpdateRequest::Stop(replica.incarnation())));
         peers.exchange(node, message)
     };
     let others = replica.topology.numbers().filter(|&node| node != replica.number);

@@ -194,8 +194,7 @@ impl Fetcher {
         }
         let mut from = 0;
         loop {
-            let mut message = PeerMessage::new();
-            message.push(&PeerRequest::Ledger(LedgerRequest::List(from)));
+            let message = PeerMessage::from(PeerRequest::Ledger(LedgerRequest::List(from)));
             match self.merge_excerpt(self.peers.exchange(node, message).await.replies.pop()) {
                 None => return false,
                 Some(0) => return true,
@@ -215,8 +214,7 @@ impl Fetcher {
     /// Notes the transactions that may not be decided at `node`, whose records may be among those that were merged.
     /// Returns whether it has replied.
     pub(in crate::node) async fn fetch_intents(&self, node: NodeNumber) -> bool {
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::Transaction(TransactionRequest::List));
+        let message = PeerMessage::from(PeerRequest::Transaction(TransactionRequest::List));
         let mut replies = self.peers.exchange(node, message).await.replies;
         let Some(PeerReply::Intents(intents)) = replies.pop() else { return false };
         let now = self.replica.wall.now();

@@ -138,8 +138,7 @@ impl Download {
 }
 
 pub(super) fn send(peers: &dyn NodeCommunicator, to: NodeNumber, request: BacklogRequest<'_>) -> Exchange {
-    let mut message = PeerMessage::new();
-    message.push(&PeerRequest::Backlog(request));
+    let message = PeerMessage::from(PeerRequest::Backlog(request));
     peers.exchange(to, message)
 }
 
