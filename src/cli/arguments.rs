@@ -8,7 +8,6 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use crate::config::{Secret, check_announced};
 
-use super::check::CheckArguments;
 use super::init::InitArguments;
 use super::join::JoinArguments;
 use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments};
@@ -19,7 +18,7 @@ use super::secrets::secret_file;
 use super::set::SetArguments;
 use super::setting_flags::SettingFlags;
 use super::simulate::SimulateArguments;
-use super::status::StatusArguments;
+use super::status::{LoginArguments, StatusArguments};
 use super::top::TopArguments;
 use super::transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
 
@@ -160,6 +159,24 @@ pub enum Command {
     },
     /// Print the man page, in roff
     Man,
+}
+
+/// Arguments of `ringkv check`.
+#[derive(Args, Debug)]
+pub struct CheckArguments {
+    /// A cluster's file if its name ends in .toml, otherwise a redis.conf [default: that of --config, else cluster.toml]
+    pub(super) file: Option<PathBuf>,
+    /// Exit with 1 if there is a warning, or anything is missing for production
+    #[arg(long)]
+    pub(super) strict: bool,
+    /// Check the running nodes of that file in its place
+    #[arg(long)]
+    pub(super) running: bool,
+    /// Check the running cluster of this node
+    #[arg(long = "addr", value_name = "HOST:PORT")]
+    pub(super) addresses: Vec<String>,
+    #[command(flatten)]
+    pub(super) login: LoginArguments,
 }
 
 /// Arguments for serving.

@@ -41,8 +41,7 @@ use std::process::ExitCode;
 use output::{FAILURE, Failure, USAGE_ERROR, print, warn, write_final};
 
 pub use crate::config::{is_foreign_log_filter, log_filter};
-pub use arguments::{Cli, Command, Directives, ServeArguments};
-pub use check::CheckArguments;
+pub use arguments::{CheckArguments, Cli, Command, Directives, ServeArguments};
 pub use init::InitArguments;
 pub use join::{JoinArguments, JoinedNode};
 pub use membership::{ChangeArguments, LeaveArguments, RecoverArguments};
@@ -105,7 +104,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Completions { shell }) => print(&manual::completions(shell))?,
         Some(Command::Man) => print(&manual::man_page().map_err(|error| Failure::from_error(&error))?)?,
         Some(Command::Init(arguments)) => arguments.run()?,
-        Some(Command::Check(arguments)) => return arguments.run(config, cli.serve),
+        Some(Command::Check(arguments)) => return arguments.run(config, Path::new(DEFAULT_FILE), cli.serve),
         Some(Command::Ring { simulation, .. }) if simulation.simulate => print(&simulate::report(&simulation))?,
         Some(Command::Ring { keys, source, .. }) => source.run(&keys, config, Path::new(DEFAULT_FILE))?,
         Some(Command::Join(arguments)) => serve(arguments.options(None, config)?)?,

@@ -2,7 +2,7 @@
 
 use super::connection::Access;
 use super::membership::{SURVEY_TIMEOUT, block_on};
-use super::restart::failure;
+use super::output::failure;
 use super::status::report_at;
 use super::{Failure, ServeOptions};
 use crate::tls::Connector;

@@ -70,6 +70,11 @@ impl From<ConfigError> for Failure {
     }
 }
 
+/// A failure of the work itself, whose arguments were right.
+pub(super) fn failure(reason: impl std::fmt::Display) -> Failure {
+    Failure { exit_code: FAILURE, message: format!("ringkv: {reason}") }
+}
+
 /// A table. Its first `text_columns` are aligned left, and the others right.
 pub(super) fn aligned(lines: &[impl AsRef<[String]>], text_columns: usize) -> String {
     let mut widths = vec![0; lines.first().map_or(0, |line| line.as_ref().len())];

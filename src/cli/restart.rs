@@ -9,7 +9,8 @@ use crate::ring::{NodeId, NodeNumber};
 use crate::topology::{AddressFile, TopologyFile};
 
 use super::network::{host_toward_any, local_ip};
-use super::{FAILURE, Failure, JoinedNode, ServeArguments, ServeOptions};
+use super::output::failure;
+use super::{Failure, JoinedNode, ServeArguments, ServeOptions};
 
 /// The node in a configuration that describes it alone.
 pub(super) const ALONE: NodeNumber = NodeNumber(0);
@@ -138,8 +139,4 @@ pub(super) fn alone(config: Option<&Path>, node: NodeConfig) -> Result<LoadedCon
     own.cluster.nodes = vec![node];
     own.select_node(ALONE);
     Ok(own)
-}
-
-pub(super) fn failure(reason: impl std::fmt::Display) -> Failure {
-    Failure { exit_code: FAILURE, message: format!("ringkv: {reason}") }
 }

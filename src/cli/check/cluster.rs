@@ -5,7 +5,7 @@ use super::checklist::{self, Facts, is_weak};
 use crate::cli::Failure;
 use crate::cli::connection::Access;
 use crate::cli::membership::{SURVEY_TIMEOUT, block_on};
-use crate::cli::restart::failure;
+use crate::cli::output::failure;
 use crate::cli::status::{no_reply_reason, survey};
 use crate::health::node_report::NodeReport;
 use crate::health::settings::Safeguard;

@@ -13,7 +13,7 @@ use std::path::{self, Path, PathBuf};
 use clap::{ArgGroup, Args, value_parser};
 use ring::rand::{SystemRandom, generate};
 
-use super::restart::failure;
+use super::output::failure;
 use super::{Failure, print};
 use crate::config::ClusterConfig;
 use certificates::Authority;

@@ -5,7 +5,7 @@
 
 use super::this_pod::Pod;
 use crate::cli::output::Failure;
-use crate::cli::restart::failure;
+use crate::cli::output::failure;
 use crate::cli::serve::DEFAULT_PORT;
 use crate::config::ClusterConfig;
 use crate::ring::NodeNumber;

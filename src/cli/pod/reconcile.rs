@@ -11,7 +11,7 @@ use super::api::ApiError;
 use super::this_pod::Pod;
 use crate::cli::membership::ask;
 use crate::cli::output::Failure;
-use crate::cli::restart::failure;
+use crate::cli::output::failure;
 use crate::health::node_report::NodeReport;
 
 const INTERVAL: Duration = Duration::from_secs(3);

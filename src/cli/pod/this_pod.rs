@@ -11,7 +11,7 @@ use crate::cli::ServeArguments;
 use crate::cli::connection::Access;
 use crate::cli::join::JoinArguments;
 use crate::cli::output::Failure;
-use crate::cli::restart::failure;
+use crate::cli::output::failure;
 use crate::cli::serve::DEFAULT_PORT;
 use crate::cli::status::report_at;
 use crate::config::{ClusterConfig, ServerConfig};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::plan::Volume;
 use crate::cli::join::holds_data;
 use crate::cli::output::Failure;
-use crate::cli::restart::failure;
+use crate::cli::output::failure;
 use crate::topology::{Role, TopologyFile};
 
 /// What `dir` holds for the pod `name`. It is an error if that belongs to another member.

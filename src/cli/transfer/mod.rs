@@ -28,7 +28,8 @@ mod snapshot;
 mod source;
 mod summary;
 
-use super::{FAILURE, Failure};
+use super::Failure;
+use super::output::failure;
 
 pub use arguments::{ExportArguments, ImportArguments};
 pub use backup::{BackupArguments, RestoreArguments, chain};
@@ -38,10 +39,6 @@ pub(super) use import::import;
 
 /// How much of a key is shown in a message.
 const SHOWN_KEY_BYTES_MAX: usize = 100;
-
-fn failure(reason: impl std::fmt::Display) -> Failure {
-    Failure { exit_code: FAILURE, message: format!("ringkv: {reason}") }
-}
 
 fn with_advice(mut failure: Failure, advice: &str) -> Failure {
     failure.message.extend(["\n", advice]);
