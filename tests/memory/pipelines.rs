@@ -1,4 +1,4 @@
-//! A pipeline is not refused for its own replies.
+//! Pipelines under a limit: their replies, and their use of keys.
 
 use crate::allocator::measure;
 use crate::{ask, set_key_limit, start};
@@ -47,4 +47,15 @@ async fn the_replies_of_other_proposers_do_not_pile_up_at_a_node_without_a_copy(
         assert_eq!(refused > 0, expects_small_replies);
         assert!(cost.peak < 140 * VALUE_BYTES, "{}", cost.peak);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_repeated_reads_of_a_node_without_a_copy_count_for_eviction() {
+    let (_alone, cluster) = start(5, 2).await;
+    let key = cluster.key_kept_by(&[1, 2, 3]);
+    ask(&cluster, "CONFIG SET maxmemory-policy allkeys-lfu").await;
+    ask(&cluster, &format!("SET {key} v")).await;
+    cluster.connect(0).pipeline(&vec![format!("GET {key}"); 2000]).await;
+    let counter: u8 = ask(&cluster, &format!("OBJECT FREQ {key}")).await[1..].parse().unwrap();
+    assert!(counter > 18, "{counter}");
 }

@@ -250,9 +250,15 @@ impl<'a> StrictReads<'a> {
             *firsts.entry((&read.key, read.kind == OperationKind::ReadBrief)).or_insert(position)
         };
         let firsts: Vec<usize> = self.reads.iter().enumerate().map(first_of).collect();
-        positions.retain(|&position| firsts[position] == position);
+        // Under LFU, the replicas have to count the repeated reads that no copy here has counted.
+        let is_uncounted = |slot| self.coordinator.node.memory.policy().is_lfu() && !self.coordinator.is_replica(slot);
+        positions.retain(|&position| firsts[position] == position || is_uncounted(self.reads[position].slot));
+        let read = |&position: &usize| match firsts[position] == position {
+            true => self.reads[position].clone(),
+            false => Operation { kind: OperationKind::ReadBrief, ..self.reads[position].clone() },
+        };
         for positions in positions.chunks(KEYS_AT_ONCE) {
-            let reads = positions.iter().map(|&position| self.reads[position].clone()).collect();
+            let reads = positions.iter().map(read).collect();
             let found =
                 self.coordinator.start_with(self.quorum, reads, self.coordinator.replica.wall.now()).wait().await;
             positions.iter().zip(found).for_each(|(&position, outcome)| outcomes[position] = outcome);
