@@ -59,3 +59,20 @@ async fn the_repeated_reads_of_a_node_without_a_copy_count_for_eviction() {
     let counter: u8 = ask(&cluster, &format!("OBJECT FREQ {key}")).await[1..].parse().unwrap();
     assert!(counter > 18, "{counter}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_parts_of_searches_count_while_they_wait_for_other_searchers() {
+    let (_alone, cluster) = start(5, 1).await;
+    for number in 0..50 {
+        ask(&cluster, &format!("HSET doc:{number} text {}", "v".repeat(20_000))).await;
+    }
+    ask(&cluster, "FT.CREATE index SCHEMA size NUMERIC").await;
+    ask(&cluster, "FT.SEARCH index *").await;
+    set_key_limit(&cluster, 16 << 20);
+    cluster.delay(0, &[1, 2, 3, 4], 20);
+    let replies = cluster.connect(0).pipeline(&["FT.AGGREGATE index * LOAD *"; 60]).await;
+    let (refused, served): (Vec<_>, Vec<_>) =
+        replies.into_iter().flatten().partition(|reply| reply.starts_with("-OOM"));
+    assert!(served.iter().all(|reply| reply.len() > 1_000_000), "a reply lacks rows");
+    assert!((20..40).contains(&served.len()) && served.len() + refused.len() == 60, "{} were served", served.len());
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 use super::definitions::Defined;
+use super::held_parts::HeldParts;
 use super::indexes::{Indexes, require_quorum};
 use super::messages::{Failure, Order, Part, Task};
 use super::{remote, searcher};
@@ -15,6 +16,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::search::{Plan, SearchError, Shard};
 use crate::topology::{Shards, Topology};
+use crate::util::job::NO_ROOM;
 use crate::util::lanes::Owner;
 use crate::util::task::{boxed, join_all};
 
@@ -58,7 +60,29 @@ impl<'a> Gathering<'a> {
     }
 
     /// Has a task carried out for each shard once. `plan` is that of its search.
+    ///
+    /// Parts wait here for each other, and their sizes are not known beforehand. If they find no room, they are dropped, and gathered
+    /// again when it is the turn of this request. So no request keeps memory while it waits for more.
     pub(super) async fn gather(&mut self, task: &Task, plan: Option<&Arc<Plan>>) -> Result<Vec<Part>, Unserved> {
+        let (indexes, memory) = (self.indexes, &self.indexes.coordinator.replica.working_memory);
+        let held = HeldParts::new(memory, true);
+        let parts = self.attempt(task, plan, &held).await?;
+        let Some(need) = held.into_lack() else { return Ok(parts) };
+        drop(parts);
+        let _turn = indexes.large_gathering.lock().await;
+        if !memory.empty_reservation().wait_for(need).await {
+            return Err(CommandError::text(NO_ROOM).into());
+        }
+        Box::pin(self.attempt(task, plan, &HeldParts::new(memory, false))).await
+    }
+
+    /// The parts that `held` has kept.
+    async fn attempt(
+        &mut self,
+        task: &Task,
+        plan: Option<&Arc<Plan>>,
+        held: &HeldParts,
+    ) -> Result<Vec<Part>, Unserved> {
         let (indexes, shards) = (self.indexes, self.topology.shards());
         let mut left: Vec<Shard> = shards.iter().map(|(shard, _)| shard).collect();
         let (mut parts, mut failed, mut building) = (Vec::new(), Vec::new(), Vec::new());
@@ -83,12 +107,18 @@ impl<'a> Gathering<'a> {
                     false => boxed(remote::ask(indexes, *node, order)),
                 }
             };
-            let outcomes = join_all(assigned.iter().map(ask).collect()).await;
+            // The job of this node has reserved room for its part, and for a reply that needs no other.
+            let is_alone =
+                parts.is_empty() && matches!(assigned[..], [(node, _)] if node == indexes.coordinator.replica.number);
+            let keep = |part: Part| (is_alone || held.add(part.byte_len())).then_some(part);
+            let asked: Vec<_> =
+                assigned.iter().map(ask).map(|outcome| boxed(async { outcome.await.map(keep) })).collect();
+            let outcomes = join_all(asked).await;
             left.clear();
             for ((node, shards), outcome) in assigned.into_iter().zip(outcomes) {
                 match outcome {
                     Ok(part) => {
-                        parts.push(part);
+                        parts.extend(part);
                         continue;
                     }
                     Err(Failure::Refused(error)) => return Err(CommandError::text(error).into()),

@@ -40,6 +40,8 @@ pub(in crate::command) struct Indexes {
     pub(super) idle: IdleFollowers,
     pub(super) reading: Semaphore,
     pub(super) results: Results,
+    /// The turn of one search whose parts have found no room.
+    pub(super) large_gathering: tokio::sync::Mutex<()>,
     pub(super) cursors: Arc<Cursors>,
     pub(super) started_at: UnixMs,
 }
@@ -58,6 +60,7 @@ impl Indexes {
             reading: Semaphore::new(READING_FOLLOWERS_MAX),
             turns: Turns::default(),
             results: Results::default(),
+            large_gathering: ().into(),
             cursors: Arc::default(),
         }
     }

@@ -22,6 +22,7 @@ mod definitions;
 mod followed;
 mod follower;
 mod gathering;
+mod held_parts;
 mod idle;
 pub(in crate::command) mod indexes;
 mod info;
