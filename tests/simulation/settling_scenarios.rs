@@ -405,12 +405,14 @@ async fn two_nodes_without_a_link_do_not_interrupt_each_other_for_ever() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 30));
     unlink(&cluster, 0, 1).await;
-    for offset_ms in (0..240).step_by(20) {
+    for (offset_ms, key_count) in (0..240).step_by(20).flat_map(|offset_ms| [(offset_ms, 3), (offset_ms, 2)]) {
         let (abandoned, record) = (cluster.next_version(2), Database::INTERNAL.qualify(&[offset_ms]));
+        // Without a commit record, an attempt that is refused leaves no intent.
+        let keys = &[b"a", b"b", &record[..]][..key_count];
         for waited_ms in (0..).step_by(5) {
             for (node, begins_at_ms) in [(0, 0), (1, u64::from(offset_ms))] {
                 if waited_ms == begins_at_ms {
-                    cluster.deliver(2, node, begin(abandoned, &[b"a", b"b", &record]));
+                    cluster.deliver(2, node, begin(abandoned, keys));
                 }
                 cluster.deliver(2, node, PeerRequest::Read { key: b"a" });
             }

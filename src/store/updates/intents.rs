@@ -50,7 +50,7 @@ use super::intent_lists::{Intent, IntentLists};
 use super::large_intents::{Large, LargeIntents};
 use crate::database::Database;
 use crate::mutation::{Mutation, is_on};
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::Slot;
 use crate::store::changes::entry::Entry;
 use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_table::HashedKey;
@@ -357,14 +357,6 @@ impl LocalKvStore {
                 && keys.iter().all(|key| ballots_of(key).contains(ballot))
         };
         ballots_of(keys.first()?).iter().copied().filter(is_running).max()
-    }
-
-    /// The attempts of `node` to settle a key that are left undecided: when each began, and its ballot.
-    pub(crate) fn attempts_to_settle(&self, key: &[u8], node: NodeNumber) -> Vec<(UnixMs, Version)> {
-        let lists = self.intents.lists.lock();
-        let ballots = lists.by_key.ballots(self.hashed(key).hash).iter().copied();
-        let attempts = ballots.filter(|ballot| ballot.node() == node && lists.by_ballot[ballot].settles);
-        attempts.map(|ballot| (lists.by_ballot[&ballot].begun_at, ballot)).collect()
     }
 
     /// All transactions that may not be decided: the ballot, whether it settles others, and the keys.

@@ -23,9 +23,7 @@ use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::replica::SettleCause;
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
-use crate::time::UnixMs;
 use crate::timeouts::SETTLING_BACKOFF_TIMEOUTS;
-use crate::version::Version;
 
 impl UpdateEngine {
     /// Asks the replicas of these keys to settle them, in the order of their numbers and up to this node. Returns whether
@@ -53,8 +51,8 @@ impl UpdateEngine {
         if replica.topology.numbers().all(|node| self.is_linked(node)) || is_on(Mutation::SettlingHasNoBackoff) {
             return None;
         }
-        let interrupted = replica.store.attempts_to_settle(keys.first()?, replica.number);
-        backoff(&interrupted, replica.wall.now(), replica.config.request_timeout_ms)
+        let limit = replica.config.request_timeout() * SETTLING_BACKOFF_TIMEOUTS;
+        self.settling.back_off(&keys[0], Instant::now(), limit, replica.next_id().hash64())
     }
 
     /// The keys that this node has to leave out when it settles these, as they have no quorum. `None` if it can settle none.
@@ -88,16 +86,6 @@ impl UpdateEngine {
     }
 }
 
-/// The wait after these interrupted attempts, each given by its beginning and its ballot. The time from one attempt to the next grows
-/// by a random factor of up to three, so two nodes soon leave each other the time for a whole attempt, however far apart they are.
-fn backoff(interrupted: &[(UnixMs, Version)], now: UnixMs, request_timeout_ms: u64) -> Option<Duration> {
-    let last @ (last_at, ballot) = interrupted.iter().max()?;
-    let (previous_at, _) = interrupted.iter().filter(|&attempt| attempt != last).max()?;
-    let interval_ms = (last_at.0 - previous_at.0).min(request_timeout_ms * u64::from(SETTLING_BACKOFF_TIMEOUTS) / 3);
-    let next_interval_ms = fastrand::Rng::with_seed(ballot.hash64()).u64(interval_ms..=3 * interval_ms);
-    next_interval_ms.checked_sub(now.0.abs_diff(last_at.0)).map(Duration::from_millis)
-}
-
 /// How many transactions of a node may settle others at a time. More would make each other late.
 const RUNNING_MAX: usize = 256;
 
@@ -113,6 +101,9 @@ struct Running {
     owners: HashMap<Bytes, SmallVec<[Bytes; 1]>>,
     /// The last [`RUNNING_MAX`] that have succeeded: a hash of their keys, and until when a request for these is late.
     succeeded: VecDeque<(u64, Instant)>,
+    /// The first key and the beginning of those that have not succeeded while a link was down, the latest first. Intents do not serve
+    /// here, since an attempt whose writes were all refused leaves none.
+    interrupted: VecDeque<(Bytes, Instant)>,
 }
 
 struct NextKeys {
@@ -175,6 +166,20 @@ impl Settling {
         due.take(self.room()).collect()
     }
 
+    /// Notes a transaction with this first key, and returns its wait. From the third on, the time from one to the next grows by a
+    /// random factor of up to three. So two nodes soon leave each other the time for a whole attempt, however far apart they are.
+    fn back_off(&self, key: &Bytes, now: Instant, limit: Duration, seed: u64) -> Option<Duration> {
+        let interrupted = &mut self.0.lock().interrupted;
+        let mut earlier = interrupted.iter().filter(|(first, at)| first == key && now < *at + 2 * limit);
+        let wait = earlier.next().zip(earlier.next()).and_then(|(&(_, last), &(_, previous))| {
+            let factor = 1.0 + 2.0 * fastrand::Rng::with_seed(seed).f64();
+            (last + (last - previous).min(limit / 3).mul_f64(factor)).checked_duration_since(now)
+        });
+        interrupted.truncate(2 * RUNNING_MAX);
+        interrupted.push_front((key.clone(), now + wait.unwrap_or_default()));
+        wait
+    }
+
     /// Has these sorted keys settled. Returns whether they need a transaction of their own.
     pub(in crate::coordinator::update) fn begin(&self, keys: &[Bytes]) -> bool {
         let mut running = self.0.lock();
@@ -214,6 +219,7 @@ impl Settling {
     pub(in crate::coordinator::update) fn note_success(&self, current: &[Bytes], now: Instant) {
         let mut running = self.0.lock();
         let Some(began) = running.find(current).and_then(|owner| running.next[&owner].began) else { return };
+        running.interrupted.retain(|(key, _)| current.binary_search(key).is_err());
         running.succeeded.truncate(RUNNING_MAX - 1);
         running.succeeded.push_front((FixedState::default().hash_one(current), now + (now - began)));
     }
@@ -238,8 +244,6 @@ impl Settling {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ring::NodeNumber;
-    use crate::version::{Hlc, Incarnation};
 
     fn keys(names: &'static str) -> Vec<Bytes> {
         names.split(' ').map(Bytes::from).collect()
@@ -265,14 +269,14 @@ mod tests {
 
     #[test]
     fn the_backoff_begins_after_two_interrupted_attempts_and_is_bounded() {
-        let attempt =
-            |&ms: &u64| (UnixMs(ms), Version::new(Hlc::first_of(UnixMs(ms)), NodeNumber(0), Incarnation::FIRST));
-        let wait_ms = |times: &[u64], now| {
-            backoff(&times.iter().map(attempt).collect::<Vec<_>>(), UnixMs(now), 1_000).map(|wait| wait.as_millis())
+        let wait_ms = |times: &[u64]| {
+            let (settling, start, limit) = (Settling::default(), Instant::now(), Duration::from_secs(6));
+            let begin = |&ms: &u64| settling.back_off(&"a".into(), start + Duration::from_millis(ms), limit, ms);
+            times.iter().map(begin).collect::<Vec<_>>().pop()?.map(|wait| wait.as_millis())
         };
-        assert_eq!([wait_ms(&[], 0), wait_ms(&[100], 100), wait_ms(&[100, 200], 501)], [None; 3]);
-        assert!(matches!(wait_ms(&[1_100, 0, 1_000], 1_150), Some(50..=250)));
-        assert!(matches!(wait_ms(&[0, 60_000], 60_000), Some(2_000..=6_000)));
+        assert_eq!([&[0][..], &[100, 100], &[100, 200, 501], &[0, 60_000, 60_000]].map(wait_ms), [None; 4]);
+        assert!(matches!(wait_ms(&[1_000, 1_100, 1_150]), Some(50..=250)));
+        assert!(matches!(wait_ms(&[0, 9_000, 9_000]), Some(2_000..=6_000)));
     }
 
     #[test]
