@@ -70,7 +70,11 @@ async fn the_parts_of_searches_count_while_they_wait_for_other_searchers() {
     ask(&cluster, "FT.SEARCH index *").await;
     set_key_limit(&cluster, 16 << 20);
     cluster.delay(0, &[1, 2, 3, 4], 20);
-    let replies = cluster.connect(0).pipeline(&["FT.AGGREGATE index * LOAD *"; 60]).await;
+    let (mut client, large) = (cluster.connect(0), ["FT.AGGREGATE index * LOAD *"; 60]);
+    assert!(client.pipeline(&large).await.into_iter().all(|reply| reply.unwrap().len() > 1_000_000));
+    // After small replies, all searches of a pipeline begin at once.
+    client.pipeline(&["FT.SEARCH index * NOCONTENT"]).await;
+    let replies = client.pipeline(&large).await;
     let (refused, served): (Vec<_>, Vec<_>) =
         replies.into_iter().flatten().partition(|reply| reply.starts_with("-OOM"));
     assert!(served.iter().all(|reply| reply.len() > 1_000_000), "a reply lacks rows");

@@ -3,8 +3,10 @@
 use bytes::Bytes;
 
 use super::batch::RequestBatch;
+use super::batch::expected_replies;
 use super::batch::joined::JoinedCommand;
 use super::batch::quorum_errors::EncodedReply;
+use crate::codec::is_error;
 use crate::command::admin::client::registry::Client;
 use crate::command::admin::client::state::SessionState;
 use crate::command::server::Server;
@@ -55,5 +57,10 @@ pub(crate) async fn serve_searches(
     };
     let search_in = |command| if let JoinedCommand::Search(request) = command { Some(*request) } else { None };
     let searches = joined.commands.into_iter().filter_map(search_in).collect();
-    batch.query_replies.extend(Box::pin(search_all(caller, searches, Box::pin(left))).await);
+    let replies = Box::pin(search_all(caller, searches, Box::pin(left))).await;
+    // An error may stand for a reply that has found no room.
+    let size =
+        |reply: &EncodedReply| if is_error(&reply.bytes) { expected_replies::BYTES_MAX } else { reply.bytes.len() };
+    batch.expected_searches.get_or_insert_default().finish(replies.iter().map(size));
+    batch.query_replies.extend(replies);
 }

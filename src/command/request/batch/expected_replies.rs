@@ -1,4 +1,4 @@
-//! Ends a batch before the replies of its updates could outgrow the working memory. They leave together, so the later ones would be
+//! Ends a batch before the replies of its updates or searches could outgrow the working memory. They leave together, so the later ones would be
 //! refused for the earlier ones.
 //!
 //! The read window does not serve here: it begins small, which would cost each new connection round trips, and it learns of large
@@ -11,7 +11,7 @@ use crate::ring::Slot;
 use crate::time::UnixMs;
 
 /// A quarter of what a full node has for requests.
-const BYTES_MAX: usize = 8 << 20;
+pub(in crate::command) const BYTES_MAX: usize = 8 << 20;
 /// So many keys of an update are looked at.
 const KEYS_MAX: usize = 4;
 /// Estimates that were so many times too high are not made for the next batch.
@@ -41,7 +41,7 @@ impl ExpectedReplies {
 
     /// Ends a batch whose updates have had replies of these sizes.
     #[inline]
-    pub(super) fn finish(&mut self, sizes: impl ExactSizeIterator<Item = usize>) {
+    pub(in crate::command) fn finish(&mut self, sizes: impl ExactSizeIterator<Item = usize>) {
         if self.bytes == 0 {
             return;
         }

@@ -117,6 +117,8 @@ pub struct RequestBatch {
     /// How many of them may have large replies.
     large_replies: usize,
     pub(in crate::command) expected_replies: expected_replies::ExpectedReplies,
+    /// The same for searches, which few connections send.
+    pub(in crate::command) expected_searches: Option<Box<expected_replies::ExpectedReplies>>,
     /// The slots of the keys that they name.
     updated_slots: SmallVec<[Slot; 4]>,
     /// The request that the next batch continues, with keys in place of names.

@@ -47,7 +47,9 @@ pub(in crate::command) fn dispatch(context: &mut Context<'_>, id: CommandId) -> 
         if let Some(joined) = &mut context.batch.joined {
             joined.arguments += SEARCH_ARGUMENTS.saturating_sub(request.len());
         }
-        return Ok(Flow::Next);
+        let ends_batch =
+            context.server.node.memory.limit() > 0 && context.batch.expected_searches.get_or_insert_default().add(0);
+        return Ok(if ends_batch { Flow::Yield } else { Flow::Next });
     } else if id == CommandId::FtCreate && context.state.database != Database::DEFAULT {
         return Err(CommandError::text("Cannot create index on db != 0"));
     }
