@@ -143,14 +143,14 @@ impl<'a> Assigner<'a> {
         Some(id.node())
     }
 
-    /// Has the next updates of these keys proposed here, so that their messages and deltas follow those of this one on the same links.
-    pub(in crate::coordinator::update) fn keep_order(&mut self, keys: &[Bytes]) {
+    /// Has the next updates of the `ordered` ones among these keys proposed here, so that their messages and deltas follow on the same links.
+    pub(in crate::coordinator::update) fn keep_order(&mut self, keys: &[Bytes], ordered: &[Bytes]) {
         let keys = first_of(keys);
         // The ring sends all updates of one key to the same node.
         if (self.prefers_own || keys.len() > 1)
             && let Some(id) = self.own_id(keys)
         {
-            self.assign(id, self.replica.assignments.expiring(id, keys, self.now));
+            self.assign(id, self.replica.assignments.expiring(id, first_of(ordered), self.now));
         }
     }
 

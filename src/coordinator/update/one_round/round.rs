@@ -224,8 +224,12 @@ impl<'a> Round<'a> {
             if !queued.updates.is_empty()
                 && let Some(group) = computation.add(number, &mut self.computed)
             {
-                if group.messages.is_some() || group.keys(&self.computed).iter().any(|key| key.is_large) {
-                    assigner.keep_order(&self.computed.queued[number].keys);
+                let named = &self.computed.queued[number].keys;
+                let large = group.keys(&self.computed).iter().filter(|key| key.is_large).map(|key| &key.name);
+                if group.messages.is_some() || large.clone().any(|key| named.binary_search(key).is_err()) {
+                    assigner.keep_order(named, named);
+                } else if large.clone().next().is_some() {
+                    assigner.keep_order(named, &large.cloned().collect::<Vec<_>>());
                 }
                 self.groups.push(group);
             } else {

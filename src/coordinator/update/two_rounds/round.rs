@@ -326,7 +326,7 @@ impl Round<'_> {
         if arrivals.is_empty() && late_arrival.is_none() {
             self.answer(answers);
         } else {
-            Assigner::new(coordinator, Instant::now()).keep_order(&keys);
+            Assigner::new(coordinator, Instant::now()).keep_order(&keys, &keys);
             let answers = answers.collect();
             self.steps.push(task::boxed(async move {
                 for arrival in arrivals {
