@@ -26,6 +26,8 @@ pub struct BlockedClients {
     /// When the last wait began, in microseconds; no two of a node begin at the same time.
     pub(super) last_began: AtomicU64,
     pub(super) keys: BlockedKeys,
+    /// The keys of this node's queues that the nodes without a copy take for blocked.
+    pub(super) announced: BlockedKeys,
     /// The requests of this node that wait until blocked clients are served, by their numbers.
     pub(super) followers: Mutex<BTreeMap<u64, oneshot::Sender<Version>>>,
 }

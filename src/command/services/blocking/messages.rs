@@ -45,10 +45,14 @@ impl<'a> Outbox<'a> {
         }
     }
 
-    /// Adds a request for all nodes.
-    pub(super) fn add_for_all(&mut self, request: &WaitQueueRequest<'_>) {
+    /// Adds a request for each node that is wanted.
+    pub(super) fn add_for(&mut self, is_wanted: impl Fn(NodeNumber) -> bool, request: &WaitQueueRequest<'_>) {
         let Server { replica, coordinator, .. } = self.server;
-        coordinator.linked_nodes().chain([replica.number]).for_each(|node| self.add(node, request.clone()));
+        coordinator
+            .linked_nodes()
+            .chain([replica.number])
+            .filter(|&node| is_wanted(node))
+            .for_each(|node| self.add(node, request.clone()));
     }
 }
 

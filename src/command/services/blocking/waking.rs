@@ -10,7 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use crate::command::server::Server;
 use crate::handler::CurrentValue;
 use crate::peer::{Place, WaitQueueRequest};
-use crate::ring::Slot;
+use crate::ring::{NodeNumber, Slot};
 use crate::store::StoredRecord;
 
 use super::messages::{Outbox, entry};
@@ -58,12 +58,13 @@ async fn sweep(server: &Server) {
             wake_all(server, keys.iter().filter(needs_look));
             let blocked: Vec<_> = keys.iter().flat_map(|key| queues.lock().blocked_names(key)).collect();
             if !blocked.is_empty() {
-                Outbox::new(server)
-                    .add_for_all(&WaitQueueRequest::Blocked(blocked.iter().map(AsRef::as_ref).collect()));
+                let request = WaitQueueRequest::Blocked(blocked.iter().map(AsRef::as_ref).collect());
+                tell_all(server, &request, &mut Outbox::new(server));
             }
             yield_now().await;
         }
         server.clients.blocked.keys.sweep(Instant::now());
+        server.clients.blocked.announced.sweep(Instant::now());
     }
 }
 
@@ -86,12 +87,8 @@ fn wake(server: &Server, key: &Bytes, circumstances: &Circumstances<'_>, outbox:
         store.awaited_keys.remove(key);
     }
     drop(queues);
-    for (name, is_blocked) in names.iter().filter(|(name, is_blocked)| *is_blocked != blocked.keys.contains(name)) {
-        outbox.add_for_all(&match is_blocked {
-            true => WaitQueueRequest::Blocked(vec![name]),
-            false => WaitQueueRequest::Unblocked(name),
-        });
-    }
+    let served = followers.iter().map(|&(node, _)| node).chain(waves.iter().flatten().map(|id| id.node));
+    announce(server, Slot::of_key(key), &names, served, outbox);
     for (node, number) in followers {
         outbox.add(
             node,
@@ -109,4 +106,45 @@ fn wake(server: &Server, key: &Bytes, circumstances: &Circumstances<'_>, outbox:
             outbox.add(id.node, WaitQueueRequest::WakeInWave(entry(id, key), proposer, Place { wave, rank, size }));
         }
     }
+}
+
+/// Tells the nodes which of these names have blocked clients. In a busy queue that changes with every few jobs, so nodes without a
+/// copy learn of the end only when one of them is among the `served`. Until then their entries cost them nothing.
+fn announce(
+    server: &Server,
+    slot: Slot,
+    names: &[(Bytes, bool)],
+    mut served: impl Iterator<Item = NodeNumber>,
+    outbox: &mut Outbox<'_>,
+) {
+    let (replica, blocked) = (&server.replica, &server.clients.blocked);
+    let has_copy = |node| node == replica.number || replica.topology.replicas(slot).contains(node);
+    let serves_others = served.any(|node| !has_copy(node));
+    for (name, is_blocked) in names {
+        let has_changed = *is_blocked != blocked.keys.contains(name);
+        let tells_all = if *is_blocked { !blocked.announced.contains(name) } else { serves_others };
+        if !has_changed && !tells_all {
+            continue;
+        }
+        let request =
+            if *is_blocked { WaitQueueRequest::Blocked(vec![name]) } else { WaitQueueRequest::Unblocked(name) };
+        if tells_all {
+            tell_all(server, &request, outbox);
+        } else {
+            outbox.add_for(has_copy, &request);
+        }
+    }
+}
+
+fn tell_all(server: &Server, request: &WaitQueueRequest<'_>, outbox: &mut Outbox<'_>) {
+    let announced = &server.clients.blocked.announced;
+    match request {
+        // It is swept before the entries of the other nodes expire.
+        WaitQueueRequest::Blocked(names) => {
+            announced.insert(names, Instant::now() + server.replica.config.request_timeout());
+        }
+        WaitQueueRequest::Unblocked(name) => announced.remove(name),
+        _ => {}
+    }
+    outbox.add_for(|_| true, request);
 }
