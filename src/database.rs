@@ -7,11 +7,16 @@
 //! The prefix ends with its own CRC16, which brings the checksum back to 0, and has no brace. So a key has the slot of
 //! its name in every database.
 //!
+//! A name to which a [rule](crate::hash_tags) gives a hash tag has a longer prefix: that of database 0, the tag in braces, and the
+//! number of its database. No other key has a brace behind that prefix.
+//!
 //! Release 0.2.0 knows only the *basic* databases, 0 to 15. It would take the keys of an *extended* one for names in database 0.
+
+use std::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::ring::crc16;
+use crate::ring::{SLOT_COUNT, Slot, crc16, crc16_preimage};
 
 /// What every prefix begins with; no text in UTF-8 does. The code of the database and the checksum follow.
 const MAGIC: [u8; 4] = [0xff, 0xc0, 0xdb, 0xfe];
@@ -22,6 +27,53 @@ const GROUP_SIZE: u8 = 16;
 const GROUP_STEP: u8 = 3;
 /// The code of [`Database::INTERNAL`], which follows those of the first group.
 const INTERNAL_CODE: [u8; 2] = [1, GROUP_SIZE];
+
+/// What the prefix of a key with a [`Tag`] begins with, and its length.
+const TAGGED: [u8; PREFIX_BYTES + 1] = *b"\xff\xc0\xdb\xfe\x01\x00\x1a\x79{";
+const TAGGED_PREFIX_BYTES: usize = TAGGED.len() + 4;
+
+/// What stands before a name in its key.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Prefix {
+    bytes: [u8; TAGGED_PREFIX_BYTES],
+    len: u8,
+}
+
+impl Prefix {
+    #[inline]
+    fn of(parts: &[&[u8]]) -> Self {
+        let mut prefix = Self::default();
+        for &byte in parts.iter().copied().flatten() {
+            prefix.bytes[usize::from(prefix.len)] = byte;
+            prefix.len += 1;
+        }
+        prefix
+    }
+}
+
+impl Deref for Prefix {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.bytes[..self.len.into()]
+    }
+}
+
+/// The hash tag in the prefix of a key: two bytes that have the slot of the tag for which they stand.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Tag([u8; 2]);
+
+impl Tag {
+    pub(crate) fn of(slot: Slot) -> Self {
+        let mut candidates = (slot.number()..=u16::MAX).step_by(SLOT_COUNT.into()).map(crc16_preimage);
+        Self(candidates.find(|bytes| !bytes.contains(&b'}')).expect("each slot has such bytes"))
+    }
+
+    pub(crate) fn slot(self) -> Slot {
+        Slot::of_key(&self.0)
+    }
+}
 
 /// One of the databases that SELECT chooses from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -67,16 +119,20 @@ impl Database {
         self.0
     }
 
-    /// The key that `name` has in this database.
+    /// The key that `name` has in this database, unless a rule gives it a hash tag.
     #[must_use]
     pub fn qualify(self, name: &[u8]) -> Bytes {
-        [self.prefix_for(name).as_slice().as_flattened(), name].concat().into()
+        [&*self.prefix_for(name, None), name].concat().into()
     }
 
-    /// What stands before `name` in its key, if anything.
-    #[must_use]
-    pub fn prefix_for(self, name: &[u8]) -> Option<[u8; PREFIX_BYTES]> {
-        (self != Self::DEFAULT || has_prefix(name)).then(|| self.prefix())
+    /// What stands before `name` in its key. Internal keys get no tag.
+    #[inline]
+    pub(crate) fn prefix_for(self, name: &[u8], tag: Option<Tag>) -> Prefix {
+        match (tag, u8::try_from(self.0)) {
+            (Some(Tag(tag)), Ok(number)) => Prefix::of(&[&TAGGED, &tag, &[b'}', number]]),
+            _ if self != Self::DEFAULT || has_prefix(name) => Prefix::of(&[&self.prefix()]),
+            _ => Prefix::default(),
+        }
     }
 
     fn prefix(self) -> [u8; PREFIX_BYTES] {
@@ -130,6 +186,9 @@ fn split(key: &[u8]) -> Option<(Database, &[u8])> {
 
 #[cold]
 fn split_prefix(key: &[u8]) -> Option<(Database, &[u8])> {
+    if let Some([_, _, b'}', number, name @ ..]) = key.strip_prefix(&TAGGED) {
+        return Some((Database((*number).into()), name));
+    }
     let (prefix, name) = key.split_first_chunk::<PREFIX_BYTES>()?;
     let database = Database::of_code([prefix[MAGIC.len()], prefix[MAGIC.len() + 1]])?;
     (*prefix == database.prefix()).then_some((database, name))
@@ -153,7 +212,22 @@ mod tests {
     }
 
     #[test]
+    fn a_key_with_a_tag_has_the_slot_of_that() {
+        assert_eq!(TAGGED[..PREFIX_BYTES], Database::DEFAULT.prefix());
+        for (slot, database) in Slot::all().zip((0..Database::COUNT).map(Database).cycle()) {
+            let key = [&*database.prefix_for(b"{}k", Some(Tag::of(slot))), b"{}k"].concat();
+            assert_eq!((Slot::of_key(&key), Tag::of(slot).slot()), (slot, slot));
+            assert_eq!((Database::of(&key), name_of(&key)), (database, &b"{}k"[..]));
+            assert_eq!(name_of(&Database::DEFAULT.qualify(&key)), key, "no name reaches it");
+        }
+    }
+
+    #[test]
     fn prefixes_never_change() {
+        assert_eq!(
+            Database(3).prefix_for(b"k", Some(Tag::of(Slot::of_key(b"mail"))))[PREFIX_BYTES..],
+            *b"{\xa4\x85}\x03"
+        );
         for (database, head) in [
             (Database(1), b"\xff\xc0\xdb\xfe\x01\x01"),
             (Database(15), b"\xff\xc0\xdb\xfe\x01\x0f"),

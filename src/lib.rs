@@ -51,6 +51,8 @@ pub mod flush;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod handler;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod hash_tags;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod http;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod ledger;

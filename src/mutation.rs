@@ -257,6 +257,20 @@ pub enum Mutation {
     DecisionWaitsBehindClaim,
     /// A request gives up although the work that it waits for goes on.
     DeadlineIgnoresProgress,
+    /// The rules for hash tags change while requests still use keys of the former ones.
+    RulesChangeUnderRequests,
+    /// Requests do not wait for keys that move to another hash tag.
+    MovingKeysAreServed,
+    /// A script does not look under the former key of a name that it computes.
+    ScriptMissesFormerKey,
+    /// A transaction keeps the keys with which it was queued under former rules.
+    QueueKeepsFormerKeys,
+    /// So does a blocked client.
+    WaiterKeepsFormerKeys,
+    /// A SCAN goes on where it was although keys have moved.
+    ScanIgnoresNewRules,
+    /// A replica takes for granted that the first one moves their keys.
+    OnlyFirstReplicaMoves,
     /// Work on other keys extends the deadline of a request that may be stuck.
     AnyProgressExtendsDeadline,
     /// Long replies stay in their entries, so that a full ledger drops the entries of others for them.
@@ -575,6 +589,13 @@ impl Mutation {
         Self::ClaimIsNotPassedOn,
         Self::DecisionWaitsBehindClaim,
         Self::DeadlineIgnoresProgress,
+        Self::RulesChangeUnderRequests,
+        Self::MovingKeysAreServed,
+        Self::ScriptMissesFormerKey,
+        Self::QueueKeepsFormerKeys,
+        Self::WaiterKeepsFormerKeys,
+        Self::ScanIgnoresNewRules,
+        Self::OnlyFirstReplicaMoves,
         Self::AnyProgressExtendsDeadline,
         Self::RepliesPushOutEntries,
         Self::PipelineIsDistributedTransaction,

@@ -11,8 +11,8 @@ use crate::database::{Database, name_of};
 
 /// A longer name is cut.
 const NAME_BYTES_MAX: usize = 96;
-/// So much of a key is kept. That leaves room for its database, and shows whether its name is cut.
-pub(crate) const KEPT_BYTES_MAX: usize = NAME_BYTES_MAX + 16;
+/// So much of a key is kept. That leaves room for its prefix, and shows whether its name is cut.
+pub(crate) const KEPT_BYTES_MAX: usize = NAME_BYTES_MAX + 22;
 
 /// As much of a key or a name as is needed to show it.
 #[inline]

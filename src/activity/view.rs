@@ -5,10 +5,14 @@ use serde::Serialize;
 use super::findings::{self, Finding};
 use super::report::{Contention, Failed, Figures, Name, Phases, Rate, Report, Request, Tables};
 use super::{keep_largest, keep_largest_of_each};
+use crate::hash_tags::Library;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct View {
     pub(crate) findings: Vec<Finding>,
+    /// The command that would spare job queues their distributed transactions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) advice: Option<String>,
     pub(crate) nodes: Vec<Node>,
     /// The time of all recent commands.
     pub(crate) phases_usec: Phases,
@@ -36,7 +40,10 @@ impl View {
             figures: report.as_ref().ok().map(|report| report.figures),
             error: report.as_ref().err().cloned(),
         };
+        let prefixes =
+            tables.distributed_prefixes.iter().filter_map(|row| row.name.as_ref()).filter(|name| !name.contains('{'));
         Self {
+            advice: Library::advice(&prefixes.filter_map(|prefix| Library::of(prefix.as_bytes())).collect()),
             findings: findings::of(&reports, &tables).into_iter().chain(missing).collect(),
             nodes: nodes.iter().map(node).collect(),
             phases_usec: Phases::of(|phase| reports.iter().map(|(_, report)| report.phases.get(phase)).sum()),

@@ -19,6 +19,7 @@ use super::set::SetArguments;
 use super::setting_flags::SettingFlags;
 use super::simulate::SimulateArguments;
 use super::status::{LoginArguments, StatusArguments};
+use super::tags::TagsArguments;
 use super::top::TopArguments;
 use super::transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
 
@@ -140,6 +141,8 @@ pub enum Command {
     Leave(LeaveArguments),
     /// Change settings of all nodes of a running cluster, also of absent and future ones
     Set(SetArguments),
+    /// Keep the keys of a job queue or another application on the same nodes, by rules for their prefixes
+    Tags(TagsArguments),
     /// Go on without members that are lost for good, even the majority; writes that they alone had are lost
     Recover(RecoverArguments),
     /// Give up the join, leave, replacement or change of settings that is under way

@@ -130,7 +130,16 @@ impl JoinArguments {
         let mut errors = Vec::new();
         for seed in &self.serve.seeds {
             match block_on(ask(seed, &access, "JOIN", &words)) {
-                Ok(json) => return TopologyFile::parse(json.as_bytes()).map_err(failure),
+                Ok(json) => {
+                    let topology = TopologyFile::parse(json.as_bytes()).map_err(failure)?;
+                    // A seed of 0.4.0 has no advice, and the user may lack the permission for it.
+                    if topology.state.begins_to_divide_keys()
+                        && let Ok(advice) = block_on(ask(seed, &access, "TAGS", &["ADVICE".to_owned()]))
+                    {
+                        warn(advice.lines().map(String::from).collect::<Vec<_>>());
+                    }
+                    return Ok(topology);
+                }
                 // Every supported release knows all of these options.
                 Err(error) if error.message.ends_with("syntax error") => {
                     errors.push(format!("{seed} {UNSUPPORTED_RELEASE}"));

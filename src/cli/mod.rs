@@ -29,6 +29,7 @@ mod simulate;
 mod spelling;
 mod status;
 mod strict_names;
+mod tags;
 mod tls_arguments;
 mod top;
 mod transfer;
@@ -51,6 +52,7 @@ pub use serve::ServeOptions;
 pub use set::SetArguments;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
+pub use tags::TagsArguments;
 pub use top::TopArguments;
 pub use transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments, chain};
 
@@ -112,6 +114,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Pod { pod, settings }) => return pod::run(pod, settings, config, serve),
         Some(Command::Leave(arguments)) => arguments.run(config)?,
         Some(Command::Set(arguments)) => arguments.run(config)?,
+        Some(Command::Tags(arguments)) => arguments.run(config)?,
         Some(Command::Recover(arguments)) => arguments.run(config)?,
         Some(Command::Cancel(arguments)) => arguments.run("CANCEL", &[], config)?,
         Some(Command::Import(arguments)) => transfer::import(&arguments, config)?,

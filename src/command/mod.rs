@@ -90,3 +90,4 @@ pub(crate) use services::pubsub::subscriber::Subscriber;
 pub(crate) use services::pubsub::unsubscribe_from_all;
 pub(crate) use services::scripting::functions::replication::replicate_functions;
 pub(crate) use services::search::{load_indexes, maintain_indexes};
+pub(crate) use services::tags::{follow_rules, holding};

@@ -13,6 +13,7 @@ use super::nodes::NodeTables;
 use super::numeric_setting::{NAME_BYTES_MAX, NumericSetting, SECRET_BYTES_MAX};
 use super::raw::{Document, Entry, RawFile, decode, line_number_at};
 use super::{ClusterConfig, ConfigError, Kind, LoadedConfig, Section, Setting, Source, defaults};
+use crate::hash_tags::{HashTags, RuleChange};
 use crate::ring::NodeNumber;
 
 const OUTPUT_LIMITS_EXAMPLE: &str = "normal 256mb 64mb 60";
@@ -106,8 +107,9 @@ impl ClusterConfig {
         document.settings(&raw, Section::Server, &mut config)?;
         let NodeTables { nodes, ports, zones } = document.nodes(raw.nodes.take())?;
         let users = document.users(raw.users.take().unwrap_or_default())?;
+        let hash_tags = document.hash_tags(&raw)?;
         // No file can set a write quorum of 0, so that stands for the default until the replication factor is known.
-        config.cluster = Self { nodes, ports, zones, users, write_quorum: 0, ..config.cluster };
+        config.cluster = Self { nodes, ports, zones, users, hash_tags, write_quorum: 0, ..config.cluster };
         config.cluster.replication_factor = defaults::REPLICATION_FACTOR.min(node_count(&config.cluster));
         document.settings(&raw, Section::Cluster, &mut config)?;
         if config.cluster.write_quorum == 0 {
@@ -139,6 +141,24 @@ fn read(path: &Path, file: &str) -> Result<String, ConfigError> {
 }
 
 impl Document<'_> {
+    /// The rules of `[hash_tags]`.
+    fn hash_tags(self, raw: &RawFile) -> Result<HashTags, ConfigError> {
+        let mut rules = HashTags::default();
+        for (tag, entry) in raw.hash_tags.iter().flat_map(|table| &table.0) {
+            let advice = "write a list of prefixes or libraries instead, such as `[\"mail:\"]` or `[\"@celery\"]`";
+            let texts = entry
+                .get_ref()
+                .as_array()
+                .and_then(|list| list.iter().map(|text| text.as_str().map(String::from)).collect());
+            let rule = RuleChange::Add(
+                tag.get_ref().clone(),
+                texts.ok_or_else(|| self.wrong_type(tag.get_ref(), entry, advice))?,
+            );
+            rules = rules.after(&[rule]).map_err(|mistake| self.error_at(entry.span(), mistake))?;
+        }
+        Ok(rules)
+    }
+
     /// Puts the values of one table into `config`.
     fn settings(self, raw: &RawFile, section: Section, config: &mut LoadedConfig) -> Result<(), ConfigError> {
         for setting in Setting::all().filter(|setting| setting.section == section) {

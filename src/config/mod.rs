@@ -32,6 +32,7 @@ mod values;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::hash_tags::HashTags;
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 use crate::util::vec_map::VecMap;
 
@@ -117,6 +118,8 @@ pub struct ClusterConfig {
     pub ports: VecMap<NodeId, NodePorts>,
     /// The zone of each node, or of none. The replicas of a slot lie in as many zones as there are.
     pub zones: VecMap<NodeId, String>,
+    /// The rules of `[hash_tags]`, with which the cluster begins.
+    pub hash_tags: HashTags,
     /// How many bytes a node copies in a second when members change. Nodes may differ in it. 32 MiB by default.
     pub move_rate: u64,
     /// What a node does at its `maxmemory`. It is not among [`Self::peer_settings`], so it can be changed node by node.
@@ -193,6 +196,7 @@ impl ClusterConfig {
             nodes: vec![node],
             ports: VecMap::new(),
             zones: VecMap::new(),
+            hash_tags: HashTags::default(),
             move_rate: defaults::MOVE_RATE,
             waits_for_data: false,
             maxmemory_policy: MaxmemoryPolicy::default(),
@@ -250,6 +254,7 @@ impl ClusterConfig {
         // Which node is in which zone shows in the fingerprint of the ring.
         let zones = self.zones.values().collect::<BTreeSet<_>>().len();
         settings.extend((zones > 0).then(|| ("zones", zones.to_string())));
+        settings.extend((!self.hash_tags.is_empty()).then(|| ("hash_tags", self.hash_tags.to_string())));
         settings
     }
 

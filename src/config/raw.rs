@@ -29,6 +29,7 @@ pub(super) struct RawFile {
     server: Option<Table<RawSettings>>,
     pub(super) nodes: Option<Spanned<Vec<Spanned<Table<RawNode>>>>>,
     pub(super) users: Option<Vec<Spanned<Table<RawUser>>>>,
+    pub(super) hash_tags: Option<Table<RawSettings>>,
 }
 
 impl RawFile {
@@ -47,8 +48,8 @@ impl RawFile {
     }
 }
 
-/// `[cluster]` or `[server]`.
-type RawSettings = BTreeMap<Spanned<String>, Spanned<Value>>;
+/// `[cluster]`, `[server]` or `[hash_tags]`.
+pub(super) type RawSettings = BTreeMap<Spanned<String>, Spanned<Value>>;
 
 /// `[[nodes]]`.
 #[derive(serde::Deserialize)]

@@ -105,11 +105,13 @@ impl Identity {
             .enumerate()
             .map(|(number, node)| format!("{number}={}{}", node.id, zone(&node.id)))
             .collect();
+        // Earlier releases would pass over a field of its own.
+        let rules = (!config.hash_tags.is_empty()).then(|| format!(" with [hash_tags] {}", config.hash_tags));
         let fields = [
             ("cluster", config.name.clone()),
             ("node", topology.name(node).to_owned()),
             ("epoch", "0".to_owned()),
-            ("members", members.join(",")),
+            ("members", members.join(",") + &rules.unwrap_or_default()),
             ("replication_factor", config.replication_factor.to_string()),
             ("virtual_nodes", config.virtual_nodes.to_string()),
         ];

@@ -64,7 +64,7 @@ pub enum OpenError {
     /// A file is of another node or cluster.
     #[error(
         "{file} was written with {name} '{theirs}', but this node has '{ours}'; start it as it was, or with an empty \
-         directory. `ringkv backup` and `ringkv import` move data to another cluster"
+         directory. `ringkv set` and `ringkv tags` change a running cluster. `ringkv backup` and `ringkv import` move data to another cluster"
     )]
     Foreign {
         /// Its name.

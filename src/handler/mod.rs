@@ -84,7 +84,7 @@ pub struct UpdateContext<'a> {
     /// How the keys change. Empty at first.
     pub changes: Changes,
     /// Keys that the update needs besides its own, because it has found out about them only now. If there are any, this
-    /// call has no effect, and the update starts again with them behind its other keys.
+    /// call has no effect, and the update starts again with them behind its other keys. The caller adds the hash tags that rules give them.
     pub more_keys: Vec<Bytes>,
     /// The versions of this node's own copies of [`Self::more_keys`], as far as the call has gone on with these. If it has
     /// with all, its changes and its reply are those that follow from these versions.

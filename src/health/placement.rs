@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Serialize};
 
+use crate::hash_tags::HashTags;
 use crate::ring::{Layout, NodeNumber};
 
 /// A ring, and which node is which on it.
@@ -13,6 +14,8 @@ use crate::ring::{Layout, NodeNumber};
 pub(crate) struct Placement {
     pub(crate) numbers: BTreeMap<String, NodeNumber>,
     pub(crate) layout: Layout,
+    #[serde(default, skip_serializing_if = "HashTags::is_empty")]
+    pub(crate) hash_tags: HashTags,
 }
 
 impl Placement {

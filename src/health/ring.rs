@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::node_report::NodeReport;
 use super::placement::Placement;
 use crate::config::{NODES_MAX, VIRTUAL_NODES};
+use crate::hash_tags::HashTags;
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 use crate::util::vec_map::VecMap;
 
@@ -16,7 +17,11 @@ pub(crate) fn reported_ring(report: &NodeReport, ids: &BTreeSet<&str>) -> Option
     let by_names = || {
         let ids: Vec<NodeId> = ids.iter().take(NODES_MAX).map(|id| NodeId::from(*id)).collect();
         let layout = Layout::new(&ids, report.virtual_nodes, report.replication_factor);
-        Placement { numbers: layout.nodes.iter().map(|node| (node.label.clone(), node.number)).collect(), layout }
+        Placement {
+            numbers: layout.nodes.iter().map(|node| (node.label.clone(), node.number)).collect(),
+            layout,
+            hash_tags: HashTags::default(),
+        }
     };
     let placement = report.placement.clone().unwrap_or_else(by_names);
     let layout = &placement.layout;

@@ -63,6 +63,12 @@ const fn remainder(byte: u16) -> u16 {
     crc
 }
 
+/// The two bytes that have this checksum.
+pub(crate) fn crc16_preimage(checksum: u16) -> [u8; 2] {
+    // Runs the shift register backwards through 16 bits.
+    (0..16).fold(checksum, |sum, _| if sum & 1 == 1 { (sum ^ 0x1021) >> 1 | 0x8000 } else { sum >> 1 }).to_be_bytes()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -22,6 +22,7 @@ mod zones;
 
 pub(crate) use cache::cached_ring;
 pub use crc16::crc16;
+pub(crate) use crc16::crc16_preimage;
 pub use fingerprint::RingFingerprint;
 pub use hash_ring::{HashRing, Share, VirtualNode};
 pub use layout::{Layout, Overrides, RingNode};
@@ -29,6 +30,7 @@ pub use node::{NodeId, NodeNumber};
 pub use node_table::NodeTable;
 pub use preference::PreferenceList;
 pub use scan_position::ScanPosition;
+pub(crate) use slot::has_hash_tag;
 pub use slot::{SLOT_COUNT, Slot};
 pub use token::Token;
 

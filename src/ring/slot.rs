@@ -3,7 +3,7 @@
 //! The rule from key to slot is Redis' own to the bit, so that a client that knows Redis Cluster can go straight to a
 //! node that holds the key.
 
-use super::crc16::crc16;
+use super::crc16::{crc16, crc16_preimage};
 
 /// How many slots there are: the number that every cluster-aware Redis client knows.
 pub const SLOT_COUNT: u16 = 16384;
@@ -26,9 +26,7 @@ impl Slot {
     /// The two bytes that bring `name` into this slot when they are appended to it. It must have no brace.
     #[must_use]
     pub fn suffix_for(self, name: &[u8]) -> [u8; 2] {
-        // Runs the checksum's shift register backwards through 16 bits.
-        let before = (0..16).fold(self.0, |sum, _| if sum & 1 == 1 { (sum ^ 0x1021) >> 1 | 0x8000 } else { sum >> 1 });
-        (before ^ crc16(name)).to_be_bytes()
+        (u16::from_be_bytes(crc16_preimage(self.0)) ^ crc16(name)).to_be_bytes()
     }
 
     /// The slot of `key`: of its `{hash tag}` if it has one, else of all of it. Keys with the same tag share a slot.
@@ -62,6 +60,12 @@ impl Slot {
     pub fn as_usize(self) -> usize {
         usize::from(self.0 % SLOT_COUNT)
     }
+}
+
+/// Whether a name has a `{hash tag}`.
+#[inline]
+pub(crate) fn has_hash_tag(name: &[u8]) -> bool {
+    hashed_part(name).len() < name.len()
 }
 
 /// The position of the first `wanted` byte. It looks at eight bytes at a time, which is quicker than `memchr` for keys of usual length.

@@ -15,9 +15,9 @@ const LOAD_PER_MILLE: usize = 1005;
 const OVERRIDES_MAX: usize = 1500;
 
 impl Layout {
-    /// The overrides with which this ring follows `before`.
+    /// The overrides with which this ring follows `before`. The `pinned` slots move only if their nodes leave, or zones require it.
     #[must_use]
-    pub fn overrides_after(&self, before: &Self) -> Overrides {
+    pub fn overrides_after(&self, before: &Self, pinned: &[Slot]) -> Overrides {
         if (self.replicas(), self.virtual_nodes) != (before.replicas(), before.virtual_nodes) {
             return Overrides::default();
         }
@@ -25,7 +25,7 @@ impl Layout {
             return before.overrides.clone();
         }
         let target = HashRing::of(&Self { overrides: Overrides::default(), ..self.clone() });
-        let mut plan = Plan::new(self, before, &target);
+        let mut plan = Plan { pinned, ..Plan::new(self, before, &target) };
         let joined = self.numbers().filter(|node| plan.is_new[node.as_usize()]);
         let means = plan.zones.mean_shares(self.replicas());
         let (holes, shares) = (plan.holes(), joined.map(|node| means[plan.zones.of(node)] - 1).sum());
@@ -52,6 +52,7 @@ struct Plan<'a> {
     layout: &'a Layout,
     target: &'a HashRing,
     zones: Zones,
+    pinned: &'a [Slot],
     /// By slot, its replicas in any order.
     lists: Vec<Vec<NodeNumber>>,
     /// The slots whose replicas were not those of the target at first. No other slot changes.
@@ -95,7 +96,7 @@ impl<'a> Plan<'a> {
         }
         let mut is_new = vec![true; loads.len()];
         heirs.iter().flatten().for_each(|node| is_new[node.as_usize()] = false);
-        Self { layout, target, zones, lists, differing, loads, is_new, limits, moves: 0, misplaced }
+        Self { layout, target, zones, pinned: &[], lists, differing, loads, is_new, limits, moves: 0, misplaced }
     }
 
     fn holes(&self) -> usize {
@@ -134,7 +135,7 @@ impl<'a> Plan<'a> {
     /// Whether `to` may take the place of `from` among the replicas of `slot`.
     fn may_move(&self, slot: Slot, from: NodeNumber, to: NodeNumber) -> bool {
         let others: Vec<_> = self.list(slot).iter().copied().filter(|&node| node != from).collect();
-        from != to && self.zones.admits(&others, to)
+        from != to && !self.pinned.contains(&slot) && self.zones.admits(&others, to)
     }
 
     /// Gives each slot all its replicas, and spreads them over the zones.

@@ -46,7 +46,7 @@ impl Cluster {
         let before = self.layout.clone();
         change(&mut self.layout.nodes, self.next_number);
         self.next_number += 1;
-        self.layout.overrides = self.layout.overrides_after(&before);
+        self.layout.overrides = self.layout.overrides_after(&before, &[]);
         assert!(self.layout.overrides.0.len() <= OVERRIDES_MAX);
         let before = std::mem::replace(&mut self.ring, HashRing::of(&self.layout));
         self.largest_share = self.loads().iter().map(|load| load / self.mean()).fold(self.largest_share, f64::max);

@@ -13,8 +13,8 @@ use super::directory::{NodeDirectory, restore};
 use super::error::ServeError;
 use crate::command::{
     ClusterPolicy, Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, evict_clients,
-    expire_captures, load_indexes, load_settings, maintain_indexes, replicate_functions, replicate_settings,
-    replicate_users, start_notifications, track_remote_keys, wake_clients,
+    expire_captures, follow_rules, load_indexes, load_settings, maintain_indexes, replicate_functions,
+    replicate_settings, replicate_users, start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{ClusterConfig, Secret};
 use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
@@ -156,6 +156,7 @@ impl Instance {
         let interval = self.server.settings.anti_entropy_interval();
         self.spawn_background(membership::run(node(), peers(), interval, self.small_files.clone()));
         self.spawn_background(track_remote_keys(server()));
+        self.spawn_background(follow_rules(server()));
         self.spawn_background(accept::close_idle(server()));
         self.spawn_background(evict_clients(server()));
         self.spawn_background(run_outbox(server()));

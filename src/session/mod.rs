@@ -291,6 +291,9 @@ impl Session {
             }
             match end {
                 BatchEnd::Drained | BatchEnd::Close => return Ok(end),
+                BatchEnd::Continue if self.batch.is_held => {
+                    paused_at = Some(Box::pin(self.wait_for_rules(killed)).await);
+                }
                 // After long work for one client, other sessions run first.
                 BatchEnd::Continue
                 | BatchEnd::Deferred(_)
@@ -388,6 +391,9 @@ impl Session {
         if !is_complete {
             let queued = phases.map_or(Duration::ZERO, |phases| began - phases.began);
             end = Box::pin(self.serve_last_command(end, (began, queued), killed)).await?;
+        }
+        if self.resume_at.is_none_or(|argument| argument == 0) {
+            self.client.progress.end_using_keys();
         }
         if is_activity {
             sampling::count(&self.server, &self.client, self.state.database, &self.requests, first);
@@ -516,8 +522,12 @@ impl Session {
     /// compiled separately from the state machine around it, with [`command::dispatch`] inlined.
     #[inline(never)]
     fn dispatch_batch(&mut self, now: UnixMs) -> BatchEnd {
-        let store = &self.server.replica.store;
+        self.client.progress.begin_using_keys(now);
         self.state.begin_batch(|| self.requests.may_contain_prefix());
+        if self.server.replica.topology.has_tags() {
+            self.look_up_rules();
+        }
+        let store = &self.server.replica.store;
         self.batch.requests_left = self.requests.left();
         let (mut served, pause) = (0, self.server.pause.scope());
         let end = loop {
@@ -559,7 +569,9 @@ impl Session {
                 Flow::Barrier => {
                     self.resume_at = Some(from);
                     // Further commands would wait with it, so it may be worth an update of its own.
-                    let saves_round_trip = self.batch.has_strict_update_of(slot) && !self.requests.has_many_left();
+                    let saves_round_trip =
+                        self.batch.saves_round_trip(&server.coordinator, lookahead::first_argument(&request))
+                            && !self.requests.has_many_left();
                     if (saves_round_trip || self.requests.goes_on(self.batch.has_runs()))
                         && self.batch.note_that_it_goes_on()
                     {

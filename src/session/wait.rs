@@ -12,13 +12,13 @@ use tokio::time::{Instant, sleep};
 use super::connection::{Connection, Received};
 use super::durability::{HELD_BYTES_MAX, await_disk};
 use super::read_ahead::InputLimits;
-use super::{BatchEnd, Session, log_loss};
+use super::{BatchEnd, Session, log_loss, timing};
 use crate::codec::reply;
-use crate::command::Purpose;
 use crate::command::{
     self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, Statistics,
     WaitRequest,
 };
+use crate::command::{Purpose, holding};
 use crate::coordinator::{Cost, Outcomes, pass_throttle};
 use crate::mutation::{Mutation, is_on};
 use crate::time::UnixMs;
@@ -129,6 +129,33 @@ impl Session {
         command::serve_joined(server, client, state, batch).await;
     }
 
+    /// Notes what the rules for hash tags mean for the next batch.
+    #[inline(never)]
+    pub(super) fn look_up_rules(&mut self) {
+        if self.state.peer.is_some() {
+            self.batch.hold = None;
+            return;
+        }
+        // A hold of all keys ends only after new rules are in force, so it is read first.
+        (self.batch.hold, self.batch.is_held) = (self.server.node.membership.tags.hold(), false);
+        let rules = &self.server.replica.topology.tagging.rules;
+        let mut requests = (self.requests.position()..).map_while(|position| self.requests.at(position));
+        self.state.may_qualify = self.state.may_qualify
+            || self.batch.hold.is_some()
+            || requests.any(|request| request.args().skip(1).any(|word| rules.tag_of(word).is_some()));
+    }
+
+    /// Waits with a request that a change of these rules holds. Returns when the wait began.
+    pub(super) async fn wait_for_rules(&mut self, killed: &KillToken) -> Instant {
+        let began = timing::begin_pause(&self.client, &self.state, &self.requests);
+        tokio::select! {
+            biased;
+            () = holding::wait(&self.server, self.batch.hold) => {}
+            () = killed.killed(), if !killed.is_killed() => {}
+        }
+        began
+    }
+
     /// Goes back to the blocking command behind the first so many updates of the batch. True if there is none.
     #[cold]
     fn end_tentative(&mut self, done: usize) -> bool {
@@ -204,6 +231,9 @@ impl Session {
         killed: &KillToken,
     ) -> io::Result<BatchEnd> {
         self.send_held(0, killed).await?;
+        if !holding::uses_keys(self.batch.timer.current()) {
+            self.client.progress.end_using_keys();
+        }
         let end = match end {
             BatchEnd::Deferred(command) => return self.run_deferred(*command, began, queued).await,
             BatchEnd::Blocked(command) => Box::pin(self.block(*command, killed)).await,
@@ -256,7 +286,8 @@ impl Session {
     /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
     /// neither as the command's time nor for the slow log.
     async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
-        let (quorum, slots) = (self.read_quorum(), command.updated_slots());
+        let (quorum, mut slots) = (self.read_quorum(), command.updated_slots());
+        let tag_changes = self.server.replica.topology.tagging.changes;
         let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
         // The command has left the query buffer, and counts by itself while it waits.
         if let Err(error) = self.connection.check_input(limits) {
@@ -273,6 +304,10 @@ impl Session {
         let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {
             return BatchEnd::Close;
         };
+        let tagging = &self.server.replica.topology.tagging;
+        if let Some((request, _)) = self.requests.current().filter(|_| tagging.changes != tag_changes) {
+            slots.extend(request.args().map(|word| tagging.rules.slot_of(word)));
+        }
         self.batch.record_updates(&self.server.coordinator, &slots);
         self.server.metrics.add_deferred(self.batch.timer.current().id, Duration::ZERO, &reply.bytes);
         self.client.record_command(self.state.last_command, self.server.replica.wall.now());

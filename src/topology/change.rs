@@ -5,6 +5,7 @@
 use super::sealed_secret::SealedSecret;
 use super::{Change, ClusterState, MemberState, Role, Setting, Topology};
 use crate::config::Secret;
+use crate::hash_tags::RuleChange;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 
@@ -39,6 +40,8 @@ pub enum ChangeRequest {
     Leave(Vec<String>),
     /// Changes settings.
     Set(Vec<Setting>),
+    /// Changes the rules for hash tags.
+    Tags(Vec<RuleChange>),
     /// Removes the members with these names although they may be the majority, or have the only copies of writes.
     Recover(Vec<String>),
     /// Gives up the change that is under way.
@@ -80,6 +83,7 @@ impl ClusterState {
             ChangeRequest::Join(member) => draft.add(member)?,
             ChangeRequest::Leave(names) => names.iter().try_for_each(|name| draft.remove(name))?,
             ChangeRequest::Set(settings) => draft.set(settings, secret)?,
+            ChangeRequest::Tags(changes) => draft.change_tags(changes)?,
             ChangeRequest::Recover(names) => draft.recover(names)?,
             ChangeRequest::Cancel if !aim.dead.is_empty() => {
                 return Err("a recovery cannot be cancelled; `leave` removes a node that was to join".to_owned());
@@ -238,6 +242,20 @@ impl Draft {
         Ok(())
     }
 
+    fn change_tags(&mut self, changes: &[RuleChange]) -> Result<(), String> {
+        let Self { state, change: Change { settings, .. }, .. } = self;
+        let rules = settings.hash_tags.after(changes)?;
+        if rules == settings.hash_tags {
+            return Ok(());
+        }
+        if !state.is_stable() {
+            return Err("another change is under way; `ringkv status --wait stable` waits for its end".to_owned());
+        }
+        settings.hash_tags = rules;
+        settings.tag_changes = Some(settings.tag_changes.unwrap_or(0).saturating_add(1));
+        Ok(())
+    }
+
     /// Adapts the settings to the members that stay. Only a recovery lowers N by itself.
     fn fit_settings(&mut self) {
         let Self { state, change, .. } = self;
@@ -268,7 +286,13 @@ impl Draft {
         let change = self.needs_switch().then_some(Change { began: self.state.epoch, ..self.change });
         let mut next = ClusterState { change, ..self.state };
         next.check()?;
-        let overrides = next.switched(0).layout().overrides_after(&next.layout());
+        let after = next.switched(0);
+        let (replicas, write) = (after.settings.replication_factor, after.settings.write_quorum);
+        let has_transactions = 2 * write > replicas && (replicas > 1 || after.with_role(Role::stays).count() == 1);
+        if after.former_tags.is_some() && !has_transactions {
+            return Err("keys can move to other hash tags only if replication_factor is at least 2, and write_quorum is more than half of it".to_owned());
+        }
+        let overrides = after.layout().overrides_after(&next.layout(), &after.settings.hash_tags.slots());
         if let Some(change) = &mut next.change {
             change.settings.overrides = overrides;
         }

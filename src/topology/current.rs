@@ -32,6 +32,7 @@ pub struct CurrentTopology {
     /// The same, and the node is not paused.
     reads_all_locally: AtomicBool,
     is_unreplicated: AtomicBool,
+    has_tags: AtomicBool,
     permits: PermitCount,
     /// The generation of the permits that are given now.
     generation: AtomicU64,
@@ -58,6 +59,7 @@ impl CurrentTopology {
             is_fully_replicated: initial.is_fully_replicated().into(),
             reads_all_locally: initial.is_fully_replicated().into(),
             is_unreplicated: (initial.quorum.replicas == 1).into(),
+            has_tags: initial.tagging.is_used().into(),
             versions: Versioned::new(initial),
             permits: PermitCount::default(),
             generation: AtomicU64::new(0),
@@ -87,6 +89,17 @@ impl CurrentTopology {
     #[inline]
     pub fn is_unreplicated(&self) -> bool {
         self.is_unreplicated.load(Ordering::Acquire)
+    }
+
+    /// Whether it has or has had rules for hash tags, or is about to get some.
+    #[inline]
+    pub(crate) fn has_tags(&self) -> bool {
+        self.has_tags.load(Ordering::Acquire)
+    }
+
+    /// Notes that it is about to get some.
+    pub(crate) fn expect_tags(&self) {
+        self.has_tags.store(true, Ordering::SeqCst);
     }
 
     /// Whether this node has always been the only one.
@@ -220,6 +233,7 @@ impl CurrentTopology {
         self.require_permits();
         let keeps_all = next.ring.node_count() == next.quorum.replicas && next.replicas(Slot::FIRST).contains(here);
         self.is_fully_replicated.store(keeps_all, Ordering::SeqCst);
+        self.has_tags.fetch_or(next.tagging.is_used(), Ordering::SeqCst);
         self.versions.replace(next);
         self.set_paused(self.is_paused());
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Settings};
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
+use crate::hash_tags::HashTags;
 use crate::ring::NodeNumber;
 use crate::util::checksum;
 use crate::util::fsync::SmallFiles;
@@ -46,6 +47,8 @@ struct InitialCluster {
     hint_ttl_ms: u64,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     zones: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "HashTags::is_empty")]
+    hash_tags: HashTags,
 }
 
 impl TopologyFile {
@@ -64,6 +67,7 @@ impl TopologyFile {
             sync_timeout_ms: config.sync_timeout_ms,
             hint_ttl_ms: config.hint_ttl_ms,
             zones: Settings::of(config).zones,
+            hash_tags: config.hash_tags.clone(),
         };
         Self { node: node.0, initial, state, secret: None }
     }
@@ -110,6 +114,7 @@ impl TopologyFile {
             sync_timeout_ms: initial.sync_timeout_ms,
             hint_ttl_ms: initial.hint_ttl_ms,
             zones: initial.zones.iter().map(|(name, zone)| (name.as_str().into(), zone.clone())).collect(),
+            hash_tags: initial.hash_tags.clone(),
             ..own
         }
     }

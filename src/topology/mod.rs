@@ -24,6 +24,7 @@ use smallvec::SmallVec;
 
 pub(crate) use self::shards::Shards;
 use crate::config::{ClusterConfig, NodeConfig};
+use crate::hash_tags::Tagging;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{HashRing, NodeId, NodeNumber, PreferenceList, Slot};
 
@@ -65,6 +66,8 @@ pub struct Topology {
     pub epoch: u64,
     /// The replicas of each slot.
     pub ring: HashRing,
+    /// The rules that give names a hash tag.
+    pub tagging: Tagging,
     /// N, W and R as configured.
     pub quorum: Quorum,
     /// Sorted.

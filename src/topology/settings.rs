@@ -8,6 +8,7 @@ use crate::config::{
     ClusterConfig, HINT_TTL_MS, MAX_CLOCK_DRIFT_MS, NumericSetting, REQUEST_TIMEOUT_MS, SYNC_TIMEOUT_MS, Secret,
     VIRTUAL_NODES, check_name, parse_move_rate,
 };
+use crate::hash_tags::HashTags;
 use crate::ring::Overrides;
 
 /// The times that can be set, each with its place in a configuration.
@@ -51,6 +52,12 @@ pub struct Settings {
     /// The epoch in which the secret was asked for, unless it is that of cluster.toml.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_epoch: Option<u64>,
+    /// The rules that give names a hash tag.
+    #[serde(default, skip_serializing_if = "HashTags::is_empty")]
+    pub hash_tags: HashTags,
+    /// How often they have changed, if ever.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tag_changes: Option<u32>,
 }
 
 /// A setting with its new value.
@@ -124,6 +131,7 @@ impl Settings {
             virtual_nodes,
             grows: config.nodes.len() == 1,
             zones,
+            hash_tags: config.hash_tags.clone(),
             ..Self::default()
         }
     }

@@ -11,6 +11,7 @@ use super::sealed_secret::SealedSecret;
 use super::settings::Settings;
 use super::{AddressBook, Member, Quorum, Topology, Versioned};
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
+use crate::hash_tags::{HashTags, Tagging};
 use crate::ring::{Layout, NodeId, NodeNumber, RingNode, cached_ring};
 
 /// The cluster in one epoch.
@@ -27,7 +28,7 @@ pub struct ClusterState {
     /// Sorted by number.
     pub members: Vec<MemberState>,
     /// The settings in force.
-    #[serde(alias = "extended_settings")]
+    #[serde(alias = "extended_settings", alias = "tagged_settings")]
     pub settings: Settings,
     /// The change that is under way.
     pub change: Option<Change>,
@@ -39,6 +40,8 @@ pub struct ClusterState {
     /// Whether the last request has cancelled a change.
     #[serde(default)]
     pub was_cancelled: bool,
+    /// The rules for hash tags before their last change, until all keys have moved.
+    pub former_tags: Option<HashTags>,
 }
 
 impl Serialize for ClusterState {
@@ -54,6 +57,7 @@ impl Serialize for ClusterState {
             move_rate,
             leavers,
             was_cancelled,
+            former_tags,
         } = self;
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("epoch", epoch)?;
@@ -61,8 +65,19 @@ impl Serialize for ClusterState {
         map.serialize_entry("clock", clock)?;
         map.serialize_entry("next_number", next_number)?;
         map.serialize_entry("members", members)?;
-        // An earlier release would pass over the fields that it does not know, and place keys elsewhere. It refuses this name.
-        map.serialize_entry(if self.is_extended() { "extended_settings" } else { "settings" }, settings)?;
+        // An earlier release would pass over the fields that it does not know, and place keys elsewhere. It refuses these names.
+        let has_tags = !settings.hash_tags.is_empty() || self.next_settings().tag_changes.is_some();
+        let name = if has_tags {
+            "tagged_settings"
+        } else if self.is_extended() {
+            "extended_settings"
+        } else {
+            "settings"
+        };
+        map.serialize_entry(name, settings)?;
+        if former_tags.is_some() {
+            map.serialize_entry("former_tags", former_tags)?;
+        }
         map.serialize_entry("change", change)?;
         if move_rate.is_some() {
             map.serialize_entry("move_rate", move_rate)?;
@@ -270,7 +285,22 @@ impl ClusterState {
     /// Whether nothing is left to do.
     #[must_use]
     pub fn is_stable(&self) -> bool {
-        self.change.is_none() && self.members.iter().all(|member| member.role == Role::Active)
+        self.change.is_none()
+            && self.former_tags.is_none()
+            && self.members.iter().all(|member| member.role == Role::Active)
+    }
+
+    /// Whether the change leads to other rules for hash tags.
+    #[must_use]
+    pub fn changes_tags(&self) -> bool {
+        self.next_settings().tag_changes != self.settings.tag_changes
+    }
+
+    /// Whether every node keeps all keys now, and none does after the change.
+    pub(crate) fn begins_to_divide_keys(&self) -> bool {
+        let keep_all =
+            |role, settings: &Settings| self.with_role(role).count() == usize::from(settings.replication_factor);
+        keep_all(Role::keeps_slots, &self.settings) && !keep_all(Role::stays, self.next_settings())
     }
 
     /// The settings after the change, if there is one.
@@ -302,11 +332,19 @@ impl ClusterState {
     pub fn switched(&self, clock: u64) -> Self {
         let settings = self.next_settings().clone();
         let mut next = Self { switched_at: self.epoch + 1, clock, settings, change: None, ..self.next() };
+        if self.changes_tags() {
+            next.former_tags = Some(self.settings.hash_tags.clone());
+        }
         next.members.retain(|member| !self.dead().contains(&member.number()));
         for member in &mut next.members {
             member.role = if member.role.stays() { Role::Active } else { Role::Draining };
         }
         next
+    }
+
+    /// The next epoch, in which all keys have moved to their hash tags.
+    pub(crate) fn after_moves(&self) -> Self {
+        Self { former_tags: None, ..self.next() }
     }
 
     /// The ring in force.
@@ -340,6 +378,11 @@ impl ClusterState {
         Topology {
             epoch: self.switched_at,
             ring: cached_ring(self.layout()),
+            tagging: Tagging {
+                rules: self.settings.hash_tags.clone(),
+                changes: self.settings.tag_changes.unwrap_or(0),
+                former: self.former_tags.clone(),
+            },
             quorum: Quorum { replicas, write, read: read_quorum.unwrap_or(config.read_quorum).min(replicas) },
             numbers: self.members.iter().map(MemberState::number).collect(),
             members: Versioned::new(self.members.iter().map(member).collect()),

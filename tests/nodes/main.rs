@@ -17,6 +17,7 @@ mod cluster_settings;
 mod conformance;
 mod examples;
 mod functions;
+mod hash_tags;
 mod http;
 #[cfg(target_os = "linux")]
 mod init;

@@ -40,6 +40,8 @@ mod quorum_scenarios;
 mod recorded_delta_scenarios;
 mod round_scenarios;
 mod round_trips;
+mod rule_changes;
+mod rule_scenarios;
 mod runner;
 mod scenario;
 mod schedules;
@@ -169,6 +171,24 @@ fn busy_counters_hold_under_random_distances() {
 #[test]
 fn bystanders_hold_under_random_neighbours() {
     search_or_replay(Search::HeavyNeighbours, share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED), "bystanders_hold");
+}
+
+#[test]
+fn rule_changes_hold_under_random_failures() {
+    search_or_replay(
+        Search::RuleChanges,
+        share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED),
+        "rule_changes_hold_under_random_failures",
+    );
+}
+
+#[test]
+fn rule_changes_hold_under_random_schedules() {
+    search_or_replay(
+        Search::SchedulesOfRuleChanges,
+        share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED),
+        "rule_changes_hold_under_random_schedules",
+    );
 }
 
 /// The first seed, and one seed for so many of those of the random faults, unless `RINGKV_SEARCH_SEEDS` gives their number.

@@ -172,6 +172,13 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ClaimIsNotPassedOn
         | Mutation::DecisionWaitsBehindClaim
         | Mutation::DeadlineIgnoresProgress
+        | Mutation::RulesChangeUnderRequests
+        | Mutation::MovingKeysAreServed
+        | Mutation::ScriptMissesFormerKey
+        | Mutation::QueueKeepsFormerKeys
+        | Mutation::WaiterKeepsFormerKeys
+        | Mutation::ScanIgnoresNewRules
+        | Mutation::OnlyFirstReplicaMoves
         | Mutation::AnyProgressExtendsDeadline
         | Mutation::RepliesPushOutEntries
         | Mutation::PipelineIsDistributedTransaction

@@ -42,6 +42,10 @@ pub(crate) enum Search {
     BusyCounters,
     /// Bystanders beside large requests, long replies and stuck transactions.
     HeavyNeighbours,
+    /// Applications while the rules for hash tags change, and nodes fail.
+    RuleChanges,
+    /// Very small histories amid such changes.
+    SchedulesOfRuleChanges,
 }
 
 /// The result of one seed.
@@ -75,6 +79,10 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
             }
             Search::BusyCounters => runtime.block_on(crate::busy_counters::run(seed, history)),
             Search::HeavyNeighbours => runtime.block_on(crate::heavy_neighbours::run(seed, history)),
+            Search::RuleChanges => runtime.block_on(crate::rule_changes::run(seed, history)),
+            Search::SchedulesOfRuleChanges => {
+                runtime.block_on(schedules::run_amid_rule_changes(seed, Arc::clone(history)))
+            }
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }
     }));

@@ -82,6 +82,10 @@ impl Simulation {
         history.log(scenario.describe());
         let setup = Setup::new(scenario.nodes, scenario.quorum).seed(rng.next()).skews_ms(&scenario.skews_ms);
         let mut setup = Setup { refusing: scenario.refusing(), ..setup }.with(|config| scenario.configure(config));
+        if scenario.theme.name.starts_with(crate::theme::MODEL) && seed % 7 < 2 {
+            let rules: Vec<_> = ('a'..='z').chain('0'..='9').map(|first| format!("{first}={first}")).collect();
+            setup.config.hash_tags = rules.join(" ").parse().unwrap();
+        }
         setup = setup.with(|config| config.ordered_pipelines = seed % 29 < 10);
         // Otherwise few plain writes would be left in doubt.
         setup.fast_paths.contended_writes_as_updates = seed % 19 < 7;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use ringkv::ring::Slot;
 use ringkv::store::Lookup;
 use ringkv::value::StringRef;
 use ringkv::value::Value;
 use ringkv::version::Version;
 use tokio::time::Instant;
 
-use super::cluster::{TestCluster, slot};
+use super::cluster::TestCluster;
 
 /// How long after the last fault replicas may differ.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -54,7 +55,8 @@ pub(crate) fn difference(cluster: &TestCluster, keys: &[String]) -> Option<Strin
 fn live_record(cluster: &TestCluster, node: usize, key: &str) -> Option<(Version, Value)> {
     let node = cluster.node(node);
     let replica = node.replica();
-    replica.store.read(slot(key), key.as_bytes(), replica.wall.now(), |lookup| match lookup {
+    let key = cluster.key_of(key);
+    replica.store.read(Slot::of_key(&key), &key, replica.wall.now(), |lookup| match lookup {
         Lookup::Live(record) => record.value().map(|value| (record.version(), value.to_value())),
         Lookup::Missing | Lookup::Tombstone { .. } => None,
     })

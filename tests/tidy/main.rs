@@ -29,7 +29,7 @@ const LAYERS: &[&[&str]] = &[
     &["pubsub", "tls", "rdb"],
     &["topology", "health", "activity"],
     &["config", "codec", "clock", "flush", "ledger"],
-    &["binary"],
+    &["binary", "hash_tags"],
     &["version", "value", "database", "record"],
     &["ring"],
     &["time", "timeouts", "util"],

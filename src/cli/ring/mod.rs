@@ -100,7 +100,7 @@ fn of_report(report: &NodeReport) -> Result<NamedRing, Failure> {
         failure(&format!("{} has a ring that this release cannot compute; use its binary", report.id))
     })?;
     let names = placement.numbers.iter().map(|(name, &number)| (number, sanitize(name))).collect();
-    Ok(NamedRing { ring, virtual_nodes: placement.layout.virtual_nodes, names })
+    Ok(NamedRing { ring, virtual_nodes: placement.layout.virtual_nodes, names, hash_tags: placement.hash_tags })
 }
 
 /// The newest ring in the directories of the file's nodes, and that directory. Those that this user cannot read, or whose
@@ -115,7 +115,12 @@ fn of_directories(config: &LoadedConfig) -> Option<(NamedRing, String)> {
     });
     let (state, directory) = saved.max_by_key(|(state, _)| state.epoch)?;
     let names: VecMap<_, _> = state.members.iter().map(|member| (member.number(), member.name.clone())).collect();
-    let ring = NamedRing { ring: HashRing::of(&state.layout()), virtual_nodes: state.settings.virtual_nodes, names };
+    let ring = NamedRing {
+        ring: HashRing::of(&state.layout()),
+        virtual_nodes: state.settings.virtual_nodes,
+        names,
+        hash_tags: state.settings.hash_tags,
+    };
     Some((ring, directory.display().to_string()))
 }
 

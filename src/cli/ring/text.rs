@@ -1,13 +1,15 @@
 //! The text of `ringkv ring`.
 
 use crate::config::ClusterConfig;
-use crate::ring::{HashRing, NodeNumber, SLOT_COUNT, Share, Slot};
+use crate::hash_tags::HashTags;
+use crate::ring::{HashRing, NodeNumber, SLOT_COUNT, Share};
 use crate::util::vec_map::VecMap;
 
 /// A ring, and the names of the members.
 pub(super) struct NamedRing {
     pub(super) ring: HashRing,
     pub(super) virtual_nodes: u32,
+    pub(super) hash_tags: HashTags,
     pub(super) names: VecMap<NodeNumber, String>,
 }
 
@@ -15,13 +17,18 @@ impl NamedRing {
     /// The ring with which `cluster` begins.
     pub(super) fn of_config(cluster: &ClusterConfig) -> Self {
         let names = cluster.node_numbers().zip(&cluster.nodes).map(|(number, node)| (number, node.id.to_string()));
-        Self { ring: cluster.ring(), virtual_nodes: cluster.virtual_nodes, names: names.collect() }
+        Self {
+            ring: cluster.ring(),
+            virtual_nodes: cluster.virtual_nodes,
+            names: names.collect(),
+            hash_tags: cluster.hash_tags.clone(),
+        }
     }
 }
 
 /// Each node's share of the slots, then the nodes of each of `keys`, in the order of its preference list.
 pub(super) fn ring(named: &NamedRing, keys: &[String]) -> String {
-    let NamedRing { ring, virtual_nodes, names } = named;
+    let NamedRing { ring, virtual_nodes, names, .. } = named;
     // A member that joins has no share yet.
     let all_shares = ring.shares();
     let shares: Vec<Share> =
@@ -58,8 +65,8 @@ fn largest_to_mean(shares: &[Share]) -> f64 {
     f64::from(largest) * nodes / f64::from(SLOT_COUNT)
 }
 
-fn key_replicas(NamedRing { ring, names, .. }: &NamedRing, key: &str) -> String {
-    let slot = Slot::of_key(key.as_bytes());
+fn key_replicas(NamedRing { ring, names, hash_tags, .. }: &NamedRing, key: &str) -> String {
+    let slot = hash_tags.slot_of(key.as_bytes());
     let name = |node: &NodeNumber| names.get(node).map_or("?", String::as_str);
     let names: Vec<&str> = ring.preference_list(slot).iter().map(name).collect();
     format!("key {key:?}: slot {} on {}", slot.number(), names.join(", "))

@@ -16,6 +16,7 @@ pub(super) fn text(view: &View, rows_max: usize) -> String {
         Some(all) => parts.extend(tables(all, rows_max)),
         None => parts.push("Keys and clients are shown only to a user who may run SLOWLOG GET.\n".to_owned()),
     }
+    parts.extend(view.advice.iter().map(|advice| format!("{advice}\n")));
     let findings: String = view.findings.iter().flat_map(|finding| ["trouble: ", &finding.text, "\n"]).collect();
     parts.push(if findings.is_empty() { "No trouble was found.\n".to_owned() } else { findings });
     parts.retain(|part| !part.is_empty());

@@ -19,7 +19,8 @@ pub(in crate::command) fn is_logged(id: CommandId) -> bool {
     use CommandId as Id;
     let deletes = matches!(id, Id::FlushAll | Id::FlushDb | Id::FunctionFlush | Id::FtDropIndex);
     let ends_scripts = matches!(id, Id::ScriptKill | Id::FunctionKill);
-    let changes_settings = matches!(id, Id::ConfigSet | Id::ClusterSet | Id::AclSetUser | Id::AclDelUser);
+    let changes_settings =
+        matches!(id, Id::ConfigSet | Id::ClusterSet | Id::ClusterTags | Id::AclSetUser | Id::AclDelUser);
     deletes || ends_scripts || changes_settings || matches!(id, Id::ClientPause | Id::ClientUnpause)
 }
 

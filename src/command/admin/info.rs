@@ -361,10 +361,12 @@ impl<'a> Report<'a> {
         }
         self.counter("records_moved", &replica.convergence.records_moved);
         self.field("ring_fingerprint", replica.topology.ring.fingerprint());
-        if state.epoch > 0 || !state.settings.zones.is_empty() {
+        let hash_tags = state.settings.hash_tags.clone();
+        if state.epoch > 0 || !state.settings.zones.is_empty() || !hash_tags.is_empty() {
             let numbers = state.members.iter().map(|member| (member.name.clone(), member.number())).collect();
-            self.field("ring_layout", Placement { numbers, layout: state.layout() }.encode());
+            self.field("ring_layout", Placement { numbers, layout: state.layout(), hash_tags }.encode());
         }
+
         self.field("start_number", replica.incarnation().get());
         self.add_record_counts();
         self.field("clock", clock(replica.clock.last()));

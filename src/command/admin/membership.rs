@@ -1,10 +1,11 @@
-//! CLUSTER JOIN, LEAVE, SET, RECOVER, CANCEL and PROGRESS: changes of the members and the settings. Each replies as soon as the
+//! CLUSTER JOIN, LEAVE, SET, TAGS, RECOVER, CANCEL and PROGRESS: changes of the members and the settings. Each replies as soon as the
 //! members have agreed to carry the change out.
 //!
 //! A request that has the effect of another command needs the permission for that command, too.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use subtle::ConstantTimeEq;
@@ -17,7 +18,8 @@ use crate::command::catalog::spec::CommandId;
 use crate::command::errors::CommandError;
 use crate::command::request::context::{Context, Flow};
 use crate::config::{Assignment, SECRET_BYTES_MAX, check_announced, check_name};
-use crate::node::membership::Proposer;
+use crate::hash_tags::RuleChange;
+use crate::node::membership::{PAUSE_DEFAULT, Proposer, TagRequest, describe_tags, tag_advice};
 use crate::topology::{ChangeOptions, ChangeRequest, NewMember, Setting, TopologyFile, join_proof};
 
 /// `CLUSTER JOIN name address [TLS address] [REPLACE member] [ZONE zone] [MAXMEMORY bytes] [CONFIGURED | WITHSECRET]
@@ -137,6 +139,47 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             agreement.await?;
         }
         Ok::<_, String>(assigning.await)
+    };
+    Ok(Flow::task(async move { steps.await.unwrap_or_else(|error| reply::encoded_error(&error)) }))
+}
+
+/// `CLUSTER TAGS [ADD rule | DROP tag ...] [MAXPAUSE seconds] [DRYRUN] [ANYWAY]`: replies with what the change does. Without
+/// one it lists the rules, and `ADVICE` names the rules that would help.
+pub(crate) fn tags(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let mut request = TagRequest { changes: Vec::new(), pause_max: PAUSE_DEFAULT, options: ChangeOptions::default() };
+    let (mut words, mut is_dry_run, mut wants_advice) = (words(context)?.into_iter(), false, false);
+    while let Some(option) = words.next() {
+        let mut value = || words.next().ok_or(CommandError::Syntax);
+        match option.to_ascii_uppercase().as_str() {
+            "ADD" => request.changes.push(RuleChange::add(&value()?)),
+            "DROP" => request.changes.push(RuleChange::Drop(value()?)),
+            "MAXPAUSE" => request.pause_max = Duration::from_secs(number(&value()?)?),
+            "DRYRUN" => is_dry_run = true,
+            "ANYWAY" => request.options.is_forced = true,
+            "ADVICE" if context.request.len() == 3 => wants_advice = true,
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let agreement = (!request.changes.is_empty())
+        .then(|| propose(context, ChangeRequest::Tags(request.changes.clone()), request.options))
+        .transpose()?;
+    let coordinator = Arc::clone(&context.server.coordinator);
+    let steps = async move {
+        let topology = &*coordinator.replica.topology;
+        let lines = match agreement {
+            None if wants_advice => Vec::from_iter(tag_advice(&coordinator.replica).await),
+            None => describe_tags(&topology.tagging.rules, topology),
+            Some(agreement) => {
+                let lines = request.check(Proposer { node: &coordinator.node, peers: &*coordinator.peers }).await?;
+                if !is_dry_run {
+                    agreement.await?;
+                }
+                lines
+            }
+        };
+        let mut out = Vec::new();
+        reply::bulk(&mut out, lines.join("\n").as_bytes());
+        Ok::<Bytes, String>(out.into())
     };
     Ok(Flow::task(async move { steps.await.unwrap_or_else(|error| reply::encoded_error(&error)) }))
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::codec::{Request, reply};
+use crate::command::services::tags::holding;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::util::phases::{PhaseTimer, PhaseTimes};
@@ -88,6 +89,11 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
     if context.batch.checks_writes && context.must_send_replies_first() {
         return Some(Flow::Barrier);
     }
+    if context.batch.hold.is_some()
+        && let Some(flow) = holding::hold_back(context, spec)
+    {
+        return Some(flow);
+    }
     // A transaction may select another database.
     if (context.state.may_qualify || context.state.transaction.is_some())
         && let Some(flow) = dispatch_qualified(spec, context)
@@ -110,7 +116,7 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
 
 /// As [`dispatch`], with keys in place of the names in the request; `None` if these are the same.
 fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
-    let Context { server, client, slot, resume_at, now, .. } = *context;
+    let Context { server, client, resume_at, now, .. } = *context;
     // A long command takes many batches, and to examine all its names in each of them would take quadratic time.
     if context.batch.is_qualified || resume_at > 0 && context.state.names_are_keys {
         return None;
@@ -120,7 +126,8 @@ fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> 
     context.state.names_are_keys = qualified.is_none();
     let qualified = qualified?;
     context.batch.is_qualified = true;
-    let invocation = Invocation { request: &qualified.first(), slot, resume_at };
+    let request = &qualified.first();
+    let invocation = Invocation { request, slot: Slot::of_key(request.arg(1)), resume_at };
     let flow = dispatch(server, client, context.state, invocation, now, context.batch);
     context.batch.is_qualified = false;
     if matches!(flow, Flow::Resume(_)) {
@@ -415,6 +422,7 @@ impl Context<'_> {
             Id::ClusterSet => membership::set(self),
             Id::ClusterShards => cluster::shards(self),
             Id::ClusterSlots => cluster::slots(self),
+            Id::ClusterTags => membership::tags(self),
             Id::ConfigGet => config_get::get(self),
             Id::ConfigResetStat => {
                 info::reset_expired_keys(self);

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use crate::codec::{Requests, reply};
 use crate::coordinator::Outcomes;
+use crate::hash_tags::HashTags;
 use crate::pubsub::Message;
 use crate::ring::Slot;
 
@@ -58,6 +59,10 @@ impl NodeCommands for Server {
 
     fn remote_receivers(&self, message: Message<'_>) -> RemoteReceivers {
         subscribers::count(&self.coordinator, message)
+    }
+
+    fn hash_tags(&self) -> &HashTags {
+        &self.replica.topology.tagging.rules
     }
 
     fn follow_subscribers(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {

@@ -7,4 +7,5 @@ pub(super) mod notifications;
 pub(super) mod pubsub;
 pub(super) mod scripting;
 pub(super) mod search;
+pub(crate) mod tags;
 pub(super) mod transaction;

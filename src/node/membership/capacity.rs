@@ -53,7 +53,7 @@ pub(super) fn may_exceed(state: &ClusterState, node: NodeNumber) -> bool {
     change.is_forced || only_grows && state.member(node).is_some_and(|member| member.role == Role::Active)
 }
 
-/// Checks the `maxmemory` of some members against the forecasts of all.
+/// Checks the `maxmemory` of some members against the forecasts of all, and the `further` bytes that each gets.
 ///
 /// # Errors
 ///
@@ -62,10 +62,14 @@ pub(super) fn check(
     next: &ClusterState,
     limits: &VecMap<NodeNumber, u64>,
     forecasts: &VecMap<NodeNumber, Forecast>,
+    further: impl Fn(NodeNumber) -> u64,
 ) -> Result<(), String> {
     let excess = |(node, &limit): (&NodeNumber, &u64)| {
         let held = forecasts.get(node).and_then(|own| own.get(node)).copied().unwrap_or(0);
-        let needed = forecasts.values().filter_map(|forecast| forecast.get(node).copied()).fold(0, u64::saturating_add);
+        let needed = forecasts
+            .values()
+            .filter_map(|forecast| forecast.get(node).copied())
+            .fold(further(*node), u64::saturating_add);
         let process = Memory::process_share(usize::try_from(limit).unwrap_or(usize::MAX)) as u64;
         let [held, needed] = [held, needed].map(|bytes| bytes.saturating_add(process));
         let name = &next.member(*node).filter(|_| needed > limit.max(held))?.name;

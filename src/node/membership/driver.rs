@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Proposer;
 use super::messages::Step;
-use super::progress::{Statuses, laggards, last_stage, obstacles};
+use super::progress::{Statuses, have_moved, laggards, last_stage, obstacles};
 use super::stage::Stage;
 use crate::replica::Patience;
 use crate::topology::{ClusterState, MemberState, Role};
@@ -23,6 +23,8 @@ const FIRST_PAUSE_DIVISOR: u32 = 8;
 const SERVING_FACTOR: u32 = 4;
 /// Once in so many ticks one peer is asked for its epoch although it seems to have the same.
 const GOSSIP_TICKS: usize = 8;
+/// How often in a tick the driver asks whether keys have moved to their hash tags.
+const MOVE_POLLS_PER_TICK: u32 = 16;
 
 impl Proposer<'_> {
     /// Runs until it is dropped.
@@ -35,13 +37,13 @@ impl Proposer<'_> {
             sleep(self.tick()).await;
             let (state, paused_at) = {
                 let view = membership.view.lock();
-                (Arc::clone(&view.state), view.paused_at)
+                (Arc::clone(&view.state), view.held_at.or(view.paused_at))
             };
             if let Some(paused_at) = paused_at {
                 if self.is_driver(&state) || paused_at.elapsed() > self.timeout() + self.tick() {
                     self.decide(&state, state.next()).await;
                 }
-            } else if state.is_stable() {
+            } else if state.is_stable() || state.change.is_none() && state.former_tags.is_some() {
                 pause_limit = first_limit();
             } else if self.is_driver(&state) && self.is_ready(&state).await && Instant::now() >= next_pause {
                 if self.switch(&state, pause_limit).await {
@@ -50,6 +52,27 @@ impl Proposer<'_> {
                     next_pause = Instant::now() + pause_limit * SERVING_FACTOR;
                     pause_limit = (2 * pause_limit).min(self.timeout());
                 }
+            }
+        }
+    }
+
+    /// Ends the hold of the keys that move to other hash tags, as soon as they have. Runs until it is dropped.
+    pub(super) async fn end_moves(self) {
+        let membership = &self.node.membership;
+        loop {
+            membership.until(|state| state.former_tags.is_some()).await;
+            let (state, began) = (membership.state(), Instant::now());
+            while state.former_tags.is_some() && membership.state().epoch == state.epoch {
+                // The driver may hang, or reach too few nodes.
+                let is_driver = self.is_driver(&state);
+                if is_driver || began.elapsed() > self.timeout() / 2 {
+                    let is_enough = |statuses: &Statuses| have_moved(&self.node.replica.topology, statuses);
+                    let statuses = self.ask(&state, Step::Report, Instant::now() + self.timeout() / 2, is_enough).await;
+                    if is_enough(&statuses) && self.decide(&state, state.after_moves()).await.is_none() {
+                        sleep(self.tick()).await;
+                    }
+                }
+                sleep(if is_driver { self.tick() / MOVE_POLLS_PER_TICK } else { self.tick() }).await;
             }
         }
     }
@@ -102,6 +125,9 @@ impl Proposer<'_> {
     async fn switch(self, state: &ClusterState, limit: Duration) -> bool {
         let began = Instant::now();
         let finished = async {
+            if state.changes_tags() {
+                self.reach(state, Step::Hold, Stage::Held, began + limit).await?;
+            }
             self.reach(state, Step::Pause, Stage::Drained, began + limit).await?;
             self.reach(state, Step::Finish, last_stage(), began + limit).await
         };

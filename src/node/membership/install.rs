@@ -19,6 +19,7 @@ use crate::node::repair::tombstone_gc::in_flight_ms;
 use crate::node::repair::{anti_entropy, catch_up};
 use crate::peer::{Horizons, NodeCommunicator};
 use crate::replica::{Replica, hints};
+use crate::timeouts::DEADLINE_TIMEOUTS;
 use crate::topology::{ClusterState, MemberState, TopologyFile};
 use crate::util::fsync::SmallFiles;
 use crate::util::task;
@@ -42,7 +43,8 @@ pub async fn run(
         repairs: JoinSet::new(),
         copying: JoinSet::new(),
     };
-    tokio::join!(installer.run(), proposer.drive(), proposer.gossip());
+    let forecasts = local.membership.tags.forecasts.run(&local.replica);
+    tokio::join!(installer.run(), proposer.drive(), proposer.gossip(), proposer.end_moves(), forecasts);
 }
 
 struct Installer<'a> {
@@ -112,11 +114,17 @@ impl Installer<'_> {
         let (replica, before) = (self.replica, self.local.membership.state());
         let is_switch = next.switched_at != before.switched_at;
         let has_same_members = next.members.iter().map(MemberState::number).eq(replica.topology.numbers());
-        let is_new_topology =
-            is_switch || !has_same_members || before.epoch == 0 || next.next_number != before.next_number;
+        let is_new_topology = is_switch
+            || !has_same_members
+            || before.epoch == 0
+            || next.next_number != before.next_number
+            || next.former_tags != before.former_tags;
         let is_new_work = is_new_topology || next.change != before.change || next.members != before.members;
         let topology = is_new_topology.then(|| next.topology(&replica.config));
         let config = config_in(&replica.config, &next, &before);
+        if next.settings.tag_changes != before.settings.tag_changes {
+            self.until_keys_are_unused().await;
+        }
         if is_switch {
             replica.topology.until_drained().await;
             // A write may have ended since the handshake, or the epoch may have come on a link that was up before.
@@ -165,6 +173,19 @@ impl Installer<'_> {
         let paused_ms = paused_at.map(|at| at.elapsed().as_millis());
         let (epoch, members, change) = (next.epoch, next.members.len(), aims(&next, &replica.topology).join("; "));
         tracing::info!(epoch, members, change, paused_ms, "the cluster is in a new epoch");
+    }
+
+    /// Waits for the requests whose keys follow the former rules for hash tags. Only a process that has missed the hold has any. It is
+    /// paused, so they fail, unless their clients do not read.
+    async fn until_keys_are_unused(&self) {
+        let Some(users) = self.local.membership.tags.key_users() else { return };
+        let deadline = Instant::now() + self.replica.config.request_timeout() * DEADLINE_TIMEOUTS;
+        while users.longest_use().is_some() {
+            if Instant::now() >= deadline {
+                users.close_all();
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Tells all members of the epoch. A node that `is_paused` gives them a moment to install it before it sends requests.

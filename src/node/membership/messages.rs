@@ -10,6 +10,8 @@ use super::feeds::{Pull, serve_pull};
 use super::speed::Speed;
 use super::stage::Stage;
 use super::state::to_json;
+use super::tags::forecast::{MoveForecast, Question};
+use super::tags::state::KeyUsers;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest};
@@ -36,8 +38,12 @@ pub(super) enum Step {
     Report,
     /// Report what memory the change in this epoch, which is not proposed yet, would take.
     Forecast(Box<ClusterState>),
+    /// Report what other rules for hash tags would move, once that is known.
+    ForecastMoves(Question),
     Promise(Ballot),
     Accept(Ballot, Box<ClusterState>),
+    /// Begin no more requests with keys in this epoch.
+    Hold,
     /// Begin no more operations in this epoch.
     Pause,
     /// All are drained: copy the last writes.
@@ -63,6 +69,11 @@ pub(super) struct Status {
     /// The numbers of the other members to which it has a link.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) linked: Vec<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) moves: Option<MoveForecast>,
+    /// While keys move to other hash tags: whether it has moved all of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_moved: bool,
 }
 
 impl Request {
@@ -91,7 +102,8 @@ pub(in crate::node) fn serve(local: &Node, from: NodeNumber, json: &[u8]) -> Pee
 pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
     local.membership.change_view(|view| match step {
         _ if view.state.epoch != epoch => {}
-        Step::Report | Step::Forecast(_) => {}
+        Step::Report | Step::Forecast(_) | Step::ForecastMoves(_) => {}
+        Step::Hold => _ = view.held_at.get_or_insert_with(Instant::now),
         Step::Promise(ballot) => view.acceptor.promise(*ballot),
         Step::Accept(ballot, next) => _ = view.acceptor.accept(*ballot, next),
         Step::Pause => _ = view.paused_at.get_or_insert_with(Instant::now),
@@ -100,16 +112,24 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
     let forecast = if let Step::Forecast(next) = step { forecast(local, next) } else { Forecast::new() };
     let others = local.replica.topology.numbers().filter(|&node| node != local.replica.number);
     let linked = others.filter(|&node| local.replica.is_linked(node)).map(|node| node.0).collect();
+    let tags = &local.membership.tags;
+    let moves = if let Step::ForecastMoves(question) = step { tags.forecasts.ask(question) } else { None };
+    let longest_use =
+        tags.key_users().filter(|_| local.membership.state().changes_tags()).and_then(KeyUsers::longest_use);
     let view = local.membership.view.lock();
     let is_drained = local.replica.topology.is_drained() || is_on(Mutation::SwitchWithoutDraining);
     let stage = match view.stage {
         _ if local.replica.syncing.count() > 0 => Stage::Syncing,
         Stage::Copied if view.paused_at.is_some() && is_drained => Stage::Drained,
+        Stage::Copied if matches!(step, Step::Hold) && longest_use.is_none() => Stage::Held,
+        Stage::Copied if longest_use > Some(local.replica.config.request_timeout()) => Stage::Busy,
         stage => stage,
     };
     let (state, vote) = (ClusterState::clone(&view.state), view.acceptor.clone());
     Status {
         incarnation: local.replica.incarnation().get(),
+        moves,
+        has_moved: state.former_tags.is_some() && tags.has_moved(state.switched_at),
         state,
         vote,
         stage,

@@ -19,6 +19,7 @@ mod requests;
 mod speed;
 mod stage;
 mod state;
+mod tags;
 mod view;
 
 pub(super) use exclusions::{AbsenceStage, Exclusions};
@@ -29,3 +30,7 @@ pub use proposer::Proposer;
 pub use requests::CANCELLED;
 pub use state::Membership;
 pub(super) use state::other_epoch;
+pub(crate) use tags::forecast::{MOVE_BYTES_MAX, MOVE_KEYS_MAX, MOVES_AT_ONCE};
+pub(crate) use tags::records::OwnRecords;
+pub(crate) use tags::requests::{PAUSE_DEFAULT, TagRequest, describe_tags, tag_advice};
+pub(crate) use tags::state::{Hold, KeyUsers};

@@ -32,7 +32,8 @@ pub(super) fn laggards(
                 Stage::Copying(percent) => {
                     format!("has copied {percent} %{}", status.speed.map(speed).unwrap_or_default())
                 }
-                Stage::Copied => "has operations in flight".to_owned(),
+                Stage::Busy => "has a request that takes long".to_owned(),
+                Stage::Copied | Stage::Held => "has operations in flight".to_owned(),
                 Stage::Drained | Stage::Finished => "has not copied the last writes".to_owned(),
             },
         };
@@ -88,6 +89,21 @@ pub(super) fn losses(state: &ClusterState, topology: &Topology) -> Option<String
         .then(|| format!("of {SLOT_COUNT} slots, {all} lose all keys and {} may lose their latest writes", some - all))
 }
 
+/// Whether all values have left their former keys: each was on one of the nodes that have moved theirs.
+pub(super) fn have_moved(topology: &Topology, statuses: &Statuses) -> bool {
+    let is_missing = |node| !statuses.get(&node).is_some_and(|status| status.has_moved);
+    topology.every_slot_keeps(topology.quorum.replicas - topology.quorum.write + 1, &is_missing)
+}
+
+/// Who has yet to move keys, in words.
+pub(super) fn movers(state: &ClusterState, statuses: &Statuses) -> Option<String> {
+    state.former_tags.as_ref()?;
+    let left =
+        state.members.iter().filter(|member| !statuses.get(&member.number()).is_some_and(|status| status.has_moved));
+    let parts = left.map(|member| format!("{} has not moved its keys yet", member.name));
+    Some(["keys move to other hash tags".to_owned()].into_iter().chain(parts).collect::<Vec<_>>().join("; "))
+}
+
 /// The stage that all have to reach for a switch.
 pub(super) fn last_stage() -> Stage {
     if is_on(Mutation::SwitchBeforeLastWrites) { Stage::Drained } else { Stage::Finished }
@@ -103,10 +119,8 @@ pub(super) fn aims(state: &ClusterState, topology: &Topology) -> Vec<String> {
         Role::Draining => Some(format!("{} keeps no slots and lets its clients go", member.name)),
     };
     let settings = changed_settings(&state.settings, state.next_settings());
-    let keep_all =
-        |role, settings: &Settings| state.with_role(role).count() == usize::from(settings.replication_factor);
-    let is_split = keep_all(Role::keeps_slots, &state.settings) && !keep_all(Role::stays, state.next_settings());
-    let note = is_split
+    let note = state
+        .begins_to_divide_keys()
         .then(|| "afterwards no node keeps all keys, so transactions of several keys take more rounds".to_owned());
     state.members.iter().filter_map(of_member).chain(losses(state, topology)).chain(settings).chain(note).collect()
 }
@@ -125,6 +139,7 @@ fn changed_settings(now: &Settings, next: &Settings) -> Vec<String> {
     let zones = next.zones.iter().filter(|&(name, zone)| now.zones.get(name) != Some(zone));
     (numbers.map(|(key, value)| format!("{key} becomes {value}")))
         .chain(zones.map(|(name, zone)| format!("{name} goes to zone {zone}")))
+        .chain((next.tag_changes != now.tag_changes).then(|| "the rules for hash tags change".to_owned()))
         .chain((next.secret_epoch != now.secret_epoch).then(|| "the secret changes".to_owned()))
         .collect()
 }

@@ -106,8 +106,8 @@ impl Proposer<'_> {
         {
             change.settings.overrides = Overrides::default();
         }
-        let adds =
-            matches!(request, ChangeRequest::Join(_)) || next.next_settings().zones.len() > state.settings.zones.len();
+        let adds = matches!(request, ChangeRequest::Join(_) | ChangeRequest::Tags(_))
+            || next.next_settings().zones.len() > state.settings.zones.len();
         if (adds || state.epoch == 0) && is_too_long(next) {
             return Err(format!("ERR the list of members would be longer than {STATE_BYTES_MAX} bytes"));
         }
@@ -134,7 +134,7 @@ impl Proposer<'_> {
         let replies =
             self.ask(state, Step::Forecast(Box::new(next.clone())), Instant::now() + self.timeout(), |_| false).await;
         let forecasts = replies.into_iter().map(|(node, status)| (node, status.forecast)).collect();
-        capacity::check(next, &limits, &forecasts).inspect_err(|error| self.node.membership.note_refusal(error))
+        capacity::check(next, &limits, &forecasts, |_| 0).inspect_err(|error| self.node.membership.note_refusal(error))
     }
 
     /// One line about the change that is under way. It begins with `stable` if there is none.
@@ -142,6 +142,7 @@ impl Proposer<'_> {
         let (state, topology) = (self.node.membership.state(), &*self.node.replica.topology);
         let statuses = self.ask(&state, Step::Report, Instant::now() + PROGRESS_TIMEOUT, |_| false).await;
         let mut parts = progress::aims(&state, topology);
+        parts.extend(progress::movers(&state, &statuses));
         if state.change.is_some() {
             parts.extend(progress::obstacles(&state, topology, &statuses, |node| self.is_up(node)));
             if parts.is_empty() {

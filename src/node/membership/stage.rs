@@ -12,8 +12,12 @@ pub(super) enum Stage {
     Full,
     /// It has copied so many percent of its next slots.
     Copying(usize),
+    /// The rules for hash tags are to change, and a request has used its keys for so long that a hold would be in vain.
+    Busy,
     /// It has copied all of them, and follows their writes.
     Copied,
+    /// It holds the requests of its clients for such a change, and the earlier ones have ended.
+    Held,
     /// It is paused, and its operations have ended.
     Drained,
     /// It has copied the last writes, durably if it has a log.

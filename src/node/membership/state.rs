@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::exclusions::Exclusions;
 use super::stage::Stage;
+use super::tags::state::TagState;
 use super::view::{PeerEpoch, View};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{HandshakeError, Hello, LedgerRequest, PeerReply, PeerRequest, UpdateRequest};
@@ -43,6 +44,7 @@ pub struct Membership {
     /// once it was taken out.
     admitted: RwLock<Vec<NodeNumber>>,
     pub(super) feeds: Mutex<Feeds>,
+    pub(crate) tags: TagState,
     /// Notified when the view has changed.
     changed: Notify,
 }
@@ -57,6 +59,7 @@ impl Membership {
             is_switching: AtomicBool::new(false),
             admitted: RwLock::default(),
             feeds: Mutex::default(),
+            tags: TagState::default(),
             changed: Notify::new(),
             replica,
         }
@@ -89,7 +92,7 @@ impl Membership {
         match view.stage {
             Stage::Syncing | Stage::Full => None,
             Stage::Copying(percent) => Some(percent),
-            Stage::Copied | Stage::Drained | Stage::Finished => Some(100),
+            Stage::Busy | Stage::Copied | Stage::Held | Stage::Drained | Stage::Finished => Some(100),
         }
     }
 
@@ -188,6 +191,10 @@ impl Membership {
         let mut view = self.view.lock();
         let result = change(&mut view);
         if view.newest().epoch > 0 {
+            if view.awaits_other_tags() {
+                self.replica.topology.expect_tags();
+            }
+            self.tags.set_hold(view.hold(process));
             let admitted = view.admitted(process);
             if *self.admitted.read() != admitted {
                 *self.admitted.write() = admitted;

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::speed::Speed;
 use super::stage::Stage;
+use super::tags::state::Hold;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::topology::{Acceptor, ClusterState};
@@ -36,6 +37,8 @@ pub(super) struct View {
     pub(super) acceptor: Acceptor,
     /// Since when it has been paused for a switch. Only the next epoch ends that.
     pub(super) paused_at: Option<Instant>,
+    /// The same for the requests of its clients, which are held first if the rules for hash tags change.
+    pub(super) held_at: Option<Instant>,
     /// Whether all registered processes are drained, so that the last writes can be copied.
     pub(super) is_finishing: bool,
     /// Whether it stays paused until its peers have installed the same epoch.
@@ -57,6 +60,7 @@ impl View {
             peers: VecMap::new(),
             acceptor: Acceptor::default(),
             paused_at: None,
+            held_at: None,
             is_finishing: false,
             is_announcing: false,
             stage: Stage::Copying(0),
@@ -82,12 +86,26 @@ impl View {
         self.offered.take_if(|offered| offered.epoch <= state.epoch);
         (self.state, self.acceptor, self.refusal) = (Arc::clone(state), Acceptor::default(), None);
         (self.paused_at, self.is_finishing) = (None, false);
+        self.held_at = None;
         self.stage = self.stage.min(Stage::Copied);
     }
 
     /// Whether this process must not begin operations.
     pub(super) fn is_paused(&self, here: Process) -> bool {
         self.paused_at.is_some() || self.is_announcing || self.must_switch() || !self.is_current(here)
+    }
+
+    /// Whether other rules for hash tags than the installed ones are decided or asked for.
+    pub(super) fn awaits_other_tags(&self) -> bool {
+        self.newest().next_settings().tag_changes != self.state.settings.tag_changes
+    }
+
+    /// Which requests must not turn their names into keys now.
+    pub(super) fn hold(&self, here: Process) -> Option<Hold> {
+        if self.awaits_other_tags() && (self.held_at.is_some() || self.is_paused(here)) {
+            return Some(Hold::AllKeys);
+        }
+        self.state.former_tags.as_ref().map(|_| Hold::MovingKeys)
     }
 
     /// Whether another placement than the installed one is decided.

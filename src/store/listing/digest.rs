@@ -106,6 +106,14 @@ impl LocalKvStore {
         self.page_since((slot, from), Hlc::default(), now).0
     }
 
+    /// Shows `visit` the records of such a page while their slot is locked. Returns where the next page begins.
+    pub(crate) fn visit_page(&self, slot: Slot, from: u32, visit: impl FnMut(&StoredRecord)) -> Option<u32> {
+        let table = self.slots[slot.as_usize()].lock();
+        let (records, next) = select_page(&table, from);
+        records.into_iter().for_each(visit);
+        next
+    }
+
     /// The sum of a page's records before `since` that cannot be reverted, as [`Self::page_since`] makes it, and where the next
     /// page begins.
     #[must_use]

@@ -47,13 +47,17 @@ fn cases() -> Vec<TestCase> {
 }
 
 fn assert_replies_match(nodes: usize, protocol: u8) {
-    let mut cases = cases();
+    assert_replies_match_in(Layout::of(nodes), protocol);
+}
+
+fn assert_replies_match_in(layout: Layout, protocol: u8) {
+    let (mut cases, nodes) = (cases(), layout.nodes);
     // Each replica of a key that the client's node does not keep reports its own change, so the number of invalidations is not
     // fixed. `tests/under_load/processes/key_changes.rs` checks that a cache ends up right there.
     cases.retain(|case| {
         nodes <= 3 || !["CLIENT TRACKING ON", "!next"].iter().all(|part| case.to_string().contains(part))
     });
-    Comparison::start("cases", Mode::from_environment(), Requirement::Redis7, nodes, protocol)
+    Comparison::start_with("cases", Mode::from_environment(), Requirement::Redis7, layout, protocol)
         .assert_replies_match(&cases);
 }
 
@@ -75,6 +79,13 @@ fn a_cluster_answers_as_redis_in_resp2() {
 #[test]
 fn a_cluster_answers_as_redis_in_resp3() {
     assert_replies_match(3, 3);
+}
+
+#[test]
+fn names_that_rules_give_a_hash_tag_answer_as_redis() {
+    for (nodes, protocol) in [(1, 3), (5, 2)] {
+        assert_replies_match_in(Layout { hash_tags: Layout::rules_for_most_names(), ..Layout::of(nodes) }, protocol);
+    }
 }
 
 #[test]

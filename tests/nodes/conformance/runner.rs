@@ -190,13 +190,18 @@ pub(crate) struct Comparison {
 impl Comparison {
     /// Starts ringkv, and `program` unless its `recording` is replayed.
     pub(crate) fn start(recording: &str, mode: Mode, program: Requirement, nodes: usize, protocol: u8) -> Self {
+        Self::start_with(recording, mode, program, Layout::of(nodes), protocol)
+    }
+
+    pub(crate) fn start_with(recording: &str, mode: Mode, program: Requirement, layout: Layout, protocol: u8) -> Self {
+        let nodes = layout.nodes;
         // Clusters share the recording of the single node.
         let mode = if mode == Mode::Record && nodes > 1 { Mode::Live } else { mode };
         let mut redis = Reference::open(&format!("{recording}-resp{protocol}"), mode, program, || {
             let server = ReferenceServer::start(program);
             (ServerUnderTest::connect(&[server.port], protocol, false), server)
         });
-        let cluster = start_cluster(nodes);
+        let cluster = start_cluster(layout);
         let ringkv = ServerUnderTest::connect(&cluster.ports, protocol, true);
         let lists = [redis.text("the commands", |(_, server)| commands(server.port)), commands(cluster.ports[0])];
         let [theirs, ours] = lists.map(|names| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>());
@@ -343,8 +348,8 @@ impl Comparison {
 }
 
 /// A cluster with R + W > N: a read at any node returns what was written last at any other.
-fn start_cluster(nodes: usize) -> Cluster {
-    Cluster::start(&Layout { read_quorum: nodes.min(2), request_timeout_ms: 5000, ..Layout::of(nodes) })
+fn start_cluster(layout: Layout) -> Cluster {
+    Cluster::start(&Layout { read_quorum: layout.nodes.min(2), request_timeout_ms: 5000, ..layout })
 }
 
 /// The words by which a case limits a difference to such a run.

@@ -26,6 +26,7 @@ use trial::Trial;
 
 /// The trials of a seed. Starting a cluster costs as much as many of them.
 const TRIALS: u32 = 200;
+const RULE_CHANGES: u32 = 8;
 /// The probability that a node or a link stays down for one more trial.
 const LASTING_PERCENT: u64 = 60;
 
@@ -39,7 +40,7 @@ pub(crate) async fn run(seed: u64, history: Arc<History>) -> Result<(), Violatio
     let mut ended = Vec::new();
     let mut faults = Faults::draw(&mut rng);
     for number in 0..TRIALS {
-        ended.push(Trial::new(&cluster, &holds, &mut faults, number, rng.fork()).run().await?);
+        ended.push(Trial::new(&cluster, &holds, &mut faults, (number, None), rng.fork()).run().await?);
         if !(faults.present.as_ref().is_some_and(Fault::lasts) && rng.happens(LASTING_PERCENT)) {
             faults.end(&cluster).await;
         }
@@ -47,6 +48,24 @@ pub(crate) async fn run(seed: u64, history: Arc<History>) -> Result<(), Violatio
     faults.end(&cluster).await;
     // By now, late messages, hints and repairs have had their effects on most of the keys.
     for mut clients in ended {
+        clients.check_when_equal(&mut rng).await?;
+    }
+    Ok(())
+}
+
+/// The same with a change of the rules for hash tags in each trial.
+pub(crate) async fn run_amid_rule_changes(seed: u64, history: Arc<History>) -> Result<(), Violation> {
+    let mut rng = SeededRng::new(seed);
+    let setup = draw_setup(&mut rng).with(|config| config.request_timeout_ms = 200);
+    history.log(describe(&setup));
+    let cluster = setup.start().await;
+    let holds = Holds::install(&cluster, rng.fork());
+    let mut faults = Faults { present: None, crash_percent: 60 };
+    for (number, rules) in (0..RULE_CHANGES).zip(["x=a", "x=a,b", "y=a z=b", ""].into_iter().cycle()) {
+        let mut clients = Trial::new(&cluster, &holds, &mut faults, (number, Some(rules)), rng.fork()).run().await?;
+        faults.end(&cluster).await;
+        cluster.until_stable().await;
+        cluster.until_in_sync().await;
         clients.check_when_equal(&mut rng).await?;
     }
     Ok(())

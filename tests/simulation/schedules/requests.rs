@@ -69,12 +69,12 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn draw(trial: u32, rng: &mut SeededRng) -> Self {
+    pub(super) fn draw(trial: u32, may_have_tag: bool, rng: &mut SeededRng) -> Self {
         let (ways, write, read) = match rng.happens(12) {
             true => (ON_LISTS, "RPUSH $a $v", "LRANGE $a 0 -1"),
             false => (ON_STRINGS, "SET $a $v", "GET $a"),
         };
-        let suffix = if rng.happens(60) { format!("{{{trial}}}") } else { trial.to_string() };
+        let suffix = if rng.happens(60) && may_have_tag { format!("{{{trial}}}") } else { trial.to_string() };
         let keys = ["a", "b"].map(|letter| format!("{letter}:{suffix}"));
         let mut value = 0;
         let mut fill = |template: &str, first: usize| {

@@ -9,6 +9,7 @@ use super::requests::{Request, Workload};
 use crate::checker::Violation;
 use crate::checker::one_redis::Command;
 use crate::support::cluster::TestCluster;
+use crate::support::cluster::members::tags;
 use crate::support::rng::SeededRng;
 
 /// After so many steps, all messages arrive.
@@ -38,6 +39,8 @@ pub(super) struct Trial<'a> {
     holds: &'a Holds,
     number: u32,
     rng: SeededRng,
+    /// The rules for hash tags to which the cluster changes meanwhile.
+    rules: Option<&'a str>,
     clients: Clients,
     initial: Vec<Command>,
     /// What has still to be sent, with the connection if there is one already.
@@ -54,14 +57,15 @@ impl<'a> Trial<'a> {
         cluster: &'a Arc<TestCluster>,
         holds: &'a Holds,
         faults: &'a mut Faults,
-        number: u32,
+        (number, rules): (u32, Option<&'a str>),
         mut rng: SeededRng,
     ) -> Self {
-        let Workload { initial, requests, reads } = Workload::draw(number, &mut rng);
+        let Workload { initial, requests, reads } = Workload::draw(number, rules.is_none(), &mut rng);
         Self {
             cluster,
             holds,
             number,
+            rules,
             clients: Clients::new(cluster, reads),
             initial,
             unsent: requests.into_iter().map(|request| (request, None)).collect(),
@@ -84,6 +88,12 @@ impl<'a> Trial<'a> {
         self.clients.finish().await?;
         self.cluster.sleep_ms(1).await;
         self.set_clocks();
+        if let Some(rules) = self.rules {
+            self.cluster.request(0, &tags(self.cluster, rules)).await?;
+            // The switch comes with the driver's first tick after one timeout.
+            let timeout_ms = self.cluster.config.request_timeout_ms;
+            self.cluster.sleep_ms(timeout_ms - 5 + self.rng.within(0..timeout_ms / 8)).await;
+        }
         self.take_steps().await;
         self.clients.log("all messages arrive from now on".to_owned());
         self.holds.end();

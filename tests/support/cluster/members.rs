@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringkv::config::{AppendFsync, NodeConfig};
+use ringkv::hash_tags::RuleChange;
 use ringkv::node::membership::Proposer;
 use ringkv::topology::{ChangeOptions, ChangeRequest, ClusterState, NewMember, Setting, TopologyFile};
 
@@ -37,6 +38,13 @@ pub(crate) fn set_quorum((n, w, r): (u16, u16, u16)) -> ChangeRequest {
 pub(crate) fn set(arguments: &str) -> ChangeRequest {
     let pairs = arguments.split(' ').map(|pair| pair.split_once('=').unwrap());
     ChangeRequest::Set(pairs.map(|(name, value)| Setting::parse(name, value).unwrap()).collect())
+}
+
+/// The request that replaces the rules for hash tags by these.
+pub(crate) fn tags(cluster: &TestCluster, rules: &str) -> ChangeRequest {
+    let present = cluster.state().settings.hash_tags.to_string();
+    let drops = present.split_whitespace().map(|rule| RuleChange::Drop(rule.split_once('=').unwrap().0.to_owned()));
+    ChangeRequest::Tags(drops.chain(rules.split_whitespace().map(RuleChange::add)).collect())
 }
 
 pub(crate) fn recover(dead: &[usize]) -> ChangeRequest {

@@ -324,7 +324,14 @@ impl TestCluster {
 
     /// The replicas of a key, in order.
     pub(crate) fn replicas_of(&self, key: &str) -> Vec<usize> {
-        self.replicas_of_slot(slot(key))
+        self.replicas_of_slot(Slot::of_key(&self.key_of(key)))
+    }
+
+    /// The key that the rules for hash tags give a name.
+    pub(crate) fn key_of(&self, name: &str) -> Bytes {
+        let node = self.running().first().map(|&node| self.node(node));
+        let rules = node.as_ref().map_or(&self.config.hash_tags, |node| &node.replica().topology.tagging.rules);
+        rules.key_of(ringkv::database::Database::DEFAULT, name.as_bytes())
     }
 
     pub(crate) fn replicas_of_slot(&self, slot: Slot) -> Vec<usize> {

@@ -13,7 +13,7 @@ pub(in crate::command) mod monitor;
 pub(in crate::command) mod own_writes;
 pub(in crate::command) mod pause;
 mod paused_requests;
-mod progress;
+pub(in crate::command) mod progress;
 pub(in crate::command) mod redirect;
 pub(in crate::command) mod registry;
 pub(in crate::command) mod remote_tracking;

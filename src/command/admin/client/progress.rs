@@ -1,6 +1,6 @@
 //! What a connection waits for at present, as other connections can see it: a request that runs, or a client that does not read.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -8,10 +8,13 @@ use tokio::time::Instant;
 
 use crate::activity::text::{KEPT_BYTES_MAX, kept};
 use crate::command::catalog::spec::CommandId;
+use crate::time::UnixMs;
 
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     is_running: AtomicBool,
+    /// Since when it has had requests whose names have become keys, or 0. The rules for hash tags do not change meanwhile.
+    uses_keys_since: AtomicU64,
     request: Mutex<RunningRequest>,
     unread_since: Mutex<Option<Instant>>,
 }
@@ -46,6 +49,20 @@ impl Progress {
     #[inline]
     pub(crate) fn end_request(&self) {
         self.is_running.store(false, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn begin_using_keys(&self, now: UnixMs) {
+        self.uses_keys_since.store(now.0, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn end_using_keys(&self) {
+        self.uses_keys_since.store(0, Ordering::Release);
+    }
+
+    pub(crate) fn uses_keys_since(&self) -> Option<UnixMs> {
+        Some(self.uses_keys_since.load(Ordering::SeqCst)).filter(|&since| since > 0).map(UnixMs)
     }
 
     /// For how long a request has been running, with its command and its key.

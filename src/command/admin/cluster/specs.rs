@@ -91,6 +91,9 @@ const CLUSTER: &[CommandSpec] = &[
     subcommand(CommandId::ClusterSlots, "cluster|slots", 2, "Returns each slot range with its replicas.")
         .documented(Group::Cluster, "3.0.0", PER_RANGE)
         .tips(NONDETERMINISTIC),
+    change(CommandId::ClusterTags, "cluster|tags", -2, "Lists or changes the rules that give names a hash tag.")
+        .documented(Group::Cluster, "0.5.0", "O(N), N being the number of keys")
+        .arguments(&[Argument::string("option").optional().multiple()]),
 ];
 
 const fn subcommand(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

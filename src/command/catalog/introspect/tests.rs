@@ -38,7 +38,7 @@ const LATER: &[&str] = &[
 ];
 
 /// Commands that Redis does not have.
-const OURS: [&str; 10] = [
+const OURS: [&str; 11] = [
     "capture",
     "client|view",
     "quorum",
@@ -49,6 +49,7 @@ const OURS: [&str; 10] = [
     "cluster|progress",
     "cluster|recover",
     "cluster|set",
+    "cluster|tags",
 ];
 
 /// A frame in the notation of the recorded replies.

@@ -72,7 +72,7 @@ pub enum CommandId {
     Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready, Role,
     ClientCaching, ClientGetRedir, ClientPause, ClientReply, ClientTracking, ClientTrackingInfo, ClientUnblock,
     ClientUnpause, ClusterGetKeysInSlot, ClusterLinks, ClusterReplicas,
-    ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterRecover, ClusterSet,
+    ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterRecover, ClusterSet, ClusterTags,
     // Publish/subscribe.
     Publish, SPublish, Subscribe, PSubscribe, SSubscribe, Unsubscribe, PUnsubscribe, SUnsubscribe,
     PubSub, PubSubChannels, PubSubHelp, PubSubNumPat, PubSubNumSub, PubSubShardChannels, PubSubShardNumSub,
@@ -85,7 +85,7 @@ pub enum CommandId {
     RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
     RPrepare, RAccept, RBase, RCall, RDone, RStop, RCas, RSteps,
     RScan,
-    RHold, RPlace, RTake, RSettle,
+    RHold, RPlace, RTake, RSettle, RRetag,
     RSums,
     RPick, RFreq,
     RSets, RAgain, RGets, RBrief, RCheck, RValue, RTxn, RScript, RFunctions, RBarrier, RClaim, RFollow,

@@ -1,14 +1,19 @@
 //! SCAN cursors: positions in the order of all keys, as numbers that every client can represent exactly.
 //!
 //! JavaScript and Lua keep numbers as doubles. These are rounded beyond 2^53, and a scan would silently miss keys. A
-//! cursor is therefore the number of a slot and the upper 32 bits of a hash: 46 bits.
+//! cursor is therefore the number of a slot and the upper 32 bits of a hash: 46 bits. The bits above say how often the rules for hash tags have changed.
 
 use crate::coordinator::ScanRange;
+use crate::hash_tags::Tagging;
+use crate::mutation::{Mutation, is_on};
 use crate::ring::{SLOT_COUNT, ScanPosition, Slot};
 
 /// The number of cursors per slot.
 const PER_SLOT: u64 = ScanPosition::HASHES / ScanRange::HASHES_PER_PLACE;
-const _: () = assert!(PER_SLOT * SLOT_COUNT as u64 <= 1 << 53, "a double is exact up to there");
+const POSITIONS: u64 = PER_SLOT * SLOT_COUNT as u64;
+/// So many changes of the rules are told apart.
+const GENERATIONS: u64 = 128;
+const _: () = assert!(POSITIONS * GENERATIONS <= 1 << 53, "a double is exact up to there");
 
 /// The cursor for the position where a SCAN call stopped.
 pub(crate) fn cursor_at(position: ScanPosition) -> u64 {
@@ -19,6 +24,20 @@ pub(crate) fn cursor_at(position: ScanPosition) -> u64 {
 pub(crate) fn position_of(cursor: u64) -> Option<ScanPosition> {
     let slot = u16::try_from(cursor / PER_SLOT).ok().and_then(Slot::new)?;
     Some(ScanPosition::new(slot, cursor % PER_SLOT * ScanRange::HASHES_PER_PLACE))
+}
+
+/// A cursor as clients get it.
+pub(crate) fn under_rules(cursor: u64, tagging: &Tagging) -> u64 {
+    cursor + u64::from(tagging.changes) % GENERATIONS * POSITIONS
+}
+
+/// The inverse of [`under_rules`]. A scan from before a change begins again, since keys may have moved to slots that it has passed.
+pub(crate) fn without_rules(cursor: u64, tagging: &Tagging) -> u64 {
+    if tagging.changes == 0 || cursor >= GENERATIONS * POSITIONS {
+        return cursor;
+    }
+    let is_current = cursor / POSITIONS == u64::from(tagging.changes) % GENERATIONS;
+    if is_current || is_on(Mutation::ScanIgnoresNewRules) { cursor % POSITIONS } else { 0 }
 }
 
 /// The COUNT of a SCAN that does not give one, as in Redis.

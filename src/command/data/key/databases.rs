@@ -27,7 +27,12 @@ impl SessionState {
             Some(transaction) => transaction.database_of(spec)?,
             None => self.database,
         };
-        qualify(database, spec, &request.args().collect::<SmallVec<[&[u8]; 8]>>(), || server.replica.usable_databases())
+        qualify(
+            (database, &server.replica.topology.tagging.rules),
+            spec,
+            &request.args().collect::<SmallVec<[&[u8]; 8]>>(),
+            || server.replica.usable_databases(),
+        )
     }
 }
 

@@ -2,39 +2,51 @@
 //!
 //! It comes before all else, so no handler knows of databases: see [`crate::database`].
 
+use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use crate::codec::{Request, Requests};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::database::{Database, name_of};
+use crate::database::{Database, Prefix, has_prefix, name_of};
+use crate::hash_tags::HashTags;
 
 /// A command with keys of `database` in place of names; `None` if these are the same. The destination of COPY
 /// gets the database that it names only if that is below `count`.
 pub(crate) fn qualify(
-    database: Database,
+    (database, rules): (Database, &HashTags),
     spec: &CommandSpec,
     args: &[&[u8]],
     count: impl FnOnce() -> u16,
 ) -> Option<Requests> {
-    let needs_no_prefix =
-        spec.id != CommandId::Copy && args[1..].iter().all(|word| database.prefix_for(word).is_none());
+    let needs_no_prefix = spec.id != CommandId::Copy
+        && database == Database::DEFAULT
+        && !args[1..].iter().any(|word| has_prefix(word))
+        && (rules.is_empty() || args[1..].iter().all(|word| rules.tag_of(word).is_none()));
     if needs_no_prefix || spec.is_internal() || spec.keys.is_some_and(|keys| !keys.are_keys()) {
         return None;
     }
-    let mut prefixes: SmallVec<[Option<[u8; 8]>; 8]> = smallvec![None; args.len()];
+    let mut prefixes: SmallVec<[Prefix; 16]> = smallvec![Prefix::default(); args.len()];
     for (position, _) in spec.keys_with_access(args) {
-        prefixes[position] = database.prefix_for(args[position]);
+        prefixes[position] = rules.prefix_of(database, args[position]);
     }
     if spec.id == CommandId::Copy
         && let Ok((_, Some(destination))) = parse_copy_options(args[3..].iter().copied(), count())
     {
-        prefixes[2] = destination.prefix_for(args[2]);
+        prefixes[2] = rules.prefix_of(destination, args[2]);
     }
-    let words = prefixes.iter().zip(args).map(|(prefix, &word)| [prefix.as_slice().as_flattened(), word]);
+    let words = prefixes.iter().zip(args).map(|(prefix, &word)| [&**prefix, word]);
     let bytes = || words.clone().flatten().map(<[u8]>::len).sum();
-    prefixes.iter().any(Option::is_some).then(|| Requests::of_pieces(words.clone(), bytes()))
+    prefixes.iter().any(|prefix| !prefix.is_empty()).then(|| Requests::of_pieces(words.clone(), bytes()))
+}
+
+/// Brings the keys of a command that was qualified under earlier rules up to date.
+pub(crate) fn requalify(rules: &HashTags, spec: &CommandSpec, words: &mut [Bytes]) {
+    let positions: Vec<usize> = spec.keys_with_access(words).map(|(position, _)| position).collect();
+    for position in positions {
+        rules.place(&mut words[position]);
+    }
 }
 
 /// The words of a request as its client has sent them, after [`qualify`].

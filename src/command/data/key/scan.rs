@@ -21,6 +21,7 @@ use crate::command::request::work::Work;
 use crate::command::server::Server;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys};
 use crate::database::{Database, name_of};
+use crate::hash_tags::{HashTags, Tagging};
 use crate::ring::Slot;
 use crate::topology::Quorum;
 use crate::util::glob::Glob;
@@ -30,7 +31,7 @@ use crate::util::task::off_thread;
 use crate::util::working_memory::{Need, SMALL_BYTES};
 use crate::value::Kind;
 
-use super::cursor::{COUNT_DEFAULT, cursor_at, parse_cursor, position_of};
+use super::cursor::{COUNT_DEFAULT, cursor_at, parse_cursor, position_of, under_rules, without_rules};
 
 /// Keys that KEYS requests at once.
 const PAGE_KEYS: usize = 4096;
@@ -87,7 +88,7 @@ pub(crate) enum Pattern {
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
 pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let args: Vec<&[u8]> = context.request.args().collect();
-    let request = parse(&args[1..])?;
+    let request = parse(&args[1..], &context.server.replica.topology.tagging)?;
     Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
         Box::pin(async move { serve_scan(server, state, quorum, request, &mut batch.out).await })
     }))
@@ -95,7 +96,7 @@ pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// KEYS pattern.
 pub(crate) fn keys(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let pattern = Pattern::new(context.request.arg(1))?;
+    let pattern = Pattern::new(context.request.arg(1), &context.server.replica.topology.tagging.rules)?;
     Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         Box::pin(async move { serve_keys(server, state, &pattern, &mut batch.out).await })
     }))
@@ -122,7 +123,7 @@ pub(crate) fn count_keys() -> Flow {
 }
 
 /// Parses the arguments after the command's name.
-pub(crate) fn parse(args: &[&[u8]]) -> Result<ScanRequest, CommandError> {
+pub(crate) fn parse(args: &[&[u8]], tagging: &Tagging) -> Result<ScanRequest, CommandError> {
     let cursor = parse_cursor(args[0]).ok_or(CommandError::InvalidCursor)?;
     let (mut count, mut pattern, mut kind) = (COUNT_DEFAULT, &b"*"[..], None);
     for index in (1..args.len()).step_by(2) {
@@ -137,14 +138,14 @@ pub(crate) fn parse(args: &[&[u8]]) -> Result<ScanRequest, CommandError> {
             _ => return Err(CommandError::Syntax),
         }
     }
-    let (pattern, kind) = (Pattern::new(pattern)?, kind.map(Bytes::copy_from_slice));
-    let range = position_of(cursor).map(|place| pattern.range().from(place));
+    let (pattern, kind) = (Pattern::new(pattern, &tagging.rules)?, kind.map(Bytes::copy_from_slice));
+    let range = position_of(without_rules(cursor, tagging)).map(|place| pattern.range().from(place));
     Ok(ScanRequest { range, count, pattern, kind })
 }
 
 impl Pattern {
-    pub(crate) fn new(text: &[u8]) -> Result<Self, CommandError> {
-        Ok(if text == b"*" { Self::Any } else { Self::Glob(Arc::new(pattern::compile(text)?), slot_of(text)) })
+    pub(crate) fn new(text: &[u8], rules: &HashTags) -> Result<Self, CommandError> {
+        Ok(if text == b"*" { Self::Any } else { Self::Glob(Arc::new(pattern::compile(text)?), slot_of(text, rules)) })
     }
 
     pub(crate) fn matches(&self, name: &[u8]) -> bool {
@@ -184,13 +185,13 @@ impl Pattern {
 }
 
 /// The slot of all keys that a pattern may match, if there is only one.
-fn slot_of(glob: &[u8]) -> Option<Slot> {
+fn slot_of(glob: &[u8], rules: &HashTags) -> Option<Slot> {
     let literal = glob.iter().position(|byte| b"*?[\\".contains(byte)).map_or(glob, |end| &glob[..end]);
     let has_tag = || {
         let open = memchr::memchr(b'{', literal)?;
         memchr::memchr(b'}', &literal[open + 1..]).filter(|&length| length > 0)
     };
-    (literal.len() == glob.len() || has_tag().is_some()).then(|| Slot::of_key(literal))
+    (literal.len() == glob.len() || has_tag().is_some()).then(|| rules.slot_of(literal))
 }
 
 /// Serves SCAN.
@@ -218,7 +219,8 @@ async fn serve_scan(
     let mut are_wanted = request.check_types(found.len(), coordinator.read_kinds(quorum, &found)).await?.into_iter();
     found.retain(|_| are_wanted.next() == Some(true));
     reply::array(out, 2);
-    reply::bulk(out, scanned.next.map_or(0, cursor_at).to_string().as_bytes());
+    let cursor = scanned.next.map_or(0, |next| under_rules(cursor_at(next), &server.replica.topology.tagging));
+    reply::bulk(out, cursor.to_string().as_bytes());
     reply::array(out, found.len());
     for key in found {
         reply::bulk(out, name_of(&key));
@@ -299,7 +301,7 @@ mod tests {
 
     fn parse_line(line: &str) -> Result<ScanRequest, String> {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        parse(&args).map_err(|error| error.to_string())
+        parse(&args, Tagging::none()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -359,11 +361,11 @@ mod tests {
         for (glob, key) in
             [("foo", "foo"), ("{a}*", "{a}"), ("x{a}*{b}", "x{a}"), ("{a}[bc]", "{a}"), ("", ""), ("{}", "{}")]
         {
-            assert_eq!(slot_of(glob.as_bytes()), Some(Slot::of_key(key.as_bytes())), "{glob}");
+            assert_eq!(slot_of(glob.as_bytes(), &HashTags::default()), Some(Slot::of_key(key.as_bytes())), "{glob}");
         }
         for glob in ["*", "foo*", "?{a}", "{a*}", "{}*", "{a", "{a?", "\\{a}*", "[{]a}*", "fo\\o"] {
             let expected = if glob == "{a" { Some(Slot::of_key(b"{a")) } else { None };
-            assert_eq!(slot_of(glob.as_bytes()), expected, "{glob}");
+            assert_eq!(slot_of(glob.as_bytes(), &HashTags::default()), expected, "{glob}");
         }
     }
 
@@ -390,7 +392,9 @@ mod tests {
         assert_eq!(String::from_utf8_lossy(&out), "$-1\r\n_\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n");
         bench.ask_pipelined(&["MSET a 1 b 2 c 3", "SET d 4 PXAT 1"]);
         out.clear();
-        serve_keys(&bench.server, &bench.state, &Pattern::new(b"[bd]").unwrap(), &mut out).await.unwrap();
+        serve_keys(&bench.server, &bench.state, &Pattern::new(b"[bd]", &HashTags::default()).unwrap(), &mut out)
+            .await
+            .unwrap();
         serve_scan(&bench.server, &bench.state, bench.state.quorum, parse_line("0 MATCH c").unwrap(), &mut out)
             .await
             .unwrap();

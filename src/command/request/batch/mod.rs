@@ -30,6 +30,7 @@ use crate::codec::{Protocol, Request, Requests};
 use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcomes, PendingPublish, Update, WrittenSlots,
 };
+use crate::node::membership::Hold;
 use crate::peer::UpdateResult;
 use crate::ring::Slot;
 use crate::store::StoredRecord;
@@ -125,6 +126,10 @@ pub struct RequestBatch {
     pub(in crate::command) qualified: Option<Box<Requests>>,
     /// Whether the request that is being dispatched has them.
     pub(in crate::command) is_qualified: bool,
+    /// Which requests have to wait for a change of the rules for hash tags.
+    pub(crate) hold: Option<Hold>,
+    /// Whether the batch has ended at one of them.
+    pub(crate) is_held: bool,
     /// Queries whose keys are among the reads, and then their replies.
     pub(in crate::command) queries: Vec<Update>,
     pub(in crate::command) query_replies: VecDeque<EncodedReply>,

@@ -2,6 +2,7 @@
 
 use super::{PendingReply, RequestBatch};
 use crate::command::request::updates::Earlier;
+use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 
@@ -66,9 +67,13 @@ impl RequestBatch {
         self.has_pending() && !std::mem::replace(&mut self.order.goes_on, true)
     }
 
-    /// Whether a read of `slot` would take a round trip of its own in the next batch, and none as an update in this one.
-    pub(crate) fn has_strict_update_of(&self, slot: Slot) -> bool {
-        self.is_strict && self.updated_slots.last() == Some(&slot)
+    /// Whether a read of a name would take a round trip of its own in the next batch, and none as an update in this one.
+    #[inline(never)]
+    pub(crate) fn saves_round_trip(&self, coordinator: &ConsistentHashingKvStore, name: &[u8]) -> bool {
+        self.updated_slots.last().is_some_and(|&slot| {
+            (self.is_strict || !coordinator.is_replica(slot))
+                && slot == coordinator.replica.topology.tagging.rules.slot_of(name)
+        })
     }
 
     /// Whether this batch may update `slot`. Commands that depend on the result have to wait for it.

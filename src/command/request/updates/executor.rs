@@ -36,6 +36,15 @@ impl Commands {
     pub(in crate::command) fn of(node: Weak<dyn NodeCommands>) -> Self {
         Self { node: Some(node) }
     }
+
+    /// Gives the further keys of a handler their hash tags.
+    #[cold]
+    fn place(&self, keys: &mut [Bytes]) {
+        let Some(node) = self.node.as_ref().and_then(Weak::upgrade) else { return };
+        for key in keys {
+            node.hash_tags().place(key);
+        }
+    }
 }
 
 impl Executor for Commands {
@@ -80,7 +89,11 @@ impl Executor for Commands {
             Some(Action::Script(call)) => scripting::apply(call, begin(), update),
             Some(Action::Transaction(steps)) => transaction::apply(steps, begin(), update),
             _ => table::resolve(update.args.iter().copied()).and_then(|spec| match (spec.handler, spec.read) {
-                (Some(handler), _) => call(spec, handler, update),
+                (Some(handler), _) => call(spec, handler, update).inspect(|()| {
+                    if !update.more_keys.is_empty() {
+                        self.place(&mut update.more_keys);
+                    }
+                }),
                 (None, Some(parse)) => read_query::apply(parse(update.args, update.now)?, update),
                 (None, None) => Err(CommandError::unknown_command(update.args[0], [])),
             }),
@@ -178,6 +191,9 @@ fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Re
             scope.replica.use_database(Database::of(key_at(*position, update, scope)));
         }
     }
+    if let Some(scope) = scope.filter(|scope| scope.replica.topology.has_tags()) {
+        check_placement(update, scope)?;
+    }
     match scope {
         Some(scope) if update.growth > SMALL_BYTES => check_room_of_replicas(update, scope),
         _ => Ok(()),
@@ -187,6 +203,18 @@ fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Re
 #[inline]
 fn key_at<'a>(position: usize, update: &'a UpdateContext<'_>, scope: &RunScope<'a>) -> &'a [u8] {
     scope.given_key(position).map_or_else(|| update.key(position - scope.given.len()), |key| key.name())
+}
+
+/// Fails if an update would leave a value where no client finds it. Its own client has given it up before the rules changed.
+#[inline(never)]
+fn check_placement(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> Result<(), CommandError> {
+    let tagging = &scope.replica.topology.tagging;
+    let mut written = update.changes.iter().filter(|(_, change)| matches!(change, Change::Put { .. }));
+    if tagging.changes > 0 && written.any(|(position, _)| tagging.rules.is_misplaced(key_at(*position, update, scope)))
+    {
+        return Err(CommandError::text("TRYAGAIN the rules for hash tags have changed"));
+    }
+    Ok(())
 }
 
 /// Fails if another node has no room for its share of what an update adds.

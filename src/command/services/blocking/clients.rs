@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use crate::hash_tags::HashTags;
 use crate::peer::Place;
 use crate::ring::NodeNumber;
 use crate::version::Version;
@@ -47,6 +48,13 @@ impl BlockedClients {
     /// Ends all waits as their timeouts would. Returns how many there were.
     pub fn time_out_all(&self) -> usize {
         self.clients.lock().values().inspect(|wait| wait.unblock(Unblock::Timeout)).count()
+    }
+
+    /// Signals the clients whose keys the rules for hash tags have replaced.
+    pub(in crate::command) fn signal_misplaced(&self, rules: &HashTags) {
+        for wait in self.clients.lock().values().filter(|wait| wait.command.is_misplaced(rules)) {
+            wait.signal.notify_one();
+        }
     }
 
     /// CLIENT UNBLOCK: ends the wait of a client. False if it does not wait.

@@ -10,6 +10,8 @@ use crate::codec::{Protocol, strings_of};
 use crate::command::catalog::spec::{Awaited, Blocking, CommandSpec, Flags, KeySearch, PutBack};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::database::name_of;
+use crate::hash_tags::HashTags;
+use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 
 use super::blocked_keys::{BlockedKeys, blocked_name};
@@ -121,6 +123,12 @@ impl BlockingCommand {
     /// Whether it reads several streams, and has to find them as they are at one moment.
     pub(super) fn needs_one_moment(&self) -> bool {
         self.is_strict && self.reads_streams() && self.keys.len() > 1
+    }
+
+    /// Whether these rules give one of its names another key.
+    pub(super) fn is_misplaced(&self, rules: &HashTags) -> bool {
+        self.spec.key_positions(&self.words).iter().any(|&key| rules.is_misplaced(&self.words[key]))
+            && !is_on(Mutation::WaiterKeepsFormerKeys)
     }
 
     /// The slots that it may change.

@@ -13,10 +13,12 @@ use crate::codec::{ErrorCode, Protocol, reply, strings_of};
 use crate::command::admin::acl;
 use crate::command::admin::client::pause::PauseScope;
 use crate::command::admin::client::registry::Client;
+use crate::command::data::key::qualify::requalify;
 use crate::command::parse_update;
 use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::command::request::updates;
 use crate::command::server::Server;
+use crate::command::services::tags::holding;
 use crate::coordinator::{Operation, OperationKind, Outcome, StrictReads};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -54,6 +56,13 @@ impl<'a> Registration<'a> {
         blocked.clients.lock().insert(client.id, Arc::clone(&wait));
         client.update_info(|info| info.is_blocked = true);
         Self { server, client, wait }
+    }
+
+    /// Whether the command can be tried as it is. If so, the rules for hash tags stay until it waits again.
+    fn may_use_keys(&self) -> bool {
+        let (command, topology) = (&self.wait.command, &self.server.replica.topology);
+        holding::resume(self.server, &self.client.progress, command.spec, &command.words).is_ok()
+            && !(topology.has_tags() && command.is_misplaced(&topology.tagging.rules))
     }
 
     fn join_queues(&self) {
@@ -100,15 +109,46 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     server: &Server,
     client: &Client,
     quorum: Quorum,
-    command: BlockingCommand,
+    mut command: BlockingCommand,
     left: impl Fn() -> F,
 ) -> Option<EncodedReply> {
     // A deadline beyond the range of the clock is none.
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let (registration, mut untried) = match begin(server, client, quorum, command, deadline).await {
-        ControlFlow::Continue(waiting) => waiting,
-        ControlFlow::Break(reply) => return Some(reply),
-    };
+    // Its place in the queues does not depend on how long its attempts take.
+    let last_began = &server.clients.blocked.last_began;
+    last_began.fetch_max(server.replica.wall.now_micros(), Ordering::Relaxed);
+    let began = last_began.fetch_add(1, Ordering::Relaxed);
+    loop {
+        let waiting = match begin(server, client, quorum, command, (began, deadline)).await {
+            ControlFlow::Continue(waiting) => waiting,
+            ControlFlow::Break(reply) => return Some(reply),
+        };
+        command = match wait(waiting, quorum, deadline, &left).await? {
+            ControlFlow::Continue(interrupted) => interrupted,
+            ControlFlow::Break(reply) => return Some(reply),
+        };
+        while let Err(hold) = holding::resume(server, &client.progress, command.spec, &command.words) {
+            if let Some(error) = holding::refusal(server) {
+                return Some(error.into());
+            }
+            tokio::select! {
+                biased;
+                () = left() => return None,
+                () = holding::wait(server, Some(hold)) => {}
+            }
+        }
+        requalify(&server.replica.topology.tagging.rules, command.spec, &mut command.words);
+    }
+}
+
+/// Waits in the queues. Ends with the reply, or with the command if the rules for hash tags change. `None` if the client has left.
+async fn wait<F: Future<Output = ()>>(
+    (registration, mut untried): (Registration<'_>, Option<Untried>),
+    quorum: Quorum,
+    deadline: Option<Instant>,
+    left: &impl Fn() -> F,
+) -> Option<ControlFlow<EncodedReply, BlockingCommand>> {
+    let Registration { server, client, .. } = registration;
     let Wait { command, signals, unblocked, .. } = &*registration.wait;
     let how = loop {
         let may_miss_turn = untried == Some(Untried::MayMissTurn);
@@ -116,6 +156,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
             until(deadline).await;
             Box::pin(await_own_queues(server, command)).await;
         };
+        client.progress.end_using_keys();
         tokio::select! {
             biased;
             () = left() => return None,
@@ -125,6 +166,9 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         }
         if let Some(how) = unblocked.lock().take() {
             break how;
+        }
+        if !registration.may_use_keys() {
+            return Some(ControlFlow::Continue(command.clone()));
         }
         let Signals { keys: woken_for, turn, .. } = std::mem::take(&mut *signals.lock());
         let mut turn = TurnGuard { server, turn };
@@ -140,7 +184,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 return None;
             }
             if let Err(error) = acl::check_again(server, client, command.spec, &command.words) {
-                return Some(reply::encoded_error(&error).into());
+                return Some(ControlFlow::Break(reply::encoded_error(&error).into()));
             }
             let (position, outcome) = try_woken(server, quorum, command, position, &mut turn).await;
             let key = &command.words[position];
@@ -148,12 +192,14 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 Attempt::Nothing => continue,
                 Attempt::Found(reply) => reply,
                 Attempt::Rejected(ErrorCode::NoGroup | ErrorCode::WrongType, _) if command.group().is_some() => {
-                    return Some(reply::encoded_error(lost_group(server, quorum, key).await).into());
+                    return Some(ControlFlow::Break(
+                        reply::encoded_error(lost_group(server, quorum, key).await).into(),
+                    ));
                 }
-                failure => return failure.into_reply(),
+                failure => return failure.into_reply().map(ControlFlow::Break),
             };
             if !is_ready(left()).await {
-                return Some(reply.into());
+                return Some(ControlFlow::Break(reply.into()));
             }
             if let Some(words) = command.put_back(key, &reply)
                 && !is_on(Mutation::CancelledPopIsKept)
@@ -173,13 +219,18 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     {
         // Its time may have been too short for its first turn, although there are elements for all.
         let mut command = command.clone();
+        if !registration.may_use_keys() {
+            return Some(ControlFlow::Continue(command));
+        }
         drop(registration);
-        return Some(try_first(server, quorum, &mut command).await.unwrap_or_else(|| nil(command.protocol)));
+        return Some(ControlFlow::Break(
+            try_first(server, quorum, &mut command).await.unwrap_or_else(|| nil(command.protocol)),
+        ));
     }
-    Some(match how {
+    Some(ControlFlow::Break(match how {
         Unblock::Timeout => nil(command.protocol),
         Unblock::Error => reply::encoded_error("UNBLOCKED client unblocked via CLIENT UNBLOCK").into(),
-    })
+    }))
 }
 
 /// Ends with the reply of a command that need not wait. Otherwise registers it, and tells why it was not tried, if so.
@@ -188,12 +239,8 @@ async fn begin<'a>(
     client: &'a Client,
     quorum: Quorum,
     mut command: BlockingCommand,
-    deadline: Option<Instant>,
+    (began, deadline): (u64, Option<Instant>),
 ) -> ControlFlow<EncodedReply, (Registration<'a>, Option<Untried>)> {
-    // Its place in the queues does not depend on how long its first attempt takes.
-    let last_began = &server.clients.blocked.last_began;
-    last_began.fetch_max(server.replica.wall.now_micros(), Ordering::Relaxed);
-    let began = last_began.fetch_add(1, Ordering::Relaxed);
     // Its entries then share their messages with the read of its keys.
     let joined =
         has_to_join(server, &command).then(|| Registration::new(server, client, began, command.clone(), deadline));

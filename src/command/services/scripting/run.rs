@@ -203,11 +203,11 @@ fn is_flush_mode(args: &[&[u8]]) -> bool {
 impl CommandHost for ScriptHost<'_, '_> {
     fn call(&mut self, words: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
         let spec = table::resolve(words.iter().copied());
-        let qualified = spec
-            .as_ref()
-            .ok()
-            .and_then(|spec| qualify::qualify(self.database, spec, words, || self.context.databases()));
-        let qualified: Option<Vec<&[u8]>> = qualified.as_ref().map(|requests| requests.first().args().collect());
+        let qualified = spec.as_ref().ok().and_then(|spec| {
+            qualify::qualify((self.database, &self.context.tagging.rules), spec, words, || self.context.databases())
+        });
+        let qualified: Option<SmallVec<[&[u8]; 8]>> =
+            qualified.as_ref().map(|requests| requests.first().args().collect());
         let args = qualified.as_deref().unwrap_or(words);
         match self.admit(spec, args) {
             Ok(spec) => {

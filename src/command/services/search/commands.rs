@@ -209,7 +209,8 @@ async fn delete_documents(server: &Server, gathering: &mut Gathering<'_>) -> Res
         let count = outcome.rows.len() as u64;
         left = Some(left.unwrap_or(outcome.total).min(outcome.total).saturating_sub(count));
         for rows in outcome.rows.chunks(DELETED_AT_ONCE) {
-            let keys = rows.iter().map(|row| Database::DEFAULT.qualify(&row.rank.key));
+            let keys =
+                rows.iter().map(|row| server.replica.topology.tagging.rules.key_of(Database::DEFAULT, &row.rank.key));
             let delete = |key: Bytes| Update {
                 traits: Traits::empty(),
                 ..updates::deletion(Slot::of_key(&key), key, Protocol::Resp2)

@@ -35,6 +35,8 @@ use crate::command::request::updates::{self, Handler};
 use crate::config::EventClasses;
 use crate::coordinator::{GroupKeys, Guess, RunScope, Seen, WatchedKey};
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
+use crate::hash_tags::Tagging;
+use crate::mutation::{Mutation, is_on};
 use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -71,6 +73,7 @@ pub(in crate::command) struct TransactionContext<'a> {
     scope: Option<RunScope<'a>>,
     node: Option<&'a Weak<dyn NodeCommands>>,
     events: Option<EventClasses>,
+    pub(in crate::command) tagging: &'a Tagging,
     /// The positions of the keys that were absent and have been written.
     created: Vec<usize>,
     messages: Vec<OwnedMessage>,
@@ -119,6 +122,7 @@ impl<'a> TransactionContext<'a> {
             scope,
             node,
             events: update.events,
+            tagging: scope.map_or(Tagging::none(), |scope| &scope.replica.topology.tagging),
             created: Vec::new(),
             messages: Vec::new(),
             published_bytes: 0,
@@ -337,7 +341,26 @@ impl<'a> TransactionContext<'a> {
                 None => drop(self.missing.insert(Bytes::copy_from_slice(key))),
             }
         }
+        if self.tagging.former.is_some() && !is_on(Mutation::ScriptMissesFormerKey) {
+            found.iter().for_each(|&position| self.move_from_former_key(position));
+        }
         if self.missing.is_empty() { Ok(found) } else { Err(MissingKeys) }
+    }
+
+    /// Moves the value of a name whose hash tag has just changed. Requests that name it wait, but a script may compute it.
+    #[cold]
+    fn move_from_former_key(&mut self, position: usize) {
+        let Some(key) = self.tagging.former_key(self.keys[position].name()) else { return };
+        let Some(former) = self.keys.position_of(&key).or_else(|| self.peek(&key)) else {
+            self.missing.insert(key);
+            return;
+        };
+        if let Some(CurrentValue { value, expires_at, .. }) = self.current(former) {
+            if self.current(position).is_none() {
+                self.apply(position, Change::Put { value: value.to_value(), expires_at });
+            }
+            self.apply(former, Change::Delete);
+        }
     }
 
     /// Carries out a command on the keys at these positions.
@@ -395,7 +418,7 @@ impl<'a> TransactionContext<'a> {
             };
             self.interruption = self.interruption.or(interruption);
             self.produced_bytes += pending_bytes;
-            let (changes, more_keys, messages) = result?;
+            let (changes, mut more_keys, messages) = result?;
             if more_keys.is_empty() {
                 self.messages.extend(messages);
                 for (position, change) in changes {
@@ -404,6 +427,9 @@ impl<'a> TransactionContext<'a> {
                 return Ok(());
             }
             out.truncate(reply_at);
+            for key in &mut more_keys {
+                self.tagging.rules.place(key);
+            }
             let Ok(found) = self.find_keys(more_keys.iter().map(|key| &**key)) else { return Ok(()) };
             keys.extend(found);
         }

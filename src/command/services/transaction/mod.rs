@@ -18,6 +18,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::command::admin::standby;
+use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 
 use super::scripting;
@@ -74,8 +75,9 @@ impl Context<'_> {
         if self.state.transaction.is_some() {
             return Err(CommandError::NestedMulti);
         }
+        let tag_changes = self.server.replica.topology.tagging.changes;
         self.state.transaction =
-            Some(Box::new(Transaction { database: self.state.database, ..Transaction::default() }));
+            Some(Box::new(Transaction { database: self.state.database, tag_changes, ..Transaction::default() }));
         Ok(self.ok())
     }
 
@@ -115,7 +117,14 @@ impl Context<'_> {
         if self.may_have_to_wait() {
             return Ok(Flow::Barrier);
         }
-        let (mut transaction, watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
+        let (mut transaction, mut watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
+        let tagging = &self.server.replica.topology.tagging;
+        if tagging.changes > 0 {
+            watch::fail_misplaced(&mut watched, &tagging.rules);
+        }
+        if tagging.changes != transaction.tag_changes && !is_on(Mutation::QueueKeepsFormerKeys) {
+            transaction.queue.requalify(&tagging.rules);
+        }
         if self.batch.checks_writes
             && let Some(refusal) = standby::refusal(self.server, self.state)
                 .or_else(|| transaction.queue.iter().find_map(|args| refusal_of(self.server, &args)))

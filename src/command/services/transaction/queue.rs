@@ -11,10 +11,13 @@ use bytes::Bytes;
 
 use crate::codec::Request;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::table;
+use crate::command::data::key::qualify::requalify;
 use crate::command::errors::CommandError;
 use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 use crate::coordinator::{ScriptCall, Step, Transaction, WordList};
 use crate::database::Database;
+use crate::hash_tags::HashTags;
 
 /// The place of a command relative to the transaction's update.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,6 +127,20 @@ impl QueuedCommands {
         });
         self.words.extend((0..request.len()).map(|argument| request.bytes(argument)));
         Ok(())
+    }
+
+    /// Brings the keys up to date after a change of the rules for hash tags.
+    #[cold]
+    pub(super) fn requalify(&mut self, rules: &HashTags) {
+        let before = std::mem::take(&mut self.words);
+        let mut rest = before.words();
+        for command in &self.commands {
+            let mut words: Vec<Bytes> = rest.split_to(command.words).handles().collect();
+            if command.placement == Placement::InUpdate {
+                requalify(rules, table::spec_of(command.id), &mut words);
+            }
+            self.words.extend(words);
+        }
     }
 
     /// Copies the words out of their read buffers, except large ones.
@@ -237,7 +254,6 @@ pub(in crate::command) fn is_executable(spec: &CommandSpec) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::catalog::table;
     use crate::command::testing::request;
 
     fn queue(commands: &[&str]) -> QueuedCommands {

@@ -24,6 +24,8 @@ pub(crate) struct Transaction {
     pub(super) first_key: Option<ShownKey>,
     /// The database that the commands so far leave selected.
     pub(super) database: Database,
+    /// How often the rules for hash tags had changed when it began.
+    pub(super) tag_changes: u32,
     /// Whether a command was refused, so that EXEC does nothing.
     pub(super) has_failed: bool,
 }

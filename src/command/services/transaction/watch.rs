@@ -16,6 +16,7 @@ use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, Registration, Seen, WatchedKey,
 };
+use crate::hash_tags::HashTags;
 use crate::node::Removals;
 use crate::ring::Slot;
 use crate::store::watch_hash;
@@ -126,6 +127,13 @@ fn watch(
     watch.keys.extend(added);
     state.quorum = read_with;
     Ok(())
+}
+
+/// Lets the keys that were watched under earlier rules for hash tags count as changed.
+pub(super) fn fail_misplaced(watched: &mut [WatchedKey], rules: &HashTags) {
+    for watched in watched.iter_mut().filter(|watched| rules.is_misplaced(&watched.key)) {
+        *watched = WatchedKey::new(watched.key.clone(), Seen::nothing(), None);
+    }
 }
 
 /// Fails if a connection that watches some keys may not watch `more`.

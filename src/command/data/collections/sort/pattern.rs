@@ -7,7 +7,7 @@ use foldhash::{HashMap, HashSet};
 use crate::command::errors::CommandError;
 use crate::command::request::reserve;
 use crate::command::request::work::Work;
-use crate::database::Database;
+use crate::database::{Database, name_of};
 use crate::handler::UpdateContext;
 use crate::time::UnixMs;
 use crate::value::{Hash, StringRef, ValueRef};
@@ -58,7 +58,7 @@ pub(super) fn look_up<'a: 'e, 'e>(
 ) -> Result<Option<Vec<Named<'e>>>, CommandError> {
     Work::Elements(elements.len().saturating_mul(patterns.len())).announce(context)?;
     let database = Database::of(context.keys[0]);
-    let known: HashMap<_, _> = context.keys.iter().copied().zip(context.current).collect();
+    let known: HashMap<_, _> = context.keys.iter().map(|key| name_of(key)).zip(context.current).collect();
     let (mut found, mut missing, mut bytes) = (Vec::new(), HashSet::default(), 0);
     for (&element, pattern) in
         elements.iter().flat_map(|element| patterns.iter().map(move |pattern| (element, pattern)))
@@ -69,7 +69,7 @@ pub(super) fn look_up<'a: 'e, 'e>(
             Pattern::Key { prefix, suffix, field } => {
                 let key = database.qualify(&[prefix, element, suffix].concat());
                 bytes += key.len();
-                match known.get(&*key) {
+                match known.get(name_of(&key)) {
                     Some(current) => current.and_then(|current| read(current.value, field, context.now)),
                     None => {
                         reserve::building(context, || key.len() + KEY_BYTES)?;

@@ -1,7 +1,7 @@
 //! The specifications of the steps of RENAME and COPY, which only nodes send to each other.
 
 use crate::command::catalog::common::{INTERNAL, VALUE, WRITE_FAST};
-use crate::command::catalog::spec::{Argument, CommandId, CommandSpec, Events, Group, KeySpec};
+use crate::command::catalog::spec::{Argument, CommandId, CommandSpec, Events, Flags, Group, KeySpec};
 use crate::command::data::key::updates::moves;
 
 /// A time in Unix milliseconds, or `-` for none.
@@ -30,6 +30,18 @@ pub(crate) const STEPS: &[CommandSpec] = &[
         .arguments(&[Argument::key(), TEMP_EXPIRY, EXPIRY.optional()])
         .handler(moves::rsettle)
         .events(Events::Remove('g', "del")),
+    CommandSpec::new(
+        CommandId::RRetag,
+        "rretag",
+        -3,
+        "Moves values to the keys that new rules for hash tags give their names.",
+    )
+    .documented(Group::Internal, "0.5.0", "O(N), N being the number of keys")
+    .flags(INTERNAL.union(Flags::WRITE))
+    .keys(KeySpec::every(1, &["RW", "update"]))
+    .arguments(&[Argument::key().multiple()])
+    .handler(moves::retag)
+    .events(Events::None),
 ];
 
 const fn step(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

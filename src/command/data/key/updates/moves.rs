@@ -14,7 +14,7 @@ use crate::command::integer::parse_i64;
 use crate::command::request::reserve;
 use crate::command::request::updates::UpdateContextExt;
 use crate::command::request::work::Work;
-use crate::database::name_of;
+use crate::database::{Database, name_of};
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 use crate::value::{Value, ValueRef};
@@ -191,7 +191,7 @@ fn parse_expiry(word: &[u8]) -> Result<Option<UnixMs>, CommandError> {
 pub(crate) fn move_key(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let destination = parse_database(context.args[2])?.qualify(name_of(context.keys[0]));
     match *context.current {
-        _ if destination == context.keys[0] => return Err(CommandError::SameObject),
+        _ if Database::of(&destination) == Database::of(context.keys[0]) => return Err(CommandError::SameObject),
         [Some(_)] => context.more_keys.push(destination),
         [Some(source), None] => {
             put_copy(context, source, 0)?;
@@ -200,6 +200,21 @@ pub(crate) fn move_key(context: &mut UpdateContext<'_>) -> Result<(), CommandErr
         }
         _ => context.integer(0),
     }
+    Ok(())
+}
+
+/// RRETAG former-key key [former-key key ...]: moves each value that still has its former key, unless its name has got a later one.
+/// Clients wait for it, so it is not refused for lack of memory. That was checked before the rules changed.
+pub(crate) fn retag(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    Work::Pass(context.current.iter().flatten().map(|current| current.value.byte_len()).sum()).announce(context)?;
+    for (pair, [former, present]) in context.current.as_chunks().0.iter().enumerate() {
+        let Some(former) = former else { continue };
+        context.delete(2 * pair);
+        if present.is_none() {
+            context.put(2 * pair + 1, former.value.to_value(), former.expires_at);
+        }
+    }
+    context.ok();
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::CommandId;
-use crate::command::data::key::cursor::cursor_at;
+use crate::command::data::key::cursor::{cursor_at, under_rules};
 use crate::command::data::key::scan::{self, Pattern, ScanRequest};
 use crate::command::errors::CommandError;
 use crate::command::request::work::Work;
@@ -41,8 +41,8 @@ impl TransactionContext<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         let request = match command {
-            CommandId::Scan => scan::parse(&args[1..])?,
-            CommandId::Keys => ScanRequest::all(Pattern::new(args[1])?),
+            CommandId::Scan => scan::parse(&args[1..], self.tagging)?,
+            CommandId::Keys => ScanRequest::all(Pattern::new(args[1], &self.tagging.rules)?),
             _ => ScanRequest::all(Pattern::Any),
         };
         let range = request.range.unwrap_or(ScanRange { until: 0, ..ScanRange::ALL });
@@ -57,7 +57,7 @@ impl TransactionContext<'_> {
             return Ok(());
         }
         if command == CommandId::Scan {
-            let cursor = listing.next.map_or(0, cursor_at);
+            let cursor = listing.next.map_or(0, |next| under_rules(cursor_at(next), self.tagging));
             reply::array(out, 2);
             reply::bulk(out, cursor.to_string().as_bytes());
         }
@@ -106,7 +106,11 @@ impl TransactionContext<'_> {
         for database in databases {
             let all = (database, ScanRange::ALL);
             let Some(listing) = self.listing(&[b"KEYS", b"*"], all, Some(&request))? else { return Ok(()) };
-            keys.extend(self.corrected(&listing, all, &request).into_iter().map(|name| database.qualify(name)));
+            keys.extend(
+                self.corrected(&listing, all, &request)
+                    .into_iter()
+                    .map(|name| self.tagging.rules.key_of(database, name)),
+            );
         }
         if self.may_do(Work::Elements(keys.len()))
             && let Ok(positions) = self.find_keys(keys.iter().map(|key| &**key))

@@ -18,6 +18,7 @@ use crate::command::services::scripting::subscribers::RemoteReceivers;
 use crate::coordinator::{RunScope, ScriptCall, ScriptCode};
 use crate::database::Database;
 use crate::handler::Interruption;
+use crate::hash_tags::HashTags;
 use crate::pubsub::Message;
 use crate::util::phases::{self, Phase};
 use crate::util::script_digest::ScriptDigest;
@@ -40,6 +41,9 @@ pub(in crate::command) struct Caller<'a> {
 
 /// Serves a script's commands about the node itself, such as INFO.
 pub(in crate::command) trait NodeCommands: Send + Sync {
+    /// The rules for hash tags that are in force.
+    fn hash_tags(&self) -> &HashTags;
+
     /// The reply to the command with these words.
     fn serve<'a>(&'a self, words: &'a [&'a [u8]], caller: Caller<'a>) -> Serving<'a>;
 

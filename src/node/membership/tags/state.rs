@@ -1,0 +1,80 @@
+//! What one node holds and has done while the rules change.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::forecast::Forecasts;
+use crate::mutation::{Mutation, is_on};
+
+/// Which requests of clients have to wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Hold {
+    /// All that use keys, until the switch.
+    AllKeys,
+    /// Those that use names whose keys are being moved.
+    MovingKeys,
+}
+
+/// Those who have turned names into keys, and have not finished with them. Permits do not serve here, since a request takes one
+/// only for each of its attempts.
+pub(crate) trait KeyUsers: Send + Sync {
+    /// For how long the earliest one has used its keys; `None` if there is none.
+    fn longest_use(&self) -> Option<Duration>;
+
+    /// Closes their connections.
+    fn close_all(&self);
+}
+
+#[derive(Default)]
+pub(crate) struct TagState {
+    /// So that nothing is locked while there is no hold.
+    has_hold: AtomicBool,
+    hold: watch::Sender<Option<(Hold, Instant)>>,
+    users: OnceLock<Box<dyn KeyUsers>>,
+    /// The last switch after which this node has moved its keys.
+    moved_after: AtomicU64,
+    pub(in crate::node::membership) forecasts: Forecasts,
+}
+
+impl TagState {
+    /// The hold, for a caller that has just become one of the [`KeyUsers`]. Either it sees a new hold, or the switch waits for it.
+    pub(crate) fn hold(&self) -> Option<Hold> {
+        fence(Ordering::SeqCst);
+        Some(self.hold_since()?.0)
+    }
+
+    pub(crate) fn hold_since(&self) -> Option<(Hold, Instant)> {
+        self.has_hold.load(Ordering::SeqCst).then(|| *self.hold.borrow())?
+    }
+
+    pub(crate) async fn until_other_than(&self, hold: Option<Hold>) {
+        drop(self.hold.subscribe().wait_for(|present| present.map(|(kind, _)| kind) != hold).await);
+    }
+
+    pub(in crate::node::membership) fn set_hold(&self, hold: Option<Hold>) {
+        if self.hold_since().map(|(kind, _)| kind) != hold {
+            self.hold.send_replace(hold.map(|hold| (hold, Instant::now())));
+            self.has_hold.store(hold.is_some(), Ordering::SeqCst);
+        }
+    }
+
+    pub(crate) fn set_key_users(&self, users: Box<dyn KeyUsers>) {
+        self.users.get_or_init(|| users);
+    }
+
+    pub(in crate::node::membership) fn key_users(&self) -> Option<&dyn KeyUsers> {
+        self.users.get().map(Box::as_ref).filter(|_| !is_on(Mutation::RulesChangeUnderRequests))
+    }
+
+    pub(crate) fn note_moved(&self, switched_at: u64) {
+        self.moved_after.store(switched_at, Ordering::Release);
+    }
+
+    pub(in crate::node::membership) fn has_moved(&self, switched_at: u64) -> bool {
+        self.moved_after.load(Ordering::Acquire) == switched_at
+    }
+}

@@ -1,0 +1,191 @@
+//! Fixed scenarios for changes of the rules for hash tags.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringkv::config::AppendFsync;
+use ringkv::mutation::Mutation;
+
+use crate::support::cluster::client::Client;
+use crate::support::cluster::members::{join, leave, tags};
+use crate::support::cluster::{Setup, TestCluster};
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    match mutation {
+        Mutation::RulesChangeUnderRequests => Some(requests_in_flight_end_before_the_switch),
+        Mutation::MovingKeysAreServed | Mutation::ScriptMissesFormerKey => Some(only_the_clients_of_moving_keys_wait),
+        Mutation::QueueKeepsFormerKeys | Mutation::WaiterKeepsFormerKeys | Mutation::ScanIgnoresNewRules => {
+            Some(what_connections_have_begun_goes_on)
+        }
+        Mutation::OnlyFirstReplicaMoves => Some(keys_move_although_their_first_replica_hangs),
+        _ => None,
+    }
+}
+
+const KEYS: usize = 200;
+
+/// A cluster with the keys `a:0` to `a:199`, whose nodes are 5 ms apart.
+async fn filled(setup: Setup) -> Arc<TestCluster> {
+    let cluster = setup.start().await;
+    cluster.call_all(0, &(0..KEYS).map(|number| format!("SET a:{number} 7 EX 9999")).collect::<Vec<_>>()).await;
+    cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), 5));
+    cluster
+}
+
+async fn ask(client: &mut Client, command: &str) -> String {
+    client.pipeline(&[command]).await.remove(0).unwrap()
+}
+
+/// Asks for a rule, and returns when node 0 has switched to it.
+async fn until_switch(cluster: &TestCluster) {
+    cluster.request(0, &tags(cluster, "x=a:")).await.unwrap();
+    cluster.node(0).local().membership.until(|state| state.former_tags.is_some()).await;
+}
+
+async fn assert_all_exist(cluster: &TestCluster, node: usize) {
+    let reads: Vec<_> = (0..KEYS).map(|number| format!("TTL a:{number}")).collect();
+    let replies = cluster.connect(node).pipeline(&reads).await;
+    assert!(replies.iter().all(|reply| reply.as_ref().unwrap().starts_with(":9")), "{replies:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_in_flight_end_before_the_switch() {
+    let cluster = filled(Setup::new(5, (3, 2, 2))).await;
+    cluster.request(0, &tags(&cluster, "x=a:")).await.unwrap();
+    let count = |node: usize| {
+        let (cluster, mut client) = (Arc::clone(&cluster), cluster.connect(node % 5));
+        async move {
+            let mut sum = 0;
+            while !cluster.state().is_stable() {
+                assert!(ask(&mut client, "INCR a:count").await.starts_with(':'));
+                sum += 1;
+            }
+            sum
+        }
+    };
+    let sum: u64 = (0..20).map(count).collect::<tokio::task::JoinSet<_>>().join_all().await.iter().sum();
+    assert_eq!(ask(&mut cluster.connect(0), "INCRBY a:count 0").await, format!(":{sum}"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_clients_of_moving_keys_wait() {
+    let cluster = filled(Setup::new(5, (3, 2, 1))).await;
+    // Each transaction moves one key, so that takes long.
+    cluster.call(0, "CLUSTER SET transaction_keys_max 3").await;
+    until_switch(&cluster).await;
+    let [mut reader, mut other] = [0, 0].map(|node| cluster.connect(node));
+    reader.send(&["GET a:1"]);
+    assert_eq!(ask(&mut other, "EVAL return(redis.call('INCR','a:2')) 0").await, ":8");
+    assert_eq!(ask(&mut other, "INCR b").await, ":1");
+    assert!(cluster.progress(0).await.contains("keys move"));
+    assert_eq!(reader.reply().await.unwrap(), "$1\r\n7");
+    assert_eq!(ask(&mut other, "GET a:2").await, "$1\r\n8");
+    for node in cluster.indices() {
+        assert_all_exist(&cluster, node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_connections_have_begun_goes_on() {
+    let cluster = filled(Setup::new(5, (3, 2, 2))).await;
+    let [mut queued, mut watcher, mut first, mut second, mut subscriber, mut client] =
+        [0, 1, 2, 3, 4, 0].map(|node| cluster.connect(node));
+    client
+        .pipeline(&["HSET a:hash n 1", "FT.CREATE i SCHEMA n NUMERIC", "CLUSTER SET notify_keyspace_events KA"])
+        .await;
+    queued.pipeline(&["MULTI", "INCR a:1", "COPY a:1 a:copy DB 1", "SELECT 1", "INCR a:copy"]).await;
+    watcher.pipeline(&["WATCH a:absent", "MULTI"]).await;
+    first.send(&["BLPOP a:jobs 30"]);
+    let mut page = ask(&mut client, "SCAN 0 MATCH a:[0-9]* COUNT 100").await;
+    second.send(&["BLPOP a:jobs 30"]);
+    ask(&mut subscriber, "PSUBSCRIBE *").await;
+    // The scan has passed the slot of this tag.
+    cluster.change(tags(&cluster, "b=a:")).await;
+
+    assert!(ask(&mut subscriber, "PING").await.contains("pong"), "a move has no events");
+    client.pipeline(&["SET a:absent v", "RPUSH a:jobs first second"]).await;
+    assert!(first.reply().await.unwrap().ends_with("first") && second.reply().await.unwrap().ends_with("second"));
+    assert_eq!(ask(&mut queued, "EXEC").await, "*4\r\n:8\r\n:1\r\n+OK\r\n:9");
+    assert_eq!(ask(&mut watcher, "EXEC").await, "*-1");
+    assert_eq!(ask(&mut client, "FT.SEARCH i * NOCONTENT").await, "*2\r\n:1\r\n$6\r\na:hash");
+    let mut found = BTreeSet::new();
+    loop {
+        found.extend(page.lines().filter(|line| line.starts_with("a:")).map(String::from));
+        match page.lines().nth(2).unwrap() {
+            "0" => break assert_eq!(found.len(), KEYS),
+            cursor => page = ask(&mut client, &format!("SCAN {cursor} MATCH a:[0-9]* COUNT 100")).await,
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_move_although_their_first_replica_hangs() {
+    let cluster = filled(Setup::new(5, (3, 2, 2))).await;
+    until_switch(&cluster).await;
+    cluster.isolate(4);
+    assert_all_exist(&cluster, 0).await;
+    assert!(ask(&mut cluster.connect(4), "GET a:1").await.starts_with("-NOQUORUM"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_goes_on_after_all_nodes_have_lost_their_power() {
+    for after_ms in (0..100).step_by(14) {
+        let cluster = filled(Setup { disks: Some(AppendFsync::Always), ..Setup::new(4, (3, 2, 2)) }).await;
+        until_switch(&cluster).await;
+        cluster.sleep_ms(after_ms).await;
+        cluster.indices().for_each(|node| cluster.cut_power(node, after_ms));
+        cluster.indices().for_each(|node| cluster.start(node));
+        cluster.until_stable().await;
+        cluster.until_in_sync().await;
+        assert_all_exist(&cluster, 0).await;
+        assert_eq!(ask(&mut cluster.connect(0), "DBSIZE").await, format!(":{KEYS}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_without_a_disk_learns_the_rules_before_it_serves() {
+    let cluster = filled(Setup::new(3, (3, 2, 1))).await;
+    cluster.change(tags(&cluster, "x=a:")).await;
+    cluster.start(1);
+    let mut clients = Vec::new();
+    for number in 0..60 {
+        let client = cluster.connect(1);
+        client.send(&[format!("INCR a:{number}")]);
+        clients.push(client);
+        cluster.sleep_ms(1).await;
+    }
+    for mut client in clients {
+        let reply = client.reply().await.unwrap();
+        assert!(reply == ":8" || reply.starts_with("-NOQUORUM"), "{reply}");
+    }
+    cluster.until_in_sync().await;
+    assert_all_exist(&cluster, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_a_rule_stay_on_their_nodes_when_others_join() {
+    let cluster =
+        filled(Setup::new(3, (3, 2, 1)).with(|config| config.hash_tags = "x=a: y=b: z=c:".parse().unwrap())).await;
+    for node in 3..6 {
+        cluster.change(join(node, None)).await;
+    }
+    assert!(["a:", "b:", "c:"].iter().all(|name| cluster.replicas_of(name).iter().all(|&node| node < 3)));
+    cluster.change(leave(2)).await;
+    assert_all_exist(&cluster, 5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_cannot_work_is_refused() {
+    let refusal = async |cluster: &TestCluster, expected| {
+        let reply = ask(&mut cluster.connect(0), "CLUSTER TAGS ADD x=a:").await;
+        assert!(reply.starts_with('-') && reply.contains(expected) && cluster.state().epoch == 0, "{reply}");
+    };
+    refusal(&*filled(Setup::new(3, (3, 2, 1)).old_release(&[2])).await, "upgrade all nodes").await;
+    refusal(&*filled(Setup::new(3, (3, 1, 1))).await, "more than half").await;
+    let cluster = filled(Setup::new(5, (3, 2, 1))).await;
+    cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(1000));
+    refusal(&cluster, "above its maxmemory").await;
+    cluster.crash(3);
+    refusal(&cluster, "node-4 does not answer").await;
+}
