@@ -70,7 +70,7 @@ pub(crate) use admin::metrics::OpsPerSecond;
 pub(crate) use admin::metrics::Pressure;
 pub(crate) use admin::metrics::error_code;
 pub(crate) use admin::persistence::sync::RdbStream;
-pub(crate) use admin::ready::not_ready_reason;
+pub(crate) use admin::ready::{not_preferred_reason, not_ready_reason};
 pub(crate) use admin::slowlog::{Served, first_key, log_slow};
 pub(crate) use data::key::wait::wait;
 pub(crate) use request::context::{Flow, WaitRequest};

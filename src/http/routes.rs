@@ -12,8 +12,9 @@ use super::kv::{KeyRequest, Operation};
 use super::local_client::LocalClient;
 use super::response::{HttpError, Response, with_body, with_json};
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service, guards, metrics, overview};
-use crate::command::{Server, is_restored, not_ready_reason};
+use crate::command::{Server, is_restored, not_preferred_reason, not_ready_reason};
 use crate::config::TlsAuthClients;
+use crate::util::url::percent_decode;
 
 /// Up to this size a body that is too large is still received, because many clients read no response before they have
 /// sent everything.
@@ -92,6 +93,12 @@ pub(super) async fn respond(
             Err(HttpError::unavailable(reason))
         }
         Route::Restored if !is_restored(server) => Err(HttpError::unavailable(NOT_RESTORED.to_owned())),
+        Route::Ready | Route::Restored
+            if let Some(reason) =
+                tag_in(head.uri.query())?.and_then(|tag| not_preferred_reason(server, tag.as_bytes())) =>
+        {
+            Err(HttpError::unavailable(reason))
+        }
         Route::Live | Route::Ready | Route::Restored => Ok(with_json(&json!({ "ok": true }))),
         Route::File(content_type, content) => client.await.map(|_| with_body(content_type, content)),
         Route::Overview => Ok(with_json(&overview::get(service, client.await?).await?)),
@@ -102,6 +109,16 @@ pub(super) async fn respond(
         }
         Route::Key(operation) => serve_key(server, client.await?, operation, body).await,
     }
+}
+
+/// The hash tag in the parameter `tag` of a query, with or without its braces.
+fn tag_in(query: Option<&str>) -> Result<Option<String>, HttpError> {
+    let decode = |tag| {
+        percent_decode(tag)
+            .filter(|tag| !tag.is_empty())
+            .ok_or_else(|| HttpError::bad_request("name a hash tag, as in ?tag=mail"))
+    };
+    query.and_then(|query| query.split('&').find_map(|pair| pair.strip_prefix("tag="))).map(decode).transpose()
 }
 
 /// A session of the user that the request names, or of the default user if that needs no password.

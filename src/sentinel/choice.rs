@@ -52,6 +52,8 @@ pub(super) struct Knowledge {
     pub(super) peers: Vec<(NodeNumber, Opinion)>,
     /// Whether it reaches a further peer, whose opinion has not arrived yet.
     pub(super) awaits_peer: bool,
+    /// No other node is chosen while one of these is a candidate, and the first one comes first.
+    pub(super) preferred: Vec<NodeNumber>,
 }
 
 impl Knowledge {
@@ -62,7 +64,10 @@ impl Knowledge {
         if self.is_stopping && self.is_me(choice) {
             choice = self.fail_over().or(choice);
         } else if self.is_candidate && !self.awaits_peer && !choice.is_some_and(|choice| self.is_confirmed(choice)) {
-            choice = self.candidates().min().map(|master| Choice::after(choice, master));
+            choice = self
+                .candidates()
+                .min_by_key(|&node| rank(&self.preferred, node))
+                .map(|master| Choice::after(choice, master));
         }
         let confirms = choice.is_some_and(|choice| self.sees_candidate(choice.master));
         Opinion { is_candidate: self.is_candidate, choice, confirms }
@@ -100,10 +105,17 @@ impl Knowledge {
         self.candidates().any(|candidate| candidate == node)
     }
 
-    fn candidates(&self) -> impl Iterator<Item = NodeNumber> {
+    pub(super) fn candidates(&self) -> impl Iterator<Item = NodeNumber> {
         let peers = self.peers.iter().filter(|(_, peer)| peer.is_candidate).map(|&(node, _)| node);
-        peers.chain(self.is_candidate.then_some(self.me))
+        let all = peers.chain(self.is_candidate.then_some(self.me));
+        let has_preferred = all.clone().any(|node| self.preferred.contains(&node));
+        all.filter(move |node| !has_preferred || self.preferred.contains(node))
     }
+}
+
+/// Orders nodes by their places among the preferred ones, and then by their numbers.
+pub(super) fn rank(preferred: &[NodeNumber], node: NodeNumber) -> impl Ord + use<> {
+    (preferred.iter().position(|&other| other == node).unwrap_or(usize::MAX), node)
 }
 
 #[cfg(test)]
@@ -126,7 +138,29 @@ mod tests {
         let mut nodes = text.split(", ").filter(|&node| node != "?").map(opinion);
         let (me, Opinion { is_candidate, choice, .. }) = nodes.next().unwrap();
         let is_stopping = text.contains("stopping");
-        Knowledge { me, is_candidate, is_stopping, choice, peers: nodes.collect(), awaits_peer: text.contains('?') }
+        Knowledge {
+            me,
+            is_candidate,
+            is_stopping,
+            choice,
+            peers: nodes.collect(),
+            awaits_peer: text.contains('?'),
+            preferred: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_preferred_node_is_chosen_while_any_is_ready() {
+        for (known, expected) in [
+            ("0 ready -, 1 ready -, 2 ready -", "2@1"),
+            ("0 ready 2@1, 1 ready 2@1", "1@2"),
+            ("0 ready 1@2, 1 ready 1@2, 2 ready -", "1@2"),
+            ("0 ready 1@2, 3 ready 1@2", "0@3"),
+            ("0 ready 0@3, 1 ready 0@3", "1@4"),
+        ] {
+            let knowledge = Knowledge { preferred: vec![NodeNumber(2), NodeNumber(1)], ..knowledge(known) };
+            assert_eq!(knowledge.choose().choice, choice(expected), "{known}");
+        }
     }
 
     #[test]
@@ -210,6 +244,7 @@ mod tests {
                         choice,
                         peers,
                         awaits_peer: false,
+                        preferred: Vec::new(),
                     }
                     .choose()
                 })

@@ -14,9 +14,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::codec::Decoder;
 
-use super::guards::{Guards, Origin};
+use super::guards::Guards;
 use super::monitor::Monitor;
 use super::session::Session;
+use super::view::Endpoint;
 use crate::codec::{DecodeLimits, RequestDecoder, reply};
 use crate::config::SECRET_BYTES_MAX;
 use crate::session::ignore_disconnect;
@@ -43,8 +44,8 @@ const LINGER: Duration = Duration::from_secs(1);
 pub(crate) async fn serve(monitor: Arc<Monitor>, socket: TcpStream, id: u64) -> io::Result<()> {
     let server = &monitor.server;
     let local = SocketAddr::new(socket.local_addr()?.ip(), server.port);
-    let is_local = socket.peer_addr()?.ip().to_canonical().is_loopback();
-    let session = |uses_tls| Session::new(&monitor, id, Origin { is_local, uses_tls }, local);
+    let host = socket.peer_addr()?.ip().to_canonical();
+    let session = |uses_tls| Session::new(&monitor, id, Endpoint { local, host, uses_tls });
     let mut first = [0];
     if let Some(tls) = &server.tls
         && socket.peek(&mut first).await? > 0

@@ -7,6 +7,8 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `names` | the names of masters: the configured one, those of hash tags, and `spread` |
+//! | `former_clients` | decides which clients a former master closes |
 //! | `choice` | decides which node is the master |
 //! | `report` | what the nodes tell each other for that |
 //! | `monitor` | exchanges the reports, and makes a `view` of them |
@@ -18,8 +20,10 @@
 
 mod choice;
 mod connection;
+mod former_clients;
 mod guards;
 mod monitor;
+mod names;
 mod replies;
 mod report;
 mod session;

@@ -3,7 +3,8 @@
 //! A node sends its report when that changes, and four times in each `request_timeout`. A node without a Sentinel port
 //! takes part while a peer has one, so a cluster without any sends nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,24 +13,28 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::choice::Knowledge;
+use super::choice::{Choice, Knowledge, Opinion, rank};
+use super::former_clients::{ClientUse, LostNames};
+use super::names::{Name, Views};
 use super::report::{PeerReports, Report};
 use super::view::{OtherSentinel, View};
-use crate::command::{ReportExchange, Server, not_ready_reason};
+use crate::command::{Client, ReportExchange, Server, not_ready_reason};
 use crate::peer::{PeerReply, PeerResponse};
-use crate::ring::NodeNumber;
+use crate::ring::{NodeNumber, Slot};
 use crate::topology::{Member, Role};
 use crate::util::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// How often in each `request_timeout` the peers are asked for their reports.
 const POLLS_PER_TIMEOUT: u32 = 4;
+/// The nodes agree on the masters of so many tags, and of all that have rules. A further one gets its first replica that is ready.
+const TAGS_MAX: usize = 64;
 
 /// What a node knows of the master, shared by its background task and the connections of the Sentinel port.
 pub(crate) struct Monitor {
     pub(super) server: Arc<Server>,
     state: Mutex<State>,
-    view: watch::Sender<Arc<View>>,
+    view: watch::Sender<Arc<Views>>,
     /// Whether a client has asked this node for the master.
     was_asked: AtomicBool,
     /// Wakes the task when a peer or a client has changed the state.
@@ -49,7 +54,7 @@ impl Monitor {
         let monitor = Arc::new(Self {
             server,
             state: Mutex::new(State { own, peers: PeerReports::default() }),
-            view: watch::Sender::new(Arc::new(View::without_master(me))),
+            view: watch::Sender::new(Arc::new(Views::of_one(View::without_master(me)))),
             was_asked: AtomicBool::new(false),
             changed: Notify::new(),
         });
@@ -61,7 +66,7 @@ impl Monitor {
     pub(crate) async fn run(self: Arc<Self>) {
         let replica = &self.server.replica;
         let mut sender = ReportSender::default();
-        let (mut poll_at, mut master_at) = (Instant::now(), None);
+        let (mut poll_at, mut master_at) = (Instant::now(), BTreeMap::new());
         loop {
             let cluster_changed = replica.cluster_changed.notified();
             if !self.is_needed() {
@@ -75,10 +80,11 @@ impl Monitor {
                 self.check_readiness();
             }
             sender.send(&self.server, &self.update());
-            if self.view.borrow().names(replica.number) {
-                master_at = Some(now);
-            } else if master_at.take_if(|&mut then| now >= then + timeout).is_some() {
-                self.close_clients();
+            master_at.extend(self.views().names_of(replica.number).map(|name| (name, now)));
+            let lost: Vec<_> =
+                master_at.extract_if(.., |_, then| now >= *then + timeout).map(|(name, _)| name).collect();
+            if !lost.is_empty() {
+                self.close_clients(lost);
             }
             tokio::select! {
                 biased;
@@ -91,25 +97,67 @@ impl Monitor {
     }
 
     /// The view, now and after each change.
-    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<View>> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Views>> {
         self.view.subscribe()
     }
 
-    pub(super) fn view(&self) -> Arc<View> {
+    pub(super) fn views(&self) -> Arc<Views> {
         Arc::clone(&self.view.borrow())
     }
 
-    /// The view, for a client that looks for the master.
-    pub(super) fn view_for_discovery(&self) -> Arc<View> {
-        self.was_asked.store(true, Ordering::Relaxed);
-        self.view()
+    /// Whether `spread` is a name. With R = 1 the clients of different nodes may see different values.
+    pub(super) fn offers_spread(&self) -> bool {
+        let quorum = self.server.replica.topology.quorum;
+        quorum.read > 1 && quorum.is_strict(quorum)
     }
 
-    /// Makes another node the master. False if there is none that could be.
-    pub(super) fn fail_over(&self) -> bool {
+    /// The view of a name, for a client on this host that looks for its master.
+    pub(super) fn discover(&self, name: &Name, host: IpAddr) -> View {
         let mut state = self.state.lock();
-        let Some(choice) = self.knowledge(&mut state).fail_over() else { return false };
-        state.own.opinion.choice = Some(choice);
+        let is_new = match name {
+            Name::Configured => !self.was_asked.swap(true, Ordering::Relaxed),
+            Name::Tag(tag) => self.add_tag(&mut state.own, tag),
+            Name::Spread => !std::mem::replace(&mut state.own.is_spread_used, true),
+        };
+        state.own.version.1 += u64::from(is_new);
+        drop(state);
+        if is_new {
+            self.update();
+            self.changed.notify_one();
+        }
+        let views = self.views();
+        match name {
+            Name::Configured => views.configured.clone(),
+            Name::Tag(tag) => views
+                .tags
+                .get(tag)
+                .cloned()
+                .unwrap_or_else(|| views.first_ready(|node| rank(self.replicas_of(tag), node))),
+            Name::Spread => views.spread(host),
+        }
+    }
+
+    /// Has a master chosen for a tag from now on, if there is room. Returns whether it is new.
+    fn add_tag(&self, own: &mut Report, tag: &str) -> bool {
+        let has_rule = || self.server.replica.topology.tagging.rules.iter().any(|(known, _)| known == tag);
+        let is_new = !own.tags.contains_key(tag) && (own.tags.len() < TAGS_MAX || has_rule());
+        if is_new {
+            own.tags.insert(tag.to_owned(), Opinion::default());
+        }
+        is_new
+    }
+
+    fn replicas_of(&self, tag: &str) -> &[NodeNumber] {
+        self.server.replica.topology.replicas(Slot::of_key(tag.as_bytes())).as_slice()
+    }
+
+    /// Makes another node the master of a tag, or else of the configured name. False if there is none that could be.
+    pub(super) fn fail_over(&self, tag: Option<&str>) -> bool {
+        let mut state = self.state.lock();
+        let Some(choice) = self.knowledge(&mut state, tag).fail_over() else { return false };
+        let Report { opinion, tags, .. } = &mut state.own;
+        let Some(opinion) = tag.map_or(Some(opinion), |tag| tags.get_mut(tag)) else { return false };
+        opinion.choice = Some(choice);
         state.own.version.1 += 1;
         drop(state);
         self.update();
@@ -126,7 +174,9 @@ impl Monitor {
 
     /// Whether a peer still names this node, although another one is chosen.
     pub(crate) fn is_handing_over(&self) -> bool {
-        self.knowledge(&mut self.state.lock()).is_handing_over()
+        let mut state = self.state.lock();
+        let tags = state.own.tags.clone();
+        tags.keys().map(|tag| Some(&**tag)).chain([None]).any(|tag| self.knowledge(&mut state, tag).is_handing_over())
     }
 
     /// Whether this node or a peer has a Sentinel port.
@@ -150,21 +200,46 @@ impl Monitor {
     /// Chooses by what is known now, and shows clients the result. Returns this node's report.
     fn update(&self) -> Report {
         let mut state = self.state.lock();
-        let knowledge = self.knowledge(&mut state);
-        let (opinion, was_asked) = (knowledge.choose(), self.was_asked.load(Ordering::Relaxed));
-        let own = &mut state.own;
-        let has_changed = (own.opinion, own.was_asked) != (opinion, was_asked);
-        own.version = (self.server.replica.incarnation().get(), own.version.1 + u64::from(has_changed));
-        (own.opinion, own.was_asked) = (opinion, was_asked);
-        let (before, view) = (self.view(), self.make_view(&state, &knowledge));
-        if view != *before {
-            log_change(&before, &view);
-            self.view.send_replace(Arc::new(view));
+        let former_report = state.own.clone();
+        let State { own, peers } = &mut *state;
+        for (_, report) in peers.current() {
+            own.is_spread_used |= report.is_spread_used;
+            report.tags.keys().for_each(|tag| _ = self.add_tag(own, tag));
         }
-        state.own.clone()
+        own.was_asked = self.was_asked.load(Ordering::Relaxed);
+        let before = self.views();
+        let views = self.choose(&mut state, &before);
+        let own = &mut state.own;
+        own.version = (self.server.replica.incarnation().get(), own.version.1 + u64::from(*own != former_report));
+        if views != *before {
+            log_change(&before.configured, &views.configured);
+            self.view.send_replace(Arc::new(views));
+        }
+        own.clone()
     }
 
-    fn knowledge(&self, State { own, peers }: &mut State) -> Knowledge {
+    /// Brings this node's opinions up to date, and returns the views that follow from them.
+    fn choose(&self, state: &mut State, before: &Views) -> Views {
+        let knowledge = self.knowledge(state, None);
+        let down = View { is_up: false, sentinels: self.other_sentinels(state), ..before.configured.clone() };
+        state.own.opinion = knowledge.choose();
+        let mut views = Views::of_one(self.make_view(state, &knowledge, state.own.opinion.choice, &down));
+        // A node that knows no master may be cut off.
+        let ready = knowledge.candidates().filter(|_| views.configured.is_up);
+        views.ready =
+            ready.map(|master| self.make_view(state, &knowledge, Some(Choice { epoch: 0, master }), &down)).collect();
+        views.is_spread_used = state.own.is_spread_used && self.offers_spread();
+        for tag in state.own.tags.clone().into_keys() {
+            let knowledge = self.knowledge(state, Some(&tag));
+            let opinion = knowledge.choose();
+            views.tags.insert(tag.clone(), self.make_view(state, &knowledge, opinion.choice, &down));
+            state.own.tags.insert(tag, opinion);
+        }
+        views
+    }
+
+    /// What is known of the master of a tag, or else of the configured name.
+    fn knowledge(&self, State { own, peers }: &mut State, tag: Option<&str>) -> Knowledge {
         let replica = &self.server.replica;
         let linked: BTreeSet<_> = self.server.coordinator.linked_nodes().collect();
         peers.retain(&linked, |node| replica.topology.member(node).is_some());
@@ -173,22 +248,34 @@ impl Monitor {
             me: replica.number,
             is_candidate: own.opinion.is_candidate && !is_stopping,
             is_stopping,
-            choice: own.opinion.choice,
-            peers: peers.current().map(|(node, report)| (node, report.opinion)).collect(),
+            choice: own.opinion_on(tag).choice,
+            preferred: tag.map(|tag| self.replicas_of(tag).to_vec()).unwrap_or_default(),
+            peers: peers.current().map(|(node, report)| (node, report.opinion_on(tag))).collect(),
             awaits_peer: linked.iter().any(|&node| !peers.has_heard(node)),
         }
     }
 
-    fn make_view(&self, State { own, peers }: &State, knowledge: &Knowledge) -> View {
+    fn other_sentinels(&self, State { peers, .. }: &State) -> Arc<[OtherSentinel]> {
         let topology = &*self.server.replica.topology;
         let other_sentinel = |(&node, report): (&NodeNumber, &Report)| {
             let member = topology.member(node)?.clone();
             Some(OtherSentinel { member, port: report.port?, is_up: peers.has_heard(node) })
         };
-        let sentinels = peers.last().iter().filter_map(other_sentinel).collect();
+        peers.last().iter().filter_map(other_sentinel).collect()
+    }
+
+    /// The view of a choice, or else `down`.
+    fn make_view(
+        &self,
+        State { own, peers }: &State,
+        knowledge: &Knowledge,
+        choice: Option<Choice>,
+        down: &View,
+    ) -> View {
+        let (topology, sentinels) = (&*self.server.replica.topology, Arc::clone(&down.sentinels));
         // The master may have left, or have joined in an epoch that is not installed here yet.
-        let chosen = own.opinion.choice.and_then(|choice| Some((choice, topology.member(choice.master)?.clone())));
-        let Some((choice, master)) = chosen else { return View { is_up: false, sentinels, ..(*self.view()).clone() } };
+        let chosen = choice.and_then(|choice| Some((choice, topology.member(choice.master)?.clone())));
+        let Some((choice, master)) = chosen else { return down.clone() };
         let report = if choice.master == knowledge.me { Some(own) } else { peers.last().get(&choice.master) };
         let shared_id = self.server.shared_run_id(self.server.settings.client_view);
         let run_id = shared_id.or_else(|| Some(report?.run_id.clone())).unwrap_or_default();
@@ -212,14 +299,25 @@ impl Monitor {
     /// Closes the clients of a node that is no longer the master, as Redis Sentinel does: many ask for the master only
     /// when they connect, and would stay with a node that is cut off. The caller has given the other nodes time to name
     /// another one. Where nobody uses Sentinel, all clients have chosen this node themselves, and stay.
-    fn close_clients(&self) {
-        let state = self.state.lock();
-        if !state.own.was_asked && !state.peers.last().values().any(|report| report.was_asked) {
-            return;
-        }
+    fn close_clients(&self, mut lost: Vec<Name>) {
+        let (replica, views, state) = (&self.server.replica, self.views(), self.state.lock());
+        let was_asked = state.own.was_asked || state.peers.last().values().any(|report| report.was_asked);
         drop(state);
+        let is_used = |name: &Name| was_asked || *name != Name::Configured;
+        lost.retain(is_used);
+        let (me, ready) = (replica.number, views.ready.iter().map(|view| view.master.number).collect());
+        let names = LostNames { me, lost, kept: views.names_of(me).filter(is_used).collect(), ready };
         let mut clients = self.server.clients.all();
         clients.retain(|client| client.info().peer.is_none());
+        let use_of = |client: &Arc<Client>| ClientUse {
+            host: client.address.parse::<SocketAddr>().ok().map(|address| address.ip()),
+            slot: client.progress.last_slot(&replica.topology.tagging.rules),
+        };
+        let mut closed = names.closed(&clients.iter().map(use_of).collect::<Vec<_>>()).into_iter();
+        clients.retain(|_| closed.next() == Some(true));
+        if clients.is_empty() {
+            return;
+        }
         tracing::info!(clients = clients.len(), "closing the clients, so that they ask Sentinel for the new master");
         for client in clients {
             client.kill_token.kill();

@@ -12,8 +12,8 @@ use crate::ring::NodeNumber;
 pub(super) struct Fields(Vec<(&'static str, String)>);
 
 impl Fields {
-    pub(super) fn of_master(server: &Server, view: &View, endpoint: Endpoint) -> Self {
-        let (name, address) = (&server.settings.sentinel_master_name, endpoint.address_of(&view.master));
+    pub(super) fn of_master(server: &Server, name: &str, view: &View, endpoint: Endpoint) -> Self {
+        let address = endpoint.address_of(&view.master);
         let link = Link::to(server, view.master.number, view.is_up);
         let mut fields = Self::of_instance((name, &view.run_id), address, "master", &link);
         fields.add("info-refresh", &link.last_reply.as_millis());

@@ -3,7 +3,7 @@
 //! The request `RSENTINEL json` carries the sender's report, and its reply that of the receiver. So a node learns of a
 //! peer also when only one of their two links works.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -24,11 +24,23 @@ pub(super) struct Report {
     /// Whether a client has asked that port for the master.
     pub(super) was_asked: bool,
     pub(super) opinion: Opinion,
+    /// The same for the hash tags that a client of any port has asked for.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) tags: BTreeMap<String, Opinion>,
+    /// Whether a client has been told the master of `spread`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_spread_used: bool,
 }
 
 impl Report {
     pub(super) fn parse(json: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(json)
+    }
+
+    /// Its opinion on the master of a tag, or else of the configured name.
+    pub(super) fn opinion_on(&self, tag: Option<&str>) -> Opinion {
+        let Some(tag) = tag else { return self.opinion };
+        Opinion { is_candidate: self.opinion.is_candidate, ..self.tags.get(tag).copied().unwrap_or_default() }
     }
 
     pub(super) fn to_json(&self) -> Vec<u8> {
@@ -102,7 +114,14 @@ mod tests {
     fn a_report_keeps_its_form_on_the_wire() {
         let json = r#"{"version":[7,2],"run_id":"ab","port":26379,"was_asked":true,"opinion":{"is_candidate":true,"choice":{"epoch":3,"master":1},"confirms":false}}"#;
         let opinion = Opinion { is_candidate: true, choice: Some(Choice { epoch: 3, master: PEER }), confirms: false };
-        let report = Report { version: (7, 2), run_id: "ab".to_owned(), port: Some(26379), was_asked: true, opinion };
+        let report = Report {
+            version: (7, 2),
+            run_id: "ab".to_owned(),
+            port: Some(26379),
+            was_asked: true,
+            opinion,
+            ..Report::default()
+        };
         assert_eq!(report.to_json(), json.as_bytes());
         assert_eq!(Report::parse(json.replacen('{', r#"{"later":1,"#, 1).as_bytes()).unwrap(), report);
         assert!(Report::parse(b"{}").is_err());

@@ -1,11 +1,11 @@
 //! The commands of the Sentinel port, and the state of one connection to it. Nothing here sees a socket.
 
-use std::net::SocketAddr;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
 use super::guards::{Guards, Origin};
 use super::monitor::Monitor;
+use super::names::{Name, Views};
 use super::replies::{self, Fields};
 use super::subscriptions::{Kind, Subscriptions};
 use super::view::{Address, Endpoint, View};
@@ -132,20 +132,19 @@ pub(super) struct Session<'a> {
     name: String,
     subscriptions: Subscriptions,
     /// The view that the last events have led to.
-    announced: Arc<View>,
+    announced: Arc<Views>,
     /// Replies and messages that have not been sent.
     pub(super) out: Vec<u8>,
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 impl<'a> Session<'a> {
-    /// `local` is that of the [`Endpoint`].
-    pub(super) fn new(monitor: &'a Monitor, id: u64, origin: Origin, local: SocketAddr) -> Self {
+    pub(super) fn new(monitor: &'a Monitor, id: u64, endpoint: Endpoint) -> Self {
         Self {
             monitor,
-            origin,
+            origin: Origin { is_local: endpoint.host.is_loopback(), uses_tls: endpoint.uses_tls },
             id,
-            endpoint: Endpoint { local, uses_tls: origin.uses_tls },
+            endpoint,
             protocol: Protocol::default(),
             login: if monitor.server.settings.sentinel_requirepass.is_none() {
                 Login::Unlimited
@@ -154,7 +153,7 @@ impl<'a> Session<'a> {
             },
             name: String::new(),
             subscriptions: Subscriptions::default(),
-            announced: monitor.view(),
+            announced: monitor.views(),
             out: Vec::new(),
         }
     }
@@ -180,7 +179,7 @@ impl<'a> Session<'a> {
 
     /// Appends the messages about what has changed since the last call.
     pub(super) fn announce(&mut self) {
-        let before = std::mem::replace(&mut self.announced, self.monitor.view());
+        let before = std::mem::replace(&mut self.announced, self.monitor.views());
         for event in self.announced.events_since(&before, self.master_name(), self.endpoint) {
             self.subscriptions.deliver(&event, self.protocol, &mut self.out);
         }
@@ -192,7 +191,7 @@ impl<'a> Session<'a> {
     fn fails_handshake(&self, name: &[u8]) -> bool {
         (name.eq_ignore_ascii_case(b"HELLO") || name.eq_ignore_ascii_case(b"PING"))
             && self.subscriptions.count() == 0
-            && !self.monitor.view().is_up
+            && !self.monitor.views().configured.is_up
     }
 
     fn run(&mut self, name: &[u8], args: &[&[u8]]) -> Served {
@@ -284,7 +283,7 @@ impl<'a> Session<'a> {
     }
 
     fn info(&mut self, sections: &[&[u8]]) -> Served {
-        let text = replies::info(&self.monitor.server, &self.monitor.view(), self.endpoint, sections);
+        let text = replies::info(&self.monitor.server, &self.monitor.views().configured, self.endpoint, sections);
         self.bulks(&[&text]);
         Ok(())
     }
@@ -334,11 +333,10 @@ impl<'a> Session<'a> {
 
     /// While the master is down there is no address, so that the client asks another Sentinel: this node may be cut off.
     fn master_address(&mut self, name: &[u8]) -> Served {
-        let view = self.monitor.view_for_discovery();
-        if self.check_name(name).is_err() || !view.is_up {
+        let Some(view) = self.discover(name).ok().filter(|view| view.is_up) else {
             reply::null_array(&mut self.out, self.protocol);
             return Ok(());
-        }
+        };
         let Address { host, port } = self.endpoint.address_of(&view.master);
         reply::array(&mut self.out, 2);
         self.bulks(&[&host, &port.to_string()]);
@@ -347,20 +345,36 @@ impl<'a> Session<'a> {
 
     /// An error while the master is down, since node-redis asks another Sentinel only after one.
     fn master(&mut self, name: &[u8]) -> Served {
-        self.check_name(name)?;
-        let view = self.monitor.view_for_discovery();
+        let view = self.discover(name)?;
         if !view.is_up {
             return Err(CommandError::text(NO_MASTER));
         }
-        Fields::of_master(&self.monitor.server, &view, self.endpoint).write(&mut self.out, self.protocol);
+        Fields::of_master(&self.monitor.server, &String::from_utf8_lossy(name), &view, self.endpoint)
+            .write(&mut self.out, self.protocol);
         Ok(())
     }
 
     /// Never an error, since redis-py asks no other Sentinel after one. It reads the flags.
     fn masters(&mut self) -> Served {
-        let fields = Fields::of_master(&self.monitor.server, &self.monitor.view_for_discovery(), self.endpoint);
-        reply::array(&mut self.out, 1);
-        fields.write(&mut self.out, self.protocol);
+        let server = &self.monitor.server;
+        let tags = server.replica.topology.tagging.rules.iter().map(|(tag, _)| Name::Tag(tag.to_owned()));
+        let mut masters = Vec::new();
+        for name in
+            [Name::Configured].into_iter().chain(tags).chain(self.monitor.offers_spread().then_some(Name::Spread))
+        {
+            for spelling in name.spellings(self.master_name()) {
+                masters.push(Fields::of_master(
+                    server,
+                    &spelling,
+                    &self.monitor.discover(&name, self.endpoint.host),
+                    self.endpoint,
+                ));
+            }
+        }
+        reply::array(&mut self.out, masters.len());
+        for fields in masters {
+            fields.write(&mut self.out, self.protocol);
+        }
         Ok(())
     }
 
@@ -373,9 +387,9 @@ impl<'a> Session<'a> {
 
     fn sentinels(&mut self, name: &[u8]) -> Served {
         self.check_name(name)?;
-        let view = self.monitor.view();
+        let view = &self.monitor.views().configured;
         reply::array(&mut self.out, view.sentinels.len());
-        for sentinel in &view.sentinels {
+        for sentinel in &*view.sentinels {
             Fields::of_sentinel(&self.monitor.server, sentinel, self.endpoint).write(&mut self.out, self.protocol);
         }
         Ok(())
@@ -388,7 +402,7 @@ impl<'a> Session<'a> {
 
     fn check_quorum(&mut self, name: &[u8]) -> Served {
         self.check_name(name)?;
-        let view = self.monitor.view();
+        let view = &self.monitor.views().configured;
         let usable = format!("{} usable Sentinels", 1 + view.sentinels.iter().filter(|other| other.is_up).count());
         if !view.is_up {
             return Err(CommandError::text(format!("NOQUORUM {usable}. This node knows of no node that is ready")));
@@ -398,21 +412,34 @@ impl<'a> Session<'a> {
     }
 
     fn fail_over(&mut self, name: &[u8]) -> Served {
-        self.check_name(name)?;
+        let tag = match self.check_name(name)? {
+            Name::Configured => None,
+            Name::Tag(tag) => Some(tag),
+            Name::Spread => return Err(CommandError::text("ERR spread has no single master")),
+        };
         if let Some(refusal) = Guards::of(&self.monitor.server).failover_refusal(self.origin) {
             return Err(CommandError::text(refusal));
         }
         if self.login != Login::Unlimited {
             return Err(CommandError::text(FAILOVER_NOT_PERMITTED));
         }
-        if !self.monitor.fail_over() {
+        if !self.monitor.fail_over(tag.as_deref()) {
             return Err(CommandError::text("NOGOODSLAVE No suitable replica to promote"));
         }
         self.ok()
     }
 
-    fn check_name(&self, name: &[u8]) -> Served {
-        if name == self.master_name().as_bytes() { Ok(()) } else { Err(CommandError::text(NO_SUCH_MASTER)) }
+    fn discover(&self, name: &[u8]) -> Result<View, CommandError> {
+        Ok(self.monitor.discover(&self.check_name(name)?, self.endpoint.host))
+    }
+
+    fn check_name(&self, name: &[u8]) -> Result<Name, CommandError> {
+        match str::from_utf8(name).ok().and_then(|name| Name::parse(name, self.master_name())) {
+            Some(Name::Spread) if !self.monitor.offers_spread() => {
+                Err(CommandError::text(format!("{NO_SUCH_MASTER}: spread needs read_quorum = 2")))
+            }
+            name => name.ok_or_else(|| CommandError::text(NO_SUCH_MASTER)),
+        }
     }
 
     fn master_name(&self) -> &'a str {

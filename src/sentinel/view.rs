@@ -4,7 +4,8 @@
 //! subscriber that does not read, and each gets the addresses that suit its connection.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use crate::command::{hex_node_id, is_wildcard, split_address};
 use crate::ring::NodeNumber;
@@ -23,7 +24,7 @@ pub(super) struct View {
     pub(super) run_id: String,
     /// Whether clients may be sent to the master.
     pub(super) is_up: bool,
-    pub(super) sentinels: Vec<OtherSentinel>,
+    pub(super) sentinels: Arc<[OtherSentinel]>,
 }
 
 /// Another node that has a Sentinel port.
@@ -47,6 +48,8 @@ pub(super) struct Endpoint {
     /// The host that the client has connected to, with the data port of this node. It stands in for a wildcard and for
     /// port 0, which only a single node can have.
     pub(super) local: SocketAddr,
+    /// The host of the client.
+    pub(super) host: IpAddr,
     /// A client that uses TLS here is sent to the TLS port.
     pub(super) uses_tls: bool,
 }
@@ -57,7 +60,7 @@ pub(super) type Event = (&'static str, String);
 impl View {
     /// The view of the node `me` before any choice. Replies need an address, so it is a master that is down.
     pub(super) fn without_master(me: Member) -> Self {
-        Self { epoch: 0, master: me, run_id: String::new(), is_up: false, sentinels: Vec::new() }
+        Self { epoch: 0, master: me, run_id: String::new(), is_up: false, sentinels: Arc::new([]) }
     }
 
     /// Whether clients are sent to `node`.
@@ -83,7 +86,7 @@ impl View {
         if self.is_up && !before.is_up {
             events.extend(["-sdown", "-odown"].map(|channel| (channel, format!("master {name} {new}"))));
         }
-        for sentinel in &self.sentinels {
+        for sentinel in &*self.sentinels {
             let known = before.sentinels.iter().find(|known| known.member.number == sentinel.member.number);
             let channel = match (known.map(|known| known.is_up), sentinel.is_up) {
                 (None, true) => "+sentinel",
@@ -137,7 +140,7 @@ mod tests {
     }
 
     fn endpoint() -> Endpoint {
-        Endpoint { local: "[::ffff:10.0.0.1]:7".parse().unwrap(), uses_tls: false }
+        Endpoint { local: "[::ffff:10.0.0.1]:7".parse().unwrap(), uses_tls: false, host: [10, 0, 0, 2].into() }
     }
 
     fn view(epoch: u64, master: u16, is_up: bool) -> View {
@@ -165,7 +168,7 @@ mod tests {
     #[test]
     fn other_sentinels_appear_fail_and_return() {
         let with = |is_up| View {
-            sentinels: vec![OtherSentinel { member: member(2, "h2:1"), port: 5, is_up }],
+            sentinels: Arc::new([OtherSentinel { member: member(2, "h2:1"), port: 5, is_up }]),
             ..view(1, 0, true)
         };
         let message = format!("sentinel {} h2 5 @ m h0 1", hex_node_id("n2"));

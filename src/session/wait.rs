@@ -287,6 +287,9 @@ impl Session {
     /// neither as the command's time nor for the slow log.
     async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
         let (quorum, mut slots) = (self.read_quorum(), command.updated_slots());
+        // Sentinel tells by its last key which application a client belongs to.
+        self.client.progress.begin_request(Instant::now(), (self.batch.timer.current().id, Some(command.first_key())));
+        self.client.progress.end_request();
         let tag_changes = self.server.replica.topology.tagging.changes;
         let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
         // The command has left the query buffer, and counts by itself while it waits.

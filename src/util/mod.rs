@@ -18,6 +18,7 @@ pub(crate) mod sort;
 pub(crate) mod stopwatch;
 pub mod task;
 pub(crate) mod threads;
+pub(crate) mod url;
 pub mod vec_map;
 pub(crate) mod window;
 pub(crate) mod working_memory;

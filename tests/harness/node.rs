@@ -29,6 +29,8 @@ pub(crate) struct Layout {
     pub(crate) settings: String,
     /// More lines for `[server]`.
     pub(crate) server: String,
+    /// The lines of `[hash_tags]`.
+    pub(crate) hash_tags: String,
     /// Whether the nodes connect to each other through proxies, which a test can cut.
     pub(crate) has_proxies: bool,
     /// How many nodes, from the first on, have a Sentinel port.
@@ -51,11 +53,21 @@ impl Layout {
             request_timeout_ms: REQUEST_TIMEOUT_MS,
             settings: String::new(),
             server: String::new(),
+            hash_tags: if std::env::var_os("RINGKV_TEST_HASH_TAGS").is_some() {
+                Self::rules_for_most_names()
+            } else {
+                String::new()
+            },
             has_proxies: false,
             sentinels: 0,
             uses_all_threads: false,
             open_files: None,
         }
+    }
+
+    /// Rules that give each name with a small letter at its beginning one of several hash tags.
+    pub(crate) fn rules_for_most_names() -> String {
+        ('a'..='z').map(|letter| format!("tag-{letter} = ['{letter}']")).collect::<Vec<_>>().join("\n")
     }
 
     /// The text of cluster.toml with the nodes on these ports.
@@ -70,6 +82,9 @@ impl Layout {
             "[cluster]\nreplication_factor = {replication_factor}\nwrite_quorum = {write_quorum}\nread_quorum = {read_quorum}\n\
              request_timeout_ms = {request_timeout_ms}\n{settings}\n[server]\nworker_threads = 2\n{server}\n"
         );
+        if !self.hash_tags.is_empty() {
+            text = format!("{text}[hash_tags]\n{}\n", self.hash_tags);
+        }
         for ((port, reached), number) in ports.iter().zip(reached).zip(1..) {
             let node = format!("[[nodes]]\nid = \"node-{number}\"\naddr = \"127.0.0.1:{port}\"\n");
             text.push_str(&node);

@@ -126,6 +126,17 @@ fn bad_requests_are_explained_and_change_nothing() {
 }
 
 #[test]
+fn with_a_tag_only_its_replicas_are_ready() {
+    let cluster = start(5);
+    let statuses = |query| {
+        (0..5).map(|node| Http::of(cluster.node(node)).get(&format!("/health/ready?{query}")).0).collect::<Vec<_>>()
+    };
+    wait_until("three nodes are ready", || statuses("tag=mail").iter().filter(|&&status| status == 200).count() == 3);
+    assert_eq!(statuses("other=1&tag=%7Bmail%7D"), statuses("tag=mail"));
+    assert_eq!([statuses("tag="), statuses("tag=%"), statuses("other=1")], [[400; 5], [400; 5], [200; 5]]);
+}
+
+#[test]
 fn all_but_the_health_checks_need_the_password() {
     let cluster = start(1);
     let http = Http::of(cluster.node(0));

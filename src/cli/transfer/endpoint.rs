@@ -5,6 +5,7 @@ use std::io;
 use tokio_rustls::rustls;
 
 use crate::cli::connection::{Access, Connection, Login, Request};
+use crate::util::url::percent_decode;
 
 const DEFAULT_PORT: u16 = 6379;
 
@@ -126,17 +127,6 @@ impl Url {
         };
         Ok(Self { uses_tls: scheme == "rediss", address, user: decode(user)?, password: decode(password)? })
     }
-}
-
-fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

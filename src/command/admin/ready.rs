@@ -16,7 +16,7 @@ use crate::health::verdict::UNSUPPORTED_RELEASE;
 use crate::node::SyncProgress;
 use crate::node::pace::Slowness;
 use crate::peer::LinkState;
-use crate::ring::{NodeNumber, SLOT_COUNT};
+use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::topology::{Quorum, Role};
 
 /// READY: replies `READY`, or an error with the reason.
@@ -72,6 +72,13 @@ pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
              (W={write_quorum}, R={read_quorum})"
         )
     })
+}
+
+/// Why the clients of a hash tag should be sent to other nodes, although this one is ready.
+pub(crate) fn not_preferred_reason(server: &Server, tag: &[u8]) -> Option<String> {
+    let (replicas, own) = (server.replica.topology.replicas(Slot::of_key(tag)), server.replica.number);
+    (!replicas.contains(own) && replicas.iter().any(|&node| counts_toward_quorum(server, node)))
+        .then(|| "ERR other nodes keep the keys of this hash tag".to_owned())
 }
 
 /// Whether `node` counts toward quorums, as far as this node knows. This node itself is in sync when this is called.

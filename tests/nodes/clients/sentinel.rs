@@ -24,7 +24,11 @@ fn sentinel(cluster: &Cluster, node: usize) -> RawClient {
 
 /// The node that the Sentinel port of `node` names.
 fn master_at(cluster: &Cluster, node: usize) -> Option<usize> {
-    let Reply::Array(address) = ask(&mut sentinel(cluster, node), "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster") else {
+    master_of("mymaster", cluster, node)
+}
+
+fn master_of(name: &str, cluster: &Cluster, node: usize) -> Option<usize> {
+    let Reply::Array(address) = sentinel(cluster, node).ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]) else {
         return None;
     };
     let ports = cluster.links.as_ref().map_or_else(|| cluster.ports.clone(), |links| links.ports_for(node));
@@ -33,10 +37,7 @@ fn master_at(cluster: &Cluster, node: usize) -> Option<usize> {
 
 /// Waits until all `nodes` name the same master, which is not `old`.
 fn agreed_master(cluster: &Cluster, nodes: &[usize], old: Option<usize>) -> usize {
-    poll("the nodes name one master", TIMEOUT, || {
-        let master = master_at(cluster, nodes[0]).filter(|&master| Some(master) != old)?;
-        nodes.iter().all(|&node| master_at(cluster, node) == Some(master)).then_some(master)
-    })
+    agreed_on("mymaster", cluster, nodes, old)
 }
 
 /// Waits until the Sentinel port of `node` has heard from `count` Sentinels, including itself.
@@ -253,4 +254,57 @@ fn users_log_in_and_valkeys_names_are_known() {
     ] {
         assert_eq!(ask(&mut client, &format!("SENTINEL {valkey}")), ask(&mut client, &format!("SENTINEL {redis}")));
     }
+}
+
+/// The node that each of these ports names, once they agree on one that is not `old`.
+fn agreed_on(name: &str, cluster: &Cluster, nodes: &[usize], old: Option<usize>) -> usize {
+    poll("the nodes name one master", TIMEOUT, || {
+        let master = master_of(name, cluster, nodes[0]).filter(|&master| Some(master) != old)?;
+        nodes.iter().all(|&node| master_of(name, cluster, node) == Some(master)).then_some(master)
+    })
+}
+
+#[test]
+fn the_name_of_a_tag_leads_to_its_replicas() {
+    let mut cluster = Cluster::start(&Layout { sentinels: 5, hash_tags: "mail = ['job:']".into(), ..Layout::of(5) });
+    (0..5).for_each(|node| wait_for_sentinels(&cluster, node, 5));
+    let rule = ask(&mut cluster.node(0).client(), "CLUSTER TAGS").text();
+    let replicas: Vec<_> = (0..5).filter(|node| rule.contains(&format!("node-{}", node + 1))).collect();
+    let mut nodes = vec![0, 1, 2, 3, 4];
+    let old = agreed_on("{mail}", &cluster, &nodes, None);
+    nodes.remove(old);
+    assert_eq!(master_of("spread", &cluster, 0), None, "R is 1");
+    let mut subscriber = sentinel(&cluster, nodes[0]);
+    assert!(matches!(ask(&mut subscriber, "SENTINEL MASTERS"), Reply::Array(masters) if masters.len() == 3));
+    ask(&mut subscriber, "SUBSCRIBE +switch-master");
+
+    cluster.kill(old);
+    let new = agreed_on("tag-mail", &cluster, &nodes, Some(old));
+    assert!(replicas.len() == 3 && replicas.contains(&old) && replicas.contains(&new), "{old} and {new} for {rule}");
+    let switch = format!("tag-mail 127.0.0.1 {} 127.0.0.1 {}", cluster.ports[old], cluster.ports[new]);
+    while subscriber.reply() != Reply::Array(["message", "+switch-master", &switch].map(Reply::bulk).into()) {}
+    cluster.spawn(old);
+    cluster.wait_all_ready();
+    assert_eq!(agreed_on("tag-mail", &cluster, &[0, 1, 2, 3, 4], None), new, "it does not move back");
+    assert!((0..200).all(|tag| master_of(&format!("tag-{tag}"), &cluster, new).is_some()), "beyond the limit, too");
+}
+
+#[test]
+fn a_failover_leaves_the_clients_of_other_names_alone() {
+    let (mut cluster, old, others) = start(&layout());
+    let tag = poll("a tag is at the master", TIMEOUT, || {
+        (0..20).map(|tag| format!("{{{tag}}}")).find(|tag| master_of(tag, &cluster, old) == Some(old))
+    });
+    let [mut staying, mut leaving] = [&tag, "other"].map(|key| {
+        let mut client = cluster.node(old).client();
+        assert_eq!(client.ask(&["SET", key, "v"]), Reply::ok());
+        client
+    });
+    wait_until("a failover", || ask(&mut sentinel(&cluster, old), "SENTINEL FAILOVER mymaster") == Reply::ok());
+    assert!(leaving.is_closed());
+    assert_eq!(staying.ask(&["GET", &tag]).text(), "v");
+
+    let spread = agreed_on("spread", &cluster, &others, None);
+    cluster.kill(spread);
+    agreed_on("spread", &cluster, &[(spread + 1) % 3, (spread + 2) % 3], Some(spread));
 }

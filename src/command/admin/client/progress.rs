@@ -8,6 +8,9 @@ use tokio::time::Instant;
 
 use crate::activity::text::{KEPT_BYTES_MAX, kept};
 use crate::command::catalog::spec::CommandId;
+use crate::database::name_of;
+use crate::hash_tags::HashTags;
+use crate::ring::Slot;
 use crate::time::UnixMs;
 
 #[derive(Debug, Default)]
@@ -70,6 +73,12 @@ impl Progress {
         let request = self.is_running.load(Ordering::Relaxed).then(|| self.request.lock())?;
         let (began, command) = request.start.filter(|(began, _)| began.elapsed() >= time_min)?;
         Some((began.elapsed(), command, request.key_len.map(|len| request.key[..len].to_vec())))
+    }
+
+    /// The slot of the last key that it has waited for, as far as the beginning of that tells.
+    pub(crate) fn last_slot(&self, rules: &HashTags) -> Option<Slot> {
+        let request = self.request.lock();
+        Some(rules.slot_of(name_of(&request.key[..request.key_len?])))
     }
 
     /// Notes whether the client has taken some of the output that waits.

@@ -131,6 +131,10 @@ impl BlockingCommand {
             && !is_on(Mutation::WaiterKeepsFormerKeys)
     }
 
+    pub(crate) fn first_key(&self) -> &[u8] {
+        &self.words[self.keys.start]
+    }
+
     /// The slots that it may change.
     pub(crate) fn updated_slots(&self) -> SmallVec<[Slot; 2]> {
         if self.writes() { self.slots() } else { SmallVec::new() }
