@@ -2,11 +2,14 @@
 # Runs real Celery, RQ and BullMQ workers side by side at one node of a cluster with default settings, while the other nodes are killed
 # and hung, one at a time. Fails on any error or warning of a library, and if a job is lost, fails or runs twice.
 #
-# Usage: scripts/job_queue_soak.sh [--faults COUNT | --outage] [--nodes COUNT]
+# Usage: scripts/job_queue_soak.sh [--faults COUNT | --outage | --growth | --sentinel] [--nodes COUNT]
 #
 #   --faults COUNT  how often a node is killed or hung (default: 100, which takes about seven minutes)
 #   --outage        instead, all other nodes fail at once for ten seconds, the node has `quorum_errors = "close"`, and Sidekiq takes part.
 #                   Fails unless all workers and producers go on by themselves. Prints what has become of the jobs of that time.
+#   --growth        instead, the cluster gets the libraries' rules for hash tags, and grows to nine nodes. Fails also if a job then
+#                   needs a distributed transaction.
+#   --sentinel      instead, each library and Sidekiq use the Sentinel name of their rule, whose master is killed. Errors are allowed then.
 #   --nodes COUNT   the size of the cluster (default: 3)
 #   --help          this text
 #
@@ -16,11 +19,12 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-FAULTS='' OUTAGE='' NODES=3
+FAULTS='' OUTAGE='' GROWTH='' SENTINEL='' NODES=3
 
-# start_cluster BASE_PORT
+# start_cluster BASE_PORT: the Sentinel ports follow the data ports.
 start_cluster() {
-    run_interruptible timeout 120 "$ROOT/scripts/start_cluster.sh" --nodes "$NODES" --base-port "$1" --dir "$TEMP/state"
+    node_tables "$1" "$NODES" | awk -v port=$(($1 + NODES)) '{ print } /^addr/ { print "sentinel_port = " port++ }' >"$TEMP/cluster.toml"
+    run_interruptible timeout 120 "$ROOT/scripts/start_cluster.sh" --config "$TEMP/cluster.toml" --dir "$TEMP/state"
 }
 
 # print_logs STATUS: prints the end of each node's log if the test failed. clean_up calls it.
@@ -29,20 +33,21 @@ print_logs() {
 }
 
 main() {
-    read_options --faults=FAULTS --outage:OUTAGE --nodes=NODES -- "$@"
-    [[ -z $FAULTS || -z $OUTAGE ]] || usage_error "give --faults or --outage, but not both"
+    read_options --faults=FAULTS --outage:OUTAGE --growth:GROWTH --sentinel:SENTINEL --nodes=NODES -- "$@"
+    local scenario=${FAULTS:+faults}${OUTAGE:+outage}${GROWTH:+growth}${SENTINEL:+sentinel}
+    [[ ${scenario:=faults} =~ ^(faults|outage|growth|sentinel)$ ]] || usage_error "give only one of --faults, --outage, --growth and --sentinel"
     require_number --faults "${FAULTS:=100}" 1 1000
     require_number --nodes "$NODES" 3 9
     clean_up_at_exit
     require_python_packages job_queues scripts/job_queues/requirements.txt
     require_node_packages "$ROOT/scripts/bullmq"
-    if [[ -n $OUTAGE ]]; then require_tool sidekiq ruby-sidekiq; fi
+    if [[ -n $OUTAGE$SENTINEL ]]; then require_tool sidekiq ruby-sidekiq; fi
     find_or_build_binary
     export RINGKV_BIN=$BIN
     TEMP=$(mktemp -d)
-    start_on_free_ports "$NODES" start_cluster
+    start_on_free_ports $((2 * NODES)) start_cluster
     run_interruptible env PYTHONPATH="$ROOT/scripts:$ROOT/bench/drivers" "$PYTHON" -m job_queues \
-        --state "$TEMP/state" --faults "$FAULTS" ${OUTAGE:+--outage}
+        --state "$TEMP/state" --faults "$FAULTS" --scenario "$scenario"
 }
 
 main "$@"

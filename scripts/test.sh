@@ -40,7 +40,7 @@ NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 QUICK_STAGES=(test-build tests node-tests doc-tests)
 LATER_STAGES=(
     format lints fuzz-lock script-lints docs unit-tests rdb-samples live-conformance long-test-build load-tests earlier-releases
-    release-build image smoke manual upgrade clients job-queue workers growth trouble dashboard simulated-tests seeds budget
+    release-build image smoke manual upgrade clients job-queue workers growth rules trouble dashboard simulated-tests seeds budget
 )
 # The stage quick runs this script with --quick.
 ALL_STAGES=(quick "${QUICK_STAGES[@]}" "${LATER_STAGES[@]}")
@@ -203,6 +203,7 @@ run_later_stages() {
     stage job-queue "$ROOT/scripts/job_queue_faults.sh"
     stage workers "$ROOT/scripts/job_queue_soak.sh" --faults 6
     stage growth "$ROOT/scripts/job_queue_growth.sh"
+    stage rules "$ROOT/scripts/job_queue_soak.sh" --growth
     stage trouble "$ROOT/scripts/trouble_bench.sh" --size short
     stage dashboard "$ROOT/scripts/dashboard.sh"
     await_background_tests simulated-tests

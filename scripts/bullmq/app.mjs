@@ -8,7 +8,9 @@ const QUEUE = 'mail'
 const WORKER_CONCURRENCY = 4
 
 const [role, port] = process.argv.slice(2)
-const connection = { host: '127.0.0.1', port: Number(port) }
+const address = number => ({ host: '127.0.0.1', port: Number(number) })
+const sentinels = process.env.SENTINELS?.split(' ').map(address)
+const connection = sentinels ? { sentinels, name: '{bullmq}', failoverDetector: true, sentinelCommandTimeout: 1000 } : address(port)
 const report = (event, id) => appendFileSync(process.env.EVENTS, `${event} ${id}\n`)
 const logError = error => console.error(String(error))
 
@@ -33,6 +35,8 @@ async function produce() {
   }
   for (const id of await queue.getRanges(['completed'], 0, -1)) report('completed', id)
   await queue.close()
+  // ioredis leaves its connections to the Sentinels open.
+  process.exit(0)
 }
 
 await (role === 'work' ? work() : produce())

@@ -6,16 +6,21 @@ they are at full load whenever a node fails or returns, and use little processor
 
 import argparse
 import itertools
+import json
+import os
 import random
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import Any
 
-from measure.basics import ask
+from measure.basics import HOST, ask, child, info
 from measure.faults import Fault, Node, failed, nodes_of, wait_until_whole
+from measure.servers import free_base_port
 
 from job_queues.application import Application, Library
 
@@ -28,11 +33,22 @@ SIDEKIQ = Library("Sidekiq", ("ruby", HERE / "sidekiq_app.rb"), burst=100)
 # A node returns before the others take it for down, or after.
 FAULT_SECONDS = (0.3, 2.0)
 OUTAGE_SECONDS = 10
+GROWN_NODES = 9
 QUORUM_ERRORS = ("NOQUORUM", "INDETERMINATE")
 WAIT_SECONDS_MAX = 90
 POLL_SECONDS = 0.01
 ERROR_LINES_SHOWN = 15
 JOBS_SHOWN = 10
+
+
+def tool(node: Node, *words: str) -> list[str]:
+    """The command line that asks this node."""
+    return [os.environ["RINGKV_BIN"], *words, "--addr", f"{HOST}:{node.port}"]
+
+
+def sentinel_ports(nodes: list[Node]) -> list[int]:
+    """They follow the data ports."""
+    return [node.port + len(nodes) for node in nodes]
 
 
 class Scenario:
@@ -102,7 +118,57 @@ class Scenario:
         self.run_bursts()
         print(f"After {OUTAGE_SECONDS} s without a quorum, all workers have run new jobs within {time.monotonic() - began:.1f} s.")
 
-    def finish(self) -> None:
+    def run_bursts_until(self, is_done: Callable[[], bool], what: str) -> None:
+        """Keeps the applications busy until something has happened."""
+        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        while not is_done():
+            if time.monotonic() > deadline:
+                raise SystemExit(f"{what} has not ended within {WAIT_SECONDS_MAX} s")
+            self.run_bursts()
+
+    def run_tool(self, *words: str) -> str:
+        """Runs a command of ringkv while the applications are busy, and returns its output."""
+        path = self.nodes[0].state / "output"
+        with path.open("wb") as output, child(tool(self.nodes[0], *words), stdout=output) as process:
+            self.run_bursts_until(lambda: process.poll() is not None, words[0])
+        if process.returncode != 0:
+            raise SystemExit(f"ringkv {words[0]} has failed: {path.read_text()}")
+        return path.read_text()
+
+    def join(self, name: str, processes: ExitStack) -> None:
+        """Adds a node."""
+        state, port = self.nodes[0].state, free_base_port(1)
+        log = processes.enter_context((state / f"{name}.log").open("wb"))
+        options = ["--seed", f"{HOST}:{self.port}", "--node", name, "--port", str(port), "--dir", str(state / name)]
+        processes.enter_context(child([os.environ["RINGKV_BIN"], "join", *options], stdout=log, stderr=log))
+        self.run_bursts_until(lambda: info(port, "ring").get("topology_changing") == "0", f"the join of {name}")
+        print(f"{name} has joined", flush=True)
+
+    def grow(self, processes: ExitStack) -> None:
+        """Adds the rules, and then nodes. Afterwards the keys of each job have to be together."""
+        print(self.run_tool("tags", "add", *(each.library.rule for each in self.applications)), end="", flush=True)
+        for number in range(len(self.nodes), GROWN_NODES):
+            self.join(f"node-{number + 1}", processes)
+        if prefixes := json.loads(self.run_tool("top", "--json"))["tables"]["distributed_prefixes"]:
+            raise SystemExit(f"these keys need distributed transactions: {prefixes}")
+
+    def kill_masters(self) -> None:
+        """Kills the master of each application in turn. New jobs have to run without it."""
+        for application in self.applications:
+            name = f"tag-{application.library.rule}"
+            address: Any = ask(sentinel_ports(self.nodes)[0], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
+            [master] = (node for node in self.nodes if node.port == int(address[1]))
+            self.order_bursts()
+            self.wait_for_jobs(any)
+            with failed(master, Fault.KILL):
+                began = time.monotonic()
+                self.order_bursts()
+                self.wait_for_jobs(any)
+                print(f"Without {master.name}, the master of {name}, all workers have run new jobs within {time.monotonic() - began:.1f} s.")
+            wait_until_whole(self.nodes)
+            self.run_bursts()
+
+    def finish(self, has_lost_quorum: bool) -> None:
         """Prints what has become of the jobs, and ends the program if that is not allowed."""
         self.check()
         complaints = []
@@ -116,7 +182,7 @@ class Scenario:
                 complaints.append(f"{name} has got a quorum error")
         # This includes errors that a library has passed over in silence.
         counted = [line for line in str(ask(self.port, "INFO", "errorstats")).split() if any(code in line for code in QUORUM_ERRORS)]
-        if bool(counted) != self.allows_errors:
+        if bool(counted) != has_lost_quorum:
             complaints.append(f"the node has counted {counted or 'no quorum error'}")
         if complaints:
             raise SystemExit("\n".join(complaints))
@@ -127,21 +193,30 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--state", type=Path, required=True)
     parser.add_argument("--faults", type=int, required=True)
-    parser.add_argument("--outage", action="store_true")
+    parser.add_argument("--scenario", choices=["faults", "outage", "growth", "sentinel"], required=True)
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     nodes = nodes_of(arguments.state)
-    libraries = [CELERY, RQ, BULLMQ, SIDEKIQ] if arguments.outage else [CELERY, RQ, BULLMQ]
+    allows_errors = arguments.scenario in ("outage", "sentinel")
+    libraries = [CELERY, RQ, BULLMQ, SIDEKIQ] if allows_errors else [CELERY, RQ, BULLMQ]
+    if arguments.scenario == "sentinel":
+        subprocess.run(tool(nodes[0], "tags", "add", *(library.rule for library in libraries)), check=True, timeout=WAIT_SECONDS_MAX)
+        os.environ["SENTINELS"] = " ".join(map(str, sentinel_ports(nodes)))
     with ExitStack() as stack:
         applications = [stack.enter_context(closing(Application(library, nodes[-1].port, arguments.state))) for library in libraries]
-        scenario = Scenario(applications, nodes, allows_errors=arguments.outage)
+        scenario = Scenario(applications, nodes, allows_errors)
         try:
             scenario.run_bursts()
-            if arguments.outage:
-                scenario.lose_quorum()
-            else:
-                scenario.fail_in_turn(arguments.faults)
-            scenario.finish()
+            match arguments.scenario:
+                case "outage":
+                    scenario.lose_quorum()
+                case "growth":
+                    scenario.grow(stack)
+                case "sentinel":
+                    scenario.kill_masters()
+                case _:
+                    scenario.fail_in_turn(arguments.faults)
+            scenario.finish(has_lost_quorum=arguments.scenario == "outage")
         except BaseException:
             for application in applications:
                 for line in application.errors()[-ERROR_LINES_SHOWN:]:

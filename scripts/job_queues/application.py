@@ -3,6 +3,8 @@
 The producer adds a job for each id on its standard input, and reports `added ID` or, after an error, `refused ID`. The worker reports
 `ran ID`. At the end of its input, the producer reports `completed ID` for each job that the library has stored as a success. A report
 is a line in the file that the variable EVENTS names. Standard output and standard error get only warnings and errors.
+
+If the variable SENTINELS lists ports, an application asks these for the master of its library's rule, and ignores its own port.
 """
 
 import os
@@ -25,6 +27,11 @@ class Library:
     command: tuple[str | Path, ...]
     # So many jobs keep it busy for a few tenths of a second.
     burst: int
+
+    @property
+    def rule(self) -> str:
+        """Its name for `ringkv tags`."""
+        return self.name.lower()
 
 
 class Application:

@@ -5,14 +5,16 @@ import warnings
 
 from celery import Celery  # type: ignore[import-not-found]
 
-from job_queues.roles import produce, report
+from job_queues.roles import SENTINELS, produce, report
 
 
 def main() -> None:
     """Runs one role."""
     role, port = sys.argv[1:]
-    url = f"redis://127.0.0.1:{port}"
+    url = ";".join(f"sentinel://{host}:{port}" for host, port in SENTINELS) or f"redis://127.0.0.1:{port}"
     app = Celery(broker=url, backend=url)
+    if SENTINELS:
+        app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"master_name": "tag-celery"}
     task = app.task(report)
     if role == "work":
         # In a container the user is often root.

@@ -4,6 +4,8 @@ import os
 import sys
 from collections.abc import Callable
 
+SENTINELS = [("127.0.0.1", int(port)) for port in os.environ.get("SENTINELS", "").split()]
+
 
 def report(event: str, job: str) -> None:
     """Tells the test of an event. It is also the body of the job."""

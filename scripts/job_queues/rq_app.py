@@ -2,12 +2,12 @@
 
 import sys
 
-from redis import Redis  # type: ignore[import-not-found]
+from redis import Redis, Sentinel  # type: ignore[import-not-found]
 from redis.backoff import ConstantBackoff  # type: ignore[import-not-found]
 from redis.retry import Retry  # type: ignore[import-not-found]
 from rq import Queue, Worker  # type: ignore[import-not-found]
 
-from job_queues.roles import produce, report
+from job_queues.roles import SENTINELS, produce, report
 
 FOR_EVER = -1
 
@@ -16,7 +16,11 @@ def main() -> None:
     """Runs one role."""
     role, port = sys.argv[1:]
     # A busy worker exits when redis-py gives up, so this has to outlast an outage (docs/errors.md).
-    connection = Redis("127.0.0.1", int(port), retry=Retry(ConstantBackoff(1), retries=120))
+    retry = Retry(ConstantBackoff(1), retries=120)
+    if SENTINELS:
+        connection = Sentinel(SENTINELS, sentinel_kwargs={"socket_timeout": 1, "retry": None}).master_for("{rq}", retry=retry)
+    else:
+        connection = Redis("127.0.0.1", int(port), retry=retry)
     queue = Queue(connection=connection)
     if role == "work":
         Worker([queue], connection=connection).work(logging_level="WARNING")

@@ -11,6 +11,13 @@ require 'sidekiq'
 Redis.silence_deprecations = true if defined?(Redis)
 Sidekiq.logger.level = Logger::WARN
 
+sentinels = ENV.fetch('SENTINELS', '').split.map { |number| { host: '127.0.0.1', port: Integer(number) } }
+unless sentinels.empty?
+  redis = { url: 'redis://tag-sidekiq', role: :master, sentinels: sentinels }
+  Sidekiq.configure_server { |config| config.redis = redis }
+  Sidekiq.configure_client { |config| config.redis = redis }
+end
+
 class Report
   include Sidekiq::Worker
 
