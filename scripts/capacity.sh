@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures how the capacity of a cluster grows with its nodes, as a ratio to one Valkey in the same run. It is derived from the
 # processor time of the busiest node, so one machine is enough. Prints the table, writes it as Markdown, and draws it as an SVG
-# of the same name. Takes about five minutes.
+# of the same name. Takes about eight minutes.
 #
 # Usage: scripts/capacity.sh [--nodes LIST] [--seconds TIME] [--valkey PROGRAM] [--out FILE]
 #
@@ -22,6 +22,7 @@ read_options --nodes=NODES --seconds=RUN_SECONDS --valkey=VALKEY --out=OUT -- "$
 [[ $NODES =~ ^[1-9][0-9]?(,[1-9][0-9]?)+$ ]] || usage_error "--nodes needs at least two sizes, such as 3,5, not '$NODES'"
 require_number --seconds "$RUN_SECONDS" 1 600
 OUT=$(results_file "$OUT")
+require_tool cc gcc
 require_valkey
 prepare_to_measure
 require_node_packages "$ROOT/scripts/bullmq"

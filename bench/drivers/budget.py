@@ -51,6 +51,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from measure.basics import build_preload
+
 HOST = "127.0.0.1"
 KEYS = 100_000
 VALUE = b"v" * 64
@@ -374,14 +376,6 @@ anti_entropy_interval_ms = {ANTI_ENTROPY_MS}
     return head + "".join(nodes)
 
 
-def build_paused_clock(directory: Path) -> Path:
-    """Compiles paused_clock.c, and returns the library."""
-    library = directory / "paused_clock.so"
-    source = Path(__file__).with_name("paused_clock.c")
-    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-ftls-model=initial-exec", "-o", library, source], check=True)
-    return library
-
-
 class Cluster:
     """A cluster whose first node runs under valgrind, and with the library `preload` if there is one."""
 
@@ -597,7 +591,7 @@ def collect_profiles(arguments: argparse.Namespace, names: set[str]) -> dict[str
     """Starts the clusters that these profiles need, and takes the profiles."""
     profiles = {}
     shapes = ((1, "local"), (1, "limited"), (3, "coordinator"))
-    loads = ((tuple(REQUESTS), None), (UPDATE_NAMES, build_paused_clock(arguments.directory)))
+    loads = ((tuple(REQUESTS), None), (UPDATE_NAMES, build_preload("paused_clock", arguments.directory)))
     for (count, kind), (commands, preload) in itertools.product(shapes, loads):
         wanted = [command for command in commands if f"{kind}-{command}" in names]
         if not wanted:

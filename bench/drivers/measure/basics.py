@@ -54,6 +54,13 @@ def child(command: Sequence[str | Path], **streams: BinaryIO | int) -> Iterator[
             process.wait(timeout=END_SECONDS_MAX)
 
 
+def build_preload(name: str, directory: Path) -> Path:
+    """Compiles a C file of the drivers, and returns the library for LD_PRELOAD."""
+    library, source = directory / f"{name}.so", Path(__file__).parents[1] / f"{name}.c"
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-ftls-model=initial-exec", "-o", library, source], check=True)
+    return library
+
+
 # ---- single requests ----
 
 # A decoded reply.

@@ -1,29 +1,27 @@
 // Many BullMQ queues that work in steps, for bench/drivers/capacity.py.
 //
-// Usage: node queues.mjs PATTERN PORT...
+// Usage: node queues.mjs PLAN
 //
-// PATTERN is the name of the queues, with %d for a number. The producer and the worker of a queue use different ports.
+// PLAN is a JSON array. It has the name of each queue, the port of its producer, and that of its worker.
 // For each line of standard input, all queues add some jobs and work them off. Then the number of these jobs is printed.
 import { createInterface } from 'node:readline'
 import { Queue, Worker } from 'bullmq'
 
-const QUEUES = 16
 const CALLERS = 8
 const JOBS_PER_CALLER = 2
 const DATA = { body: 'x'.repeat(200) }
 
-const [pattern, ...ports] = process.argv.slice(2)
-const options = number => ({ connection: { port: Number(ports[number % ports.length]), host: '127.0.0.1', maxRetriesPerRequest: null } })
+const options = port => ({ connection: { port, host: '127.0.0.1', maxRetriesPerRequest: null } })
 
 function fail(error) {
   console.error(error.message)
   process.exit(1)
 }
 
-function open(number) {
-  const name = pattern.replace('%d', number)
-  const worker = new Worker(name, async () => {}, { ...options(number + 1), concurrency: CALLERS })
-  return { queue: new Queue(name, options(number)).on('error', fail), worker: worker.on('error', fail) }
+function open([name, producerPort, workerPort]) {
+  // The worker's own timers would not fit the slowed clocks of the nodes.
+  const worker = new Worker(name, async () => {}, { ...options(workerPort), concurrency: CALLERS, drainDelay: 300, skipStalledCheck: true })
+  return { queue: new Queue(name, options(producerPort)).on('error', fail), worker: worker.on('error', fail) }
 }
 
 async function addJobs(queue) {
@@ -38,9 +36,9 @@ function step({ queue, worker }) {
   })
 }
 
-const queues = Array.from({ length: QUEUES }, (_, number) => open(number))
+const queues = JSON.parse(process.argv[2]).map(open)
 for await (const _ of createInterface(process.stdin)) {
   await Promise.all(queues.map(step))
-  console.log(QUEUES * CALLERS * JOBS_PER_CALLER)
+  console.log(queues.length * CALLERS * JOBS_PER_CALLER)
 }
 process.exit(0)

@@ -68,7 +68,7 @@ class Ringkv:
 
 @dataclass(frozen=True)
 class Redis:
-    """redis-server: a server with this many replicas, or a Redis Cluster with this many primaries."""
+    """redis-server: a server with this many replicas, or a Redis Cluster with this many primaries that each have them."""
 
     replicas: int = 0
     primaries: int = 0
@@ -85,11 +85,17 @@ class Redis:
     # The file of a module that it loads.
     module: Path | None = None
 
+    @property
+    def processes(self) -> int:
+        """Its primaries and replicas."""
+        return max(self.primaries, 1) * (1 + self.replicas)
+
     def text(self) -> str:
         """Its description in the tables."""
         name = "valkey-server" if self.is_valkey else "redis-server"
         if self.primaries:
-            return f"{name} --cluster-enabled, {self.primaries} primaries, one copy"
+            copies = f"{1 + self.replicas} copies" if self.replicas else "one copy"
+            return f"{name} --cluster-enabled, {self.primaries} primaries, {copies}"
         return f"{name}, {self.replicas} replicas" if self.replicas else name
 
 
@@ -125,6 +131,8 @@ class Servers:
         self.clusters: dict[Ringkv | Redis, Path] = {}
         self.processes: dict[Ringkv | Redis, list[subprocess.Popen[bytes]]] = {}
         self.started = 0
+        # Further variables for the nodes of ringkv.
+        self.environment: dict[str, str] = {}
 
     def __enter__(self) -> "Servers":
         return self
@@ -172,7 +180,8 @@ class Servers:
             if kind.round_trip_us:
                 kill_all(self.processes.pop(kind, []))
                 self.processes[kind] = [self.launch_proxy(kind.round_trip_us, range(base, base + kind.nodes), directory)]
-            command = [*self.pinned(kind), SCRIPTS / "start_cluster.sh", "--config", config, "--dir", directory]
+            variables = [f"{name}={value}" for name, value in self.environment.items()]
+            command = [*self.pinned(kind), "env", *variables, SCRIPTS / "start_cluster.sh", "--config", config, "--dir", directory]
             command += [] if kind.is_synced or kind.has_disk else ["--in-memory"]
             threads = kind.threads if kind.is_unpinned else self.threads
             command += ["--threads", str(threads)] if threads else []
@@ -199,7 +208,7 @@ class Servers:
 
     def start_redis(self, kind: Redis) -> Server:
         """Starts all processes of a redis-server, and waits until they form a cluster or the replicas are in sync."""
-        count = kind.primaries or 1 + kind.replicas
+        count = kind.processes
         for _ in range(START_TRIES):
             base = free_base_port(2 * count)
             ports = range(base, base + count)
@@ -214,8 +223,8 @@ class Servers:
         else:
             raise SystemExit(f"{kind.text()} does not start; {self.log_of_redis(base).read_text()}")
         if kind.primaries:
-            create_redis_cluster(ports)
-        for port in ports[1:] if kind.replicas else ():
+            create_redis_cluster(ports, kind.primaries)
+        for port in ports[max(kind.primaries, 1) :]:
             wait_for(lambda: info(port, "replication").get("master_link_status") == "up", f"{kind.text()}: a replica does not follow")
         return Server(
             kind.text(), tuple(ports), tuple(process.pid for process in processes), is_ringkv=False, is_unpinned=kind.is_unpinned
@@ -232,7 +241,7 @@ class Servers:
         command += ["--repl-diskless-sync-delay", "0", "--logfile", str(log)]
         command += ["--loadmodule", str(kind.module)] if kind.module else []
         if kind.primaries:
-            command += ["--cluster-enabled", "yes", "--cluster-port", str(port + kind.primaries)]
+            command += ["--cluster-enabled", "yes", "--cluster-port", str(port + kind.processes)]
         elif port != base:
             command += ["--replicaof", HOST, str(base + 1 + kind.replicas if kind.round_trip_us else base)]
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, cwd=log.parent)
@@ -273,12 +282,13 @@ def kill_all(processes: list[subprocess.Popen[bytes]]) -> None:
         process.wait(timeout=STOP_SECONDS_MAX)
 
 
-def create_redis_cluster(ports: range) -> None:
-    """Forms a Redis Cluster of empty servers, each with an equal share of the slots."""
+def create_redis_cluster(ports: range, primaries: int) -> None:
+    """Forms a Redis Cluster of empty servers. The first ones get equal shares of the slots, and the others become their replicas."""
     for number, port in enumerate(ports):
-        first, after = (SLOTS * at // len(ports) for at in (number, number + 1))
         ask(port, "CLUSTER", "SET-CONFIG-EPOCH", number + 1)
-        ask(port, "CLUSTER", "ADDSLOTSRANGE", first, after - 1)
+        if number < primaries:
+            first, after = (SLOTS * at // primaries for at in (number, number + 1))
+            ask(port, "CLUSTER", "ADDSLOTSRANGE", first, after - 1)
         if number:
             ask(port, "CLUSTER", "MEET", HOST, ports[0], ports[0] + len(ports))
 
@@ -287,6 +297,8 @@ def create_redis_cluster(ports: range) -> None:
         return said["cluster_state"] == "ok" and said["cluster_known_nodes"] == str(len(ports))
 
     wait_for(lambda: all(is_joined(port) for port in ports), "the Redis Cluster does not come together")
+    for number, port in enumerate(ports[primaries:]):
+        ask(port, "CLUSTER", "REPLICATE", ask(ports[number % primaries], "CLUSTER", "MYID"))
 
 
 def wait_until_serving(processes: list[subprocess.Popen[bytes]], ports: range, name: str) -> bool:
