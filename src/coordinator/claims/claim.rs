@@ -144,12 +144,9 @@ pub(crate) fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, re
     let (replica, &ClaimRequest { age, serial, keys, encoding, ref unreached }) = (&coordinator.replica, request);
     if !unreached.is_empty() && !is_on(Mutation::ClaimIsNotPassedOn) {
         let message = ServerRequest::Claim(ClaimRequest { age, serial, keys, encoding, unreached: Vec::new() }).into();
+        let nodes = coordinator.linked_nodes().filter(|node| unreached.contains(node));
         // If it is lost, the next renewal brings it, or the claim expires.
-        drop(FanOut::to_all(
-            &*coordinator.peers,
-            coordinator.linked_nodes().filter(|node| unreached.contains(node)),
-            &message,
-        ));
+        drop(FanOut::to_all(&*coordinator.peers, nodes, &message));
     }
     // If its age is too far ahead, the requests of this node count as older.
     let _ = replica.clock.observe(age.hlc(), replica.wall.now());

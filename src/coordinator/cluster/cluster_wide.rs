@@ -180,13 +180,8 @@ impl ConsistentHashingKvStore {
 
     /// Sends the same request to all `nodes` but this one.
     pub(super) fn ask_others(&self, request: &PeerRequest<'_>, nodes: &[NodeNumber]) -> FanOut {
-        let mut message = PeerMessage::new();
-        message.push(request);
-        FanOut::to_all(
-            &*self.peers,
-            nodes.iter().copied().filter(|&node| node != self.replica.number),
-            &message.repeatable(),
-        )
+        let others = nodes.iter().copied().filter(|&node| node != self.replica.number);
+        FanOut::to_all(&*self.peers, others, &PeerMessage::from(request.clone()).repeatable())
     }
 
     /// The nodes that are reachable and in sync on all their slots, as far as known here, less those in `failed`.

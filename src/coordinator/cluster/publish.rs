@@ -182,8 +182,7 @@ impl ConsistentHashingKvStore {
 
     /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before the call.
     pub(crate) fn arrival_of_messages(&self) -> impl Future<Output = ()> {
-        let mut marker = PeerMessage::new();
-        marker.push(&PeerRequest::Heartbeat);
+        let mut marker = PeerMessage::from(PeerRequest::Heartbeat);
         marker.keep_publish_order();
         let mut asked = FanOut::default();
         for node in self.linked_nodes() {

@@ -32,10 +32,9 @@ impl<'a> Questions<'a> {
             if node == coordinator.replica.number {
                 questions.own_answer = Some(serve(coordinator, node, &request_for(node)));
             } else {
-                let mut message = PeerMessage::new();
                 let request = request_for(node);
                 let publishes = matches!(request, LedgerRequest::Publish { .. });
-                message.push(&PeerRequest::Ledger(request));
+                let mut message = PeerMessage::from(PeerRequest::Ledger(request));
                 if publishes {
                     message.keep_publish_order();
                     questions.others.add(node, coordinator.send_after_disk(node, message.repeatable()));

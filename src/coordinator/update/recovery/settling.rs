@@ -32,9 +32,8 @@ impl UpdateEngine {
         let replicas = self.coordinator.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
         for node in replicas.into_iter().take_while(|&node| node != self.replica.number) {
             if self.is_linked(node) {
-                let mut message = PeerMessage::new();
                 let keys = keys.iter().map(|key| &**key).collect();
-                message.push(&PeerRequest::Transaction(TransactionRequest::Settle { keys }));
+                let message = PeerMessage::from(PeerRequest::Transaction(TransactionRequest::Settle { keys }));
                 let response =
                     self.coordinator.silence().wait_for(node, self.coordinator.peers.exchange(node, message)).await;
                 if response.is_some_and(|response| response.replies == [PeerReply::Ok]) {

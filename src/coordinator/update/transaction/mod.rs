@@ -18,7 +18,8 @@ use smallvec::SmallVec;
 use super::cluster_view::ClusterView;
 use super::two_rounds::key_write::KeyWrite;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
+use crate::peer::{PeerRequest, TransactionRequest};
+use crate::replica::FanOut;
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
 use commit_record::WRITE_OVERHEAD_BYTES;
@@ -124,19 +125,9 @@ impl ConsistentHashingKvStore {
         self.tell_participants(participants, TransactionRequest::Resolve { ballot, has_settled });
     }
 
-    /// Tells the participants of a settling transaction that it has succeeded for these keys, and left out its others.
-    pub(super) fn release_settled_keys(&self, participants: &[NodeNumber], ballot: Version, keys: Vec<&[u8]>) {
-        self.replica.store.release_keys(ballot, keys.iter().copied());
-        self.tell_participants(participants, TransactionRequest::Release { ballot, keys });
-    }
-
+    /// If the request does not arrive, the replica has the transaction settled.
     pub(super) fn tell_participants(&self, participants: &[NodeNumber], request: TransactionRequest<'_>) {
-        let request = PeerRequest::Transaction(request);
-        for &node in participants.iter().filter(|&&node| node != self.replica.number) {
-            let mut message = PeerMessage::new();
-            message.push(&request);
-            // If it does not arrive, the replica has the transaction settled.
-            drop(self.peers.exchange(node, message));
-        }
+        let others = participants.iter().copied().filter(|&node| node != self.replica.number);
+        drop(FanOut::to_all(&*self.peers, others, &PeerRequest::Transaction(request).into()));
     }
 }

@@ -13,7 +13,7 @@ use crate::coordinator::update::compute::workspace::{Stop, Workspace};
 use crate::coordinator::update::forwarding::assigner::Assigner;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::ReadValue;
+use crate::peer::{ReadValue, TransactionRequest};
 use crate::record::Record;
 use crate::replica::{Repair, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -64,8 +64,9 @@ fn carry_out(engine: &UpdateEngine, effect: Effect) {
             coordinator.resolve_transaction(&transaction.participants, ballot, has_settled);
         }
         Effect::Release { transaction, ballot, keys } => {
-            let keys = keys.iter().map(|key| &key[..]).collect();
-            coordinator.release_settled_keys(&transaction.participants, ballot, keys);
+            let keys: Vec<_> = keys.iter().map(|key| &key[..]).collect();
+            coordinator.replica.store.release_keys(ballot, keys.iter().copied());
+            coordinator.tell_participants(&transaction.participants, TransactionRequest::Release { ballot, keys });
         }
         Effect::Settle(keys) => engine.replica.forwarded.refresh(keys),
         Effect::Repair(key, lacking) => {
