@@ -75,6 +75,22 @@ pub(super) fn count(stream: &Stream<'_>) -> usize {
     (removed_from_first_block(stream, size) + stream.len()).div_ceil(size)
 }
 
+/// Whether [`block_at`] would find the first block, as far as the lengths of the entries alone show it.
+pub(super) fn is_surely_in_first_block(stream: &Stream<'_>, position: usize) -> bool {
+    let limits = Limits::current();
+    let removed = removed_from_first_block(stream, limits.entries);
+    if position >= stream.len() || removed + position >= limits.entries || !is_aligned(stream) {
+        return false;
+    }
+    // A string takes at most twice as many bytes in a listpack.
+    let bytes_max =
+        |entry: Entry<'_>| FLAGS_BYTES + ID_BYTES_MAX + 2 * entry.byte_len() + 2 * count_bytes(4 + entry.byte_len());
+    // The header of a block is smaller than its first entry.
+    let entries = stream.first().into_iter().chain(stream.range(StreamId::ALL).take(position + 1));
+    let room = limits.bytes.min(SEARCHED_BYTES_MAX).saturating_sub((removed + 1) * limits.share());
+    entries.map(bytes_max).try_fold(room, usize::checked_sub).is_some()
+}
+
 /// The block of the entry at `position`, if there is such an entry and its block can be found.
 pub(super) fn block_at<'a>(stream: &'a Stream<'_>, position: usize) -> Option<Block<'a>> {
     if position >= stream.len() || !is_aligned(stream) {

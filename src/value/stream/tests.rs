@@ -131,6 +131,15 @@ fn approximate_trimming_keeps_fewer_extra_entries_the_larger_they_are() {
 }
 
 #[test]
+fn the_lengths_of_entries_never_hide_the_end_of_a_block() {
+    for value in (0..200).map(|bytes| "x".repeat(bytes)).chain(["-1".to_owned(), "200".to_owned()]) {
+        let stream = with_entries(150, &value);
+        let sure = (0..150).rfind(|&position| super::blocks::is_surely_in_first_block(&stream, position)).unwrap();
+        assert_eq!(super::blocks::block_at(&stream, sure).unwrap().start, 0, "{value}");
+    }
+}
+
+#[test]
 fn missing_trees_and_records_are_refused() {
     assert!(!is_decoded(&Stream(Cow::Owned(Arc::new(TreeValue::new(Kind::Stream, TREES - 1))))));
     let directory = (1..5).map(|position| (DIRECTORY, position));

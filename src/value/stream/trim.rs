@@ -30,7 +30,7 @@ impl Stream<'_> {
     /// Removes old entries, and returns how many.
     pub fn trim(&mut self, trim: Trim) -> usize {
         let excess = self.excess(trim);
-        if excess == 0 {
+        if excess == 0 || trim.is_approximate && blocks::is_surely_in_first_block(self, excess) {
             return 0;
         }
         let block = blocks::block_at(self, excess);
