@@ -51,7 +51,12 @@ impl From<Raised> for Error {
 
 /// A string with the caller's position in front, as `luaL_error` makes it.
 pub(super) fn text(lua: &Lua, message: impl AsRef<[u8]>) -> Error {
-    let mut text = position(lua, 1).into_bytes();
+    text_at(lua, 1, message)
+}
+
+/// The same with the position of any level of the stack.
+pub(super) fn text_at(lua: &Lua, level: usize, message: impl AsRef<[u8]>) -> Error {
+    let mut text = position(lua, level).into_bytes();
     text.extend_from_slice(message.as_ref());
     Raised::Text(text).into()
 }

@@ -6,7 +6,7 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::arguments::{Arguments, RESULTS_MAX};
 use super::buffer::Buffer;
-use super::c_api::Builder;
+use super::c_api::{Builder, Index};
 use super::limits::{self, Limits};
 use super::run_state::RunState;
 use super::{errors, numbers};
@@ -124,22 +124,21 @@ impl Packer<'_> {
         if is_array {
             return (1..=length).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
         }
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
+        table.for_each(|key: Value, value: Value| {
             self.value(&key, depth)?;
-            self.value(&value, depth)?;
-        }
-        Ok(())
+            self.value(&value, depth)
+        })
     }
 
     /// How many pairs a table has, and whether their keys are the numbers from 1 to that.
     fn shape(&self, table: &Table) -> mlua::Result<(u32, bool)> {
         let (mut length, mut highest) = (0, 0);
-        for pair in table.pairs::<Value, Value>() {
-            self.run.limits.step(self.lua)?;
+        // Any value converts to a boolean, which takes no reference.
+        table.for_each(|Index(index), _: bool| {
             length += 1;
-            highest = highest.max(pair?.0.as_i64().filter(|&index| index >= 1).unwrap_or(i64::MAX));
-        }
+            highest = highest.max(index.unwrap_or(i64::MAX));
+            self.run.limits.step(self.lua)
+        })?;
         Ok((length, highest == i64::from(length)))
     }
 }

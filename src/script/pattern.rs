@@ -16,6 +16,25 @@ const DEPTH_MAX: usize = 200;
 /// After as many steps the clock is looked at: some 100 µs.
 const STEPS_PER_CHECK: usize = 1 << 14;
 
+/// Lua's own matcher gets the searches that take at most so many steps: a few milliseconds.
+const FEW_STEPS_MAX: usize = 1 << 20;
+
+/// The most steps that a search can take in a subject of this length, if these are few.
+pub(super) fn few_steps(pattern: &[u8], subject_len: usize) -> Option<usize> {
+    if pattern.len() > DEPTH_MAX {
+        return None;
+    }
+    // Each item that has no fixed length may try every length, at every start.
+    let (mut steps, mut previous) = ((subject_len + 1).saturating_mul(pattern.len() + 1), 0);
+    for &byte in pattern {
+        if matches!((previous, byte), (_, b'*' | b'+' | b'-' | b'?') | (b'%', b'b' | b'0'..=b'9')) {
+            steps = steps.saturating_mul(subject_len + 1);
+        }
+        previous = byte;
+    }
+    (steps <= FEW_STEPS_MAX).then_some(steps)
+}
+
 /// A part of the subject in parentheses.
 #[derive(Clone, Copy)]
 struct Capture {
@@ -45,6 +64,8 @@ pub(super) struct Matcher<'a> {
     level: usize,
     /// Since the last look at the clock.
     steps: usize,
+    /// The level of Lua's stack whose line an error names.
+    caller: usize,
 }
 
 impl<'a> Matcher<'a> {
@@ -52,7 +73,12 @@ impl<'a> Matcher<'a> {
     pub(super) fn new(lua: &'a Lua, limits: &'a Limits, subject: &'a [u8], pattern: &'a [u8]) -> Self {
         let pattern = memchr::memchr(0, pattern).map_or(pattern, |end| &pattern[..end]);
         let captures = [Capture { start: 0, kind: CaptureKind::Open }; CAPTURES_MAX];
-        Self { lua, limits, subject, pattern, captures, level: 0, steps: 0 }
+        Self { lua, limits, subject, pattern, captures, level: 0, steps: 0, caller: 1 }
+    }
+
+    /// The same for a function that the script has called through another one.
+    pub(super) fn called_indirectly(self) -> Self {
+        Self { caller: 2, ..self }
     }
 
     /// Matches at one position; the result is where the match ends.
@@ -106,7 +132,7 @@ impl<'a> Matcher<'a> {
     }
 
     fn error(&self, message: &str) -> mlua::Error {
-        errors::text(self.lua, message)
+        errors::text_at(self.lua, self.caller, message)
     }
 
     /// Counts a step for each byte that is read of the pattern or compared with a capture.

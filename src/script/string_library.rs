@@ -3,11 +3,10 @@
 use std::rc::Rc;
 
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
-use smallvec::{SmallVec, smallvec};
 
 use super::arguments::{Arguments, number_text, type_name};
 use super::buffer::Buffer;
-use super::c_api::{SearchArguments, SearchResults};
+use super::c_api::create_search;
 use super::limits;
 use super::pattern::{self, Matcher};
 use super::run_state::RunState;
@@ -15,50 +14,25 @@ use super::{errors, numbers};
 
 /// Puts the functions into the table `string`, and the parts of `gmatch` into `native`, for prelude.lua.
 pub(super) fn install(lua: &Lua, string: &Table, native: &Table, run: &Rc<RunState>) -> mlua::Result<()> {
-    string.raw_set("find", run.function(lua, find)?)?;
-    string.raw_set("match", run.function(lua, first_match)?)?;
+    let check_time = run.function(lua, |lua, run, ()| run.limits.check_time(lua))?;
+    for (name, bounded) in [("find", run.function(lua, find)?), ("match", run.function(lua, first_match)?)] {
+        string.raw_set(name, create_search(lua, &string.raw_get(name)?, &check_time, &bounded)?)?;
+    }
     string.raw_set("gsub", run.function(lua, gsub)?)?;
     string.raw_set("rep", run.function(lua, rep)?)?;
     native.raw_set("gmatch", run.function(lua, make_gmatch)?)?;
     native.raw_set("next_match", run.function(lua, next_match)?)
 }
 
-/// What `find` and `match` look for, and where.
-#[derive(Clone, Copy)]
-struct Search<'a> {
-    subject: &'a [u8],
-    pattern: &'a [u8],
-    from: usize,
-    is_plain: bool,
-}
+/// The subject, the pattern, the start, and whether the pattern is plain text.
+type SearchArguments = (LuaString, LuaString, Option<f64>, bool);
 
-impl<'a> Search<'a> {
-    /// `start` counts from 1, or from the end if it is negative.
-    fn new([subject, pattern]: [&'a [u8]; 2], start: i64, is_plain: bool) -> Self {
-        let from = match usize::try_from(start) {
-            Ok(start) => start.saturating_sub(1).min(subject.len()),
-            Err(_) => subject.len().saturating_sub(usize::try_from(start.unsigned_abs()).unwrap_or(usize::MAX)),
-        };
-        Self { subject, pattern, from, is_plain }
-    }
-}
-
-/// Calls `act` with the search that these arguments ask for.
-fn with_search(
-    lua: &Lua,
-    args: SearchArguments,
-    act: impl FnOnce(Search<'_>) -> mlua::Result<SearchResults>,
-) -> mlua::Result<SearchResults> {
-    match args {
-        SearchArguments::Usual(args) => {
-            act(Search::new(args.texts(), args.start.map_or(1, numbers::to_integer), args.is_plain))
-        }
-        SearchArguments::Other(args) => {
-            let args = Arguments::new(lua, args);
-            let (subject, pattern) = (args.string(1)?, args.string(2)?);
-            let is_plain = !matches!(args.get(4), None | Some(Value::Nil | Value::Boolean(false)));
-            act(Search::new([&subject.as_bytes(), &pattern.as_bytes()], args.integer_or(3, 1)?, is_plain))
-        }
+/// Where a search begins. `start` counts from 1, or from the end if it is negative.
+fn start_in(subject: &[u8], start: Option<f64>) -> usize {
+    let start = start.map_or(1, numbers::to_integer);
+    match usize::try_from(start) {
+        Ok(start) => start.saturating_sub(1).min(subject.len()),
+        Err(_) => subject.len().saturating_sub(usize::try_from(start.unsigned_abs()).unwrap_or(usize::MAX)),
     }
 }
 
@@ -71,39 +45,42 @@ fn position(index: usize) -> Value {
     Value::Number(numbers::from_integer(i64::try_from(index).unwrap_or(i64::MAX)))
 }
 
-fn find(lua: &Lua, run: &Rc<RunState>, args: SearchArguments) -> mlua::Result<SearchResults> {
-    with_search(lua, args, |Search { subject, pattern, from, is_plain }| {
-        if is_plain || pattern::is_plain(pattern) {
-            let Some(found) = memchr::memmem::find(&subject[from..], pattern) else { return Ok(nil()) };
-            let start = from + found;
-            return Ok(SearchResults(smallvec![position(start + 1), position(start + pattern.len())]));
-        }
-        let (pattern, is_anchored) = anchored(pattern);
-        let mut matcher = Matcher::new(lua, &run.limits, subject, pattern);
-        let Some((start, end)) = matcher.find(from, is_anchored)? else { return Ok(nil()) };
-        let mut results = SearchResults(smallvec![position(start + 1), position(end)]);
-        for index in 0..matcher.captures() {
-            results.0.push(matcher.value(index, start, end)?);
-        }
-        Ok(results)
-    })
+fn find(
+    lua: &Lua,
+    run: &Rc<RunState>,
+    (subject, pattern, start, is_plain): SearchArguments,
+) -> mlua::Result<MultiValue> {
+    let (subject, pattern) = (subject.as_bytes(), pattern.as_bytes());
+    let from = start_in(&subject, start);
+    let bounds = |start: usize, end| MultiValue::from_iter([position(start + 1), position(end)]);
+    if is_plain || pattern::is_plain(&pattern) {
+        let found = memchr::memmem::find(&subject[from..], &pattern);
+        return Ok(found.map_or_else(nil, |found| bounds(from + found, from + found + pattern.len())));
+    }
+    let (pattern, is_anchored) = anchored(&pattern);
+    let mut matcher = Matcher::new(lua, &run.limits, &subject, pattern).called_indirectly();
+    let Some((start, end)) = matcher.find(from, is_anchored)? else { return Ok(nil()) };
+    let mut results = bounds(start, end);
+    for index in 0..matcher.captures() {
+        results.push_back(matcher.value(index, start, end)?);
+    }
+    Ok(results)
 }
 
-fn nil() -> SearchResults {
-    SearchResults(smallvec![Value::Nil])
+fn nil() -> MultiValue {
+    MultiValue::from_iter([Value::Nil])
 }
 
-fn first_match(lua: &Lua, run: &Rc<RunState>, args: SearchArguments) -> mlua::Result<SearchResults> {
-    with_search(lua, args, |Search { subject, pattern, from, .. }| {
-        let (pattern, is_anchored) = anchored(pattern);
-        let mut matcher = Matcher::new(lua, &run.limits, subject, pattern);
-        let Some((start, end)) = matcher.find(from, is_anchored)? else { return Ok(nil()) };
-        let mut results = SearchResults(SmallVec::new());
-        for index in 0..matcher.values() {
-            results.0.push(matcher.value(index, start, end)?);
-        }
-        Ok(results)
-    })
+fn first_match(
+    lua: &Lua,
+    run: &Rc<RunState>,
+    (subject, pattern, start, _): SearchArguments,
+) -> mlua::Result<MultiValue> {
+    let (subject, pattern) = (subject.as_bytes(), pattern.as_bytes());
+    let (pattern, is_anchored) = anchored(&pattern);
+    let mut matcher = Matcher::new(lua, &run.limits, &subject, pattern).called_indirectly();
+    let Some((start, end)) = matcher.find(start_in(&subject, start), is_anchored)? else { return Ok(nil()) };
+    matcher.all_values(start, end).map(MultiValue::from_vec)
 }
 
 /// Returns `gmatch`, which checks its arguments and has `make_iterator` do the rest.

@@ -85,6 +85,7 @@ fn endless_scripts_end() {
         "return string.find(('a'):rep(60), ('a?'):rep(60) .. ('a'):rep(61))",
         "while true do pcall(string.find, ('a'):rep(60), ('a?'):rep(60) .. ('a'):rep(61)) end",
         "return string.find(('a'):rep(1e6), '.-.-.-b')",
+        "local text = ('a'):rep(50) while true do text:find('.-.-b') end",
         "load(function() while true do end end)",
         "load(function() return ' ' end) while true do end",
     ] {

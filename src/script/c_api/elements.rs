@@ -1,11 +1,38 @@
-//! The elements of a table as text, for `table.concat`. Through values of mlua that takes several times as long as in Lua's own.
+//! The indexes of a table, and its elements as text. Through values of mlua that takes several times as long as in Lua's own.
 
+use std::ffi::c_int;
 use std::ops::RangeInclusive;
 use std::slice;
 
-use mlua::{Lua, Table, ffi};
+use mlua::state::RawLua;
+use mlua::{FromLua, Lua, Table, Value, ffi};
 
 use crate::script::numbers::{self, LUA_DIGITS};
+
+/// The key of a table, if it is a positive integer.
+pub(in crate::script) struct Index(pub(in crate::script) Option<i64>);
+
+impl Index {
+    fn of(key: &Value) -> Self {
+        Self(key.as_i64().filter(|&index| index >= 1))
+    }
+}
+
+impl FromLua for Index {
+    fn from_lua(value: Value, _: &Lua) -> mlua::Result<Self> {
+        Ok(Self::of(&value))
+    }
+
+    unsafe fn from_stack(place: c_int, lua: &RawLua) -> mlua::Result<Self> {
+        // SAFETY: mlua has put a value there.
+        unsafe {
+            match ffi::lua_type(lua.state(), place) {
+                ffi::LUA_TNUMBER => Ok(Self::of(&Value::from_stack(place, lua)?)),
+                _ => Ok(Self(None)),
+            }
+        }
+    }
+}
 
 /// Visits the elements with their indexes, up to the first that is neither a string nor a number, and returns the index of that.
 pub(in crate::script) fn visit_texts(

@@ -1,4 +1,4 @@
-//! What the functions of `standard_functions.rs` do with their arguments and upvalues. Only they may call this.
+//! What the functions of `standard_functions.rs` and `search.rs` do with their arguments and upvalues. Only they may call this.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int};

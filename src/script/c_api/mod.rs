@@ -29,6 +29,6 @@ pub(super) use compiler::{Compilation, compile};
 pub(super) use control::{
     collect_garbage, has_collected, has_room_for_call, has_stack_level, notice_next_collection, set_hook_interval,
 };
-pub(super) use elements::visit_texts;
-pub(super) use search::{SearchArguments, SearchResults};
+pub(super) use elements::{Index, visit_texts};
+pub(super) use search::create_search;
 pub(super) use standard_functions::{Callbacks, create_pcall, create_script_caller, replace_standard_functions};
