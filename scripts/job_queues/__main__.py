@@ -149,6 +149,7 @@ class Scenario:
         print(self.run_tool("tags", "add", *(each.library.rule for each in self.applications)), end="", flush=True)
         for number in range(len(self.nodes), GROWN_NODES):
             self.join(f"node-{number + 1}", processes)
+        print(self.run_tool("status", "--wait", "stable"), end="", flush=True)
         if prefixes := json.loads(self.run_tool("top", "--json"))["tables"]["distributed_prefixes"]:
             raise SystemExit(f"these keys need distributed transactions: {prefixes}")
 
