@@ -39,7 +39,7 @@ NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 
 QUICK_STAGES=(test-build tests node-tests doc-tests)
 LATER_STAGES=(
-    format lints fuzz-lock script-lints docs unit-tests rdb-samples live-conformance long-test-build load-tests earlier-releases
+    format lints fuzz-lock script-lints docs unit-tests rdb-samples live-conformance tagged-tests long-test-build load-tests earlier-releases
     release-build image smoke manual upgrade clients job-queue workers growth rules trouble dashboard simulated-tests seeds budget
 )
 # The stage quick runs this script with --quick.
@@ -183,6 +183,8 @@ run_later_stages() {
     # Clusters have matched the recorded cases. A single node matches both those and the live server, so clusters need no second run.
     stage live-conformance env RINGKV_REFERENCE="${RINGKV_REFERENCE:-live}" cargo test --locked --test nodes conformance:: -- \
         --skip a_cluster_answers_as_redis --skip more_nodes_than_replicas --test-threads "$NODE_TEST_THREADS"
+    stage tagged-tests env RINGKV_TEST_HASH_TAGS=1 cargo test --locked --test nodes -- --test-threads "$NODE_TEST_THREADS" \
+        security::users transfer::{continuous,indexes,scheduled} scan_and_wait message_order
     stage long-test-build cargo test --locked "${LONG_TESTS[@]/#/--test=}" --no-run
     stage load-tests cargo test --locked --test under_load
     stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only

@@ -13,7 +13,7 @@ use crate::support::cluster::{Setup, TestCluster};
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
-        Mutation::RulesChangeUnderRequests => Some(requests_in_flight_end_before_the_switch),
+        Mutation::RulesChangeUnderRequests => Some(a_command_of_many_batches_ends_before_the_switch),
         Mutation::MovingKeysAreServed | Mutation::ScriptMissesFormerKey => Some(only_the_clients_of_moving_keys_wait),
         Mutation::QueueKeepsFormerKeys | Mutation::WaiterKeepsFormerKeys | Mutation::ScanIgnoresNewRules => {
             Some(what_connections_have_begun_goes_on)
@@ -66,6 +66,23 @@ async fn requests_in_flight_end_before_the_switch() {
     };
     let sum: u64 = (0..20).map(count).collect::<tokio::task::JoinSet<_>>().join_all().await.iter().sum();
     assert_eq!(ask(&mut cluster.connect(0), "INCRBY a:count 0").await, format!(":{sum}"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_of_many_batches_ends_before_the_switch() {
+    let cluster = filled(Setup::new(5, (3, 2, 1))).await;
+    cluster.request(0, &tags(&cluster, "x=a:")).await.unwrap();
+    let names: Vec<_> = (0..30 * KEYS).map(|number| format!("a:{}", number % KEYS)).collect();
+    let read = |number: u64| {
+        let (cluster, mut client, command) =
+            (Arc::clone(&cluster), cluster.connect(0), format!("MGET {}", names.join(" ")));
+        async move {
+            cluster.sleep_ms(cluster.config.request_timeout_ms + 20 * number).await;
+            assert!(!ask(&mut client, &command).await.contains("$-1"));
+        }
+    };
+    (0..10).map(read).collect::<tokio::task::JoinSet<_>>().join_all().await;
+    cluster.until_stable().await;
 }
 
 #[tokio::test(start_paused = true)]

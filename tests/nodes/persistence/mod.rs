@@ -9,6 +9,7 @@ mod format_4;
 mod format_5;
 mod format_6;
 mod full_disks;
+mod hash_tags;
 mod long_commands;
 mod machine;
 mod members;
