@@ -62,6 +62,13 @@ pub fn integer(out: &mut Vec<u8>, number: i64) {
 /// `$length`, then the bytes.
 #[inline]
 pub fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
+    bulk_inlined(out, bytes);
+}
+
+/// The same for a loop over many strings.
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "a call takes a quarter of what it costs to encode a short string")]
+pub(crate) fn bulk_inlined(out: &mut Vec<u8>, bytes: &[u8]) {
     match SHORT_BULK_HEADERS.get(bytes.len()) {
         Some(ShortHeader { text, len }) => {
             // Copies the whole array and cuts it off: a copy of constant length is a single instruction.

@@ -33,9 +33,10 @@ impl BatchedWrite<'_> {
     }
 
     /// Appends the key and the value of one record, in the form that the request needs.
+    #[inline]
     pub fn encode_record(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
-        reply::bulk(out, key);
-        reply::bulk(out, value);
+        reply::bulk_inlined(out, key);
+        reply::bulk_inlined(out, value);
     }
 
     /// Appends the beginning of the request for records of these versions, each of which may follow the one before. As
