@@ -94,8 +94,7 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
     {
         return Some(flow);
     }
-    // A transaction may select another database.
-    if (context.state.may_qualify || context.state.transaction.is_some())
+    if (context.state.may_qualify || context.state.queues_for_other_database(spec))
         && let Some(flow) = dispatch_qualified(spec, context)
     {
         return Some(flow);

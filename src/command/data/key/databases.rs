@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{Request, Requests, reply};
 use crate::command::admin::client::state::SessionState;
-use crate::command::catalog::spec::CommandSpec;
+use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::errors::CommandError;
 use crate::command::request::batch::RequestBatch;
 use crate::command::request::context::{Context, Flow};
@@ -19,6 +19,12 @@ impl SessionState {
     #[inline]
     pub(crate) fn begin_batch(&mut self, may_contain_prefix: impl FnOnce() -> bool) {
         self.may_qualify = self.peer.is_none() && (self.database != Database::DEFAULT || may_contain_prefix());
+    }
+
+    /// Whether a command would be queued in a transaction, and may use another database there than the default one.
+    pub(crate) fn queues_for_other_database(&self, spec: &CommandSpec) -> bool {
+        let database = self.transaction.as_ref().and_then(|transaction| transaction.database_of(spec));
+        database.is_some_and(|database| database != Database::DEFAULT || spec.id == CommandId::Copy)
     }
 
     /// A request of this connection with keys in place of names; `None` if these are the same.
