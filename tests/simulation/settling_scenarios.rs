@@ -216,11 +216,14 @@ async fn two_nodes_that_settle_over_slow_links_do_not_interrupt_each_other() {
     for node in cluster.indices() {
         cluster.deliver(1, node, begin(abandoned, &[b"a", b"b", &Database::INTERNAL.qualify(b"1")]));
     }
+    let mut seen = BTreeSet::new();
     for _ in 0..600 {
         cluster.deliver(1, 0, PeerRequest::Read { key: b"a" });
         cluster.deliver(1, 2, PeerRequest::Read { key: b"a" });
         cluster.sleep_ms(5).await;
+        seen.extend(ballots(&cluster));
     }
+    assert!(seen.len() <= 3, "a node has needed a second attempt: {seen:?}");
     assert_eq!(ballots(&cluster), [].into());
 }
 
@@ -329,7 +332,13 @@ async fn large_transactions_are_settled_together_although_no_node_has_them_all()
         let record = Database::INTERNAL.qualify(format!("large:{number}").as_bytes()).to_vec();
         cluster.deliver(node, node, begin_large(cluster.next_version(node), false, &[one, other, &record]));
     }
-    until_settled(&cluster).await;
+    let mut seen = BTreeSet::new();
+    for _ in 0..600 {
+        seen.extend(ballots(&cluster));
+        cluster.sleep_ms(5).await;
+    }
+    assert_eq!(ballots(&cluster), [].into());
+    assert!(seen.len() < 3 * intents.len(), "too many attempts: {seen:?}");
 }
 
 /// Each key of node 0's intent gets two promises, but no other node can accept the writes of both.
