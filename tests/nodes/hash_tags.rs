@@ -68,8 +68,9 @@ fn a_backup_has_names_and_a_restore_follows_the_rules_of_its_target() {
 
 #[test]
 fn a_node_refuses_its_directory_if_the_rules_in_its_file_have_changed() {
-    let mut cluster =
-        Cluster::start(&Layout { hash_tags: "a = ['a']".into(), server: "dir = 'data'".into(), ..Layout::of(1) });
+    let directory = tempfile::tempdir().unwrap();
+    let server = format!("dir = '{}'", directory.path().display());
+    let mut cluster = Cluster::start(&Layout { hash_tags: "a = ['a']".into(), server, ..Layout::of(1) });
     cluster.kill(0);
     fs::write(&cluster.config, fs::read_to_string(&cluster.config).unwrap().replace("['a']", "['b']")).unwrap();
     cluster.spawn(0);
