@@ -1,12 +1,13 @@
 //! The files of a node's directory, behind traits, so that tests can cut the power.
 
 use std::fs::{self, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::OpenError;
+use crate::util::file::File;
 use crate::util::fsync::{create_directories, sync_directory};
 
 /// The file that is locked while a node uses the directory.
@@ -32,19 +33,6 @@ pub trait Directory: Send {
     /// Keeps files in a subdirectory as well, durably.
     fn set_aside(&self, names: &[String], subdirectory: &str) -> io::Result<()>;
     /// Makes all changes of names durable.
-    fn sync(&self) -> io::Result<()>;
-}
-
-/// An open file. What is appended survives a power cut only after [`Self::sync`].
-#[expect(clippy::missing_errors_doc, reason = "each method fails as the system call behind it does")]
-pub trait File: Send + Sync {
-    /// The length in bytes.
-    fn size(&self) -> io::Result<u64>;
-    /// Fills `buffer` from `offset` on.
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
-    /// Adds bytes at the end. After an error some of them may be there.
-    fn append(&self, bytes: &[u8]) -> io::Result<()>;
-    /// Makes the contents durable. After an error they may be lost, even if a later call succeeds.
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -127,23 +115,5 @@ impl Directory for LockedDirectory {
 
     fn sync(&self) -> io::Result<()> {
         sync_directory(&self.handle)
-    }
-}
-
-impl File for fs::File {
-    fn size(&self) -> io::Result<u64> {
-        Ok(self.metadata()?.len())
-    }
-
-    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.read_exact_at(buffer, offset)
-    }
-
-    fn append(mut self: &Self, bytes: &[u8]) -> io::Result<()> {
-        self.write_all(bytes)
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.sync_data()
     }
 }

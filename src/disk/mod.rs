@@ -23,7 +23,8 @@ mod writer;
 
 use std::io;
 
-pub use files::{Directory, File, LockedDirectory};
+pub use crate::util::file::File;
+pub use files::{Directory, LockedDirectory};
 pub(crate) use header::{Identity, Origin};
 pub(crate) use redis_files::warn_of_redis_files;
 pub use simulated::SimulatedDirectory;
