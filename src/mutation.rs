@@ -417,6 +417,14 @@ pub enum Mutation {
     EvictionOfOneNode,
     /// A key is evicted by a plain delete, whatever version it has by then.
     EvictionAsTombstone,
+    /// A key whose value is on disk is taken for missing.
+    StubIsMissing,
+    /// A stub takes the place of whatever record its key has by the end of the move.
+    MoveOverwritesNewer,
+    /// A stub points at bytes that were not synced.
+    StubBeforeSync,
+    /// A value is believed as the disk returns it.
+    ChecksumIsIgnored,
     /// An index follows only its own node's store.
     PeersAreNotAsked,
     /// A changed key is indexed as the own store has it, without a strict read.
@@ -669,6 +677,10 @@ impl Mutation {
         Self::SeparateNodeIsMerged,
         Self::EvictionOfOneNode,
         Self::EvictionAsTombstone,
+        Self::StubIsMissing,
+        Self::MoveOverwritesNewer,
+        Self::StubBeforeSync,
+        Self::ChecksumIsIgnored,
         Self::PeersAreNotAsked,
         Self::OwnCopyIsIndexed,
         Self::KeyIsReadOnce,

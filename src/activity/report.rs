@@ -51,6 +51,9 @@ pub(crate) struct Figures {
     pub(crate) hits_per_second: f64,
     pub(crate) misses_per_second: f64,
     pub(crate) evictions_per_second: f64,
+    /// The release before this one does not report it.
+    #[serde(default)]
+    pub(crate) cold_reads_per_second: f64,
     pub(crate) mean_usec: u64,
     pub(crate) p99_usec: u64,
     /// Of one core.

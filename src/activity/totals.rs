@@ -73,6 +73,7 @@ pub(crate) struct Totals {
     pub(crate) hits: u64,
     pub(crate) misses: u64,
     pub(crate) evictions: u64,
+    pub(crate) cold_reads: u64,
     pub(crate) processor_time: Duration,
     pub(crate) disk_bytes: u64,
 }
@@ -118,6 +119,7 @@ impl Reading {
             hits_per_second: rate(|totals| totals.hits),
             misses_per_second: rate(|totals| totals.misses),
             evictions_per_second: rate(|totals| totals.evictions),
+            cold_reads_per_second: rate(|totals| totals.cold_reads),
             mean_usec: self.phases_since(before).total().checked_div(timed).unwrap_or(0),
             p99_usec: p99_micros(&buckets, timed),
             processor_percent: rate(|totals| micros(totals.processor_time) / 10_000),

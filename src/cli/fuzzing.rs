@@ -36,7 +36,8 @@ pub fn load_directory(mut files: BTreeMap<String, Vec<u8>>, payloads: &[&[u8]], 
     files.insert("accept-damage".to_owned(), Vec::new());
     let options = StoreOptions { nodes: 3, replicated, commit_timeout_ms: 1000, uncommitted_bytes_max: 1 << 20 };
     let (mut store, directory) = (LocalKvStore::new(options), Box::new(SimulatedDirectory::with_files(files)));
-    if Writer::open(directory, (DiskConfig::default(), IDENTITY.clone()), &mut store, (NOW, Instant::now())).is_err() {
+    if Writer::open(directory, (DiskConfig::default(), IDENTITY.clone()), &mut store, 0, (NOW, Instant::now())).is_err()
+    {
         return Vec::new();
     }
     let entries =

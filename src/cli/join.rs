@@ -8,6 +8,7 @@ use clap::Args;
 use crate::config::{LoadedConfig, NodeConfig, Secret, check_announced, check_name};
 use crate::disk::{Directory, LockedDirectory};
 use crate::health::verdict::UNSUPPORTED_RELEASE;
+use crate::node::Memory;
 use crate::tls::{Connector, Tls};
 use crate::topology::{TopologyFile, join_proof};
 
@@ -121,7 +122,10 @@ impl JoinArguments {
         let has_only_secret = !has_file && self.serve.secret_file.is_some();
         let flags = [("CONFIGURED", has_file), ("WITHSECRET", has_only_secret), ("ANYWAY", self.anyway)];
         words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
-        words.extend(["MAXMEMORY".to_owned(), own.server.maxmemory.to_string()]);
+        words.extend([
+            "MAXMEMORY".to_owned(),
+            Memory::capacity(own.server.maxmemory, own.server.cold_bytes_max).to_string(),
+        ]);
         let proof = join_proof(own.cluster.secret.as_ref(), &words[0], &words[1]);
         words.extend(["SECRETPROOF".to_owned(), proof]);
         let tls = own.server.tls().filter(|tls| tls.replication).map(|tls| Connector::of_node(&tls));

@@ -132,6 +132,8 @@ server_settings! {
     dir: Option<PathBuf> = None, Kind::Path, heading(STORAGE), page("persistence.md");
     /// The memory at which `maxmemory_policy` applies; 0 is no limit.
     maxmemory: u64 = 0, Kind::Memory, effect(MemoryLimit), heading(STORAGE), page("memory.md");
+    /// How many bytes of unused values may move to the disk when `maxmemory` is reached; 0 keeps all in memory.
+    cold_bytes_max: u64 = 0, Kind::Memory, effect(MemoryLimit), heading(STORAGE), page("cold-values.md");
 
     /// How many databases clients may select.
     databases: u16 = Database::BASIC_COUNT, Number::between(1, Database::COUNT.into()).clamped(),

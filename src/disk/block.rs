@@ -36,7 +36,7 @@ fn head_checksum(number: u64, offset: u64, fields: &[u8]) -> [u8; 4] {
 /// Appends blocks to a new file. It must not be used after an error. A clone can sync what has been appended so far.
 #[derive(Clone)]
 pub(super) struct BlockWriter {
-    file: Arc<dyn File>,
+    pub(super) file: Arc<dyn File>,
     pub(super) number: u64,
     /// Where the last complete block ends, and how much follows it.
     pub(super) bytes: u64,
@@ -152,7 +152,7 @@ impl Block {
 
 /// Reads the blocks of a file. It allocates no more than the file has bytes.
 pub(super) struct BlockReader {
-    pub(super) file: Box<dyn File>,
+    pub(super) file: Arc<dyn File>,
     number: u64,
     /// Nothing is read from here on.
     pub(super) limit: u64,
@@ -164,7 +164,7 @@ pub(super) struct BlockReader {
 
 impl BlockReader {
     pub(super) fn new(file: Box<dyn File>, number: u64) -> io::Result<Self> {
-        Ok(Self { limit: file.size()?, file, number, payload: Vec::new(), error: None })
+        Ok(Self { limit: file.size()?, file: file.into(), number, payload: Vec::new(), error: None })
     }
 
     /// The block at `begin`, if it is valid.

@@ -12,7 +12,8 @@ use crate::version::Version;
 
 /// What a block consists of.
 pub(super) enum Item<'a> {
-    Entry(Entry<'a>),
+    /// An entry, and where it ends in the file.
+    Entry(Entry<'a>, u64),
     /// A record whose value was decoded while it was read.
     Decoded(NewRecord<'a>, Version),
 }
@@ -43,7 +44,7 @@ pub(super) fn read_entries(
         let mut input = &window[..];
         let mut decoded = 0;
         while let Some(entry) = Entry::decode(&mut input) {
-            visit(Item::Entry(entry));
+            visit(Item::Entry(entry, unread.range.start - input.len() as u64));
             decoded = window.len() - input.len();
         }
         window.drain(..decoded);

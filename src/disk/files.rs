@@ -62,7 +62,7 @@ impl LockedDirectory {
 }
 
 fn create_file(path: &Path) -> io::Result<fs::File> {
-    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+    OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 impl Directory for LockedDirectory {

@@ -5,14 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::block::{Block, BlockReader};
 use super::entry_reader::{Item, ReadError, read_entries};
 use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin};
+use super::spill::LoadLimit;
 use super::{Directory, OpenError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
-use crate::store::{DiskFormat, Entry, LocalKvStore, Replay};
+use crate::store::{ColdFile, DiskFormat, Entry, LocalKvStore, Replay};
 use crate::time::UnixMs;
 use crate::topology::ClusterId;
 use crate::util::sort;
@@ -54,7 +56,9 @@ pub(crate) struct Loaded {
 struct Loader<'a> {
     directory: &'a dyn Directory,
     identity: &'a Identity,
+    store: &'a LocalKvStore,
     replay: Replay<'a>,
+    limit: Option<LoadLimit<'a>>,
     loaded: Loaded,
     /// Whether changes are missing from the log so far, so that older values may be left.
     has_gap: bool,
@@ -63,10 +67,11 @@ struct Loader<'a> {
 }
 
 /// Fills an empty store from a directory.
-pub(super) fn load(
-    directory: &dyn Directory,
-    identity: &Identity,
-    store: &LocalKvStore,
+pub(super) fn load<'a>(
+    directory: &'a dyn Directory,
+    identity: &'a Identity,
+    store: &'a LocalKvStore,
+    limit: Option<LoadLimit<'a>>,
     now: UnixMs,
 ) -> Result<Loaded, OpenError> {
     let listed = directory.list()?;
@@ -74,7 +79,8 @@ pub(super) fn load(
     sort::ascending(&mut names);
     let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
     let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
-    let mut loader = Loader { directory, identity, replay, loaded, has_gap: false, stated_log_bytes: None };
+    let mut loader =
+        Loader { directory, identity, store, replay, limit, loaded, has_gap: false, stated_log_bytes: None };
     for (format, marker) in FORMAT_MARKERS.into_iter().filter(|(_, marker)| listed.contains(&marker.to_string())) {
         loader.loaded.format = format;
         if loader.open(marker)?.block_at(0).is_some() {
@@ -127,7 +133,9 @@ pub(super) fn load(
     if !loader.loaded.damage.is_empty() && !is_on(Mutation::DamagedCopyOutdatesPeers) {
         loader.loaded.positions.retain(|&node, _| node == identity.node);
     }
-    Ok(Loaded { newest: loader.replay.finish(), ..loader.loaded })
+    let newest = loader.replay.finish();
+    loader.limit.map_or(Ok(()), LoadLimit::finish)?;
+    Ok(Loaded { newest, ..loader.loaded })
 }
 
 /// The first slot that none of these parts has.
@@ -197,6 +205,7 @@ impl Loader<'_> {
     fn load_blocks(&mut self, name: FileName, reader: &mut BlockReader, synced_bytes: u64) -> u64 {
         self.loaded.files.push(name);
         self.loaded.unconfirmed = 0..0;
+        let file = self.store.cold().file(name.to_string(), Arc::clone(&reader.file));
         let mut offset = 0;
         loop {
             let mut block = reader.block_at(offset);
@@ -207,7 +216,7 @@ impl Loader<'_> {
             }
             let Some(block) = block else { return offset };
             if block.begin > 0
-                && let Err(error) = self.apply(reader, block)
+                && let Err(error) = self.apply(reader, block, &file)
             {
                 let what = match error {
                     ReadError::Invalid => format!("has an invalid entry in the block at byte {}", block.begin),
@@ -224,22 +233,30 @@ impl Loader<'_> {
     }
 
     /// Applies the entries of the block that `reader` has returned last.
-    fn apply(&mut self, reader: &mut BlockReader, block: Block) -> Result<(), ReadError> {
+    fn apply(&mut self, reader: &mut BlockReader, block: Block, file: &Arc<ColdFile>) -> Result<(), ReadError> {
         let mut is_valid = true;
-        read_entries(reader, block, |item| match item {
-            Item::Entry(Entry::End { log_bytes }) => self.stated_log_bytes = Some(log_bytes),
-            Item::Entry(Entry::Position { node, position }) => {
-                let is_own = node == self.identity.node;
-                if is_own {
-                    self.loaded.incarnation = self.loaded.incarnation.max(position.incarnation);
+        read_entries(reader, block, |item| {
+            match item {
+                Item::Entry(Entry::End { log_bytes }, _) => self.stated_log_bytes = Some(log_bytes),
+                Item::Entry(Entry::Position { node, position }, _) => {
+                    let is_own = node == self.identity.node;
+                    if is_own {
+                        self.loaded.incarnation = self.loaded.incarnation.max(position.incarnation);
+                    }
+                    if !is_own || is_valid && !self.has_gap {
+                        let known = self.loaded.positions.get_or_insert_default(node);
+                        *known = position.max(*known);
+                    }
                 }
-                if !is_own || is_valid && !self.has_gap {
-                    let known = self.loaded.positions.get_or_insert_default(node);
-                    *known = position.max(*known);
+                Item::Entry(entry, end) if self.limit.as_ref().is_some_and(LoadLimit::wants_stubs) => {
+                    is_valid &= self.replay.apply_as_stub(entry, file, end).is_ok();
                 }
+                Item::Entry(entry, _) => is_valid &= self.replay.apply(entry).is_ok(),
+                Item::Decoded(record, version) => self.replay.put(record, version),
             }
-            Item::Entry(entry) => is_valid &= self.replay.apply(entry).is_ok(),
-            Item::Decoded(record, version) => self.replay.put(record, version),
+            if let Some(limit) = &mut self.limit {
+                limit.make_room();
+            }
         })?;
         if is_valid { Ok(()) } else { Err(ReadError::Invalid) }
     }

@@ -17,6 +17,7 @@ mod redis_files;
 mod schedule;
 mod simulated;
 mod snapshot;
+mod spill;
 mod state;
 mod write_waits;
 mod writer;
@@ -76,6 +77,16 @@ pub enum OpenError {
         theirs: String,
         /// The value of this node.
         ours: String,
+    },
+    /// Cold values were switched off while the data do not fit into memory.
+    #[error(
+        "its keys take {needed} bytes, and maxmemory leaves {limit} for them; set cold_bytes_max as before, or raise maxmemory"
+    )]
+    NeedsColdValues {
+        /// The memory that the keys would take.
+        needed: usize,
+        /// The memory for keys.
+        limit: usize,
     },
     /// The only node of a cluster has lost data.
     #[error(

@@ -40,12 +40,16 @@ pub(super) struct SinceSnapshot {
     pub(super) logs: usize,
     /// How much longer than its size the log takes to load, because of deltas, in bytes.
     pub(super) delta_cost: u64,
+    /// The size of the spill file, which only a snapshot frees.
+    pub(super) spill_bytes: u64,
 }
 
 /// Whether a snapshot begins without a request.
 pub(super) fn is_snapshot_due(config: &DiskConfig, status: &DiskStatus, since: SinceSnapshot) -> bool {
-    let is_long = status.log_bytes + since.delta_cost >= (status.snapshot_bytes / 100 * LOG_PERCENT).max(LOG_BYTES_MIN);
+    let long_bytes = (status.snapshot_bytes / 100 * LOG_PERCENT).max(LOG_BYTES_MIN);
+    let is_long = status.log_bytes + since.delta_cost >= long_bytes;
     config.appendonly && (!status.is_logging || is_long || since.logs >= LOGS_MAX)
+        || since.spill_bytes >= long_bytes
         || matches!(status.health, Health::Failed(_))
         || config
             .save_rules()

@@ -12,17 +12,18 @@
 //! may stand in for older ones with the same slots, which go at once. So the directory never holds two whole snapshots.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::block::{BlockWriter, LargeBlock};
+use super::block::{BlockWriter, HEAD_BYTES, LargeBlock};
 use super::header::{FileName, Header};
 use super::schedule::{PACE, SinceSnapshot, is_snapshot_due, retry_delay};
 use super::{NodeState, Writer};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{SLOT_COUNT, Slot};
-use crate::store::{Entry, EntryBuffer, SnapshotCursor};
+use crate::store::{Entry, EntryBuffer, Location, SnapshotCursor, StoredRecord, Stub};
 
 /// A block ends with this many bytes, or after this many records and slots.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -34,6 +35,8 @@ const PART_BYTES_MIN: u64 = 8 << 20;
 const PARTS: u64 = 64;
 /// A snapshot that is behind its [`PACE`] grows by no more blocks than these before the log gets its turn.
 const STEP_BLOCKS_MAX: usize = 512;
+/// Nor does it go on for longer than this, as it would where it reads cold values from a slow disk.
+const STEP_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The snapshot that is being written, and what decides about the next one.
 pub(super) struct Snapshots {
@@ -68,6 +71,8 @@ struct Snapshot {
     end: Option<u16>,
     /// The entries that belong to no slot, as of the beginning. They go into the last file.
     common: Vec<u8>,
+    /// The stubs whose values were copied since the last sync, each with the offset of its copy.
+    stubs: Vec<(StoredRecord, u64)>,
 }
 
 impl Snapshots {
@@ -100,6 +105,7 @@ impl Snapshot {
         self.large_block.take_if(|block| block.is_written());
         if self.file.written_bytes() - self.file.synced_bytes >= SYNC_BYTES {
             self.file.sync()?;
+            self.relocate_stubs(node);
         }
         Ok(if self.large_block.is_some() { None } else { self.end.take() })
     }
@@ -119,8 +125,22 @@ impl Snapshot {
             }
         }
         self.entry_bytes += payload.len() as u64;
+        let begin = self.file.bytes + HEAD_BYTES as u64;
+        self.stubs.extend(self.cursor.stubs.drain(..).map(|(record, at)| (record, begin + at as u64)));
         self.large_block = payload.take_pieces().map(LargeBlock::new);
         if payload.is_empty() { Ok(()) } else { self.file.append(&payload.tail) }
+    }
+
+    /// Points stubs at the copies that are synced, so that the older files can be freed.
+    fn relocate_stubs(&mut self, node: &NodeState<'_>) {
+        let name = format!("the part of {} from slot {}", FileName::Snapshot(self.file.number), self.first_slot);
+        let file = node.store.cold().file(name, Arc::clone(&self.file.file));
+        let end_of = |record: &StoredRecord, offset: u64| offset + record.stub().map_or(0, Stub::encoded_bytes) as u64;
+        for (record, offset) in
+            self.stubs.extract_if(.., |(record, offset)| end_of(record, *offset) <= self.file.synced_bytes)
+        {
+            record.stub().expect("the list has only stubs").relocate(Location { file: Arc::clone(&file), offset });
+        }
     }
 
     fn bytes(&self) -> u64 {
@@ -141,7 +161,9 @@ impl Writer {
         if self.snapshots.is_running() {
             let due_bytes = PACE * self.log_end().map_or(0, |log| log.bytes.saturating_sub(BLOCK_BYTES as u64));
             for block in 0..STEP_BLOCKS_MAX {
-                let is_due = |snapshot: &mut Snapshot| block == 0 || snapshot.bytes() < due_bytes;
+                let is_due = |snapshot: &mut Snapshot| {
+                    block == 0 || snapshot.bytes() < due_bytes && node.instant.elapsed() < STEP_TIME_MAX
+                };
                 let Some(mut snapshot) = self.snapshots.running.take_if(is_due) else { break };
                 let advanced = snapshot.advance(node);
                 self.snapshots.written_bytes = snapshot.bytes();
@@ -157,7 +179,7 @@ impl Writer {
                     advanced => advanced.map(|_| self.snapshots.running = Some(snapshot)),
                 };
             }
-        } else if self.take_due_snapshot(node.instant) {
+        } else if self.take_due_snapshot(node) {
             let number = self.replace_log(node)?;
             result = self.begin_snapshot(number, node);
         }
@@ -168,14 +190,18 @@ impl Writer {
     }
 
     /// Whether a snapshot is due. If so, it counts as begun.
-    fn take_due_snapshot(&self, instant: Instant) -> bool {
+    fn take_due_snapshot(&self, node: &NodeState<'_>) -> bool {
+        let (instant, cold) = (node.instant, node.store.cold());
         let Snapshots { saved_at, logs, delta_cost, retry_at, .. } = self.snapshots;
         self.disk.update(|shared| {
             let changes = self.disk.appended() - shared.status.saved_sequence;
-            let since = SinceSnapshot { time: instant - saved_at, changes, logs, delta_cost };
+            let since =
+                SinceSnapshot { time: instant - saved_at, changes, logs, delta_cost, spill_bytes: cold.spill_bytes() };
             let is_due = std::mem::take(&mut shared.status.is_snapshot_requested)
                 || instant >= retry_at
-                    && (shared.must_set_aside || is_snapshot_due(&shared.config, &shared.status, since));
+                    && (shared.must_set_aside
+                        || self.spill_files.is_marker_outdated(cold)
+                        || is_snapshot_due(&shared.config, &shared.status, since));
             shared.status.snapshots_begun += u64::from(is_due);
             is_due
         })
@@ -183,6 +209,7 @@ impl Writer {
 
     fn begin_snapshot(&mut self, number: u64, node: &NodeState<'_>) -> io::Result<()> {
         self.set_aside_if_needed(number)?;
+        self.spill_files.replace(&*self.directory, node.store.cold())?;
         if is_on(Mutation::LogRemovedTooEarly) {
             self.remove_files(|name| name.number() < number)?;
         }
@@ -204,6 +231,7 @@ impl Writer {
             large_block: None,
             end: None,
             common,
+            stubs: Vec::new(),
         });
         Ok(())
     }
@@ -240,6 +268,7 @@ impl Writer {
     ) -> io::Result<()> {
         let (number, first) = (snapshot.file.number, snapshot.first_slot);
         self.finish_file(FileName::Part { number, first, end }, &mut snapshot.file, Vec::new(), log_bytes)?;
+        snapshot.relocate_stubs(node);
         let is_replaced = |name| matches!(name, FileName::Part { number: older, end: covered, .. } if older < number && covered <= end);
         if self.is_logging && self.directory.list()?.iter().filter_map(|name| FileName::parse(name)).any(is_replaced) {
             self.snapshots.replaced = (number, end);
@@ -253,9 +282,11 @@ impl Writer {
     fn finish_snapshot(&mut self, mut snapshot: Snapshot, log_bytes: u64, node: &NodeState<'_>) -> io::Result<()> {
         let (number, common) = (snapshot.file.number, std::mem::take(&mut snapshot.common));
         self.finish_file(FileName::Snapshot(number), &mut snapshot.file, common, log_bytes)?;
+        snapshot.relocate_stubs(node);
         self.is_logging = true;
         self.publish();
-        if let Err(error) = self.remove_files(|name| name.number() < number) {
+        let removed = self.remove_files(|name| name.number() < number);
+        if let Err(error) = removed.and(self.spill_files.remove_outdated_marker(&*self.directory, node.store.cold())) {
             tracing::warn!(%error, "cannot remove the files before the snapshot");
         }
         tracing::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));

@@ -18,6 +18,7 @@ use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin, 
 use super::log::Log;
 use super::schedule::sync_interval;
 use super::snapshot::Snapshots;
+use super::spill::{LoadLimit, SpillFiles};
 use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
 use crate::config::DiskConfig;
 use crate::mutation::{Mutation, is_on};
@@ -64,17 +65,22 @@ pub struct Writer {
     position: LogPosition,
     synced_at: Instant,
     pub(super) snapshots: Snapshots,
+    pub(super) spill_files: SpillFiles,
 }
 
 impl Writer {
-    /// Loads a directory into an empty store, which notes its changes for the writer from then on.
+    /// Loads a directory into an empty store, which notes its changes for the writer from then on. With cold values, its
+    /// keys take no more memory than `key_limit`, unless that is 0.
     pub(crate) fn open(
         directory: Box<dyn Directory>,
         (config, identity): (DiskConfig, Identity),
         store: &mut LocalKvStore,
+        key_limit: usize,
         (now, instant): (UnixMs, Instant),
     ) -> Result<Self, OpenError> {
-        let loaded = load::load(&*directory, &identity, store, now)?;
+        let mut spill_files = SpillFiles::of(&*directory)?;
+        let limit = LoadLimit::new(store, &*directory, &mut spill_files, key_limit);
+        let loaded = load::load(&*directory, &identity, store, limit, now)?;
         if let Some(damage) = loaded.damage.first()
             && identity.is_alone
             && !directory.list()?.iter().any(|name| name == ACCEPT_DAMAGE)
@@ -100,6 +106,7 @@ impl Writer {
                 instant,
                 disk.loaded.files.iter().filter(|name| matches!(name, FileName::Log(_))).count(),
             ),
+            spill_files,
             disk,
             directory,
             identity,
@@ -149,6 +156,7 @@ impl Writer {
         let is_due = node.instant >= self.synced_at + interval
             || wanted > self.disk.synced()
             || node.is_in_sync && self.position.incarnation < node.incarnation;
+        self.spill_files.follow_setting(&*self.directory, node.store.cold(), node.instant);
         let stepped = self
             .write_log(is_due && self.is_logging, node)
             .and_then(|_| self.log_origin(node))

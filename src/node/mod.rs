@@ -35,7 +35,7 @@ pub use addresses::Addresses;
 pub use history::NodeHistory;
 pub use membership::Membership;
 pub use memory::Memory;
-pub(crate) use memory::{IndexCharge, IndexStage, LongWrite, memory_limit_of_machine};
+pub(crate) use memory::{IndexCharge, IndexStage, Loaded, LongWrite, Unloaded, memory_limit_of_machine, run_cooling};
 use pace::Pace;
 use password_change::PasswordChange;
 pub use password_change::SecretFileError;
@@ -90,11 +90,13 @@ impl Node {
         mut replica: Replica,
         saved: Option<TopologyFile>,
         directory: Option<(Box<dyn Directory>, DiskConfig)>,
+        maxmemory: u64,
     ) -> Result<(Self, Option<Writer>), OpenError> {
         if let Some(saved) = &saved {
             membership::restore_topology(&replica, saved);
         }
-        let mut writer = directory.map(|(directory, config)| replica.load(directory, config)).transpose()?;
+        let key_limit = Memory::key_share(maxmemory);
+        let mut writer = directory.map(|(directory, config)| replica.load(directory, config, key_limit)).transpose()?;
         let node = Self::around(replica, writer.as_ref().map(|writer| Arc::clone(writer.disk())));
         node.membership.change_exclusions(|exclusions| exclusions.note_applied(&node.persistence.loaded_horizons()));
         if let Some(saved) = saved {

@@ -200,9 +200,14 @@ impl Replica {
     }
 
     /// Loads a directory into a new replica. Returns the writer of its log, which has not been started.
-    pub(crate) fn load(&mut self, directory: Box<dyn Directory>, config: DiskConfig) -> Result<Writer, OpenError> {
+    pub(crate) fn load(
+        &mut self,
+        directory: Box<dyn Directory>,
+        config: DiskConfig,
+        key_limit: usize,
+    ) -> Result<Writer, OpenError> {
         let (identity, now) = (Identity::new(&self.config, &self.topology, self.number), self.wall.now());
-        let writer = Writer::open(directory, (config, identity), &mut self.store, (now, Instant::now()))?;
+        let writer = Writer::open(directory, (config, identity), &mut self.store, key_limit, (now, Instant::now()))?;
         let loaded = &writer.disk().loaded;
         // The wall clock may have been set back since.
         self.incarnation.fetch_max(loaded.incarnation.next().get(), Ordering::AcqRel);

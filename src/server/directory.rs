@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::error::ServeError;
-use crate::command::disk_settings;
+use crate::command::storage_settings;
 use crate::config::{ClusterConfig, DiskConfig, ServerConfig};
 use crate::disk::{Directory, LockedDirectory, OpenError, Writer};
 use crate::node::Node;
@@ -61,13 +61,15 @@ pub(super) fn restore(
         (joined, _) => joined,
     };
     let dir = directory.as_ref().map(|directory| directory.config.dir.clone()).unwrap_or_default();
-    let data = match directory {
+    let (data, maxmemory) = match directory {
         Some(NodeDirectory { data, small_files, config }) => {
-            Some((data, disk_settings(small_files, config, settings)?))
+            let storage = storage_settings(small_files, config, settings)?;
+            replica.store.cold().set_bytes_max(storage.cold_bytes_max);
+            (Some((data, storage.disk().expect("it has a directory"))), storage.maxmemory)
         }
-        None => None,
+        None => (None, settings.maxmemory),
     };
-    let (node, writer) = Node::restore(replica, topology, data).map_err(|error| unusable(&dir, error))?;
+    let (node, writer) = Node::restore(replica, topology, data, maxmemory).map_err(|error| unusable(&dir, error))?;
     if writer.is_some() {
         let keys = node.replica.store.counts().live_keys;
         tracing::info!(dir = %dir.display(), keys, seconds = began.elapsed().as_secs_f64(), "loaded");

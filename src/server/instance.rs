@@ -21,7 +21,7 @@ use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry
 use crate::disk::Writer;
 use crate::node::history::cluster_id;
 use crate::node::repair::LeftIntents;
-use crate::node::{Node, janitor, membership, pace};
+use crate::node::{Node, janitor, membership, pace, run_cooling};
 use crate::peer::{LinkOptions, MemorySocket, NodeCommunicator, Release};
 use crate::replica::{FastPaths, Replica};
 use crate::ring::NodeNumber;
@@ -96,6 +96,9 @@ impl Instance {
             .with_release(release)
             .with_fast_paths(fast_paths)
             .with_hint_bytes_max(settings.hint_bytes_max);
+        if cfg!(debug_assertions) && std::env::var_os("RINGKV_TEST_COLD").is_some() {
+            replica.store.cold().move_at_once();
+        }
         let (node, writer) = restore(replica, joined, directory, settings)?;
         let node = Arc::new(node);
         node.memory.set_limit(settings.maxmemory);
@@ -160,6 +163,7 @@ impl Instance {
         self.spawn_background(accept::close_idle(server()));
         self.spawn_background(evict_clients(server()));
         self.spawn_background(run_outbox(server()));
+        self.spawn_background(run_cooling(node()));
         if let Some(directory) = self.small_files.clone() {
             self.spawn_background(follow_password(server(), directory, self.kept_secret.clone()));
         }

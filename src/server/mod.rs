@@ -131,6 +131,7 @@ impl RunningNode {
             })
         })??;
         let server = Arc::clone(&instance.server);
+        server.replica.store.cold().reads().end_process_at_failure();
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&server.node), writer)).transpose()?;
         server.runtime_config.reserve_open_files(server.replica.topology.members().len() - 1)?;
         let sentinel_port = SentinelPort::open(&server).await?;

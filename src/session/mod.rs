@@ -294,6 +294,9 @@ impl Session {
                 BatchEnd::Continue if self.batch.is_held => {
                     paused_at = Some(Box::pin(self.wait_for_rules(killed)).await);
                 }
+                BatchEnd::Continue if self.batch.cold.is_due() => {
+                    paused_at = Some(Box::pin(self.wait_for_values()).await);
+                }
                 // After long work for one client, other sessions run first.
                 BatchEnd::Continue
                 | BatchEnd::Deferred(_)
@@ -349,10 +352,12 @@ impl Session {
         let now = self.server.replica.wall.now_at(began);
         self.prepare_batch(now);
         let first = self.requests.position();
+        // Most batches wait for nothing, and need no timer.
+        let mut phases = queued_at.map(|at| timing::phases_after_turn(&self.client, &self.batch, at, began));
+
         let mut end = self.dispatch_batch(now);
         let has_pending = self.batch.has_pending();
-        // Most batches wait for nothing, and need no timer.
-        let mut phases = queued_at.map(|queued_at| timing::phases_after_turn(&self.client, queued_at, began));
+
         if has_pending {
             let phases = phases.get_or_insert_with(|| PhaseTimer::new(began, Some(self.client.id)));
             let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
@@ -371,6 +376,7 @@ impl Session {
                 }
             }
         }
+        self.batch.cold.end_batch();
         if self.closes_for_quorum_error() {
             end = BatchEnd::Close;
         }
@@ -403,8 +409,7 @@ impl Session {
             Box::pin(pressure::respond(&self.server, &self.client, &mut self.batch)).await;
         }
         if end == BatchEnd::Drained {
-            self.state.detach_transaction();
-            self.requests.release();
+            self.release_input();
         }
         if self.state.subscriber.is_some() {
             Box::pin(self.append_pushes()).await?;
@@ -430,6 +435,13 @@ impl Session {
         sent.map(|()| end)
     }
 
+    /// Lets go of the requests that were served, so that an idle connection keeps no buffer.
+    #[inline]
+    fn release_input(&mut self) {
+        self.state.detach_transaction();
+        self.requests.release();
+    }
+
     /// Looks up once what holds for all commands of the next batch.
     #[inline]
     fn prepare_batch(&mut self, now: UnixMs) {
@@ -443,6 +455,7 @@ impl Session {
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }
+        self.batch.cold.begin_batch(&self.server);
         self.batch.is_strict = self.state.is_strict();
         self.batch.is_ordered = replica.orders_pipelines();
         self.batch.share_with(self.server.coordinator.throttle.waiting());

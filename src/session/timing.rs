@@ -74,10 +74,15 @@ pub(super) fn begin_pause(client: &Client, state: &SessionState, requests: &Look
     now
 }
 
-/// The timer of a batch that has had to wait for its turn, or for the end of a pause.
+/// The timer of a batch that has had to wait for its turn, for the end of a pause, or for cold values.
 #[cold]
-pub(super) fn phases_after_turn(client: &Client, queued_at: Instant, began: Instant) -> PhaseTimer {
+pub(super) fn phases_after_turn(
+    client: &Client,
+    batch: &RequestBatch,
+    queued_at: Instant,
+    began: Instant,
+) -> PhaseTimer {
     let mut phases = PhaseTimer::new(queued_at, Some(client.id));
-    phases.spent_until(Phase::Throttle, began);
+    phases.spent_until(batch.cold.phase_of_wait(), began);
     phases
 }

@@ -156,6 +156,15 @@ impl Session {
         began
     }
 
+    /// Waits with a request that needs cold values, or room for new ones. Returns when the wait began.
+    pub(super) async fn wait_for_values(&mut self) -> Instant {
+        let Self { server, client, state, requests, batch, .. } = self;
+        let began = timing::begin_pause(client, state, requests);
+        let ahead = (requests.position()..).map_while(|position| requests.at(position));
+        batch.cold.wait(server, state, client.id, ahead).await;
+        began
+    }
+
     /// Goes back to the blocking command behind the first so many updates of the batch. True if there is none.
     #[cold]
     fn end_tentative(&mut self, done: usize) -> bool {

@@ -13,6 +13,7 @@
 //! The store does not place keys, stamp versions, or decide which tombstones are obsolete.
 
 mod changes;
+mod cold;
 mod listing;
 mod many_keys;
 mod outcome;
@@ -48,6 +49,11 @@ pub(crate) use changes::journal::{Changes, Journal, NotTaken};
 pub use changes::observers::Observers;
 pub(crate) use changes::replay::{Replay, SnapshotCursor};
 pub(crate) use changes::watched_keys::watch_hash;
+pub use cold::ColdValues;
+pub use cold::file::Reads;
+pub(crate) use cold::file::{ColdFile, Location};
+pub use cold::stub::Stub;
+pub(crate) use cold::sweep::{Sweep, SweepGoal};
 pub use listing::counts::StoreCounts;
 pub use listing::digest::{RecordMeta, RecordPage, SlotDigest};
 pub use listing::scan::{RECORDS_PER_CALL, ScanEntry, ScanPage};
@@ -80,6 +86,7 @@ use records::max_hlc::MaxHlcs;
 use records::record::arriving;
 use records::slot_table::{HashedKey, SlotTable};
 use removal::due_hashes::DueHashes;
+use removal::eviction::KeyMemory;
 use removal::expiry_index::ExpiryIndex;
 use removal::flush::FlushTracker;
 use slot_cell::SlotCell;
@@ -143,13 +150,14 @@ pub struct LocalKvStore {
     /// How many uncommitted records the memory bound has committed.
     committed_early: AtomicU64,
     /// Memory of all keys, once it is counted.
-    used_bytes: Arc<AtomicUsize>,
+    key_memory: Arc<KeyMemory>,
 }
 
 impl LocalKvStore {
     /// An empty store.
     #[must_use]
     pub fn new(options: StoreOptions) -> Self {
+        let commit_rules = CommitRules::new(&options);
         Self {
             slots: cells(),
             many_keys_turn: Mutex::default(),
@@ -163,13 +171,13 @@ impl LocalKvStore {
             ledger: Ledger::new(),
             fences: Fences::new(),
             awaited_keys: AwaitedKeys::default(),
-            commit_rules: CommitRules::new(&options),
+            key_memory: Arc::clone(&commit_rules.cold.key_memory),
+            commit_rules,
             hash_state: RandomState::default(),
             flushes: FlushTracker::default(),
             uncommitted_bytes: AtomicUsize::new(0),
             uncommitted_bytes_max: options.uncommitted_bytes_max,
             committed_early: AtomicU64::new(0),
-            used_bytes: Arc::default(),
         }
     }
 
@@ -381,6 +389,13 @@ impl LocalKvStore {
     pub fn expired_at(&self, slot: Slot, key: &[u8], version: Version) -> Option<UnixMs> {
         let key = self.hashed(key);
         self.slots[slot.as_usize()].lock().expiry_tombstone(key, version).map(StoredRecord::received_at)
+    }
+
+    /// Its values that are on disk.
+    #[must_use]
+    #[inline]
+    pub fn cold(&self) -> &ColdValues {
+        &self.commit_rules.cold
     }
 
     /// The rules of the ledger that depend on records and promises.

@@ -39,6 +39,8 @@ pub(crate) enum Use {
     Changes,
     /// The Lua VM.
     Script,
+    /// The cold values of keys that a script has computed.
+    ColdValues,
 }
 
 /// Why a run has to end.
@@ -71,7 +73,7 @@ struct State {
 #[derive(Default)]
 struct Run {
     /// For each [`Use`].
-    bytes: [usize; 6],
+    bytes: [usize; 7],
     /// What the current command has built.
     built: usize,
     growth: usize,

@@ -11,14 +11,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use super::phases;
 
 /// The threads of each [`Lane`]. An update keeps its thread while it waits for other replicas.
-const THREADS: [usize; 5] = [16, 8, 8, 8, 16];
+const THREADS: [usize; 6] = [16, 8, 8, 8, 16, 16];
 
-static LANES: [Semaphore; 5] = [
+static LANES: [Semaphore; 6] = [
     Semaphore::const_new(THREADS[0]),
     Semaphore::const_new(THREADS[1]),
     Semaphore::const_new(THREADS[2]),
     Semaphore::const_new(THREADS[3]),
     Semaphore::const_new(THREADS[4]),
+    Semaphore::const_new(THREADS[5]),
 ];
 /// The shares of the owners that have work at present.
 static SHARES: Mutex<BTreeMap<(Lane, Owner), Weak<Share>>> = Mutex::new(BTreeMap::new());
@@ -34,6 +35,8 @@ pub(crate) enum Lane {
     LongReads,
     /// The upkeep of indexes, and the messages of searches between nodes.
     Indexes,
+    /// The loads of cold values, which wait for the device and hardly use a processor.
+    Disk,
 }
 
 impl Lane {
@@ -42,7 +45,7 @@ impl Lane {
         match self {
             Self::Updates | Self::LongUpdates => Self::LongUpdates,
             Self::Reads | Self::LongReads => Self::LongReads,
-            Self::Indexes => self,
+            Self::Indexes | Self::Disk => self,
         }
     }
 }
@@ -95,7 +98,7 @@ impl Drop for Share {
 }
 
 /// The right to use one thread, until it is dropped.
-pub(super) struct Permit {
+pub(crate) struct Permit {
     _of_lane: SemaphorePermit<'static>,
     _of_share: OwnedSemaphorePermit,
     _share: Arc<Share>,

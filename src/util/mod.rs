@@ -5,7 +5,7 @@ pub(crate) mod allocator;
 pub(crate) mod byte_order_mark;
 pub(crate) mod checksum;
 pub(crate) mod earth;
-pub mod file;
+pub(crate) mod file;
 pub mod fsync;
 pub mod glob;
 pub(crate) mod job;

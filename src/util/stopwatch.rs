@@ -9,6 +9,19 @@ use tokio::time::Instant;
 /// Reading a thread's processor time is a system call, so work that ends within this time is measured by the clock alone.
 const CLOCK_TIME_MAX: Duration = Duration::from_millis(1);
 
+thread_local! {
+/// How long this thread has been blocked within [`count_as_work`].
+static BLOCKED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Makes a call that blocks, whose time then counts as processor time. Its thread serves nobody else meanwhile, either.
+pub(crate) fn count_as_work<T>(call: impl FnOnce() -> T) -> T {
+    let began = Instant::now();
+    let result = call();
+    BLOCKED.set(BLOCKED.get() + began.elapsed());
+    result
+}
+
 /// Which time a stopwatch counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Counted {
@@ -35,7 +48,9 @@ impl Stopwatch {
     /// The time so far. Of processor time, it misses what the one step has taken during which the first millisecond ended.
     #[inline]
     pub(crate) fn time(&self) -> Duration {
-        self.time_by(self.began.elapsed(), || clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default())
+        self.time_by(self.began.elapsed(), || {
+            Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default() + BLOCKED.get()
+        })
     }
 
     #[inline]

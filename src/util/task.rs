@@ -58,7 +58,7 @@ pub(crate) async fn off_thread<T: Send + 'static>(lane: Lane, work: impl FnOnce(
 }
 
 /// The same for work that keeps its permit itself. In a simulation it has none.
-pub(super) async fn in_lane<T: Send + 'static>(
+pub(crate) async fn in_lane<T: Send + 'static>(
     lane: Lane,
     owner: Owner,
     work: impl FnOnce(Option<Permit>) -> T + Send + 'static,

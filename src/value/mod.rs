@@ -119,6 +119,17 @@ impl From<String> for Value {
     }
 }
 
+/// What is known of a value without its content.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ValueInfo {
+    /// Its type.
+    pub kind: Kind,
+    /// Its [`ValueRef::byte_len`].
+    pub bytes: usize,
+    /// Whether it lies in trees.
+    pub is_tree: bool,
+}
+
 /// A borrowed [`Value`].
 #[derive(Clone, Copy, Debug)]
 pub enum ValueRef<'a> {
@@ -166,6 +177,13 @@ impl<'a> ValueRef<'a> {
             Self::Tree(value) => value.kind,
             Self::Packed(packed) => packed.kind(),
         }
+    }
+
+    /// Its type, size and form.
+    #[must_use]
+    #[inline]
+    pub fn info(self) -> ValueInfo {
+        ValueInfo { kind: self.kind(), bytes: self.byte_len(), is_tree: matches!(self, Self::Tree(_)) }
     }
 
     /// The value, if it is a string.

@@ -7,6 +7,7 @@
 
 mod allocator;
 mod bulk;
+mod cold;
 mod commands;
 mod examples;
 mod indexes;

@@ -41,6 +41,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         large_transaction_scenarios::scenario_of,
         waits::scenario_of,
         crate::chains::scenario_of,
+        crate::cold_scenarios::scenario_of,
         crate::blocking_scenarios::scenario_of,
         crate::starvation_scenarios::scenario_of,
         crate::round_trips::scenario_of,

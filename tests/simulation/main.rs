@@ -18,6 +18,7 @@ mod chains;
 #[path = "../support/checker/mod.rs"]
 mod checker;
 mod clients;
+mod cold_scenarios;
 mod collections;
 mod disk_scenarios;
 mod distant_nodes;

@@ -55,6 +55,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::MissedSwitchCounts
         | Mutation::LeftoversStay
         | Mutation::WriteKeepsFormerQuorum => &["members"],
+        Mutation::StubIsMissing
+        | Mutation::MoveOverwritesNewer
+        | Mutation::StubBeforeSync
+        | Mutation::ChecksumIsIgnored => &["disks"],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],

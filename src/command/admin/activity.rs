@@ -58,6 +58,7 @@ fn measure(Server { metrics, node, replica, clients, statistics, .. }: &Server) 
         hits: metrics.lookups.hits(),
         misses: metrics.lookups.misses(),
         evictions: node.memory.evicted_keys.load(Ordering::Relaxed),
+        cold_reads: node.replica.store.cold().reads().all.load(Ordering::Relaxed),
         processor_time: process::cpu().total(),
         disk_bytes: process::written_bytes(),
         ..Totals::default()

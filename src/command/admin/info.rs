@@ -255,6 +255,16 @@ impl<'a> Report<'a> {
         }
         self.bytes("maxmemory", node.memory.limit() as u64);
         self.field("maxmemory_policy", node.memory.policy());
+        let cold = node.replica.store.cold();
+        if cold.is_in_use() {
+            self.field("cold_keys", cold.keys());
+            self.field("cold_bytes", cold.bytes());
+            self.field("cold_bytes_max", cold.bytes_max());
+            self.field("cold_loaded_bytes", cold.loaded_bytes());
+            self.counter("cold_reads", &cold.reads().all);
+            self.counter("cold_reads_in_place", &cold.reads().in_place);
+            self.field("cold_disk_failed", u8::from(cold.has_failed()));
+        }
     }
 
     fn add_stats(&mut self) {

@@ -175,9 +175,13 @@ impl CommandSpec {
     /// Whether it writes, and its first argument is the only key that it can use.
     #[inline]
     pub(crate) fn writes_one_key(&self) -> bool {
+        self.names_one_key() && self.flags.contains(Flags::WRITE) && !self.uses_unnamed_keys
+    }
+
+    /// Whether its first argument is the only key that it names.
+    #[inline]
+    pub(crate) fn names_one_key(&self) -> bool {
         matches!(self.keys, Some(KeySpec { search: KeySearch::Fixed, first: 1, last: 1, then: None, .. }))
-            && self.flags.contains(Flags::WRITE)
-            && !self.uses_unnamed_keys
     }
 
     /// Whether it may add elements to a list, a set, a sorted set or a stream, from which other clients take them.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::cold_values;
 use crate::codec::{Request, reply};
 use crate::command::services::tags::holding;
 use crate::ring::Slot;
@@ -63,8 +64,11 @@ pub(crate) fn dispatch(
         Ok(spec) => spec,
         Err(error) => return dispatch_unknown(error, server, state, request, batch),
     };
-    let is_restricted =
-        state.may_qualify | state.transaction.is_some() | state.subscriber.is_some() | batch.checks_writes;
+    let is_restricted = state.may_qualify
+        | state.transaction.is_some()
+        | state.subscriber.is_some()
+        | batch.checks_writes
+        | batch.cold.is_in_use;
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
     if (is_restricted || context.state.login.needs_check() && !context.state.login.has_shortcut(spec.id, request))
         && let Some(flow) = dispatch_restricted(spec, &mut context)
@@ -100,6 +104,12 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
         return Some(flow);
     }
     match context.admit(spec) {
+        Ok(Disposition::Serve)
+            if context.batch.cold.is_in_use
+                && let Some(flow) = cold_values::hold_back(context, spec) =>
+        {
+            Some(flow)
+        }
         Ok(Disposition::Serve) if context.state.tracking().is_some() && !spec.is_internal() => {
             Some(client::tracked_commands::serve(context, spec, |context| dispatch_timed(spec, context)))
         }

@@ -2,6 +2,7 @@
 
 pub(super) mod admission;
 pub(super) mod batch;
+pub(super) mod cold_values;
 pub(super) mod context;
 pub(super) mod deferred;
 pub(super) mod dispatch;

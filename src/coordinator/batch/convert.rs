@@ -8,6 +8,7 @@ use crate::coordinator::{Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{LinkFault, PeerReply, ReadRecord, ReadValue};
 use crate::store::Lookup;
+use crate::value::ValueInfo;
 
 pub(super) fn write_reply(reply: Result<PeerReply, LinkFault>) -> WriteReply {
     match reply {
@@ -136,16 +137,23 @@ pub(super) fn read_outcome(progress: ReadProgress) -> Outcome {
     }
 }
 
-/// The record that a lookup has found. A large value is shared, any other copied.
+/// The record that a lookup has found. A large value is shared, any other copied. One that is on disk is read only if
+/// nothing is to stand `in_its_place`.
 #[inline]
-pub(in crate::coordinator) fn copy_record(lookup: Lookup<'_>) -> Option<ReadRecord> {
+pub(in crate::coordinator) fn copy_record(
+    lookup: Lookup<'_>,
+    in_its_place: impl FnOnce(ValueInfo) -> Option<ReadValue>,
+) -> Option<ReadRecord> {
     match lookup {
         Lookup::Missing => None,
         Lookup::Tombstone { version } => Some(ReadRecord { version, expires_at: None, value: None }),
         Lookup::Live(record) => Some(ReadRecord {
             version: record.version(),
             expires_at: record.expires_at(),
-            value: record.to_value().map(ReadValue::Whole),
+            value: match record.unloaded().and_then(|stub| in_its_place(stub.info())) {
+                None => record.to_value().map(ReadValue::Whole),
+                other => other,
+            },
         }),
     }
 }

@@ -13,7 +13,7 @@ use crate::coordinator::reads::counted_read::{CountedRead, ReplyEffect};
 use crate::coordinator::reads::read::{ReadProgress, ReadReply};
 use crate::coordinator::reads::replica_choice::{asking_order, piggyback_mask};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
-use crate::peer::{Health, LinkFault, PeerReply, ReadRecord};
+use crate::peer::{Health, LinkFault, PeerReply, ReadRecord, Summary};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
@@ -36,7 +36,10 @@ impl Batch<'_> {
             read.replies_min = coordinator.unconfirmed_slots.replies_needed(&coordinator.replica, *slot);
         }
         let needed = u32::from(quorum.read.max(read.replies_min));
-        let local_reply = is_served_here.then(|| coordinator.local_read_reply(quorum, *slot, key, now));
+        // What one replica answers alone is never written back.
+        let summary = |info| if needed == 1 { Some(Summary::from(info)) } else { Summary::of_unloaded(info, true) };
+        let summary = |info| summary(info).filter(|_| read.is_brief);
+        let local_reply = is_served_here.then(|| coordinator.local_read_reply(quorum, *slot, key, summary, now));
         if let Some((here, reply)) =
             here.zip(local_reply).filter(|(_, reply)| matches!(reply, ReadReply::Found(_) | ReadReply::Missing))
         {

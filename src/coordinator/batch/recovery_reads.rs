@@ -13,10 +13,11 @@ use crate::coordinator::reads::read::{ReadAction, ReadReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Health, PeerRequest};
+use crate::peer::{Health, PeerRequest, ReadValue, Summary};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+use crate::value::ValueInfo;
 
 impl Batch<'_> {
     /// Whether a read waits for a replica although it could go on without it.
@@ -65,7 +66,8 @@ impl Batch<'_> {
                 ReadAction::Ask(replicas) => {
                     for replica in replicas {
                         if order[replica] == coordinator.replica.number {
-                            let reply = coordinator.local_read_reply(progress.quorum(), *slot, key, now);
+                            let summary = |info| Summary::of_unloaded(info, true).filter(|_| progress.is_brief);
+                            let reply = coordinator.local_read_reply(progress.quorum(), *slot, key, summary, now);
                             progress.answered(replica, round, reply);
                             continue;
                         }
@@ -152,12 +154,20 @@ impl ConsistentHashingKvStore {
     }
 
     /// This node's own reply to a read with this quorum. A record that is compared with others, and so may be copied to
-    /// them, must not be of a transaction that is not decided.
-    pub(super) fn local_read_reply(&self, quorum: Quorum, slot: Slot, key: &[u8], now: UnixMs) -> ReadReply {
+    /// them, must not be of a transaction that is not decided. A `summary` may stand for a value that is on disk.
+    pub(super) fn local_read_reply(
+        &self,
+        quorum: Quorum,
+        slot: Slot,
+        key: &[u8],
+        summary: impl FnOnce(ValueInfo) -> Option<Summary>,
+        now: UnixMs,
+    ) -> ReadReply {
+        let summary = |info| summary(info).map(ReadValue::Summary);
         let store = &self.replica.store;
         let found = match quorum.read {
-            1 => Ok(store.read(slot, key, now, copy_record)),
-            _ => store.read_decided(slot, key, now, copy_record),
+            1 => Ok(store.read(slot, key, now, |lookup| copy_record(lookup, summary))),
+            _ => store.read_decided(slot, key, now, |lookup| copy_record(lookup, summary)),
         };
         match found {
             Ok(found) => found.map_or(ReadReply::Missing, ReadReply::Found),

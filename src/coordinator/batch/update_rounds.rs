@@ -48,7 +48,10 @@ impl Batch<'_> {
         let replicas = plan.replicas(*slot);
         if let Some(here) = replicas.iter().position(|&node| node == replica.number) {
             progress.sent(here);
-            progress.answered(here, coordinator.prepare_local(*slot, key, (ballot, force, oldest_id), now));
+            progress.answered(
+                here,
+                coordinator.prepare_local(*slot, key, (ballot, force, oldest_id), needs_value || needs_tree, now),
+            );
         }
         let known = progress.select_known();
         for (position, &node) in replicas.iter().enumerate() {
@@ -159,8 +162,17 @@ impl Batch<'_> {
 }
 
 impl ConsistentHashingKvStore {
-    fn prepare_local(&self, slot: Slot, key: &[u8], terms: (Version, bool, Option<Hlc>), now: UnixMs) -> PrepareReply {
-        match self.replica.prepare(slot, key, terms, now, super::convert::copy_record) {
+    fn prepare_local(
+        &self,
+        slot: Slot,
+        key: &[u8],
+        terms: (Version, bool, Option<Hlc>),
+        needs_value: bool,
+        now: UnixMs,
+    ) -> PrepareReply {
+        // A peer leaves a value out in the same way.
+        let empty = |_| (!needs_value).then(|| Vec::new().into());
+        match self.replica.prepare(slot, key, terms, now, |lookup| super::convert::copy_record(lookup, empty)) {
             Ok(found) => PrepareReply::Granted(found),
             Err(refusal) => prepare_reply(Ok(refusal)),
         }

@@ -85,7 +85,7 @@ impl ConsistentHashingKvStore {
         if let Some(is_live) = self.read_local(slot, key, now, |lookup| lookup.live().is_some()) {
             return Ok(is_live);
         }
-        let read = Operation { slot, key: key.clone(), kind: OperationKind::Read };
+        let read = Operation { slot, key: key.clone(), kind: OperationKind::ReadBrief };
         match self.start(vec![read], now).wait().await.pop() {
             Some(Outcome::Read(Some(ReadRecord { value: Some(_), expires_at, .. }))) => {
                 Ok(expires_at.is_none_or(|at| at > self.replica.wall.now()))

@@ -307,7 +307,7 @@ impl Evictor {
             _ => (Selection::WithTombstones, replica.store.tombstone_bytes()),
         };
         let mut sample = self.sample((selection, false), HORIZON_SAMPLE).await;
-        let total = replica.store.used_bytes() + tombstone_bytes;
+        let total = replica.store.used_bytes() + replica.store.cold().bytes() + tombstone_bytes;
         let mut horizon = |percent| choose_horizon(&mut sample, self.key_bytes_above(percent), total);
         horizon(percent).zip(horizon(KEEP_TARGET))
     }

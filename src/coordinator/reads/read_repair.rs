@@ -17,7 +17,6 @@ use crate::coordinator::writes::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
 use crate::peer::{ReadValue, Summary};
 use crate::ring::Slot;
-use crate::store::StoredRecord;
 use crate::time::UnixMs;
 
 /// Keys that are compared at a time if their values are small.
@@ -73,13 +72,14 @@ impl ConsistentHashingKvStore {
         }
     }
 
-    /// Whether this node has a large value of `key`. That is left to anti-entropy, which limits its rate.
+    /// Whether this node has a large or unloaded value of `key`. That is left to anti-entropy, which limits its rate.
     fn has_large_value(&self, slot: Slot, key: &[u8]) -> bool {
         self.replica.store.read(slot, key, self.replica.wall.now(), |lookup| {
-            lookup
-                .live()
-                .and_then(StoredRecord::value)
-                .is_some_and(|value| value.byte_len() >= LARGE_BULK_BYTES || Summary::of(value).is_some())
+            lookup.live().is_some_and(|record| {
+                record.unloaded().is_some()
+                    || record.value_bytes() >= LARGE_BULK_BYTES
+                    || record.value().and_then(Summary::of).is_some()
+            })
         })
     }
 }

@@ -16,11 +16,12 @@ use crate::coordinator::batch::convert::copy_record;
 use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{CheckedKey, Difference, ReadRecord, ReadValue};
+use crate::peer::{CheckedKey, Difference, ReadRecord, ReadValue, Summary};
 use crate::replica::Replica;
 use crate::time::UnixMs;
 use crate::topology::{Permit, Quorum};
 use crate::util::phases;
+use crate::value::ValueInfo;
 use crate::version::Base;
 
 /// The most keys that are checked or read at a time.
@@ -271,10 +272,17 @@ impl<'a> StrictReads<'a> {
 
 /// `None` if this replica does not count for the key.
 #[inline]
-fn own_copy(replica: &Replica, Operation { slot, key, .. }: &Operation, is_use: bool, now: UnixMs) -> Option<Outcome> {
+fn own_copy(
+    replica: &Replica,
+    Operation { slot, key, kind }: &Operation,
+    is_use: bool,
+    now: UnixMs,
+) -> Option<Outcome> {
+    let summary =
+        |info: ValueInfo| matches!(kind, OperationKind::ReadBrief).then_some(ReadValue::Summary(Summary::from(info)));
     replica
         .may_serve_reads(*slot)
-        .then(|| replica.store.read_accepted(*slot, key, is_use, now, copy_record))?
+        .then(|| replica.store.read_accepted(*slot, key, is_use, now, |lookup| copy_record(lookup, summary)))?
         .map(Outcome::Read)
 }
 

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, QuorumError};
-use crate::peer::{PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue};
+use crate::node::{Loaded, Unloaded};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue, Summary};
 use crate::ring::Slot;
 use crate::topology::Quorum;
+use crate::util::lanes::Owner;
 use crate::value::Kind;
 use crate::version::Version;
 
@@ -15,10 +17,22 @@ impl ConsistentHashingKvStore {
     /// # Errors
     /// Too few replicas of one of them have replied.
     pub async fn read_all(&self, quorum: Quorum, keys: &[Bytes]) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
+        self.read_each(quorum, keys, false).await
+    }
+
+    async fn read_each(
+        &self,
+        quorum: Quorum,
+        keys: &[Bytes],
+        is_brief: bool,
+    ) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
         const KEYS_PER_BATCH: usize = 256;
-        let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::Read };
+        let kind = || if is_brief { OperationKind::ReadBrief } else { OperationKind::Read };
+        let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: kind() };
         let mut records = Vec::with_capacity(keys.len());
         for keys in keys.chunks(KEYS_PER_BATCH) {
+            let has_reads = self.replica.store.cold().has_any() && !(is_brief && quorum.read == 1);
+            let _loaded = if has_reads { Box::pin(self.load_own_copies(keys, is_brief)).await } else { None };
             for outcome in
                 self.start_with(quorum, keys.iter().map(read).collect(), self.replica.wall.now()).wait().await
             {
@@ -26,6 +40,17 @@ impl ConsistentHashingKvStore {
             }
         }
         Ok(records)
+    }
+
+    /// Loads the cold values that such reads take from this node. Without room for all at once, each is read in place.
+    async fn load_own_copies(&self, keys: &[Bytes], is_brief: bool) -> Option<Loaded> {
+        let (mut values, now) = (Unloaded::default(), self.replica.wall.now());
+        for record in keys.iter().filter_map(|key| self.replica.store.peek_unloaded(Slot::of_key(key), key, now)) {
+            if !is_brief || record.info().and_then(|info| Summary::of_unloaded(info, true)).is_none() {
+                values.push(record);
+            }
+        }
+        if values.try_load(&self.node.memory) { None } else { values.load(&self.node.memory, Owner::current()).await }
     }
 
     /// The kinds of the values of these keys; `None` for one that does not exist.
@@ -37,7 +62,9 @@ impl ConsistentHashingKvStore {
         const KEYS_AT_ONCE: usize = 32;
         let mut kinds = Vec::with_capacity(keys.len());
         for keys in keys.chunks(KEYS_AT_ONCE) {
-            kinds.extend(self.read_all(quorum, keys).await?.into_iter().map(|record| Some(record?.value?.kind())));
+            kinds.extend(
+                self.read_each(quorum, keys, true).await?.into_iter().map(|record| Some(record?.value?.kind())),
+            );
         }
         Ok(kinds)
     }

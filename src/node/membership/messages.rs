@@ -13,6 +13,7 @@ use super::state::to_json;
 use super::tags::forecast::{MoveForecast, Question};
 use super::tags::state::KeyUsers;
 use crate::mutation::{Mutation, is_on};
+use crate::node::Memory;
 use crate::node::Node;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest};
 use crate::ring::NodeNumber;
@@ -134,7 +135,7 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
         vote,
         stage,
         clock: local.replica.clock.last().0,
-        maxmemory: local.memory.limit() as u64,
+        maxmemory: Memory::capacity(local.memory.limit() as u64, local.replica.store.cold().bytes_max() as u64),
         forecast,
         speed: view.speed,
         linked,

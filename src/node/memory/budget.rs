@@ -15,6 +15,13 @@ pub(super) const ALLOWANCE_BYTES_MIN: usize = 64 << 20;
 /// Working memory evicts keys up to this fraction of the limit. Otherwise one client's buffer could empty the cluster.
 const DISPLACED_DIVISOR: usize = 4;
 
+/// Cooling keeps this fraction of the limit free.
+const COOLED_DIVISOR: usize = 10;
+/// It frees this fraction more than it has to, and does not begin for less.
+const COOLING_STEP_DIVISOR: usize = 32;
+/// Those who take more memory wait for it once the limit is exceeded by this fraction of the allowance.
+const COOLING_LAG_DIVISOR: usize = 8;
+
 /// The working memory that does not count toward `limit`.
 pub(super) fn allowance(limit: usize, bytes_min: usize) -> usize {
     (limit / ALLOWANCE_DIVISOR).max(bytes_min)
@@ -34,6 +41,8 @@ pub(super) struct Budget {
     pub(super) allowance: usize,
     /// The keys, their indexes, and what counts of tombstones and the ledger.
     pub(super) stored: usize,
+    /// What cooling can free beside that: loaded values, and those for which the disk has room.
+    pub(super) coolable: usize,
     pub(super) working: usize,
 }
 
@@ -50,6 +59,20 @@ impl Budget {
     /// Whether commands that may add data are refused.
     pub(super) fn is_full(self, at_limit: AtLimit) -> bool {
         self.stored + self.excess() + ROOM_BYTES_MIN > self.ceiling(at_limit)
+            || self.stored + self.coolable > self.ceiling(AtLimit::Evicts)
+    }
+
+    /// How much cooling has to free now.
+    pub(super) fn bytes_to_cool(self) -> usize {
+        let step = self.limit / COOLING_STEP_DIVISOR;
+        let above = (self.counted() + self.coolable).saturating_sub(self.limit - self.limit / COOLED_DIVISOR);
+        if above > 0 && self.coolable > step { (above + step).min(self.coolable) } else { 0 }
+    }
+
+    /// Whether values are written or loaded so much faster than they are cooled that this has to wait.
+    pub(super) fn is_cooling_behind(self) -> bool {
+        let lag = self.allowance / COOLING_LAG_DIVISOR;
+        self.coolable > lag && self.stored + self.coolable > self.limit.saturating_add(lag) && self.bytes_to_cool() > 0
     }
 
     /// Whether clients are so far ahead of the eviction that their writes are slowed down.
@@ -59,11 +82,12 @@ impl Budget {
 
     /// What requests may take. A node that is far above its limit, as after that was lowered, still has half of its allowance.
     pub(super) fn room(self, at_limit: AtLimit) -> Room {
-        let growth = self.stored_max().saturating_sub(self.stored);
+        let growth = self.stored_max().saturating_sub(self.stored + self.coolable);
+        let freed_soon = if at_limit == AtLimit::Evicts { usize::MAX } else { growth.saturating_add(self.coolable) };
         Room {
             capacity: growth.saturating_add(self.allowance / 2),
             growth,
-            growth_soon: if at_limit == AtLimit::Evicts { growth.max(self.allowance / 2) } else { growth },
+            growth_soon: growth.max(freed_soon.min(self.allowance / 2)),
             is_full: self.is_full(at_limit),
             copies: 0,
         }
@@ -100,11 +124,38 @@ mod tests {
             (0, 900, 200, 0, [true, false]),
             (600, 700, 800, 0, [true, true]),
         ] {
-            let budget =
-                Budget { limit: 800 << 20, allowance: 100 << 20, stored: stored << 20, working: working << 20 };
+            let budget = Budget {
+                limit: 800 << 20,
+                allowance: 100 << 20,
+                stored: stored << 20,
+                coolable: 0,
+                working: working << 20,
+            };
             assert_eq!(budget.counted() >> 20, counted, "{budget:?}");
             assert_eq!(budget.room(AtLimit::Refuses).capacity.saturating_sub(budget.working) >> 20, room, "{budget:?}");
             assert_eq!([AtLimit::Refuses, AtLimit::Evicts].map(|mode| budget.is_full(mode)), is_full, "{budget:?}");
+        }
+    }
+
+    #[test]
+    fn what_can_be_cooled_fills_no_node_until_it_is_far_above_its_limit() {
+        for (stored, coolable, to_cool, is_behind, is_full) in [
+            (100, 620, 0, false, false),
+            (100, 630, 35, false, false),
+            (100, 720, 125, true, false),
+            (100, 1101, 506, true, true),
+            (790, 20, 0, false, false),
+            (800, 30, 30, true, true),
+        ] {
+            let budget = Budget {
+                limit: 800 << 20,
+                allowance: 100 << 20,
+                stored: stored << 20,
+                coolable: coolable << 20,
+                working: 0,
+            };
+            let seen = (budget.bytes_to_cool() >> 20, budget.is_cooling_behind(), budget.is_full(AtLimit::Refuses));
+            assert_eq!(seen, (to_cool, is_behind, is_full), "{budget:?}");
         }
     }
 }

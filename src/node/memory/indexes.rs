@@ -64,6 +64,10 @@ impl IndexMemory {
         self.counted.load(Ordering::Relaxed)
     }
 
+    pub(super) fn tentative_bytes(&self) -> usize {
+        self.tentative.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn note_evicted(&self, bytes: usize) {
         self.evicted.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -162,7 +166,7 @@ impl Memory {
             (IndexStage::Rebuild, AtLimit::Refuses) => budget.limit / REBUILD_DIVISOR,
             (IndexStage::FirstBuild, AtLimit::Refuses) => 0,
         };
-        let taken = budget.stored + self.indexes.tentative.load(Ordering::Relaxed);
+        let taken = budget.stored + self.indexes.tentative_bytes();
         budget.limit.saturating_add(beyond_limit).saturating_sub(taken)
     }
 

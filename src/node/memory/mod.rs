@@ -5,8 +5,10 @@
 
 mod budget;
 mod census;
+mod cooling;
 mod indexes;
 mod keeping;
+mod loading;
 mod machine;
 mod peer_rooms;
 
@@ -31,9 +33,11 @@ use crate::version::Version;
 
 use budget::{ALLOWANCE_BYTES_MIN, AtLimit, Budget, allowance};
 use census::{Census, Effort};
+pub(crate) use cooling::run_cooling;
 use indexes::IndexMemory;
 pub(crate) use indexes::{IndexCharge, IndexStage};
 use keeping::Keeping;
+pub(crate) use loading::{Loaded, Unloaded};
 use machine::Machine;
 pub(crate) use machine::memory_limit_of_machine;
 use peer_rooms::PeerRooms;
@@ -80,6 +84,8 @@ pub struct Memory {
     pub evicted_keys: AtomicU64,
     /// Notified when there may be something to evict.
     pub(crate) changed: Notify,
+    /// Notified when there may be something to cool.
+    cooling_is_due: Notify,
     /// The keys in use that evicting nodes want written again.
     pub(crate) keeping: Keeping,
     /// Whether tombstones count toward the limit.
@@ -134,6 +140,7 @@ impl Memory {
             is_exhausted: AtomicBool::new(false),
             evicted_keys: AtomicU64::new(0),
             changed: Notify::new(),
+            cooling_is_due: Notify::new(),
             keeping: Keeping::default(),
             counts_tombstones: AtomicBool::new(false),
             tombstone_bytes_max: AtomicUsize::new(usize::MAX),
@@ -159,8 +166,18 @@ impl Memory {
 
     /// How much of `maxmemory` is left for the keys; 0 is no limit.
     pub fn key_limit(&self) -> usize {
-        let limit = self.limit();
+        Self::key_share(self.limit() as u64)
+    }
+
+    /// The same for any `maxmemory`.
+    pub(crate) fn key_share(limit: u64) -> usize {
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         limit - Self::process_share(limit)
+    }
+
+    /// The limit by which a change of the members judges a node with these settings; 0 is no limit.
+    pub(crate) fn capacity(maxmemory: u64, cold_bytes_max: u64) -> u64 {
+        if maxmemory == 0 { 0 } else { maxmemory.saturating_add(cold_bytes_max) }
     }
 
     /// What happens at the limit.
@@ -208,6 +225,7 @@ impl Memory {
             self.replica.hints.set_room(if bytes == 0 { usize::MAX } else { self.allowance() / 2 });
         }
         self.changed.notify_one();
+        self.cooling_is_due.notify_one();
     }
 
     /// The memory in use. Without a limit, it visits every slot.
@@ -237,6 +255,7 @@ impl Memory {
                 Self::process_share(limit).max(SLOTS_BYTES.min(limit / SLOTS_DIVISOR)),
             ),
         };
+        let keys = keys + self.replica.store.cold().loaded_bytes();
         let total = process + keys + self.bytes_beside_keys() + self.working_bytes();
         Usage { keys, total, peak: self.peak_bytes.fetch_max(total, Ordering::Relaxed).max(total) }
     }
@@ -319,23 +338,27 @@ impl Memory {
 
     /// How much memory the value cache may keep at present.
     pub(super) fn cache_room(&self) -> usize {
-        self.budget().map_or(usize::MAX, |budget| budget.stored_max().saturating_sub(budget.stored + budget.working))
+        self.budget().map_or(usize::MAX, |budget| {
+            budget.stored_max().saturating_sub(budget.stored + budget.coolable + budget.working)
+        })
     }
 
     /// How much memory backups and exports may keep at present. They give way to the keys: as working memory they would
     /// cause `OOM`, or evictions that free nothing, since a snapshot keeps what is evicted.
     pub(super) fn capture_room(&self) -> usize {
-        let room = |Budget { limit, allowance, stored, .. }| limit.saturating_sub(stored).saturating_add(allowance / 2);
+        let room = |Budget { limit, allowance, stored, coolable, .. }| {
+            limit.saturating_sub(stored + coolable).saturating_add(allowance / 2)
+        };
         self.budget().map_or(usize::MAX, room)
     }
 
     fn budget(&self) -> Option<Budget> {
         let limit = self.key_limit();
-        (limit > 0).then(|| Budget {
-            limit,
-            allowance: self.allowance(),
-            stored: self.stored_bytes(),
-            working: self.replica.working_memory.bytes() + self.intent_bytes(),
+        (limit > 0).then(|| {
+            let working = self.replica.working_memory.bytes() + self.intent_bytes();
+            let budget =
+                Budget { limit, allowance: self.allowance(), stored: self.stored_bytes(), coolable: 0, working };
+            if self.replica.store.cold().is_in_use() { self.with_cold_values(budget) } else { budget }
         })
     }
 

@@ -39,6 +39,7 @@ pub(crate) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) {
             tokio::join!(timer_delay(began + pause), disk_delay(&local), send_reports(&local, &*peers, &previous));
         let cpu_time = local.pace.cpu_time.lock().saturating_sub(cpu_time_before);
         let activity = activity(&local, cpu_time, began.elapsed());
+        let disk = disk.max(local.replica.store.cold().reads().take_longest());
         let sample = Sample { processor, disk, link: link_delay(&local, &answers), activity };
         local.pace.add_sample(sample, baseline(&local, &answers));
         local.pace.add_round_trips(answers.iter().map(|(&peer, answer)| (peer, answer.round_trip)));

@@ -37,6 +37,8 @@ const DISKS_UNWELL: &str =
     "MISCONF too few replicas can write to their disks, so nothing was written; `ringkv status` names the nodes";
 /// A disk is slow if its thread is not heard of for this many `request_timeout`s.
 const SLOW_TIMEOUTS: u32 = 10;
+/// A node stops if the read of a cold value takes that long, and at least this. The disks of all nodes may share a shorter stall.
+const HUNG_READ_MIN: Duration = Duration::from_secs(30);
 /// If keys have other replicas, replies wait for a write of the log for this fraction of `request_timeout` at most.
 const WRITE_WAIT_DIVISOR: u32 = 8;
 
@@ -158,7 +160,9 @@ impl Persistence {
     /// Notices a disk that hangs. Call once in each `interval`.
     pub(super) fn watch_disk(&self, interval: Duration) {
         if let Some(disk) = &self.disk {
-            disk.watch(interval, (self.replica.config.request_timeout() * SLOW_TIMEOUTS).max(4 * interval));
+            let limit = self.replica.config.request_timeout() * SLOW_TIMEOUTS;
+            disk.watch(interval, limit.max(4 * interval));
+            self.replica.store.cold().reads().watch(interval, limit.max(HUNG_READ_MIN));
         }
     }
 

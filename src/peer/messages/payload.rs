@@ -9,7 +9,7 @@ use super::wire::{NO_EXPIRY, ParseError, bulk_expiry, parse_expiry_or_none, pars
 use crate::codec::reply;
 use crate::record::Record;
 use crate::time::UnixMs;
-use crate::value::{Kind, StringRef, Value, ValueRef};
+use crate::value::{Kind, StringRef, Value, ValueInfo, ValueRef};
 
 /// From this size on a tree is sent only to a node that asks for all of it, and a string is left out of a brief read.
 const SUMMARIZED_BYTES_MIN: usize = 4 << 10;
@@ -148,6 +148,12 @@ pub struct Summary {
     pub bytes: usize,
 }
 
+impl From<ValueInfo> for Summary {
+    fn from(ValueInfo { kind, bytes, .. }: ValueInfo) -> Self {
+        Self { kind, bytes }
+    }
+}
+
 impl Summary {
     /// The summary of a value; `None` if the value itself is sent.
     #[must_use]
@@ -162,6 +168,13 @@ impl Summary {
     pub fn of_string(value: ValueRef<'_>) -> Option<Self> {
         let bytes = value.as_string()?.len();
         (bytes >= SUMMARIZED_BYTES_MIN).then_some(Self { kind: Kind::String, bytes })
+    }
+
+    /// What a read gets in place of a value that is on disk; `None` if that has to be loaded. A coordinator can ask again for a
+    /// string of any length, but it takes each collection that was left out for a large one.
+    #[must_use]
+    pub fn of_unloaded(ValueInfo { kind, bytes, is_tree }: ValueInfo, is_brief: bool) -> Option<Self> {
+        (is_tree && bytes >= SUMMARIZED_BYTES_MIN || is_brief && kind == Kind::String).then_some(Self { kind, bytes })
     }
 
     /// The summary as it is sent.

@@ -77,6 +77,9 @@ impl ReadRecord {
 }
 
 impl ReadResults {
+    /// No reply has more bytes of values.
+    pub(crate) const VALUE_BYTES_MAX: usize = REPLY_BYTES_MAX;
+
     /// Makes the read of the key at `position` brief, which is behind those in `marks`.
     pub fn mark_brief(position: usize, marks: &mut Vec<u8>) {
         marks.resize(position, b'0');

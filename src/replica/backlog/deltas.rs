@@ -8,7 +8,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::VersionDelta;
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
-use crate::value::ValueRef;
+use crate::value::ValueInfo;
 use crate::version::Version;
 
 /// The most memory of the deltas that are not pinned. Under a `maxmemory` it is less.
@@ -163,10 +163,12 @@ impl DeltaLog {
 impl KeyDeltas {
     /// Whether `newest` is `base`, or was made from it by one small change of its trees.
     fn is_small_step(&self, base: &StoredRecord, newest: &StoredRecord) -> bool {
-        let (Some(before @ ValueRef::Tree(_)), Some(after)) = (base.value(), newest.value()) else { return false };
+        let (Some(before @ ValueInfo { is_tree: true, .. }), Some(after)) = (base.info(), newest.info()) else {
+            return false;
+        };
         let Ok(position) = self.position(newest.version()) else { return newest.version() == base.version() };
         let (delta, bytes) = &self.deltas[position];
-        let replaced_bytes = (before.byte_len() + bytes).saturating_sub(after.byte_len());
+        let replaced_bytes = (before.bytes + bytes).saturating_sub(after.bytes);
         [delta.base, delta.version].contains(&base.version()) && replaced_bytes <= REPLACED_BYTES_MAX
     }
 

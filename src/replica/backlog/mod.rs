@@ -200,7 +200,7 @@ impl Backlog {
         self.staged.lock().retain(|key, Staged { latest, since, .. }| {
             let slot = Slot::of_key(key);
             let is_reached = store.version_of(slot, key) > Some(latest.version)
-                || store.value_at(slot, key, latest.version).is_some();
+                || store.record_at(slot, key, latest.version).is_some_and(|record| !record.is_tombstone());
             self.has_withdrawn_from(key) || !is_reached && since.elapsed() < lifetime
         });
     }

@@ -172,6 +172,13 @@ pub enum Trees {
 
 /// Appends what a key shows as a reply to a peer. A large record is returned instead.
 pub(crate) fn encode_lookup(lookup: Lookup<'_>, trees: Trees, out: &mut Vec<u8>) -> Option<LargeRecord> {
+    if let Some(record) = lookup.live()
+        && let Some(stub) = record.unloaded().filter(|_| trees != Trees::Whole)
+        && let Some(summary) = Summary::of_unloaded(stub.info(), trees == Trees::SummarizedWithStrings)
+    {
+        PeerReply::encode_record(record.version(), record.expires_at(), Some(summary.to_payload().as_ref()), out);
+        return None;
+    }
     let Some((record, value)) = lookup.live().and_then(|record| Some((record, record.value()?))) else {
         match lookup.version() {
             None => PeerReply::Missing.encode(out),

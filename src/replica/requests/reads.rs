@@ -116,6 +116,17 @@ impl Replica {
                 let read = self.store.read_decided(slot, key, now, |lookup| match lookup {
                     Lookup::Missing => results.push_missing(),
                     Lookup::Tombstone { version } => results.push_record(version, None, None),
+                    Lookup::Live(record) if let Some(stub) = record.unloaded() => {
+                        match Summary::of_unloaded(stub.info(), ReadResults::is_brief(position, marks))
+                            .map(Summary::to_payload)
+                        {
+                            Some(summary) => {
+                                results.push_record(record.version(), record.expires_at(), Some(summary.as_ref()));
+                            }
+                            // All values were loaded that fit into the reply.
+                            None => results.push_omitted(),
+                        }
+                    }
                     Lookup::Live(record) => {
                         let value = record.value().expect("a live record has a value");
                         let mut push = |value: PayloadRef<'_>| {

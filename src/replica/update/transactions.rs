@@ -334,7 +334,7 @@ impl Replica {
     /// Has overdue transactions settled, unless they may be sending large values. Settling has to send these as well,
     /// so each attempt would be interrupted by the next.
     fn settle(&self, keys: Vec<Bytes>, patience_ms: u64, now: UnixMs) {
-        let size = |key: &[u8]| Some(self.store.peek(Slot::of_key(key), key, now)?.value()?.byte_len());
+        let size = |key: &[u8]| Some(self.store.peek(Slot::of_key(key), key, now)?.value_bytes());
         let large: Vec<_> =
             keys.iter().filter_map(|key| Some((key, size(key).filter(|&bytes| bytes >= LARGE_BULK_BYTES)?))).collect();
         let bytes: usize = large.iter().map(|(_, bytes)| bytes).sum();

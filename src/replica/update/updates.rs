@@ -252,7 +252,7 @@ impl Replica {
                 None
             }
             (Lookup::Live(record), OmittedValues::Long)
-                if record.value().is_some_and(|value| value.byte_len() > SMALL_VALUE_BYTES) =>
+                if record.value_bytes() > SMALL_VALUE_BYTES || record.unloaded().is_some() =>
             {
                 PeerReply::encode_record(record.version(), record.expires_at(), Some(Payload::string(b"")), out);
                 None
@@ -260,7 +260,7 @@ impl Replica {
             (lookup, OmittedValues::Nothing) => encode_lookup(lookup, Trees::Whole, out),
             // A replica fetches a large string as it does a collection.
             (Lookup::Live(record), _)
-                if record.value().is_some_and(|value| self.is_large_value(value.byte_len()))
+                if self.is_large_value(record.value_bytes())
                     && self.topology.replicas(slot).contains(terms.0.node()) =>
             {
                 encode_lookup(lookup, Trees::SummarizedWithStrings, out)

@@ -33,7 +33,10 @@ impl EntryBuffer {
 
     /// Appends the entry that holds a whole record.
     pub(super) fn push_record(&mut self, record: &StoredRecord) {
-        if record.value().is_some_and(|value| value.byte_len() > PIECE_BYTES)
+        if let Some(stub) = record.stub() {
+            head_of(record, stub.info().kind, stub.encoded_bytes()).encode(&mut self.tail);
+            stub.copy_encoded(&mut self.tail);
+        } else if record.value_bytes() > PIECE_BYTES
             && let Some(value) = record.to_value()
         {
             self.push_large(record, value);
@@ -43,16 +46,9 @@ impl EntryBuffer {
     }
 
     fn push_large(&mut self, record: &StoredRecord, value: Value) {
-        let is_string = value.as_ref().kind() == Kind::String;
+        let kind = value.as_ref().kind();
         let encoder = Encoder::new(value);
-        let head = ValueHead {
-            key: record.key(),
-            version: record.version(),
-            expires_at: record.expires_at(),
-            is_string,
-            value_bytes: encoder.remaining(),
-        };
-        head.encode(&mut self.tail);
+        head_of(record, kind, encoder.remaining()).encode(&mut self.tail);
         self.end_tail();
         self.front.push(encoder);
     }
@@ -106,6 +102,16 @@ impl Iterator for Pieces {
         }
         self.remaining -= piece.len();
         Some(piece)
+    }
+}
+
+fn head_of(record: &StoredRecord, kind: Kind, value_bytes: usize) -> ValueHead<'_> {
+    ValueHead {
+        key: record.key(),
+        version: record.version(),
+        expires_at: record.expires_at(),
+        is_string: kind == Kind::String,
+        value_bytes,
     }
 }
 

@@ -19,7 +19,6 @@ use crate::store::listing::digest::select_page;
 use crate::store::records::slot_table::SlotTable;
 use crate::store::{LocalKvStore, RecordMeta, StoredRecord};
 use crate::time::UnixMs;
-use crate::value::ValueRef;
 use crate::version::DigestKind;
 
 /// A batch ends after so many records, or bytes of keys.
@@ -127,7 +126,7 @@ impl LocalKvStore {
                 changed.note(slot, record.key());
             }
             let meta = RecordMeta::of(record, now);
-            if matches!(record.value(), Some(ValueRef::Tree(_))) && meta.value_bytes >= LARGE_BULK_BYTES {
+            if record.info().is_some_and(|info| info.is_tree) && meta.value_bytes >= LARGE_BULK_BYTES {
                 batch.records.push(meta);
             } else if !is_put_off {
                 batch.value_room = batch.value_room.saturating_sub(meta.value_bytes);

@@ -116,9 +116,13 @@ impl Journal {
         } else if record.has_field_expiries() {
             self.require_format(DiskFormat::FieldExpiries);
         }
-        let bytes = match record.value() {
-            Some(ValueRef::Tree(_)) if before.is_some() => TREE_CHANGE_BYTES,
-            value => value.map_or(0, ValueRef::byte_len),
+        let bytes = match record.stub() {
+            // A revert has brought it back. It is read later, and not under these locks.
+            Some(stub) => stub.encoded_bytes().max(REFERENCED_BYTES_MIN),
+            None => match record.value() {
+                Some(ValueRef::Tree(_)) if before.is_some() => TREE_CHANGE_BYTES,
+                value => value.map_or(0, ValueRef::byte_len),
+            },
         };
         self.change(|changes| {
             if bytes < REFERENCED_BYTES_MIN {
@@ -246,6 +250,8 @@ impl Changes {
             let difference = |before: StoredRecord| {
                 Some((before.version(), delta::diff_in_steps(before.value()?, record.value()?)?))
             };
+            // A delta is not worth a read from the disk.
+            let before = before.filter(|before| before.unloaded().is_none() && record.stub().is_none());
             let Some((mut base, steps)) = before.and_then(difference) else {
                 out.push_record(&record);
                 continue;

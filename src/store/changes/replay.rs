@@ -16,7 +16,10 @@ use super::journal::Journal;
 use crate::flush::FlushMarkers;
 use crate::record::Record;
 use crate::ring::Slot;
+use crate::store::cold::file::{ColdFile, Location};
+use crate::store::cold::stub::Checksum;
 use crate::store::records::external::{NewRecord, NewValue, build_record};
+use crate::store::records::memory::{movable_bytes, used_bytes};
 use crate::store::records::prefetch::LAST_LINE_OFFSET;
 use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_records::Page;
@@ -45,7 +48,9 @@ impl<'a> Replay<'a> {
     pub(crate) fn apply(&mut self, entry: Entry<'_>) -> Result<(), DecodeError> {
         let (store, now) = (self.store, self.now);
         match entry {
-            Entry::Record { key, version, expires_at, body } => self.apply_record(key, version, expires_at, body)?,
+            Entry::Record { key, version, expires_at, body } => {
+                self.apply_record(key, version, expires_at, body, None)?;
+            }
             Entry::Removed { key } => self.replace(key, None),
             Entry::Flushed(FlushMarkers { started, committed }) => {
                 self.flush_markers.started.extend(started.iter());
@@ -66,12 +71,29 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// The same for an entry that ends at this byte of a file. Its value stays there, if it can be cold.
+    pub(crate) fn apply_as_stub(
+        &mut self,
+        entry: Entry<'_>,
+        file: &Arc<ColdFile>,
+        end: u64,
+    ) -> Result<(), DecodeError> {
+        let Entry::Record { key, version, expires_at, body: body @ (Body::String(bytes) | Body::Collection(bytes)) } =
+            entry
+        else {
+            return self.apply(entry);
+        };
+        let location = Location { file: Arc::clone(file), offset: end - bytes.len() as u64 };
+        self.apply_record(key, version, expires_at, body, Some((location, bytes)))
+    }
+
     fn apply_record(
         &mut self,
         key: &[u8],
         version: Version,
         expires_at: Option<UnixMs>,
         body: Body<'_>,
+        on_disk: Option<(Location, &[u8])>,
     ) -> Result<(), DecodeError> {
         self.newest = self.newest.max(version);
         let decoded;
@@ -92,7 +114,13 @@ impl<'a> Replay<'a> {
                 Some(NewValue::from(&decoded))
             }
         };
-        self.put(Record { key, value, expires_at }, version);
+        let mut stored = build_record(Record { key, value, expires_at }, self.now, |content| {
+            StoredRecord::committed(content, version)
+        });
+        if let Some((location, encoded)) = on_disk.filter(|_| movable_bytes(&stored, used_bytes(&stored)) > 0) {
+            stored = stored.to_stub(location, Checksum::of(encoded));
+        }
+        self.replace(key, Some(stored));
         Ok(())
     }
 
@@ -136,6 +164,8 @@ pub(crate) struct SnapshotCursor {
     next: Option<(Slot, u32)>,
     /// What is left of the page before.
     records: Vec<StoredRecord>,
+    /// The stubs that it has appended, each with the place of its value among the entries, until its caller takes them.
+    pub(crate) stubs: Vec<(StoredRecord, usize)>,
 }
 
 impl SnapshotCursor {
@@ -143,7 +173,7 @@ impl SnapshotCursor {
     pub(crate) fn begin(store: &LocalKvStore, out: &mut Vec<u8>) -> Self {
         Entry::Flushed(store.flush_markers()).encode(out);
         store.encode_intents(out);
-        Self { next: Some((Slot::FIRST, 0)), records: Vec::new() }
+        Self { next: Some((Slot::FIRST, 0)), records: Vec::new(), stubs: Vec::new() }
     }
 
     /// The next slot, if all before it are written and nothing of it.
@@ -156,6 +186,9 @@ impl SnapshotCursor {
     pub(crate) fn advance(&mut self, store: &LocalKvStore, out: &mut EntryBuffer) -> bool {
         if let Some(record) = self.records.pop() {
             out.push_record(&record);
+            if let Some(at) = record.stub().map(|stub| out.len() - stub.encoded_bytes()) {
+                self.stubs.push((record, at));
+            }
             return true;
         }
         let Some((slot, from)) = self.next else { return false };

@@ -12,7 +12,6 @@ use crate::store::records::segments::{ExpiryPass, position_of};
 use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::SlotTable;
 use crate::time::UnixMs;
-use crate::value::ValueRef;
 use crate::version::{DigestKind, Hlc, Version};
 
 /// Records that are checked for expiry, on average for each slot whose digest is requested: some milliseconds for all slots.
@@ -45,8 +44,8 @@ pub struct RecordMeta {
 impl RecordMeta {
     /// Describes a record as it is at `now`.
     pub(crate) fn of(record: &StoredRecord, now: UnixMs) -> Self {
-        let value = record.value().filter(|_| record.is_live(now));
-        let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, ValueRef::byte_len));
+        let is_gone = !record.is_live(now);
+        let value_bytes = if is_gone { 0 } else { record.value_bytes() };
         Self { key: Bytes::copy_from_slice(record.key()), version: record.version(), is_gone, value_bytes }
     }
 }
@@ -135,8 +134,8 @@ impl LocalKvStore {
         }
         let mut keys = Bytes::from(keys);
         let listed = |record: &StoredRecord| {
-            let value = record.value().filter(|_| record.is_live(now));
-            let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, ValueRef::byte_len));
+            let is_gone = !record.is_live(now);
+            let value_bytes = if is_gone { 0 } else { record.value_bytes() };
             RecordMeta { key: keys.split_to(record.key().len()), version: record.version(), is_gone, value_bytes }
         };
         (RecordPage { records: chosen.into_iter().map(listed).collect(), next }, older_sum)

@@ -5,11 +5,12 @@
 //! that buffer. The tree of a large collection is shared in the same way.
 //!
 //! This must cost records of ordinary size nothing: one byte of the header has few valid values, and Rust
-//! uses an invalid one to mark a pointer to [`ExternalValue`].
+//! uses invalid ones to mark a pointer to [`ExternalValue`] or [`Stub`]. Both begin with the header, so one branch serves them.
 
 use std::hint::cold_path;
 use std::sync::atomic::AtomicU8;
 
+use crate::store::cold::stub::Stub;
 use crate::time::UnixMs;
 use crate::value::Value;
 use crate::version::{Hlc, Version};
@@ -23,11 +24,13 @@ pub(super) enum BlockHeader {
     Inline(RecordHeader),
     /// The value lies elsewhere, and the block ends with the key.
     External(Box<ExternalValue>),
+    /// The value lies on disk, and the block ends with the key.
+    Stub(Box<Stub>),
 }
 
 /// The metadata of a record, wherever its value is.
 #[derive(Default)]
-pub(super) struct RecordHeader {
+pub(in crate::store) struct RecordHeader {
     pub(in crate::store) hlc: Hlc,
     pub(in crate::store) key_bytes: u32,
     /// The index of the version's writer ID in [`WRITER_IDS`](super::writer_ids::WRITER_IDS), or a number that says
@@ -40,6 +43,7 @@ pub(super) struct RecordHeader {
 }
 
 /// The header and value of a record whose value was not copied into the block.
+#[repr(C)]
 pub(super) struct ExternalValue {
     pub(in crate::store) header: RecordHeader,
     pub(in crate::store) value: Value,
@@ -66,6 +70,10 @@ impl BlockHeader {
                 cold_path();
                 &external.header
             }
+            Self::Stub(stub) => {
+                cold_path();
+                &stub.header
+            }
         }
     }
 
@@ -76,6 +84,10 @@ impl BlockHeader {
             Self::External(external) => {
                 cold_path();
                 &mut external.header
+            }
+            Self::Stub(stub) => {
+                cold_path();
+                &mut stub.header
             }
         }
     }

@@ -3,7 +3,7 @@
 pub(super) mod external;
 mod extras;
 mod field_times;
-mod header;
+pub(super) mod header;
 pub(super) mod max_hlc;
 pub(super) mod memory;
 pub(super) mod prefetch;

@@ -27,10 +27,13 @@ use super::header::{
 use super::table::ITEM_BYTES;
 use super::writer_ids::WRITER_IDS;
 use crate::database::has_prefix;
+use crate::mutation::{Mutation, is_on};
 use crate::record::Record;
+use crate::store::cold::file::Location;
+use crate::store::cold::stub::{Checksum, Stub};
 use crate::time::UnixMs;
 use crate::util::prefetch::prefetch;
-use crate::value::{TreeValue, Value, ValueRef};
+use crate::value::{Kind, TreeValue, Value, ValueRef};
 use crate::version::Version;
 
 /// There is no value: the key was deleted.
@@ -170,7 +173,7 @@ impl StoredRecord {
     #[inline]
     pub(in crate::store) fn recycle(mut self) {
         let is_spare = self.0.slice.len() <= SPARE_BYTES_MAX
-            && self.external_value().is_none()
+            && self.is_inline()
             && self.0.with_arc_mut(|block| Arc::get_mut(block).is_some());
         if is_spare {
             SPARES.with_borrow_mut(|spares| {
@@ -237,6 +240,9 @@ impl StoredRecord {
         value: NewValue<'_>,
         clock: impl FnOnce() -> Version,
     ) -> Option<Version> {
+        if self.stub().is_some() {
+            return None;
+        }
         let bytes = match (self.value()?, value) {
             (ValueRef::Tree(old), NewValue::Tree(new))
                 if std::sync::Arc::ptr_eq(old, new) && !new.has_field_expiries() && !self.has_field_expiries() =>
@@ -274,6 +280,38 @@ impl StoredRecord {
         })
     }
 
+    /// The same record, with its value at this location.
+    pub(in crate::store) fn to_stub(&self, location: Location, checksum: Checksum) -> Self {
+        let mut stub = Stub::new(self.info().expect("no tombstone is cold"), location, checksum);
+        let header = self.header();
+        stub.header = RecordHeader { flags: AtomicU8::new(self.flags()), ..*header };
+        Self(ThinArc::from_header_and_slice(BlockHeader::Stub(Box::new(stub)), &self.0.slice[..header.key_end()]))
+    }
+
+    /// Its stub, if its value is cold.
+    #[must_use]
+    #[inline]
+    pub fn stub(&self) -> Option<&Stub> {
+        if let BlockHeader::Stub(stub) = &self.0.header.header { Some(stub) } else { None }
+    }
+
+    /// Lets `act` change that stub. `None` if there is none, or the record has other owners.
+    pub(in crate::store) fn edit_stub<T>(&mut self, act: impl FnOnce(&mut Stub) -> T) -> Option<T> {
+        self.0.with_arc_mut(|block| {
+            if let BlockHeader::Stub(stub) = Arc::get_mut(block)?.header_mut() { Some(act(stub)) } else { None }
+        })
+    }
+
+    /// Whether it has further owners.
+    pub(in crate::store) fn is_shared(&self) -> bool {
+        ThinArc::strong_count(&self.0) > 1
+    }
+
+    #[inline]
+    fn is_inline(&self) -> bool {
+        matches!(self.0.header.header, BlockHeader::Inline(_))
+    }
+
     /// The tombstone that an expired record turns into at `now`: same version, same history, no value.
     pub(super) fn to_tombstone(&self, now: UnixMs) -> Self {
         let content = Record { key: self.key(), value: None, expires_at: Some(now) };
@@ -287,17 +325,25 @@ impl StoredRecord {
         &self.0.slice[header.prefix.bytes()..header.key_end()]
     }
 
-    /// The value; `None` if this is a tombstone.
+    /// The value; `None` if this is a tombstone. A cold one that nobody has loaded is read now, which blocks.
     #[must_use]
     #[inline]
     pub fn value(&self) -> Option<ValueRef<'_>> {
-        match &self.0.header.header {
-            BlockHeader::Inline(header) => match header.flags.load(Ordering::Relaxed) & (TOMBSTONE | COLLECTION) {
-                0 => Some(ValueRef::String(&self.0.slice[header.key_end()..])),
-                COLLECTION => Some(ValueRef::split_collection(&self.0.slice[header.key_end()..]).0),
-                _ => None,
-            },
-            BlockHeader::External(external) => Some(external.value.as_ref()),
+        let BlockHeader::Inline(header) = &self.0.header.header else { return self.value_outside() };
+        match header.flags.load(Ordering::Relaxed) & (TOMBSTONE | COLLECTION) {
+            0 => Some(ValueRef::String(&self.0.slice[header.key_end()..])),
+            COLLECTION => Some(ValueRef::split_collection(&self.0.slice[header.key_end()..]).0),
+            _ => None,
+        }
+    }
+
+    /// The same for a value outside the block. It stands apart, so that its callers stay small.
+    #[inline(never)]
+    fn value_outside(&self) -> Option<ValueRef<'_>> {
+        match self.stub() {
+            Some(_) if is_on(Mutation::StubIsMissing) => None,
+            Some(stub) => stub.content().value(),
+            None => self.external_value().map(Value::as_ref),
         }
     }
 
@@ -309,6 +355,7 @@ impl StoredRecord {
                 self.is_collection() && ValueRef::Flat(&self.0.slice[header.key_end()..]).is_document()
             }
             BlockHeader::External(external) => external.value.as_ref().is_document(),
+            BlockHeader::Stub(stub) => stub.info().kind == Kind::Json,
         }
     }
 
@@ -316,16 +363,11 @@ impl StoredRecord {
     #[must_use]
     #[inline]
     pub fn string(&self) -> Option<&[u8]> {
-        match &self.0.header.header {
-            BlockHeader::Inline(header) => {
-                let is_string = header.flags.load(Ordering::Relaxed) & (TOMBSTONE | COLLECTION) == 0;
-                is_string.then(|| &self.0.slice[header.key_end()..])
-            }
-            BlockHeader::External(external) => match &external.value {
-                Value::String(bytes) => Some(bytes),
-                Value::Flat(_) | Value::Tree(_) | Value::Packed(_) => None,
-            },
-        }
+        let BlockHeader::Inline(header) = &self.0.header.header else {
+            return if let ValueRef::String(bytes) = self.value_outside()? { Some(bytes) } else { None };
+        };
+        let is_string = header.flags.load(Ordering::Relaxed) & (TOMBSTONE | COLLECTION) == 0;
+        is_string.then(|| &self.0.slice[header.key_end()..])
     }
 
     /// The value, if it is a string in the record's own block and the key has no prefix.
@@ -341,16 +383,17 @@ impl StoredRecord {
         let shared = || Bytes::from_owner(SharedValue(self.clone()));
         Some(match self.value()? {
             _ if let Some(value) = self.external_value() => value.clone(),
+            _ if let Some(stub) = self.stub() => return stub.content().to_value(),
             ValueRef::String(bytes) if bytes.len() > COPIED_BYTES_MAX => Value::String(shared()),
             ValueRef::Flat(bytes) if bytes.len() > COPIED_BYTES_MAX => Value::Flat(shared()),
             value => value.to_value(),
         })
     }
 
-    /// The value, if it lies outside the block.
+    /// The value, if it lies in other memory than the block.
     fn external_value(&self) -> Option<&Value> {
         match &self.0.header.header {
-            BlockHeader::Inline(_) => None,
+            BlockHeader::Inline(_) | BlockHeader::Stub(_) => None,
             BlockHeader::External(external) => Some(&external.value),
         }
     }
@@ -360,7 +403,7 @@ impl StoredRecord {
     #[inline]
     pub fn large_value(&self) -> Option<Value> {
         // Most blocks are too small, and their length is quicker to check than the value's.
-        if self.external_value().is_none() && self.0.slice.len() < LARGE_BYTES {
+        if self.is_inline() && self.0.slice.len() < LARGE_BYTES {
             return None;
         }
         self.share_large_string()
@@ -368,6 +411,9 @@ impl StoredRecord {
 
     #[cold]
     fn share_large_string(&self) -> Option<Value> {
+        if let Some(stub) = self.stub() {
+            return stub.content().large_value();
+        }
         if let Some(value) = self.external_value() {
             return (!self.is_collection()).then(|| value.clone());
         }
@@ -420,6 +466,7 @@ impl StoredRecord {
             BlockHeader::Inline(_) if !self.is_collection() => return None,
             BlockHeader::Inline(header) => ValueRef::split_collection(&self.0.slice[header.key_end()..]).1,
             BlockHeader::External(external) => &self.0.slice[external.header.key_end()..],
+            BlockHeader::Stub(_) => return None,
         })
     }
 
@@ -453,7 +500,7 @@ impl StoredRecord {
         self.has_flag(COLLECTION)
     }
 
-    pub(in crate::store) fn is_tombstone(&self) -> bool {
+    pub(crate) fn is_tombstone(&self) -> bool {
         self.has_flag(TOMBSTONE)
     }
 
@@ -467,7 +514,7 @@ impl StoredRecord {
     pub(in crate::store) fn heap_bytes(&self) -> usize {
         let (header, external_bytes) = match &self.0.header.header {
             BlockHeader::Inline(header) => (header, 0),
-            BlockHeader::External(external) => (&external.header, external_bytes(&external.value)),
+            _ => (self.header(), external_bytes(self.external_value())),
         };
         let writer_bytes = if header.writer == WRITER_IN_BLOCK { 0 } else { WORD_BYTES };
         HEAD_BYTES + writer_bytes + self.0.slice.len() + external_bytes
@@ -488,7 +535,7 @@ impl StoredRecord {
     }
 
     /// As [`Self::mark_observed`], for a lookup of its key.
-    pub(super) fn mark_read(&self) {
+    pub(in crate::store) fn mark_read(&self) {
         if !self.has_flag(READ) {
             self.set_flag(OBSERVED | READ);
         }
@@ -571,14 +618,15 @@ impl fmt::Debug for StoredRecord {
             .field("version", &self.version())
             .field("expires_at", &self.expires_at())
             .field("key_bytes", &self.key().len())
-            .field("value_bytes", &self.value().map(ValueRef::byte_len))
+            .field("value_bytes", &self.info().map(|info| info.bytes))
             .finish()
     }
 }
 
-/// The memory that a record keeps alive for a value outside its block.
+/// The memory that a record keeps alive for a value outside its block, or else for its stub.
 #[cold]
-fn external_bytes(value: &Value) -> usize {
+fn external_bytes(value: Option<&Value>) -> usize {
+    let Some(value) = value else { return size_of::<Stub>() };
     let bytes = value.as_ref().byte_len();
     size_of::<ExternalValue>() + if matches!(value, Value::Tree(_)) { bytes.min(UNSHARED_TREE_BYTES) } else { bytes }
 }

@@ -156,6 +156,7 @@ impl SlotTable {
                 let prior = Prior { version, live: newest.is_live(context.now) };
                 let expired = expired_fields_in(newest, context.now);
                 context.commit_rules.expired_fields.note(expired, Some(&record), context.now);
+                let record = context.commit_rules.cold.to_stored(record);
                 let had_value = self.stats.remove(newest, version, &mut self.extras);
                 if context.keeps(&record) {
                     let entry = NewEntry::of_newest(&record);
@@ -177,6 +178,7 @@ impl SlotTable {
                 let record = make(flush_marker.max(self.gc_version()), None)?;
                 if context.keeps(&record) {
                     context.note_change(None, &record);
+                    let record = context.commit_rules.cold.to_stored(record);
                     let entry = NewEntry::of_newest(&record);
                     let has_value = self.stats.add(&record, entry.version, &mut self.extras);
                     context.max_hlc.raise(entry.version);

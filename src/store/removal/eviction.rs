@@ -10,7 +10,7 @@ use super::frequency::FrequencySketch;
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
-use crate::store::records::memory::record_memory;
+use crate::store::records::memory::{data_bytes, movable_bytes, record_memory, used_bytes};
 use crate::store::records::record::StoredRecord;
 use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::SlotTable;
@@ -18,10 +18,22 @@ use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::Version;
 
+/// The memory of all keys.
+#[derive(Default)]
+pub(in crate::store) struct KeyMemory {
+    bytes: AtomicUsize,
+    /// What would be freed of it if all values moved to the disk that can.
+    movable_bytes: AtomicUsize,
+    /// What they have on disk.
+    pub(in crate::store) cold_bytes: AtomicUsize,
+}
+
 /// A slot's share of the memory of all keys.
 pub(in crate::store) struct SlotUsage {
     bytes: usize,
-    total: Arc<AtomicUsize>,
+    movable_bytes: usize,
+    cold_bytes: usize,
+    total: Arc<KeyMemory>,
     tombstone_bytes: usize,
     tombstones_total: Arc<AtomicUsize>,
 }
@@ -31,14 +43,28 @@ impl SlotUsage {
     pub(in crate::store) fn add(&mut self, record: &StoredRecord) {
         let bytes = used_bytes(record);
         self.bytes += bytes;
-        self.total.fetch_add(bytes, Ordering::Relaxed);
+        self.total.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if let movable @ 1.. = movable_bytes(record, bytes) {
+            self.movable_bytes += movable;
+            self.total.movable_bytes.fetch_add(movable, Ordering::Relaxed);
+        } else if let Some(stub) = record.stub() {
+            self.cold_bytes += stub.encoded_bytes();
+            self.total.cold_bytes.fetch_add(stub.encoded_bytes(), Ordering::Relaxed);
+        }
     }
 
     #[inline(never)]
     pub(in crate::store) fn remove(&mut self, record: &StoredRecord) {
         let bytes = used_bytes(record);
         self.bytes -= bytes;
-        self.total.fetch_sub(bytes, Ordering::Relaxed);
+        self.total.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if let movable @ 1.. = movable_bytes(record, bytes) {
+            self.movable_bytes -= movable;
+            self.total.movable_bytes.fetch_sub(movable, Ordering::Relaxed);
+        } else if let Some(stub) = record.stub() {
+            self.cold_bytes -= stub.encoded_bytes();
+            self.total.cold_bytes.fetch_sub(stub.encoded_bytes(), Ordering::Relaxed);
+        }
     }
 
     /// Counts a tombstone that comes (1) or goes (-1).
@@ -55,14 +81,10 @@ impl SlotUsage {
 
     pub(in crate::store) fn clear(&mut self) {
         self.tombstones_total.fetch_sub(std::mem::take(&mut self.tombstone_bytes), Ordering::Relaxed);
-        self.total.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+        self.total.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+        self.total.movable_bytes.fetch_sub(std::mem::take(&mut self.movable_bytes), Ordering::Relaxed);
+        self.total.cold_bytes.fetch_sub(std::mem::take(&mut self.cold_bytes), Ordering::Relaxed);
     }
-}
-
-/// The memory of a record with a value.
-pub(super) fn used_bytes(record: &StoredRecord) -> usize {
-    let Some(value) = record.value() else { return 0 };
-    record_memory(record.key().len(), value, record.expires_at().is_some())
 }
 
 fn tombstone_bytes(tombstone: &StoredRecord) -> usize {
@@ -118,8 +140,15 @@ impl LocalKvStore {
             let table = &mut *cell.lock();
             if table.extras.usage().is_none() {
                 let (total, tombstones_total) =
-                    (Arc::clone(&self.used_bytes), Arc::clone(&self.commit_rules.tombstone_bytes));
-                let mut usage = SlotUsage { bytes: 0, total, tombstone_bytes: 0, tombstones_total };
+                    (Arc::clone(&self.key_memory), Arc::clone(&self.commit_rules.tombstone_bytes));
+                let mut usage = SlotUsage {
+                    bytes: 0,
+                    movable_bytes: 0,
+                    cold_bytes: 0,
+                    total,
+                    tombstone_bytes: 0,
+                    tombstones_total,
+                };
                 for record in table.records.iter() {
                     match record.is_tombstone() {
                         true => usage.count_tombstone(record, 1),
@@ -160,7 +189,12 @@ impl LocalKvStore {
     /// The memory of all keys that have values; 0 if the node has never had a limit.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
-        self.used_bytes.load(Ordering::Relaxed)
+        self.key_memory.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The part of that which values could free by moving to the disk.
+    pub(crate) fn movable_bytes(&self) -> usize {
+        self.key_memory.movable_bytes.load(Ordering::Relaxed)
     }
 
     /// The memory of all tombstones; 0 if the node has never had a limit.
@@ -169,12 +203,12 @@ impl LocalKvStore {
         self.commit_rules.tombstone_bytes.load(Ordering::Relaxed)
     }
 
-    /// The memory of the keys of a slot. A node that has never had a limit estimates it from a few of them.
+    /// The memory of the keys of a slot, with their cold values. A node that has never had a limit estimates it from a few of them.
     pub fn slot_bytes(&self, slot: Slot) -> usize {
         const SAMPLES: usize = 8;
         let table = &mut *self.slots[slot.as_usize()].lock();
-        let (counted, records) = (table.extras.usage().map(|usage| usage.bytes), &table.records);
-        let sampled = || records.iter().take(SAMPLES).map(used_bytes).sum::<usize>();
+        let (counted, records) = (table.extras.usage().map(|usage| usage.bytes + usage.cold_bytes), &table.records);
+        let sampled = || records.iter().take(SAMPLES).map(data_bytes).sum::<usize>();
         counted.unwrap_or_else(|| sampled() * records.len() / records.len().clamp(1, SAMPLES))
     }
 
@@ -222,7 +256,7 @@ impl LocalKvStore {
                 && (takes_tombstones || !record.is_tombstone())
                 && Database::of(record.key()) != Database::INTERNAL
             {
-                let bytes = if record.is_tombstone() { tombstone_bytes(record) } else { used_bytes(record) };
+                let bytes = if record.is_tombstone() { tombstone_bytes(record) } else { data_bytes(record) };
                 let (version, reads) = (record.version(), Self::reads(&table, record, now));
                 found.push(Candidate { slot, record: record.clone(), version, bytes, reads });
             }

@@ -14,6 +14,7 @@ use crate::ring::Slot;
 use crate::store::LocalKvStore;
 use crate::store::changes::change::Cause;
 use crate::store::changes::entry::Entry;
+use crate::store::records::memory::used_bytes;
 use crate::store::records::slot_table::{DroppedRecords, SlotTable};
 use crate::version::{Hlc, Version};
 
@@ -147,7 +148,7 @@ impl LocalKvStore {
         let visited = table.evict_page(horizon, &self.hash_state, &mut dropped);
         self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
         self.note_dropped(&table, &dropped, Cause::Eviction);
-        let bytes = dropped.iter().map(super::eviction::used_bytes).sum();
+        let bytes = dropped.iter().map(used_bytes).sum();
         EvictedPage {
             visited,
             bytes,

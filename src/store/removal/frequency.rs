@@ -43,6 +43,11 @@ impl FrequencySketch {
         counted.saturating_sub(decay(self.minute, now)).max(initial)
     }
 
+    /// Whether the counter of a key is above that of a new one.
+    pub(in crate::store) fn is_read_often(&self, key: &[u8], now: UnixMs) -> bool {
+        self.estimate(key, UnixMs(0), now) > INITIAL
+    }
+
     /// Counts a read of one of so many `keys`.
     pub(in crate::store) fn count(&mut self, key: &[u8], written_at: UnixMs, now: UnixMs, keys: usize) {
         let steps = decay(self.minute, now);

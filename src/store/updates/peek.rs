@@ -25,14 +25,21 @@ impl LocalKvStore {
         self.slots[slot.as_usize()].lock().newest(self.hashed(key)).filter(|record| record.is_live(now)).cloned()
     }
 
+    /// The same, if its value would have to be read from the disk.
+    #[inline]
+    pub(crate) fn peek_unloaded(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<StoredRecord> {
+        let table = self.slots[slot.as_usize()].lock();
+        table.newest(self.hashed(key)).filter(|record| record.unloaded().is_some() && record.is_live(now)).cloned()
+    }
+
     /// The wanted keys of the page that begins at `from`. Their records and tombstones count as read.
     pub(crate) fn list(&self, from: ScanPosition, now: UnixMs, is_wanted: impl Fn(&[u8]) -> bool) -> KeyPage {
         let table = self.slots[from.slot().as_usize()].lock();
         let page = table.records.page(position_of_hash(from.hash()));
         let entry = |record: &StoredRecord| {
             record.mark_observed();
-            let value = record.value().filter(|_| record.is_live(now))?;
-            Some((Bytes::copy_from_slice(record.key()), value.kind()))
+            let info = record.info().filter(|_| record.is_live(now))?;
+            Some((Bytes::copy_from_slice(record.key()), info.kind))
         };
         KeyPage {
             keys: page.records.into_iter().filter(|record| is_wanted(record.key())).filter_map(entry).collect(),

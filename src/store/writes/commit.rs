@@ -16,7 +16,7 @@ use crate::store::changes::observers::Observers;
 use crate::store::records::max_hlc::MaxHlc;
 use crate::store::records::record::StoredRecord;
 use crate::store::removal::expired_fields::ExpiredFields;
-use crate::store::{LocalKvStore, StoreOptions};
+use crate::store::{ColdValues, LocalKvStore, StoreOptions};
 use crate::time::{LastClockStep, UnixMs};
 use crate::version::{Hlc, Version};
 
@@ -31,6 +31,7 @@ pub(in crate::store) struct CommitRules {
     /// Where changes are noted if the node has a disk.
     pub(in crate::store) journal: Option<Arc<Journal>>,
     pub(in crate::store) observers: Observers,
+    pub(in crate::store) cold: ColdValues,
     pub(in crate::store) expired_fields: ExpiredFields,
     /// Memory of the tombstones that replicated keys leave, once it is counted.
     pub(in crate::store) tombstone_bytes: Arc<AtomicUsize>,
@@ -61,6 +62,7 @@ impl CommitRules {
             watermarks: Watermarks::new(options.nodes),
             journal: None,
             observers: Observers::default(),
+            cold: ColdValues::default(),
             expired_fields: ExpiredFields::default(),
             tombstone_bytes: Arc::default(),
             locally_committed: AtomicU64::new(0),

@@ -36,7 +36,7 @@ impl TestNode {
         let clock = WallClock::Simulated(SimulatedClock::new(UnixMs(1_700_000_000_000), Instant::now()));
         let replica = Replica::new(cluster, NodeNumber(0), clock);
         let config = DiskConfig { appendonly, ..disk_config(AppendFsync::Always) };
-        let (local, writer) = Node::restore(replica, None, Some((Box::new(directory.clone()), config)))?;
+        let (local, writer) = Node::restore(replica, None, Some((Box::new(directory.clone()), config)), 0)?;
         Ok(Self { local, writer: writer.unwrap() })
     }
 

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod cluster_id;
+mod cold;
 mod eviction;
 mod files;
 mod format_3;

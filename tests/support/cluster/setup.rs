@@ -24,6 +24,8 @@ pub(crate) struct Setup {
     /// Bytes of hints that each node keeps for each peer.
     pub(crate) hint_bytes_max: usize,
     pub(crate) tombstone_bytes_max: usize,
+    pub(crate) maxmemory: u64,
+    pub(crate) cold_bytes_max: u64,
     /// How far each node's clock is off, in milliseconds.
     pub(crate) skews_ms: Vec<i64>,
     /// Nodes that act as the release before this one.
@@ -63,6 +65,8 @@ impl Setup {
             seed: 1,
             hint_bytes_max: 1 << 20,
             tombstone_bytes_max: ServerConfig::default().tombstone_bytes_max,
+            maxmemory: 0,
+            cold_bytes_max: 0,
             skews_ms,
             old_release: BTreeSet::new(),
             fast_paths: FastPaths::ALL,
@@ -144,6 +148,8 @@ impl Setup {
             settings: ServerConfig {
                 hint_bytes_max: self.hint_bytes_max,
                 tombstone_bytes_max: self.tombstone_bytes_max,
+                maxmemory: self.maxmemory,
+                cold_bytes_max: self.cold_bytes_max,
                 anti_entropy_interval_ms: self.anti_entropy.unwrap_or_default().as_millis().try_into().unwrap(),
                 ..ServerConfig::default()
             },

@@ -116,12 +116,12 @@ pub(in crate::command::admin) async fn fetch_settings(server: &Server) -> usize 
 }
 
 /// `configured` with the settings of the cluster in `directory`. A node needs them before it opens its data, because a log
-/// that is switched on later holds no write until a snapshot is done.
-pub(crate) fn disk_settings(
+/// that is switched on later holds no write until a snapshot is done, and the data may not fit into memory.
+pub(crate) fn storage_settings(
     directory: Arc<dyn SmallFiles>,
     configured: DiskConfig,
     own: &ServerConfig,
-) -> Result<DiskConfig, SettingsFileError> {
+) -> Result<ServerConfig, SettingsFileError> {
     let table = SettingsTable::default();
     table.load(directory)?;
     let (_, entries) = table.snapshot();
@@ -130,9 +130,11 @@ pub(crate) fn disk_settings(
     config.server.appendonly = Some(configured.appendonly);
     config.server.appendfsync = configured.appendfsync;
     config.server.save = configured.save;
-    for setting in
-        Setting::all().filter(|setting| setting.effect == Effect::Disk && !own.ignores_cluster_value(setting))
-    {
+    config.server.maxmemory = own.maxmemory;
+    config.server.cold_bytes_max = own.cold_bytes_max;
+    for setting in Setting::all().filter(|setting| {
+        matches!(setting.effect, Effect::Disk | Effect::MemoryLimit) && !own.ignores_cluster_value(setting)
+    }) {
         let Some(Entry { value: Some(value), .. }) = entries.get(setting.key) else { continue };
         let mut next = config.clone();
         // `load_settings` reports a value that cannot be used.
@@ -140,7 +142,7 @@ pub(crate) fn disk_settings(
             config = next;
         }
     }
-    Ok(config.server.disk().expect("it has a directory"))
+    Ok(config.server)
 }
 
 /// Puts the settings in the directory of a node in force, before it serves.

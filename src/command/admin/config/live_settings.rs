@@ -51,6 +51,7 @@ pub(in crate::command::admin) fn hand_out(
     replica.limits.script_ms.store(new.script_time_limit_ms, Ordering::Relaxed);
     replica.limits.script_bytes.store(new.script_memory_bytes_max, Ordering::Relaxed);
     replica.value_cache.set_bytes_max(new.value_cache_bytes_max);
+    replica.store.cold().set_bytes_max(new.cold_bytes_max);
     clients.memory.set_limit(new.maxmemory_clients.bytes(new.maxmemory));
     metrics.slow_log.set_slower_than(new.slowlog_log_slower_than);
     metrics.slow_log.set_len_max(new.slowlog_max_len);

@@ -8,7 +8,7 @@ use parking_lot::MutexGuard;
 
 use crate::command::server::Server;
 use crate::config::{ClientView, Effect, LoadedConfig, MaxmemoryPolicy, ServerConfig, Setting, Source, TlsConfig};
-use crate::node::Node;
+use crate::node::{Memory, Node};
 use crate::tls::Tls;
 use crate::util::task;
 
@@ -62,6 +62,7 @@ impl<'a> SettingsChange<'a> {
                 return Err(format!("{TOO_MANY_CLIENTS}, try with {granted}"));
             }
         }
+        self.check_cold_values(&next.server)?;
         self.new = next;
         self.effects.push(setting.effect);
         Ok(())
@@ -73,12 +74,33 @@ impl<'a> SettingsChange<'a> {
         if obstacle(self.server, setting).is_some() {
             return;
         }
-        setting
-            .copy(&LoadedConfig { cluster: replica.config.first().clone(), server: settings.clone() }, &mut self.new);
+        let mut next = self.new.clone();
+        setting.copy(&LoadedConfig { cluster: replica.config.first().clone(), server: settings.clone() }, &mut next);
+        if let Err(reason) = self.check_cold_values(&next.server) {
+            tracing::error!(reason, "{} keeps its value at this node", setting.key);
+            return;
+        }
+        self.new = next;
         if setting.effect == Effect::OpenFiles {
             self.new.server.max_clients = self.reserve_files(settings.max_clients);
         }
         self.effects.push(setting.effect);
+    }
+
+    /// Refuses a new `cold_bytes_max` if the node has no disk for it, or if its keys would no longer fit.
+    fn check_cold_values(&self, next: &ServerConfig) -> Result<(), String> {
+        let (before, store) = (self.new.server.cold_bytes_max, &self.server.replica.store);
+        if next.cold_bytes_max > before && self.server.node.persistence.disk().is_none() {
+            return Err(NO_DIRECTORY.to_owned());
+        }
+        let needed = (store.used_bytes() + store.cold().bytes()) as u64;
+        let room = (Memory::key_share(next.maxmemory) as u64).saturating_add(next.cold_bytes_max);
+        if next.cold_bytes_max < before && next.maxmemory > 0 && store.cold().has_any() && needed > room {
+            return Err(format!(
+                "the keys take {needed} bytes, and this would leave {room}: delete keys or raise maxmemory first"
+            ));
+        }
+        Ok(())
     }
 
     /// The settings as they will be.

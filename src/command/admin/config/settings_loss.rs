@@ -36,8 +36,11 @@ fn of_memory(server: &Server, old: &LoadedConfig, new: &LoadedConfig) -> Option<
     if limit < MEMORY_BYTES_MIN {
         return Some(format!("a maxmemory of {limit} bytes has no room for keys (a unit such as gb may be missing)"));
     }
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let room = limit - Memory::process_share(limit);
+    let store = &server.replica.store;
+    let on_disk = usize::try_from(new.server.cold_bytes_max)
+        .unwrap_or(usize::MAX)
+        .min(store.cold().bytes() + store.movable_bytes());
+    let room = Memory::key_share(limit).saturating_add(on_disk);
     let held: usize = Slot::all().map(|slot| server.replica.store.slot_bytes(slot)).sum();
     is_most(held.saturating_sub(room), held)
         .then(|| format!("maxmemory would leave {room} bytes for keys that take {held} bytes"))

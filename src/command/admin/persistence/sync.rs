@@ -14,11 +14,14 @@ use crate::command::server::Server;
 use crate::command::services::scripting::functions::replication;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange};
 use crate::database::{Database, name_of};
+use crate::node::{Loaded, Unloaded};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::rdb;
 use crate::replica::Replica;
 use crate::ring::{ScanPosition, Slot};
 use crate::time::UnixMs;
+use crate::util::job::NO_ROOM;
+use crate::util::lanes::Owner;
 use crate::util::sort;
 use crate::value::Value;
 use crate::version::Version;
@@ -120,6 +123,7 @@ impl RdbStream {
             self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
             sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
         }
+        let _loaded = self.load_next(coordinator).await?;
         let found = match self.is_own_copy {
             true => self.read_own(&coordinator.replica),
             false => self.read_some(coordinator).await.map_err(io::Error::other)?,
@@ -137,6 +141,22 @@ impl RdbStream {
         };
         let writer = if bytes < SLOW_BYTES { encode() } else { crate::util::task::spawn_blocking(encode).await? }?;
         Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
+    }
+
+    /// Loads the cold values of the next piece.
+    async fn load_next(&self, coordinator: &ConsistentHashingKvStore) -> io::Result<Loaded> {
+        let (replica, memory) = (&coordinator.replica, &coordinator.node.memory);
+        let (mut values, now) = (Unloaded::default(), replica.wall.now());
+        for (key, _) in self.listed.iter().rev().take_while(|_| replica.store.cold().has_any()) {
+            values.add(&replica.store, Slot::of_key(key), key, now);
+            if values.bytes() >= PIECE_BYTES {
+                break;
+            }
+        }
+        if values.try_load(memory) {
+            return Ok(Loaded::default());
+        }
+        values.load(memory, Owner::Unknown).await.ok_or_else(|| io::Error::other(NO_ROOM))
     }
 
     /// Reads some of the listed keys as this node has them, also if their writes may still be reverted.

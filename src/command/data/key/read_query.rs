@@ -59,7 +59,7 @@ impl ReadQuery {
     }
 
     /// Whether the summary of a value is enough for the reply.
-    pub(super) fn is_brief(self) -> bool {
+    pub(in crate::command) fn is_brief(self) -> bool {
         !matches!(self, Self::Value | Self::ValueOrNil | Self::Part(_) | Self::Payload(_) | Self::Encoding)
     }
 
@@ -90,11 +90,19 @@ impl ReadQuery {
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "a call would cost each GET one percent")]
 pub(crate) fn reply_from_store(query: ReadQuery, lookup: Lookup<'_>, protocol: Protocol, out: &mut Vec<u8>) {
-    if let (true, Some(value)) = (query.wants_string(), lookup.live().and_then(StoredRecord::string)) {
+    if query.wants_string()
+        && let Some(value) = lookup.live().and_then(StoredRecord::string)
+    {
         return reply::bulk(out, value);
     }
     match lookup {
         Lookup::Missing | Lookup::Tombstone { .. } => write_reply(query, None, protocol, out),
+        Lookup::Live(record)
+            if let Some(stub) = record.stub()
+                && query.is_brief() =>
+        {
+            write_metadata(query, (stub.info().kind, stub.info().bytes), record.expires_at(), protocol, out);
+        }
         Lookup::Live(record) => {
             write_reply(query, record.value().map(|value| (value, record.expires_at())), protocol, out);
         }

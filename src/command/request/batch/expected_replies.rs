@@ -78,7 +78,10 @@ pub(crate) fn stored_bytes(command: CommandId, update: &Update, replica: &Replic
         | Id::XAutoClaim => true,
         _ => matches!(update.action, Action::Script(_) | Action::Transaction(_)),
     };
-    let size = |key: &[u8]| Some(replica.likely_record(Slot::of_key(key), key, now)?.value()?.element_len());
+    let size = |key: &[u8]| {
+        let record = replica.likely_record(Slot::of_key(key), key, now)?;
+        Some(if record.unloaded().is_some() { record.value_bytes() } else { record.value()?.element_len() })
+    };
     let is_kept = || replica.topology.replicas(update.slot).contains(replica.number);
     returns_data.then(|| update.keys.iter().take(KEYS_MAX).filter_map(|key| size(key)).fold(is_kept().into(), Ord::max))
 }

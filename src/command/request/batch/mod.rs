@@ -27,6 +27,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, Request, Requests};
+use crate::command::request::cold_values::ColdWait;
 use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcomes, PendingPublish, Update, WrittenSlots,
 };
@@ -130,6 +131,7 @@ pub struct RequestBatch {
     pub(crate) hold: Option<Hold>,
     /// Whether the batch has ended at one of them.
     pub(crate) is_held: bool,
+    pub(crate) cold: ColdWait,
     /// Queries whose keys are among the reads, and then their replies.
     pub(in crate::command) queries: Vec<Update>,
     pub(in crate::command) query_replies: VecDeque<EncodedReply>,

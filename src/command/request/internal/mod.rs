@@ -1,5 +1,6 @@
 //! Commands that nodes send to each other.
 
+pub(super) mod needed_values;
 pub(in crate::command) mod peer_commands;
 pub(in crate::command) mod rejected_peers;
 mod slow_deltas;

@@ -16,10 +16,9 @@ use crate::flush::MarkerSet;
 use crate::rdb;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
-use crate::store::{Capture, CaptureReader, Position, RecordMeta, StoredRecord};
+use crate::store::{Capture, CaptureReader, Position, RecordMeta, StoredRecord, Stub};
 use crate::time::UnixMs;
 use crate::util::task;
-use crate::value::ValueRef;
 use crate::version::{Incarnation, Version};
 
 /// After a pause, clients are served for this many times as long before the next one.
@@ -256,14 +255,15 @@ impl Open {
 
     fn dump(&mut self, replica: &Replica, name: Version, keys: &[Bytes]) -> Option<Answer> {
         let records = CaptureReader(&replica.store).records(&self.capture, keys)?;
-        let size: usize = records.iter().flatten().filter_map(StoredRecord::value).map(ValueRef::byte_len).sum();
+        let size: usize = records.iter().flatten().map(StoredRecord::value_bytes).sum();
+        let is_quick = size <= CHUNK_BYTES && records.iter().flatten().all(|record| record.unloaded().is_none());
         let bytes = Arc::new(OnceLock::new());
         self.dump = Some((name, Arc::clone(&bytes)));
         let now = replica.wall.now();
         let encode = move || {
             bytes.get_or_init(|| dump_all(&records, now));
         };
-        if size <= CHUNK_BYTES {
+        if is_quick {
             encode();
         } else {
             task::spawn_blocking(encode);
@@ -295,10 +295,11 @@ fn has_intents(replica: &Replica) -> bool {
 
 fn dump_all(records: &[Option<StoredRecord>], now: UnixMs) -> Bytes {
     let dump = |record: &StoredRecord| {
-        let value = record.to_value()?.without_expired_fields(now)?;
+        let value = record.to_value_once()?.without_expired_fields(now)?;
         let payload = rdb::dump(value.as_ref()).into();
         Some(Dumped { version: record.version(), expires_at: record.expires_at(), payload })
     };
+    records.iter().flatten().filter_map(StoredRecord::unloaded).for_each(Stub::announce_load);
     let mut out = Vec::new();
     for record in records {
         record.as_ref().filter(|record| record.is_live(now)).and_then(dump).unwrap_or_default().encode(&mut out);

@@ -349,7 +349,7 @@ impl Follower {
             }
         }
         if !copies.is_empty() {
-            copies.retain(|own| own.value().is_some());
+            copies.retain(|own| !own.is_tombstone() && own.stub().is_none());
             self.change(true, |content| copies.into_iter().for_each(|own| content.index.share(own))).await;
         }
         if unread.is_empty() {

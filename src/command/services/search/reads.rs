@@ -10,10 +10,11 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::record::Record;
 use crate::ring::Slot;
-use crate::store::{Lookup, NewValue, StoredRecord};
+use crate::store::{Lookup, NewValue, StoredRecord, Stub};
 use crate::topology::Quorum;
-use crate::util::task::{boxed, join_all};
-use crate::value::{Kind, ValueRef};
+use crate::util::lanes::Lane;
+use crate::util::task::{boxed, join_all, off_thread};
+use crate::value::Kind;
 use crate::version::Version;
 
 /// How often a large value is fetched from another node, while it keeps changing.
@@ -40,7 +41,7 @@ pub(super) async fn read(
     let (permit, now) = (is_only_replica.then(|| replica.topology.try_permit()).flatten(), replica.wall.now());
     for key in keys {
         let slot = Slot::of_key(&key);
-        let is_wanted = |record: &&StoredRecord| record.value().map(ValueRef::kind) == Some(kind);
+        let is_wanted = |record: &&StoredRecord| record.info().is_some_and(|info| info.kind == kind);
         let copy =
             |lookup: Lookup<'_>| (lookup.version().unwrap_or_default(), lookup.live().filter(is_wanted).cloned());
         let may_read_own = permit.is_some() && coordinator.is_replica(slot) && replica.may_serve_reads(slot);
@@ -59,7 +60,24 @@ pub(super) async fn read(
     for read in join_all(by_shard.values().map(|reads| boxed(read_shard(coordinator, reads, kind))).collect()).await {
         found.extend(read?);
     }
+    if found.iter().filter_map(|found| found.record.as_ref()).any(|(record, _)| record.stub().is_some()) {
+        found = off_thread(Lane::Indexes, || copy_cold_values(found)).await;
+    }
     Ok(found)
+}
+
+/// Puts a copy in the place of each stub. So a search never waits for the disk, and the index counts the memory of the value.
+fn copy_cold_values(mut found: Vec<Found>) -> Vec<Found> {
+    found.iter().filter_map(|found| found.record.as_ref()?.0.unloaded()).for_each(Stub::announce_load);
+    for (record, is_copy) in found.iter_mut().filter_map(|found| found.record.as_mut()) {
+        if record.stub().is_some() {
+            let value = record.to_value_once();
+            let content = Record::new(record.key(), value.as_ref().map(NewValue::from), record.expires_at());
+            *record = StoredRecord::detached(content, record.version());
+            *is_copy = true;
+        }
+    }
+    found
 }
 
 async fn read_shard(
@@ -111,7 +129,7 @@ fn to_found(
         return Some(Found { key, slot, version, record: None });
     };
     let record =
-        match (coordinator.replica.store.record_at(slot, &key, version).filter(|own| own.value().is_some()), value) {
+        match (coordinator.replica.store.record_at(slot, &key, version).filter(|own| !own.is_tombstone()), value) {
             (Some(own), _) => (own, false),
             (None, ReadValue::Whole(value)) => (
                 StoredRecord::detached(Record { key: &key, value: Some(NewValue::from(&value)), expires_at }, version),

@@ -67,17 +67,14 @@ impl IndexRoom {
 
     /// How many of these keys are indexed next: at least one.
     pub(super) fn piece_len(&self, keys: &[(Bytes, Version)]) -> usize {
-        if !self.node.memory.evicts() {
+        if !self.node.memory.evicts() && !self.node.replica.store.cold().has_any() {
             return keys.len();
         }
         let (store, now) = (&self.node.replica.store, self.node.replica.wall.now());
         let bytes_max = self.node.memory.index_room(IndexStage::Built) / PIECE_DIVISOR;
         let mut bytes = 0;
         let fills_piece = |(key, _): &(Bytes, _)| {
-            bytes += store
-                .peek(Slot::of_key(key), key, now)
-                .and_then(|record| Some(record.value()?.byte_len()))
-                .unwrap_or(0);
+            bytes += store.peek(Slot::of_key(key), key, now).map_or(0, |record| record.value_bytes());
             bytes >= bytes_max
         };
         keys.iter().position(fills_piece).map_or(keys.len(), |last| last + 1)

@@ -81,6 +81,8 @@ pub(in crate::command) struct TransactionContext<'a> {
     listed_bytes: usize,
     /// The replies and the large results of its commands so far.
     produced_bytes: usize,
+    /// The cold values of the keys that it was not given.
+    cold_bytes: usize,
     /// It runs since the first script began.
     stopwatch: Option<Stopwatch>,
     /// By which SCRIPT KILL ends its scripts.
@@ -128,6 +130,7 @@ impl<'a> TransactionContext<'a> {
             published_bytes: 0,
             listed_bytes: 0,
             produced_bytes: 0,
+            cold_bytes: 0,
             stopwatch: None,
             kill_switch: None,
             has_read_clock: false,
@@ -309,6 +312,7 @@ impl<'a> TransactionContext<'a> {
         let source = match scope.group.and_then(|group| group.get(key)) {
             Some(key) => Source::Group(key),
             None => match self.guess(scope, key).ok()? {
+                Guess::Likely(Some(record)) if record.stub().is_some() && !self.may_load(&record) => return None,
                 Guess::Likely(record) => record.map_or_else(|| Source::Absent(key.into()), Source::Own),
                 Guess::StandIn(record) => Source::StandIn(Box::new((key.into(), record))),
             },

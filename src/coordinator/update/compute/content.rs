@@ -70,6 +70,12 @@ impl SharedContent {
         }
     }
 
+    /// Whether there is such a value. This never reads one from the disk.
+    #[inline]
+    pub(in crate::coordinator::update) fn is_live(&self, now: UnixMs) -> bool {
+        if let Self::Record(record) = self { record.is_live(now) } else { self.live(now).is_some() }
+    }
+
     #[cold]
     fn read_pooled(&self) -> (ValueRef<'_>, Option<UnixMs>) {
         let &Self::Pooled { ref pool, at, is_string, expires } = self else { unreachable!("its callers have checked") };

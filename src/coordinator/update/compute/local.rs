@@ -14,12 +14,13 @@ use crate::coordinator::update::UpdateRef;
 use crate::coordinator::update::request::result::{CONTENDED, KILLED, failed, refused_with};
 use crate::coordinator::{Action, QuorumError, Seen, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, UpdateContext};
-use crate::node::DISK_UNWELL;
+use crate::node::{DISK_UNWELL, Unloaded};
 use crate::peer::{Reason, UpdateResult};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::{FurtherSlots, KeyEditor, NewValue, StoredRecord, ascending_slots};
 use crate::time::UnixMs;
+use crate::util::job::NO_ROOM;
 use crate::util::task::block_on;
 use crate::value::ValueRef;
 use crate::version::Version;
@@ -151,6 +152,9 @@ impl UpdateEngine {
             }
             if dropped.is_too_slow() || !self.replica.topology.is_unreplicated() {
                 return LocalResult::NotHere;
+            }
+            if !Unloaded::fit(&self.coordinator.node.memory, &dropped.more_keys, now) {
+                return LocalResult::Failed(Box::new(refused_with(NO_ROOM)));
             }
             drop(keys);
             more_keys.extend(dropped.more_keys);

@@ -14,6 +14,12 @@ use crate::value::limits::in_place_bytes_max;
 use crate::value::{Value, ValueRef};
 use crate::version::Version;
 
+/// Whether an update looks at the values of its keys. Keyspace events are made by comparing with them.
+#[cold]
+pub(in crate::coordinator::update) fn needs_values(engine: &UpdateEngine, update: &Update) -> bool {
+    !update.traits.contains(Traits::IGNORES_VALUES) || engine.coordinator.node.subscriptions.events.active().is_some()
+}
+
 /// A key's value after the updates so far.
 pub(in crate::coordinator::update) struct WorkingCopy {
     pub(in crate::coordinator::update) content: SharedContent,
@@ -38,6 +44,18 @@ impl WorkingCopy {
     pub(in crate::coordinator::update) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         let (value, expires_at) = self.content.live(now)?;
         Some(CurrentValue { value, expires_at, version: self.shown_version() })
+    }
+
+    /// The same for this update. If it ignores values, an empty one stands for one that is on disk.
+    #[inline]
+    pub(super) fn current_for(&self, engine: &UpdateEngine, update: &Update, now: UnixMs) -> Option<CurrentValue<'_>> {
+        match &self.content {
+            SharedContent::Record(record) if record.unloaded().is_some() && !needs_values(engine, update) => {
+                let (value, expires_at) = (ValueRef::String(b""), record.expires_at());
+                record.is_live(now).then_some(CurrentValue { value, expires_at, version: self.shown_version() })
+            }
+            _ => self.current(now),
+        }
     }
 
     /// The ballot may not be drawn yet. To a WATCH, any other version than the first is a change.
@@ -101,7 +119,7 @@ impl WorkingCopy {
                 engine.executor.run(None, &mut context, None);
                 return context.into();
             }
-            engine.run_on(borrowed, &[self.current(now)], scope, now, out)
+            engine.run_on(borrowed, &[self.current_for(engine, update, now)], scope, now, out)
         })
     }
 }

@@ -22,6 +22,7 @@ use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::{Action, Traits, Update, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, Interruption};
 use crate::mutation::{Mutation, is_on};
+use crate::node::Unloaded;
 use crate::peer::ChangedSlots;
 use crate::pubsub::OwnedMessage;
 use crate::replica::Charge;
@@ -29,6 +30,7 @@ use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
 use crate::util::allocator::release_freed_memory;
+use crate::util::job::NO_ROOM;
 use crate::util::name_index::NameIndex;
 use crate::util::working_memory::SMALL_BYTES;
 use crate::value::ValueRef;
@@ -333,6 +335,11 @@ impl Workspace {
                 return Err(Interruption::TooSlow);
             }
             let (has_ended, before) = (result.has_ended(), positions.len());
+            if !has_ended && !Unloaded::fit(&engine.coordinator.node.memory, &result.more_keys, now) {
+                replies.truncate(reply_at);
+                reply::error(replies, NO_ROOM);
+                return Ok(());
+            }
             self.keys.reserve((before + result.more_keys.len()).saturating_sub(self.keys.len()));
             positions.extend(result.more_keys.iter().map(|key| self.find_or_add(engine, key, scope.guesses)));
             if output.further_keys.is_empty() {
@@ -422,7 +429,8 @@ impl Workspace {
             return update.with_keys(&[], |update| engine.run_on(update, &[], scope, self.now, out));
         }
         let names: SmallVec<[&[u8]; 4]> = positions.iter().map(|&key| &*self.keys[key].name).collect();
-        let current: SmallVec<[_; 4]> = positions.iter().map(|&key| self.keys[key].copy.current(self.now)).collect();
+        let current: SmallVec<[_; 4]> =
+            positions.iter().map(|&key| self.keys[key].copy.current_for(engine, update, self.now)).collect();
         update.with_keys(&names, |update| engine.run_on(update, &current, scope, self.now, out))
     }
 
@@ -459,7 +467,7 @@ fn release_memory(keys: usize) {
 
 impl WorkspaceKey {
     fn new(name: Bytes, slot: Slot, copy: WorkingCopy, now: UnixMs) -> Self {
-        Self { name, slot, had_value: copy.current(now).is_some(), copy }
+        Self { name, slot, had_value: copy.content.is_live(now), copy }
     }
 
     /// The version of the value on which the outputs rest.

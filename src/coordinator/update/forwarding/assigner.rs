@@ -124,7 +124,7 @@ impl<'a> Assigner<'a> {
         let replica = self.replica;
         let now = replica.wall.now_at(self.now);
         let elsewhere = keys.iter().filter(|key| !replica.topology.replicas(Slot::of_key(key)).contains(node));
-        let bytes = |key: &Bytes| Some(replica.likely_record(Slot::of_key(key), key, now)?.value()?.byte_len());
+        let bytes = |key: &Bytes| Some(replica.likely_record(Slot::of_key(key), key, now)?.value_bytes());
         self.prefers_own
             && self.is_fit(node, keys)
             && elsewhere.clone().count() < keys.len()

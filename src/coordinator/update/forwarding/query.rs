@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Target;
+use crate::codec::reply::encoded_error;
 use crate::coordinator::Deadline;
 use crate::coordinator::update::recovery::forward_until_done;
 use crate::coordinator::update::request::Query;
@@ -18,11 +19,13 @@ use crate::coordinator::update::request::result::failed;
 use crate::coordinator::update::{Action, Executor, Update, UpdateEngine};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::handler::{CurrentValue, UpdateContext};
+use crate::node::Unloaded;
 use crate::peer::{ReadRecord, ReadValue, Reason, UpdateResult};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::util::job::Job;
+use crate::util::job::NO_ROOM;
 use crate::util::lanes::{Lane, Owner};
 use crate::util::working_memory::WorkingMemory;
 
@@ -132,6 +135,8 @@ impl UpdateEngine {
                 };
             if more_keys.is_empty() {
                 return Ok(Some(out));
+            } else if !Unloaded::fit(&self.coordinator.node.memory, &more_keys, now) {
+                return Ok(Some(encoded_error(&NO_ROOM)));
             }
             records.extend(self.coordinator.read_all(quorum, &more_keys).await?);
             query.keys.extend(more_keys);
@@ -161,6 +166,10 @@ impl UpdateEngine {
     /// The reply to a query that was forwarded, if this node's own copy has its version and it is quick.
     pub(in crate::coordinator::update) fn answer_from_own_copy(&self, update: &Update) -> Option<Bytes> {
         let (Action::Query(query), [key]) = (&update.action, &update.keys[..]) else { return None };
+        let store = &self.replica.store;
+        if store.cold().has_any() && store.peek_unloaded(update.slot, key, self.replica.wall.now()).is_some() {
+            return None;
+        }
         let value = self.replica.known_value(update.slot, key, query.version)?;
         // No query of a value's content depends on its expiry.
         let current = [Some(CurrentValue { value: value.as_ref(), expires_at: None, version: query.version })];

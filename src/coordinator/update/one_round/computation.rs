@@ -248,7 +248,9 @@ fn encode(replica: &Replica, key: &mut RoundKey) -> usize {
     key.is_large = !fits_in_hint(value.as_ref());
     if (bytes >= LONG_BYTES || key.is_large)
         && key.base.is_live
-        && let Some(before) = replica.store.value_at(key.slot, &key.name, key.base.version)
+        && let Some(record) = replica.store.record_at(key.slot, &key.name, key.base.version)
+        && record.unloaded().is_none()
+        && let Some(before) = record.to_value()
         && let Some(delta) = delta_of(&before, value)
     {
         bytes = delta.bytes.len();

@@ -18,4 +18,4 @@ mod tests;
 mod votes;
 
 pub(super) use missed_keys::MissedKeys;
-pub(super) use round::schedule;
+pub(super) use round::{next_groups, schedule};

@@ -19,6 +19,7 @@ use super::votes::{Decision, Vote};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::forwarding::assigner::{Assigner, allows_one_round};
+use crate::coordinator::update::proposer::cold_groups::ColdGroups;
 use crate::coordinator::update::proposer::key_limit::has_open;
 use crate::coordinator::update::proposer::queue::UpdateGroup;
 use crate::coordinator::update::proposer::queued_update::ReplyTo;
@@ -69,12 +70,28 @@ pub(in crate::coordinator::update) fn schedule(engine: &Arc<UpdateEngine>) {
     }
 }
 
+/// The groups that can start now. Those that wait for cold values get rounds of their own.
+pub(in crate::coordinator::update) fn next_groups(engine: &Arc<UpdateEngine>) -> Vec<UpdateGroup> {
+    let mut groups = engine.queues.next(engine.group_keys_max());
+    if engine.replica.store.cold().has_any() {
+        for cold in ColdGroups::take(engine, &mut groups) {
+            let engine = Arc::clone(engine);
+            tokio::spawn(task::boxed(async move {
+                if let Some((groups, _loaded)) = cold.load(&engine).await {
+                    run(&engine, groups, None).await;
+                }
+            }));
+        }
+    }
+    groups
+}
+
 /// Starts a round with these groups, or if there are none, with the next ones.
 fn spawn(engine: Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>) {
     tokio::spawn(async move {
         if groups.is_empty() {
             gather(|| engine.queues.submitted()).await;
-            groups = engine.queues.next(engine.group_keys_max());
+            groups = next_groups(&engine);
         }
         while groups.len() > GROUPS_MAX {
             spawn(Arc::clone(&engine), groups.split_off(groups.len() - GROUPS_MAX));

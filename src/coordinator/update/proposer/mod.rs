@@ -1,6 +1,7 @@
 //! The proposer of updates: carries out what this node's sessions and its peers send it, one round at a time for each
 //! key.
 
+pub(super) mod cold_groups;
 mod fairness;
 pub(super) mod key_limit;
 pub(super) mod message_order;
@@ -70,9 +71,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             threads.on_any(|| one_round::schedule(&engine));
         } else {
             let mut assigner = Assigner::new(&engine.coordinator, Instant::now());
-            groups.extend(
-                engine.queues.next(engine.group_keys_max()).into_iter().inspect(|group| _ = assigner.note_group(group)),
-            );
+            groups.extend(one_round::next_groups(&engine).into_iter().inspect(|group| _ = assigner.note_group(group)));
         }
         for (keys, cause) in unsettled {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());

@@ -20,6 +20,7 @@ use crate::peer::{DiskRequest, Exchange, ListedRecord, PeerMessage, PeerReply, P
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::util::sort;
+use crate::util::working_memory::POLL_INTERVAL;
 use crate::version::Hlc;
 
 /// A record that is only summed up counts as so many bytes of a reply, which bounds the work of one request.
@@ -55,6 +56,10 @@ impl Fetcher {
         let mut in_flight = VecDeque::new();
         loop {
             while plan.has_requests() && self.in_flight.has_room() && Instant::now() >= self.throttled_until {
+                if local.memory.wake_cooling() {
+                    self.throttled_until = Instant::now() + POLL_INTERVAL;
+                    break;
+                }
                 if plan.wanted.front().is_some_and(|record| local.large_values.needs_staging(&record.listed)) {
                     // That takes long, and no reply may wait for it.
                     if !in_flight.is_empty() {

@@ -104,7 +104,7 @@ impl ValueSource {
 
     fn peek(&self, key: &[u8], known: &[Version], now: UnixMs) -> ValueChanges {
         let (base, record) = self.replica.store.base(Slot::of_key(key), key, now);
-        let bytes = record.and_then(|record| Some(record.value()?.byte_len()));
+        let bytes = record.and_then(|record| Some(record.info()?.bytes));
         ValueChanges {
             newest: base.version,
             is_large: bytes.is_some_and(|bytes| self.replica.is_large_value(bytes)),

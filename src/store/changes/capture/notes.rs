@@ -14,7 +14,7 @@ use crate::database::Database;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
 use crate::store::changes::change::{Cause, Change};
-use crate::store::records::memory::record_memory;
+use crate::store::records::memory::used_bytes;
 use crate::store::records::segments::position_of;
 use crate::util::task;
 
@@ -207,8 +207,7 @@ impl OldRecord {
 }
 
 fn memory_of(record: &StoredRecord) -> usize {
-    let of_value = |value| record_memory(record.key().len(), value, record.expires_at().is_some());
-    record.value().map_or_else(|| record.heap_bytes(), of_value)
+    if record.is_tombstone() { record.heap_bytes() } else { used_bytes(record) }
 }
 
 impl OldRecords {

@@ -18,6 +18,8 @@ const OWN_FILES: usize = 32;
 const FILES_PER_PEER: usize = 3;
 /// Files that the runtime of each worker thread takes, except the first.
 const FILES_PER_THREAD: usize = 5;
+/// Files that cold values keep open: the parts of a snapshot that has doubled, the logs, and the spill files.
+const COLD_FILES: usize = 256;
 
 impl RuntimeConfig {
     /// Gets the open files that `max_clients` clients and `peers` other nodes need. If the system does not grant as
@@ -85,7 +87,9 @@ impl RuntimeConfig {
             0
         };
         let sentinel = if settings.sentinel_port.is_some() { Self::sentinel_connections_max() } else { 0 };
+        let cold = if settings.cold_bytes_max > 0 { COLD_FILES } else { 0 };
         OWN_FILES
+            + cold
             + http
             + sentinel
             + FILES_PER_PEER * peers

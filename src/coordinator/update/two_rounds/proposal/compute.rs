@@ -324,6 +324,6 @@ impl ProposalKey {
     /// The version of the value that the replicas have shown, if it is live.
     fn live_version(&self, now: UnixMs) -> Option<Version> {
         let KeyState::Seen { content, .. } = &self.state else { return None };
-        content.live(now).map(|_| self.shown)
+        content.is_live(now).then_some(self.shown)
     }
 }

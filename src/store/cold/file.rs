@@ -1,0 +1,94 @@
+//! The files at which stubs point, and what is known of the reads from them.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use slab::Slab;
+use tokio::time::Instant;
+
+use super::Counts;
+use crate::util::file::File;
+
+/// An open file with cold values. It may have been removed from its directory.
+pub(crate) struct ColdFile {
+    pub(super) name: String,
+    pub(super) file: Arc<dyn File>,
+    pub(super) counts: Arc<Counts>,
+}
+
+/// Where the bytes of a value begin.
+#[derive(Clone)]
+pub(crate) struct Location {
+    pub(crate) file: Arc<ColdFile>,
+    pub(crate) offset: u64,
+}
+
+/// The reads of one node.
+#[derive(Default)]
+pub struct Reads {
+    /// The values that were loaded.
+    pub all: AtomicU64,
+    /// Those of them that were loaded in the middle of other work.
+    pub in_place: AtomicU64,
+    /// The reads that wait for the device, each with the time for which it has been watched.
+    running: Mutex<Slab<(Location, Duration)>>,
+    /// The time of the longest one since that was last asked for.
+    longest: Mutex<Duration>,
+    ends_process: AtomicBool,
+}
+
+impl Location {
+    /// Fills `buffer` from here, or stops the node.
+    pub(super) fn read(&self, buffer: &mut [u8]) {
+        let (reads, began) = (&self.file.counts.reads, Instant::now());
+        let number = reads.running.lock().insert((self.clone(), Duration::ZERO));
+        let result = self.file.file.read(self.offset, buffer);
+        reads.running.lock().remove(number);
+        reads.note_time(began.elapsed());
+        if let Err(error) = result {
+            self.stop_node(&error);
+        }
+    }
+
+    /// Stops a node that cannot give a value. It could only answer wrongly, while the other replicas can answer in its place.
+    pub(super) fn stop_node(&self, reason: &dyn Display) -> ! {
+        let message = format!("cannot read the value at byte {} of {}: {reason}", self.offset, self.file.name);
+        assert!(self.file.counts.reads.ends_process.load(Relaxed), "{message}");
+        tracing::error!(
+            "{message}; this node stops. Check its disk and start it again: it then fetches what is damaged from the other replicas"
+        );
+        std::process::exit(1)
+    }
+}
+
+impl Reads {
+    /// Lets a read that fails end the process. Otherwise it panics, as it has to where a test has several nodes in one process.
+    pub(crate) fn end_process_at_failure(&self) {
+        self.ends_process.store(true, Relaxed);
+    }
+
+    /// Notes that `interval` has passed, and stops the node if a read has hung for `limit`. Intervals are added up, since a
+    /// clock would also count the time in which the whole process was stopped.
+    pub(crate) fn watch(&self, interval: Duration, limit: Duration) {
+        for (_, (location, watched)) in self.running.lock().iter_mut() {
+            if *watched >= limit {
+                location.stop_node(&format_args!("the disk has not responded for {} seconds", limit.as_secs()));
+            }
+            self.note_time(*watched);
+            *watched += interval;
+        }
+    }
+
+    fn note_time(&self, time: Duration) {
+        let mut longest = self.longest.lock();
+        *longest = time.max(*longest);
+    }
+
+    /// The time of the longest read since the last call.
+    pub(crate) fn take_longest(&self) -> Duration {
+        std::mem::take(&mut self.longest.lock())
+    }
+}

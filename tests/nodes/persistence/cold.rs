@@ -1,0 +1,114 @@
+//! Real nodes with ten times as much data as memory.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+
+use super::machine::Machine;
+use crate::harness::members::run;
+use crate::harness::{RawClient, Reply, command, wait_until};
+
+const KEYS: usize = 500;
+const COLD: &str = "--maxmemory 2mb --cold-bytes-max 1gb";
+
+fn value(key: usize) -> String {
+    format!("{key:08}").repeat(5000)
+}
+
+fn fill(machine: &Machine) {
+    let mut client = RawClient::connect(machine.port(0));
+    for key in 0..KEYS {
+        assert_eq!(client.ask(&["HSET", &format!("k{key}"), "text", &value(key), "n", "1"]), Reply::Integer(2));
+    }
+}
+
+fn assert_filled(machine: &Machine, node: usize) {
+    let mut client = RawClient::connect(machine.port(node));
+    for key in 0..KEYS {
+        assert!(client.ask(&["HGET", &format!("k{key}"), "text"]) == Reply::bulk(&value(key)), "k{key}");
+    }
+}
+
+fn ask(machine: &Machine, line: &str) -> String {
+    format!("{:?}", machine.ask(0, &line.split(' ').collect::<Vec<_>>()))
+}
+
+#[test]
+fn they_are_switched_off_only_if_the_data_fit() {
+    let machine = Machine::new();
+    let node = machine.first("--maxmemory 2mb");
+    assert!(ask(&machine, "CONFIG SET cold-bytes-max 1gb").contains("OK"));
+    fill(&machine);
+    assert!(ask(&machine, "CONFIG SET cold-bytes-max 0").contains("raise maxmemory first"));
+    drop(node);
+    let without = format!("--port {} --dir d0 --maxmemory 2mb --maxmemory-policy allkeys-lru", machine.port(0));
+    assert!(machine.failure(0, machine.spawn(0, &without)).contains("set cold_bytes_max as before"));
+
+    let _node = machine.first(COLD);
+    machine.wait_for(0, &["HGET", "k0", "n"], "1");
+    assert!(ask(&machine, "CONFIG SET maxmemory 100mb cold-bytes-max 0").contains("OK"));
+    wait_until("the marker is gone", || !machine.directory.path().join("d0/cold-values").exists());
+    assert_filled(&machine, 0);
+}
+
+#[test]
+fn a_snapshot_frees_the_files_before_it() {
+    let machine = Machine::new();
+    let node = machine.first(COLD);
+    fill(&machine);
+    let removed_bytes = || -> u64 {
+        let open = fs::read_dir(format!("/proc/{}/fd", node.0.id())).unwrap().flatten().map(|entry| entry.path());
+        let is_removed = |path: &std::path::PathBuf| {
+            fs::read_link(path).is_ok_and(|name| name.to_string_lossy().ends_with("(deleted)"))
+        };
+        open.filter(is_removed).filter_map(|path| Some(fs::metadata(path).ok()?.len())).sum()
+    };
+    wait_until("the values have moved", || removed_bytes() > 17 << 20);
+    for _ in 0..2 {
+        assert!(ask(&machine, "SAVE").contains("OK"));
+        assert!(removed_bytes() < 3 << 20, "{}", removed_bytes());
+        assert_filled(&machine, 0);
+    }
+}
+
+#[test]
+fn joins_indexes_and_backups_get_all_values_and_a_damaged_one_comes_back() {
+    let machine = Machine::new();
+    let first = machine.first(COLD);
+    fill(&machine);
+    let _others = [machine.join(1, 0, COLD), machine.join(2, 0, COLD)];
+    (1..3).for_each(|node| machine.wait_for(node, &["READY"], "READY"));
+    run(machine.port(0), "status --wait stable 60").unwrap();
+    assert_filled(&machine, 2);
+
+    assert!(ask(&machine, "FT.CREATE few PREFIX 1 k12 SCHEMA n NUMERIC").contains("OK"));
+    assert!(ask(&machine, "FT.SEARCH few * LIMIT 0 0").contains("11"));
+    assert!(ask(&machine, "FT.DROPINDEX few").contains("OK"));
+
+    let (target, backup) = (Machine::new(), machine.directory.path().join("backup"));
+    let _restored = target.first(COLD);
+    run(machine.port(1), &format!("backup --to {}", backup.display())).unwrap();
+    run(target.port(0), &format!("restore --from {}", backup.display())).unwrap();
+    assert_filled(&target, 0);
+
+    assert!(ask(&machine, "SAVE").contains("OK"));
+    for entry in fs::read_dir(machine.directory.path().join("d0")).unwrap().flatten() {
+        if entry.file_name().to_string_lossy().starts_with("part-") {
+            fs::OpenOptions::new()
+                .write(true)
+                .open(entry.path())
+                .unwrap()
+                .write_all_at(&vec![b'x'; 4 << 20], 1 << 20)
+                .unwrap();
+        }
+    }
+    let mut client = RawClient::connect(machine.port(0));
+    for key in 0..KEYS {
+        let sent = client.try_send(&command(&["HGET", &format!("k{key}"), "text"]));
+        let Ok(reply) = sent.and_then(|()| client.try_reply()) else { break };
+        assert!(reply == Reply::bulk(&value(key)));
+    }
+    assert!(machine.failure(0, first).contains("its checksum is wrong"));
+    let _first = machine.first(COLD);
+    machine.wait_for(0, &["READY"], "READY");
+    assert_filled(&machine, 0);
+}

@@ -1,0 +1,349 @@
+//! Nodes with ten times as much data as memory, on disks that are slow, full or damaged.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ringkv::config::AppendFsync;
+use ringkv::disk::{File, SimulatedDirectory};
+use ringkv::mutation::Mutation;
+use ringkv::task::block_on;
+
+use crate::support::cluster::{ClientReply, Setup, TestCluster, slot};
+use crate::support::rng::SeededRng;
+
+const MEMORY: u64 = 64 << 10;
+const KEYS: u64 = 160;
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    match mutation {
+        Mutation::StubIsMissing => Some(a_script_finds_the_cold_value_of_a_key_that_it_computes),
+        Mutation::MoveOverwritesNewer => Some(a_write_during_a_move_stays),
+        Mutation::StubBeforeSync => Some(values_stay_in_memory_while_the_disk_takes_none),
+        Mutation::ChecksumIsIgnored => Some(a_damaged_value_is_never_returned_and_comes_back),
+        _ => None,
+    }
+}
+
+/// A spill file without a cache, so only what was synced can be read.
+#[derive(Default)]
+struct Device {
+    synced: Mutex<Vec<u8>>,
+    unsynced: Mutex<Vec<u8>>,
+    sync_ms: AtomicU64,
+    read_ms: AtomicU64,
+    fails: AtomicBool,
+    is_nearly_full: AtomicBool,
+}
+
+impl Device {
+    async fn of(cluster: &TestCluster, node: usize) -> Arc<Self> {
+        // By then the node has made its own.
+        cluster.sleep_ms(100).await;
+        let device = Arc::new(Self::default());
+        cluster.node(node).replica().store.cold().set_spill_file(device.clone());
+        device
+    }
+}
+
+/// On the thread that serves the clients, this would never return.
+fn block_for(millis: &AtomicU64) {
+    if let millis @ 1.. = millis.load(Relaxed) {
+        block_on(tokio::time::sleep(Duration::from_millis(millis)));
+    }
+}
+
+impl File for Device {
+    fn size(&self) -> io::Result<u64> {
+        Ok((self.synced.lock().unwrap().len() + self.unsynced.lock().unwrap().len()) as u64)
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        block_for(&self.read_ms);
+        io::Read::read_exact(
+            &mut self.synced.lock().unwrap().get(offset.try_into().unwrap()..).unwrap_or_default(),
+            buffer,
+        )
+    }
+
+    fn append(&self, bytes: &[u8]) -> io::Result<()> {
+        self.unsynced.lock().unwrap().extend(bytes);
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        block_for(&self.sync_ms);
+        let (mut bytes, fails) = (std::mem::take(&mut *self.unsynced.lock().unwrap()), self.fails.load(Relaxed));
+        if fails {
+            bytes.fill(0);
+        }
+        self.synced.lock().unwrap().extend(bytes);
+        if fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(if self.is_nearly_full.load(Relaxed) { 1 << 20 } else { u64::MAX })
+    }
+}
+
+fn setup(nodes: u16) -> Setup {
+    let setup =
+        Setup::new(nodes, (nodes.min(3), nodes.min(2), nodes.min(2))).with(|config| config.request_timeout_ms = 1000);
+    Setup { disks: Some(AppendFsync::Always), maxmemory: MEMORY, cold_bytes_max: 1 << 30, ..setup }
+}
+
+fn value(number: u64) -> String {
+    format!("{number:08}").repeat(500)
+}
+
+async fn ask(cluster: &TestCluster, node: usize, command: &str) -> String {
+    cluster.connect(node).pipeline(&[command]).await.remove(0).unwrap()
+}
+
+async fn fill(cluster: &TestCluster, keys: Range<u64>) {
+    let writes: Vec<_> = keys.map(|key| format!("SET k{key} {}", value(key))).collect();
+    for reply in cluster.call_all(0, &writes).await {
+        assert_eq!(reply, ClientReply::value("+OK"));
+    }
+    cluster.sleep_ms(300).await;
+}
+
+/// Returns the first key that gets `OOM`.
+async fn fill_until_refused(cluster: &TestCluster, first: u64) -> u64 {
+    for key in first..KEYS {
+        if ask(cluster, 0, &format!("SET k{key} {}", value(key))).await.starts_with("-OOM") {
+            return key;
+        }
+    }
+    panic!("all keys were stored");
+}
+
+async fn assert_filled(cluster: &TestCluster, node: usize, keys: Range<u64>) {
+    for key in keys {
+        assert!(cluster.get(node, &format!("k{key}")).await == ClientReply::value(&value(key)), "k{key}");
+    }
+}
+
+async fn until_within_limit(cluster: &TestCluster) {
+    let fits = |node| {
+        let node = cluster.node(node);
+        (node.replica().store.used_bytes() + node.replica().store.cold().loaded_bytes()) as u64 <= MEMORY
+    };
+    cluster.wait_until("the values have moved", |cluster| cluster.running().into_iter().all(fits)).await;
+}
+
+/// The keys whose values are only on the disk of this node.
+fn unloaded_keys(cluster: &TestCluster, node: usize) -> Vec<String> {
+    let node = cluster.node(node);
+    let record = |key: &str| node.replica().store.peek(slot(key), key.as_bytes(), node.replica().wall.now());
+    (0..KEYS)
+        .map(|key| format!("k{key}"))
+        .filter(|key| record(key).is_some_and(|record| record.unloaded().is_some()))
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_finds_the_cold_value_of_a_key_that_it_computes() {
+    let cluster = setup(3).start().await;
+    fill(&cluster, 0..KEYS).await;
+    until_within_limit(&cluster).await;
+    let script = "local bytes = 0 for n = 0, ARGV[1] - 1 do bytes = bytes + redis.call('APPEND', 'k' .. n, '.') end return bytes";
+    for (count, bytes) in [(10, 40_010), (KEYS, KEYS * 4001 + 10)] {
+        assert_eq!(ask(&cluster, 1, &format!(r#"EVAL "{script}" 0 {count}"#)).await, format!(":{bytes}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_during_a_move_stays() {
+    let cluster = setup(1).start().await;
+    Device::of(&cluster, 0).await.sync_ms.store(2000, Relaxed);
+    fill(&cluster, 0..40).await;
+    let writes: Vec<_> = (0..40).map(|key| format!("SET k{key} new")).collect();
+    cluster.call_all(0, &writes).await;
+    cluster.sleep_ms(3000).await;
+    for key in 0..40 {
+        assert!(cluster.get(0, &format!("k{key}")).await == ClientReply::value("new"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn values_stay_in_memory_while_the_disk_takes_none() {
+    let cluster = setup(1).start().await;
+    let device = Device::of(&cluster, 0).await;
+    let mut stored = 0;
+    for trouble in [&device.fails, &device.is_nearly_full] {
+        fill(&cluster, stored..stored + 40).await;
+        assert_filled(&cluster, 0, 0..stored + 40).await;
+        trouble.store(true, Relaxed);
+        stored = fill_until_refused(&cluster, stored + 40).await;
+        assert!(ask(&cluster, 0, "INFO memory").await.contains("cold_disk_failed:1"));
+        assert_filled(&cluster, 0, 0..stored).await;
+        trouble.store(false, Relaxed);
+        cluster.sleep_ms(2500).await;
+    }
+    fill(&cluster, stored..KEYS).await;
+    assert_filled(&cluster, 0, 0..KEYS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_value_is_never_returned_and_comes_back() {
+    let cluster = setup(3).start().await;
+    let device = Device::of(&cluster, 0).await;
+    fill(&cluster, 0..KEYS).await;
+    device.synced.lock().unwrap().iter_mut().step_by(1000).for_each(|byte| *byte ^= 1);
+    assert!(cluster.get(0, &unloaded_keys(&cluster, 0)[0]).await == ClientReply::Died);
+    cluster.start(0);
+    cluster.until_in_sync().await;
+    assert_filled(&cluster, 0, 0..KEYS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_disk_holds_up_no_client_of_other_keys_and_makes_its_node_slow() {
+    let cluster = Setup { disks: Some(AppendFsync::EverySec), ..setup(3) }.start().await;
+    let device = Device::of(&cluster, 0).await;
+    fill(&cluster, 0..KEYS).await;
+    device.read_ms.store(300, Relaxed);
+    let (mut reader, keys) = (cluster.connect(0), unloaded_keys(&cluster, 0));
+    let reading = tokio::spawn(async move {
+        for (key, command) in keys.iter().zip(["GET", "DUMP", "GETDEL"].iter().cycle()).take(40) {
+            reader.send(&[format!("{command} {key}")]);
+            assert_eq!(reader.binary_frame().await.unwrap()[0], b'$');
+        }
+    });
+    while !reading.is_finished() {
+        for node in cluster.indices() {
+            let began = cluster.elapsed_ms();
+            assert!(ask(&cluster, node, &format!("INCR own{node}")).await.starts_with(':'));
+            assert!(cluster.elapsed_ms() - began < 100, "{} ms at {node}", cluster.elapsed_ms() - began);
+        }
+        cluster.sleep_ms(70).await;
+    }
+    reading.await.unwrap();
+    assert!(ask(&cluster, 0, "INFO everything").await.contains("slow_cause:disk"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn values_in_use_stay_in_memory() {
+    let cluster = setup(1).start().await;
+    for key in 0..KEYS {
+        fill(&cluster, key..key + 1).await;
+        assert_filled(&cluster, 0, 0..1).await;
+    }
+    assert!(cluster.node(0).replica().store.cold().reads().all.load(Relaxed) < 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_policy_applies_only_when_nothing_more_can_move() {
+    for nodes in [1, 3] {
+        let cluster = Setup { cold_bytes_max: 400_000, ..setup(nodes) }.start().await;
+        let stored = fill_until_refused(&cluster, 0).await;
+        assert!((100..120).contains(&stored), "{stored}");
+        assert_filled(&cluster, 0, 0..stored).await;
+        assert_eq!(ask(&cluster, 0, "CONFIG SET maxmemory-policy allkeys-lru").await, "+OK");
+        cluster.sleep_ms(2000).await;
+        for key in stored..KEYS {
+            fill(&cluster, key..key + 1).await;
+            let kept = cluster.count(0).await.unwrap();
+            assert!((90..120).contains(&kept), "{kept} keys on {nodes} nodes");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_is_refused_if_its_values_do_not_fit_into_the_working_memory() {
+    for nodes in [1, 3] {
+        let cluster = Setup { maxmemory: 1 << 20, ..setup(nodes) }.start().await;
+        cluster.indices().for_each(|node| cluster.node(node).local().memory.set_allowance_min(2 << 20));
+        for key in 0..60 {
+            assert_eq!(ask(&cluster, 0, &format!("SET k{key} {}", value(key).repeat(25))).await, "+OK");
+        }
+        cluster.sleep_ms(500).await;
+        let keys: Vec<_> = (0..60).map(|key| format!("k{key}")).collect();
+        let script = r#"EVAL "for n = 0, 59 do redis.call('GETRANGE', 'k' .. n, 0, 0) end" 0"#;
+        ask(&cluster, 0, &format!("RPUSH names {}", keys.join(" "))).await;
+        for command in [
+            &format!("MGET {}", keys.join(" ")),
+            script,
+            "SORT_RO names BY * ALPHA",
+            "SORT names BY * ALPHA STORE sorted",
+        ] {
+            assert!(ask(&cluster, 0, command).await.starts_with("-OOM"), "{command}");
+        }
+        let mut client = cluster.connect(0);
+        assert!(matches!(
+            client.transaction(keys.iter().map(|key| format!("APPEND {key} ."))).await,
+            ClientReply::NotWritten(_)
+        ));
+        assert_eq!(client.call("GETRANGE k7 -2 -1").await, ClientReply::value("07"));
+        assert_eq!(client.call(&format!("DEL {}", keys.join(" "))).await, ClientReply::value(":60"));
+    }
+}
+
+/// One step of a client, whose keys are strings and hashes. `model` has their contents.
+async fn random_request(cluster: &TestCluster, model: &mut BTreeMap<u64, String>, rng: &mut SeededRng) {
+    let (key, new, node) = (rng.next() % KEYS, value(rng.next() % 1000), rng.pick(&cluster.running()));
+    let is_string = key % 2 == 0;
+    let command = match rng.next() % 8 {
+        0 => {
+            model.remove(&key);
+            format!("DEL k{key}")
+        }
+        1 => format!("EXPIRE k{key} 99999"),
+        2 if is_string => {
+            model.entry(key).or_default().push('.');
+            format!("APPEND k{key} .")
+        }
+        2 => format!("HINCRBY k{key} n 1"),
+        3 | 4 => return check(cluster, node, model, key).await,
+        _ => {
+            model.insert(key, new.clone());
+            if is_string { format!("SET k{key} {new}") } else { format!("HSET k{key} f {new}") }
+        }
+    };
+    let reply = ask(cluster, node, &command).await;
+    assert!(!reply.starts_with('-'), "{command:.20}: {reply}");
+}
+
+async fn check(cluster: &TestCluster, node: usize, model: &BTreeMap<u64, String>, key: u64) {
+    let command = if key.is_multiple_of(2) { format!("GET k{key}") } else { format!("HGET k{key} f") };
+    assert!(cluster.call(node, &command).await == ClientReply::Value(model.get(&key).cloned()), "{command}");
+}
+
+/// `RINGKV_COLD_SEEDS` asks for more seeds.
+#[tokio::test(start_paused = true)]
+async fn cold_values_outlast_snapshots_power_cuts_and_lost_disks() {
+    for seed in 0..crate::env_number("RINGKV_COLD_SEEDS").unwrap_or(3) {
+        let nodes = [1, 3, 5][usize::try_from(seed % 3).unwrap()];
+        let (cluster, mut rng, mut model) =
+            (setup(nodes).seed(seed).start().await, SeededRng::new(seed), BTreeMap::new());
+        for _ in 0..8 {
+            for _ in 0..80 {
+                random_request(&cluster, &mut model, &mut rng).await;
+                if rng.happens(4) {
+                    cluster.node(rng.pick(&cluster.running())).local().persistence.disk().unwrap().request_snapshot();
+                }
+            }
+            let victims = if rng.happens(30) { cluster.running() } else { vec![rng.pick(&cluster.running())] };
+            for &node in &victims {
+                cluster.cut_power(node, rng.next());
+            }
+            if victims.len() < usize::from(nodes) && rng.happens(30) {
+                cluster.set_directory(victims[0], Some(SimulatedDirectory::default()));
+            }
+            for node in victims {
+                cluster.start(node);
+                assert!(cluster.node(node).replica().store.used_bytes() as u64 <= MEMORY + MEMORY / 8, "seed {seed}");
+            }
+            cluster.until_in_sync().await;
+        }
+        for key in 0..KEYS {
+            check(&cluster, rng.pick(&cluster.running()), &model, key).await;
+        }
+        until_within_limit(&cluster).await;
+        cluster.indices().for_each(|node| cluster.crash(node));
+    }
+}
