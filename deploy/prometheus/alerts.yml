@@ -191,6 +191,15 @@ groups:
           description: "Writes are refused at the limit. Raise it or delete keys."
           runbook: "docs/troubleshooting.md#memory-is-full"
 
+      - alert: RingkvColdValuesNearLimit
+        expr: ringkv_cold_bytes / (ringkv_cold_max_bytes > 0) > 0.9 and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of cold_bytes_max"
+          description: "Writes are refused soon after that limit. Raise it or delete keys."
+          runbook: "docs/troubleshooting.md#memory-is-full"
+
       - alert: RingkvMemoryFull
         expr: ringkv_memory_full == 1
         for: 1m

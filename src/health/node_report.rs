@@ -79,6 +79,8 @@ pub(crate) struct NodeReport {
     pub(crate) is_full: bool,
     /// Whether it is near the memory limit of its container or machine.
     pub(crate) is_near_system_limit: bool,
+    /// Whether its values stay in memory because its disk is full or has failed.
+    pub(crate) cannot_cool: bool,
     /// How many of its search indexes do not fit into its memory.
     pub(crate) dropped_indexes: u64,
     pub(crate) settings: ReportedSettings,
@@ -208,6 +210,7 @@ impl NodeReport {
                 .filter(|_| number(&fields, "backup_missing") == Some(1)),
             is_full: number(&fields, "maxmemory_reached") == Some(1),
             is_near_system_limit: number(&fields, "system_memory_limit_near") == Some(1),
+            cannot_cool: number(&fields, "cold_disk_failed") == Some(1),
             dropped_indexes: number(&fields, "search_indexes_out_of_memory").unwrap_or(0),
             settings: ReportedSettings::of(&fields, sanitize),
             backups: fields.get("last_backup_status").map(|status| Backups {

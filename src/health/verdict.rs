@@ -340,7 +340,10 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
     troubles.extend(separate.into_iter().map(|id| format!("{id} {SEPARATE}")));
     let unsupported: BTreeSet<&String> = reports.iter().flat_map(|report| &report.unsupported_nodes).collect();
     troubles.extend(unsupported.into_iter().map(|id| format!("{id} {UNSUPPORTED_RELEASE}")));
-    for NodeReport { id, disk_trouble, is_full, is_near_system_limit, dropped_indexes, .. } in reports {
+    for NodeReport { id, disk_trouble, is_full, is_near_system_limit, cannot_cool, dropped_indexes, .. } in reports {
+        troubles.extend(
+            cannot_cool.then(|| format!("{id} cannot move values to its disk, which is nearly full or has failed")),
+        );
         troubles
             .extend(is_near_system_limit.then(|| format!("{id} is near the memory limit of its container or machine")));
         troubles.extend(

@@ -45,7 +45,7 @@ const SECTIONS: [&str; 10] = [
     ACTIVITY,
 ];
 /// The numbers of INFO that are passed on as they are.
-const NUMBERS: [&str; 15] = [
+const NUMBERS: [&str; 17] = [
     "server_time_usec",
     "uptime_in_seconds",
     "connected_clients",
@@ -55,6 +55,8 @@ const NUMBERS: [&str; 15] = [
     "used_memory_dataset",
     "maxmemory",
     "maxmemory_dataset",
+    "cold_bytes",
+    "cold_bytes_max",
     "topology_changing",
     "records_moved",
     "tombstones",

@@ -26,6 +26,8 @@ bindAddress: 0.0.0.0
 settings:
   # The Service is a balancer. For clients in cluster mode, write "cluster".
   client_view: single
+  # Moves unused values to the volume when the memory is full. `persistence.size` has to be three times as large.
+  # cold_bytes_max: 10gb
 
 auth:
   # A Secret with the password of clients and the secret of nodes. By default the chart generates one.

@@ -17,6 +17,8 @@ pub(super) struct Facts {
     pub(super) quorum: (u16, u16, u16),
     pub(super) has_log: bool,
     pub(super) limits_memory: bool,
+    /// Whether `cold_bytes_max` is set.
+    pub(super) has_cold_values: bool,
     pub(super) limits_clients: bool,
     pub(super) needs_login: bool,
     pub(super) has_users: bool,
@@ -66,6 +68,10 @@ impl Facts {
             (
                 !self.limits_memory,
                 "the keys have no memory limit; set `maxmemory` to at most 70 % of a machine's memory",
+            ),
+            (
+                self.has_cold_values && !self.limits_memory,
+                "no value moves to the disk, since `cold_bytes_max` needs a `maxmemory`; set that",
             ),
             (
                 !self.limits_clients,

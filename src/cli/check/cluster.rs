@@ -35,6 +35,7 @@ pub(super) fn check(addresses: &[String], access: &Access) -> Result<Checked, Fa
         quorum,
         has_log: has(Safeguard::Log),
         limits_memory: is_set("maxmemory", "0"),
+        has_cold_values: is_set("cold_bytes_max", "0"),
         limits_clients: is_set("maxmemory_clients", "0"),
         needs_login: has(Safeguard::Login),
         has_users: has(Safeguard::Users),

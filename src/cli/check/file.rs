@@ -94,6 +94,7 @@ fn facts(LoadedConfig { cluster, server }: &LoadedConfig, nodes: &[ServerConfig]
         quorum: (cluster.replication_factor, cluster.write_quorum, cluster.read_quorum),
         has_log: nodes.iter().all(|node| node.disk().is_some_and(|disk| disk.appendonly)),
         limits_memory: nodes.iter().all(|node| node.maxmemory > 0),
+        has_cold_values: nodes.iter().all(|node| node.cold_bytes_max > 0),
         limits_clients: nodes.iter().all(|node| node.maxmemory_clients != MaxmemoryClients::Bytes(0)),
         needs_login: users.requires_login(),
         has_users: users.count() > 1,
@@ -144,7 +145,8 @@ fn optional_features(LoadedConfig { cluster, server }: &LoadedConfig) -> Option<
     let tls = server.tls_port.map(|port| format!("TLS on port {port}"));
     let http = server.http.as_ref().map(|address| format!("HTTP on {address}"));
     let socket = server.unixsocket.as_ref().map(|path| format!("Unix socket {}", path.display()));
-    [disk, memory, tls, http, socket].into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
+    let cold = (server.cold_bytes_max > 0).then(|| format!("up to {} bytes of cold values", server.cold_bytes_max));
+    [disk, memory, cold, tls, http, socket].into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
 }
 
 /// Which clients are served.

@@ -11,7 +11,7 @@ const NODE_HEADS: [&str; 9] =
 
 pub(super) fn text(view: &View, rows_max: usize) -> String {
     let nodes = view.nodes.iter().map(|node| [vec![node.id.clone()], figures(node.figures)].concat());
-    let mut parts = vec![table(&NODE_HEADS, 1, nodes.collect()), shares(&view.phases_usec)];
+    let mut parts = vec![table(&NODE_HEADS, 1, nodes.collect()), shares(&view.phases_usec), cold_reads(view)];
     match &view.tables {
         Some(all) => parts.extend(tables(all, rows_max)),
         None => parts.push("Keys and clients are shown only to a user who may run SLOWLOG GET.\n".to_owned()),
@@ -37,6 +37,12 @@ fn figures(figures: Option<Figures>) -> Vec<String> {
         percent(figures.processor_percent / 100.0),
         bytes(figures.disk_bytes_per_second),
     ]
+}
+
+fn cold_reads(view: &View) -> String {
+    let rates = view.nodes.iter().filter_map(|node| Some((&node.id, node.figures?.cold_reads_per_second)));
+    let rows = rates.filter(|&(_, rate)| rate > 0.0).map(|(id, rate)| vec![id.clone(), number(rate)]);
+    table(&["cold values", "reads/s"], 1, rows.collect())
 }
 
 fn shares(phases: &Phases) -> String {

@@ -88,6 +88,7 @@ function describeNode(node, index) {
     Keys: count(node.keys),
     Memory: bytes(node.used_memory_rss),
     ...(node.maxmemory > 0 && { "Of the limit": `${count((100 * node.used_memory_dataset) / (node.maxmemory_dataset ?? node.maxmemory))}%` }),
+    ...(node.cold_bytes_max > 0 && { "Cold values": `${bytes(node.cold_bytes)} of ${bytes(node.cold_bytes_max)}` }),
     Clients: count(node.connected_clients),
     ...(node.throttled_clients > 0 && { "Throttled clients": count(node.throttled_clients) }),
     "Commands/s": count(node.figures?.commands_per_second),
