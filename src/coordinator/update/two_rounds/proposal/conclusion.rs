@@ -112,9 +112,9 @@ impl Proposal {
     }
 
     /// Notes that it has claimed its present keys. From now on its prepares give way to nobody, and a pause would only hold
-    /// up the requests that wait for it.
+    /// up the requests that wait for it. One that has lost in spite of a claim keeps its pause, or it could go round without any.
     pub(in crate::coordinator::update) fn note_claim(&mut self) {
-        self.attempts.pause = Duration::ZERO;
+        self.attempts.pause = if self.attempts.has_claimed() { self.attempts.pause } else { Duration::ZERO };
         self.attempts.claimed_extensions = Some(self.computation.extensions);
         self.keys.iter_mut().for_each(|key| key.flags.force = true);
     }

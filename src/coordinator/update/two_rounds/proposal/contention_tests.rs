@@ -138,6 +138,29 @@ fn it_does_not_wait_if_a_decision_is_queued_behind_it() {
     );
 }
 
+/// Its next loss may send it to a proposer that its node cannot reach, and so back here.
+#[test]
+fn an_update_that_has_lost_with_a_claim_pauses_although_it_claims_further_keys() {
+    let mut node = TestNode::one_of(3);
+    node.mark = |update| update.starved_since = Some(Hlc(3));
+    node.play(
+        "
+        > incr k
+          claim with age 3
+          ballot 11: no transaction
+          prepare k!
+        > it has taken further keys
+        > k refused for 20
+          assign k
+          retry after a pause
+          claim with age 3
+          keep the pause
+          ballot 21: no transaction
+          prepare k!
+        ",
+    );
+}
+
 #[test]
 fn a_starved_update_claims_at_once_and_passes_later_claims() {
     let mut node = TestNode::one_of(3);

@@ -168,6 +168,7 @@ impl Player {
             }
             self.output.push_back(format!("claim with age {}", age.hlc().0));
             self.proposal.note_claim();
+            self.output.extend((!self.proposal.pause().is_zero()).then(|| "keep the pause".to_owned()));
         }
         assert!(self.step(Proposal::find_keys));
         self.step(|proposal, context| proposal.begin_attempt(context));
@@ -209,6 +210,8 @@ impl Player {
     fn take(&mut self, input: &str) {
         if let Some(millis) = input.strip_suffix(" ms pass") {
             self.node.now.instant += Duration::from_millis(millis.parse().unwrap());
+        } else if input == "it has taken further keys" {
+            self.proposal.computation.extensions += 1;
         } else if let Some(state) = input.strip_prefix("the claim ") {
             self.node.claim.take_if(|_| state == "ends");
             self.begin_attempt();
