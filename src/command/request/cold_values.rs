@@ -4,12 +4,10 @@
 
 use smallvec::SmallVec;
 
-use super::context::{Context, Flow};
 use super::internal::needed_values;
 use crate::codec::Request;
-use crate::codec::reply;
 use crate::command::admin::client::state::SessionState;
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::data::key::expiry::parse_set_options;
 use crate::command::server::Server;
@@ -17,7 +15,6 @@ use crate::node::{Loaded, Unloaded};
 use crate::peer::PeerRequest;
 use crate::ring::Slot;
 use crate::time::UnixMs;
-use crate::util::job::NO_ROOM;
 use crate::util::lanes::Owner;
 use crate::util::phases::Phase;
 
@@ -93,8 +90,17 @@ impl ColdWait {
         self.loaded = loaded.unwrap_or_default();
     }
 
+    /// Whether the last wait has found no room. It says so once.
+    pub(super) fn take_refusal(&mut self) -> bool {
+        let is_refused = self.next == Next::IsRefused;
+        if is_refused {
+            self.next = Next::Unchecked;
+        }
+        is_refused
+    }
+
     /// Whether a request may be served now. If not, its batch has to end.
-    fn admits(&mut self, server: &Server, adds_data: bool, values: impl FnOnce() -> Unloaded) -> bool {
+    pub(super) fn admits(&mut self, server: &Server, adds_data: bool, values: impl FnOnce() -> Unloaded) -> bool {
         if std::mem::take(&mut self.next) == Next::HasWaited {
             self.is_cooling_behind = false;
         } else if adds_data && self.is_cooling_behind || !values().try_load(&server.node.memory) {
@@ -102,44 +108,6 @@ impl ColdWait {
         }
         !self.is_due()
     }
-}
-
-/// Ends the batch before a client's request that has to wait, or refuses one whose values do not fit. `None` if it is to be served.
-#[inline]
-pub(super) fn hold_back(context: &mut Context<'_>, spec: &'static CommandSpec) -> Option<Flow> {
-    let Context { server, request, slot, resume_at, now, .. } = *context;
-    if resume_at > 0 || spec.is_internal() {
-        return None;
-    }
-    let adds_data = spec.flags.contains(Flags::DENYOOM) || spec.group == Group::Scripting || spec.id == CommandId::Exec;
-    let values = || values_of(server, context.state, spec, request, slot, now);
-    // The request that was meant may have been rejected for another reason before it came here.
-    if context.batch.cold.next == Next::IsRefused && values().bytes() > 0 {
-        return Some(refuse(context, spec));
-    }
-    (!context.batch.cold.admits(server, adds_data, values)).then_some(Flow::Barrier)
-}
-
-/// Whether the request of a peer may be served now.
-#[inline(never)]
-pub(super) fn admits_peer(context: &mut Context<'_>, request: &PeerRequest<'_>) -> bool {
-    let Context { server, now, .. } = *context;
-    context
-        .batch
-        .cold
-        .admits(server, needed_values::adds_data(request), || needed_values::of(&server.replica.store, request, now))
-}
-
-#[cold]
-fn refuse(context: &mut Context<'_>, spec: &'static CommandSpec) -> Flow {
-    context.batch.cold.next = Next::Unchecked;
-    if context.state.transaction.take().is_some() {
-        context.state.unwatch();
-    }
-    context.server.metrics.add_rejection(Some(spec.id), NO_ROOM.as_bytes());
-    context.batch.timer.pressure.note_error(Some(spec), "OOM");
-    reply::error(&mut context.batch.out, NO_ROOM);
-    Flow::Next
 }
 
 /// The values that a request is likely to need, which has not been dispatched yet.
@@ -158,7 +126,7 @@ fn values_ahead(server: &Server, state: &SessionState, request: &Request<'_>, no
 
 /// The values that a request needs. It has keys in place of names, and `slot` is that of its first argument.
 #[inline]
-fn values_of(
+pub(super) fn values_of(
     server: &Server,
     state: &SessionState,
     spec: &CommandSpec,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::cold_values;
+use super::cold_admission;
 use crate::codec::{Request, reply};
 use crate::command::services::tags::holding;
 use crate::ring::Slot;
@@ -106,7 +106,7 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
     match context.admit(spec) {
         Ok(Disposition::Serve)
             if context.batch.cold.is_in_use
-                && let Some(flow) = cold_values::hold_back(context, spec) =>
+                && let Some(flow) = cold_admission::hold_back(context, spec) =>
         {
             Some(flow)
         }

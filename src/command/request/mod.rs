@@ -2,6 +2,7 @@
 
 pub(super) mod admission;
 pub(super) mod batch;
+mod cold_admission;
 pub(super) mod cold_values;
 pub(super) mod context;
 pub(super) mod deferred;

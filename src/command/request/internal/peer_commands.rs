@@ -13,7 +13,7 @@ use crate::command::admin::{info, sentinel};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::data::key::objects;
 use crate::command::errors::CommandError;
-use crate::command::request::cold_values;
+use crate::command::request::cold_admission;
 use crate::command::request::context::{Context, Flow};
 use crate::command::services::{blocking, capture, notifications, scripting, search};
 use crate::coordinator::serve_claim;
@@ -48,7 +48,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     }
     server.replica.note_request(peer, now);
     let request = PeerRequest::parse(context.request).map_err(|error| CommandError::text(format!("ERR {error}")))?;
-    if context.batch.cold.is_in_use && !cold_values::admits_peer(context, &request) {
+    if context.batch.cold.is_in_use && !cold_admission::admits_peer(context, &request) {
         return Ok(Flow::Barrier);
     }
     let out = &mut context.batch.out;
