@@ -48,7 +48,7 @@ impl ServerConfig {
         let key = match self {
             Self { dir: Some(_), .. } => return Ok(()),
             Self { appendonly: Some(true), .. } => "appendonly",
-            Self { cold_bytes_max: 1.., .. } => "cold_bytes_max",
+
             Self { appendfsync: AppendFsync::Always, .. } => "appendfsync",
             Self { save: Some(rules), .. } if !rules.0.is_empty() => "save",
             _ => return Ok(()),

@@ -67,6 +67,12 @@ pub(super) fn restore(
             replica.store.cold().set_bytes_max(storage.cold_bytes_max);
             (Some((data, storage.disk().expect("it has a directory"))), storage.maxmemory)
         }
+        // A file alone cannot be refused for this, since the directory may come from a flag.
+        None if settings.cold_bytes_max > 0 => {
+            return Err(
+                std::io::Error::other("`cold_bytes_max` needs a directory; name one with `dir` or --dir").into()
+            );
+        }
         None => (None, settings.maxmemory),
     };
     let (node, writer) = Node::restore(replica, topology, data, maxmemory).map_err(|error| unusable(&dir, error))?;
