@@ -100,6 +100,11 @@ impl Unloaded {
     }
 
     async fn read(self, owner: Owner) -> Loaded {
+        // The attempt without waiting has made the device begin. On a busy node, it is done when the other clients have had their turn.
+        tokio::task::yield_now().await;
+        if self.bytes <= Self::QUICK_BYTES_MAX && self.stubs().all(Stub::load_if_cached) {
+            return Loaded { _records: self.records };
+        }
         let read = move |_permit| {
             self.stubs().skip(1).for_each(Stub::announce_load);
             self.stubs().for_each(Stub::load);

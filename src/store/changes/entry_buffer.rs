@@ -6,6 +6,7 @@ use std::mem;
 use bytes::Bytes;
 
 use super::entry::{Body, ValueHead, encode_record};
+use crate::store::cold::file::ReadAhead;
 use crate::store::records::record::StoredRecord;
 use crate::value::{Encoder, Kind, Value, ValueRef};
 
@@ -32,10 +33,10 @@ impl EntryBuffer {
     }
 
     /// Appends the entry that holds a whole record.
-    pub(super) fn push_record(&mut self, record: &StoredRecord) {
+    pub(super) fn push_record(&mut self, record: &StoredRecord, reader: &mut ReadAhead) {
         if let Some(stub) = record.stub() {
             head_of(record, stub.info().kind, stub.encoded_bytes()).encode(&mut self.tail);
-            stub.copy_encoded(&mut self.tail);
+            stub.copy_encoded(reader, &mut self.tail);
         } else if record.value_bytes() > PIECE_BYTES
             && let Some(value) = record.to_value()
         {

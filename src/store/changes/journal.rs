@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use super::entry::{Body, DiskFormat, Entry, encode_record};
 use super::entry_buffer::{EntryBuffer, copy_record};
 use crate::database::Database;
+use crate::store::cold::file::ReadAhead;
 use crate::store::records::record::StoredRecord;
 use crate::util::prefetch::prefetch;
 use crate::value::{ValueRef, delta};
@@ -253,7 +254,7 @@ impl Changes {
             // A delta is not worth a read from the disk.
             let before = before.filter(|before| before.unloaded().is_none() && record.stub().is_none());
             let Some((mut base, steps)) = before.and_then(difference) else {
-                out.push_record(&record);
+                out.push_record(&record, &mut ReadAhead::default());
                 continue;
             };
             // Each step is an entry that every release can read. They are written in one block, and so all or not at all.

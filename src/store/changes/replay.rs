@@ -16,7 +16,7 @@ use super::journal::Journal;
 use crate::flush::FlushMarkers;
 use crate::record::Record;
 use crate::ring::Slot;
-use crate::store::cold::file::{ColdFile, Location};
+use crate::store::cold::file::{ColdFile, Location, ReadAhead};
 use crate::store::cold::stub::Checksum;
 use crate::store::records::external::{NewRecord, NewValue, build_record};
 use crate::store::records::memory::{movable_bytes, used_bytes};
@@ -164,6 +164,7 @@ pub(crate) struct SnapshotCursor {
     next: Option<(Slot, u32)>,
     /// What is left of the page before.
     records: Vec<StoredRecord>,
+    reader: ReadAhead,
     /// The stubs that it has appended, each with the place of its value among the entries, until its caller takes them.
     pub(crate) stubs: Vec<(StoredRecord, usize)>,
 }
@@ -173,7 +174,7 @@ impl SnapshotCursor {
     pub(crate) fn begin(store: &LocalKvStore, out: &mut Vec<u8>) -> Self {
         Entry::Flushed(store.flush_markers()).encode(out);
         store.encode_intents(out);
-        Self { next: Some((Slot::FIRST, 0)), records: Vec::new(), stubs: Vec::new() }
+        Self { next: Some((Slot::FIRST, 0)), records: Vec::new(), reader: ReadAhead::default(), stubs: Vec::new() }
     }
 
     /// The next slot, if all before it are written and nothing of it.
@@ -185,7 +186,7 @@ impl SnapshotCursor {
     /// about a thousand records are taken, and these do not count as read.
     pub(crate) fn advance(&mut self, store: &LocalKvStore, out: &mut EntryBuffer) -> bool {
         if let Some(record) = self.records.pop() {
-            out.push_record(&record);
+            out.push_record(&record, &mut self.reader);
             if let Some(at) = record.stub().map(|stub| out.len() - stub.encoded_bytes()) {
                 self.stubs.push((record, at));
             }

@@ -12,6 +12,10 @@ use tokio::time::Instant;
 use super::Counts;
 use crate::util::file::File;
 
+/// So much is read at once where values follow each other, with no more than the second number of bytes between them.
+const WINDOW_BYTES: u64 = 64 << 10;
+const GAP_BYTES_MAX: u64 = 512;
+
 /// An open file with cold values. It may have been removed from its directory.
 pub(crate) struct ColdFile {
     pub(super) name: String,
@@ -61,6 +65,43 @@ impl Location {
             "{message}; this node stops. Check its disk and start it again: it then fetches what is damaged from the other replicas"
         );
         std::process::exit(1)
+    }
+}
+
+/// Reads many values that mostly follow each other in their files, as a snapshot does, with few system calls.
+#[derive(Default)]
+pub(crate) struct ReadAhead {
+    /// Where the window begins, and its bytes.
+    begin: Option<Location>,
+    window: Vec<u8>,
+    /// Where the last value has ended that was not in the window.
+    last_end: Option<Location>,
+}
+
+impl ReadAhead {
+    /// As [`Location::read`].
+    pub(super) fn read(&mut self, location: &Location, buffer: &mut [u8]) {
+        let distance_from = |from: &Location| {
+            location.offset.checked_sub(from.offset).filter(|_| Arc::ptr_eq(&from.file, &location.file))
+        };
+        let at = self.begin.as_ref().and_then(distance_from).and_then(|at| usize::try_from(at).ok());
+        if let Some(bytes) = at.and_then(|at| self.window.get(at..)?.get(..buffer.len())) {
+            return buffer.copy_from_slice(bytes);
+        }
+        let follows = self.last_end.as_ref().and_then(distance_from).is_some_and(|gap| gap <= GAP_BYTES_MAX);
+        self.last_end = Some(Location { offset: location.offset + buffer.len() as u64, ..location.clone() });
+        // Without the size of the file, the value is read alone, which reports any error.
+        let rest =
+            follows.then(|| location.file.file.size().ok()).flatten().unwrap_or(0).saturating_sub(location.offset);
+        match usize::try_from(rest.min(WINDOW_BYTES)) {
+            Ok(bytes) if bytes > 2 * buffer.len() => {
+                self.window.resize(bytes, 0);
+                location.read(&mut self.window);
+                self.begin = Some(location.clone());
+                buffer.copy_from_slice(&self.window[..buffer.len()]);
+            }
+            _ => location.read(buffer),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crc32c::crc32c;
 use parking_lot::Mutex;
 
-use super::file::Location;
+use super::file::{Location, ReadAhead};
 use crate::mutation::{Mutation, is_on};
 use crate::record::Record;
 use crate::store::records::header::RecordHeader;
@@ -114,15 +114,15 @@ impl Stub {
     /// Reads the value, and does not keep it. It blocks.
     pub(in crate::store) fn read(&self) -> StoredRecord {
         let mut encoded = Vec::new();
-        self.copy_encoded(&mut encoded);
+        self.copy_encoded(&mut ReadAhead::default(), &mut encoded);
         self.decode(encoded)
     }
 
     /// Appends the bytes that the value has on disk. It blocks.
-    pub(in crate::store) fn copy_encoded(&self, out: &mut Vec<u8>) {
+    pub(in crate::store) fn copy_encoded(&self, reader: &mut ReadAhead, out: &mut Vec<u8>) {
         let (location, at) = (self.location(), out.len());
         out.resize(at + self.encoded_bytes(), 0);
-        location.read(&mut out[at..]);
+        reader.read(&location, &mut out[at..]);
         self.check(&location, &out[at..]);
     }
 
