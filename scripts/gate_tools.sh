@@ -46,11 +46,11 @@ note_missing_tools_of() {
         cargo clippy --version &>/dev/null || note_missing clippy 'rustup component add clippy'
     fi
     if needs_servers "$@"; then note_missing_servers; fi
-    if [[ $stages =~ \ (script-lints|smoke|manual|upgrade|clients|job-queue|workers|growth|trouble|dashboard|budget)\  ]]; then
+    if [[ $stages =~ \ (script-lints|smoke|manual|upgrade|clients|job-queue|workers|growth|rules|backlog|trouble|dashboard|budget)\  ]]; then
         note_missing_tools python3 redis-benchmark:redis-tools
         python3 -c 'import ensurepip, venv' 2>/dev/null || note_missing_package python3-venv python3-venv
     fi
-    if [[ $stages =~ \ (clients|job-queue|workers|growth|trouble|dashboard)\  ]]; then note_missing_node; fi
+    if [[ $stages =~ \ (clients|job-queue|workers|growth|rules|backlog|trouble|dashboard)\  ]]; then note_missing_node; fi
     if [[ $stages == *' script-lints '* ]]; then note_missing_tools shellcheck; fi
     if [[ $stages == *' dashboard '* ]]; then note_missing_tools "${CHROMIUM:-chromium}:chromium"; fi
     if [[ $stages == *' budget '* ]]; then note_missing_tools valgrind vgdb:valgrind; fi

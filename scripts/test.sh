@@ -39,8 +39,9 @@ NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 
 QUICK_STAGES=(test-build tests node-tests doc-tests)
 LATER_STAGES=(
-    format lints fuzz-lock script-lints docs unit-tests rdb-samples live-conformance tagged-tests long-test-build load-tests earlier-releases
-    release-build image smoke manual upgrade clients job-queue workers growth rules trouble dashboard simulated-tests seeds budget
+    format lints fuzz-lock script-lints docs unit-tests rdb-samples live-conformance tagged-tests long-test-build cold-tests load-tests
+    earlier-releases release-build image smoke manual upgrade clients job-queue workers growth rules backlog trouble dashboard
+    simulated-tests seeds budget
 )
 # The stage quick runs this script with --quick.
 ALL_STAGES=(quick "${QUICK_STAGES[@]}" "${LATER_STAGES[@]}")
@@ -186,6 +187,8 @@ run_later_stages() {
     stage tagged-tests env RINGKV_TEST_HASH_TAGS=1 cargo test --locked --test nodes -- --test-threads "$NODE_TEST_THREADS" \
         security::users transfer::{continuous,indexes,scheduled} scan_and_wait message_order
     stage long-test-build cargo test --locked "${LONG_TESTS[@]/#/--test=}" --no-run
+    stage cold-tests env RINGKV_TEST_COLD=1 RINGKV_SIM_SEEDS=20 RINGKV_SCHEDULE_SEEDS=4 cargo test --locked --test nodes --test simulation -- \
+        as_redis_in_resp2 more_nodes_than_replicas_answer promises_hold small_histories_hold
     stage load-tests cargo test --locked --test under_load
     stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only
     # Without this variable, each script brings the release build up to date itself.
@@ -206,6 +209,7 @@ run_later_stages() {
     stage workers "$ROOT/scripts/job_queue_soak.sh" --faults 6
     stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage rules "$ROOT/scripts/job_queue_soak.sh" --growth
+    stage backlog "$ROOT/scripts/job_queue_backlog.sh"
     stage trouble "$ROOT/scripts/trouble_bench.sh" --size short
     stage dashboard "$ROOT/scripts/dashboard.sh"
     await_background_tests simulated-tests
