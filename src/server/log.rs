@@ -20,6 +20,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use super::ServeError;
 use crate::command::on_log_level;
 use crate::config::{LogLevel, is_foreign_log_filter};
+use crate::util::exit::flush_log_by;
 
 use output::Output;
 
@@ -53,6 +54,8 @@ pub(super) fn start(level: &LogLevel) -> Result<FlushAtEnd, ServeError> {
     // A program that embeds the server may have set up its own log: that one stays.
     if tracing_subscriber::registry().with(log.log_internal_errors(false)).with(filter).try_init().is_ok() {
         panic::set_hook(Box::new(log_panic));
+        let last_lines = output.clone();
+        flush_log_by(move || drop(FlushAtEnd(last_lines.clone())));
         on_log_level(Box::new(move |level| handle.reload(targets(level)).expect("the global log is never dropped")));
     }
     Ok(FlushAtEnd(output))

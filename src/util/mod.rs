@@ -5,6 +5,7 @@ pub(crate) mod allocator;
 pub(crate) mod byte_order_mark;
 pub(crate) mod checksum;
 pub(crate) mod earth;
+pub(crate) mod exit;
 pub(crate) mod file;
 pub mod fsync;
 pub mod glob;

@@ -10,6 +10,7 @@ use slab::Slab;
 use tokio::time::Instant;
 
 use super::Counts;
+use crate::util::exit::exit_with_failure;
 use crate::util::file::File;
 
 /// So much is read at once where values follow each other, with no more than the second number of bytes between them.
@@ -64,7 +65,7 @@ impl Location {
         tracing::error!(
             "{message}; this node stops. Check its disk and start it again: it then fetches what is damaged from the other replicas"
         );
-        std::process::exit(1)
+        exit_with_failure()
     }
 }
 
