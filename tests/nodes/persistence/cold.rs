@@ -64,10 +64,20 @@ fn a_snapshot_frees_the_files_before_it() {
         };
         open.filter(is_removed).filter_map(|path| Some(fs::metadata(path).ok()?.len())).sum()
     };
-    wait_until("the values have moved", || removed_bytes() > 17 << 20);
+    let cold_bytes = || -> u64 {
+        let Reply::Bulk(info) = machine.ask(0, &["INFO", "memory"]) else { panic!("no INFO") };
+        String::from_utf8_lossy(&info)
+            .lines()
+            .find_map(|line| line.strip_prefix("cold_bytes:"))
+            .unwrap()
+            .parse()
+            .unwrap()
+    };
+    wait_until("the values have moved", || cold_bytes() > 17 << 20);
+    assert!(removed_bytes() > 17 << 20);
     for _ in 0..2 {
         assert!(ask(&machine, "SAVE").contains("OK"));
-        assert!(removed_bytes() < 3 << 20, "{}", removed_bytes());
+        wait_until("the older files are closed", || removed_bytes() < 3 << 20);
         assert_filled(&machine, 0);
     }
 }
