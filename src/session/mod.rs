@@ -354,10 +354,8 @@ impl Session {
         let first = self.requests.position();
         // Most batches wait for nothing, and need no timer.
         let mut phases = queued_at.map(|at| timing::phases_after_turn(&self.client, &self.batch, at, began));
-
         let mut end = self.dispatch_batch(now);
         let has_pending = self.batch.has_pending();
-
         if has_pending {
             let phases = phases.get_or_insert_with(|| PhaseTimer::new(began, Some(self.client.id)));
             let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
