@@ -6,15 +6,13 @@ import signal
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from measure.basics import HOST, machine, redis_version
-from measure.servers import free_base_port
-from measure.storage import Connection, Node
+from measure.storage import Connection, Node, single_server
 
 KEYS = 200_000
 HOT_KEYS = 2000
@@ -23,19 +21,6 @@ DATA_BYTES = KEYS * (16 + VALUE_BYTES)
 LOG = "--appendonly yes --loglevel warning"
 COLD = "--maxmemory 64mb --cold-bytes-max 1gb"
 SMALL_CACHES = "--workers 2 --rocksdb.block_cache_size 16 --rocksdb.write_buffer_size 16"
-
-
-@contextmanager
-def running(program: str, flags: str) -> Iterator[Node]:
-    """One server in a new directory."""
-    with tempfile.TemporaryDirectory(dir=".") as directory:
-        port = free_base_port(1)
-        node = Node([program, *f"--bind {HOST} --port {port} --dir . {flags}".split()], port, Path(directory))
-        try:
-            node.wait_until("loading", "0")
-            yield node
-        finally:
-            node.kill()
 
 
 def cpu_seconds(node: Node) -> float:
@@ -89,7 +74,7 @@ def get_from_device(node: Node) -> float:
 
 def measure(program: str, flags: str) -> dict[str, float]:
     """One column of the first table."""
-    with running(program, flags) as node:
+    with single_server(program, flags) as node:
         column = {"SET, with background work, µs": fill(node), "resident memory, MiB": node.resident_bytes() / 2**20}
         counters = dict(line.split(": ") for line in Path(f"/proc/{node.process.pid}/io").read_text().splitlines())
         column["bytes written for each byte"] = int(counters["write_bytes"]) / DATA_BYTES
@@ -105,7 +90,7 @@ def measure(program: str, flags: str) -> dict[str, float]:
 
 def hot_keys(ringkv: str) -> Iterator[list[str]]:
     """The rows of the second table."""
-    with running(ringkv, f"{LOG} --maxmemory 1gb") as off, running(ringkv, f"{LOG} {COLD}") as on:
+    with single_server(ringkv, f"{LOG} --maxmemory 1gb") as off, single_server(ringkv, f"{LOG} {COLD}") as on:
         fill(off)
         fill(on)
         for command in ("set", "get"):

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 
 from measure.basics import ask, machine, redis_version
-from measure.storage import PIPELINE, Connection, Node, ascending, at_random, benchmark_sets, running, with_log, write_all, write_paced
+from measure.storage import PIPELINE, Connection, Node, ascending, at_random, benchmark_sets, running, single_server, write_all, write_paced
 
 # A row of a table; the first has the headings.
 Row = list[str]
@@ -28,7 +28,7 @@ EVICTING = f"--maxmemory {LIMIT} --maxmemory-policy allkeys-lru"
 def log() -> Iterator[Row]:
     """SETs per second of redis-benchmark on 100,000 keys, at one node with `appendonly yes`: medians of five runs in turn."""
     yield ["clients", "per pipeline", f"Valkey {redis_version(os.environ['VALKEY'])}", "ringkv", "ratio"]
-    with with_log(os.environ["VALKEY"]) as valkey, with_log(os.environ["RINGKV_BIN"]) as ringkv:
+    with single_server(os.environ["VALKEY"]) as valkey, single_server(os.environ["RINGKV_BIN"]) as ringkv:
         for clients, pipeline, count in ((50, 1, 150_000), (50, 16, 600_000), (1, 1, 20_000), (1, 16, 200_000)):
             runs = [[benchmark_sets(node, clients, pipeline, count) for node in (valkey, ringkv)] for _ in range(5)]
             theirs, ours = map(statistics.median, zip(*runs, strict=True))

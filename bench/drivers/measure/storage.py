@@ -83,11 +83,11 @@ def running(nodes: int, settings: str = "") -> Iterator[list[Node]]:
 
 
 @contextmanager
-def with_log(program: str) -> Iterator[Node]:
-    """One ringkv or Valkey with `appendonly yes`, and otherwise its default settings."""
+def single_server(program: str, flags: str = "--appendonly yes --loglevel warning") -> Iterator[Node]:
+    """One server in a new directory, with these flags and otherwise its default settings."""
     with tempfile.TemporaryDirectory(dir=".") as directory:
         port = free_base_port(1)
-        node = Node([program, *f"--bind {HOST} --port {port} --dir . --appendonly yes --loglevel warning".split()], port, Path(directory))
+        node = Node([program, *f"--bind {HOST} --port {port} --dir . {flags}".split()], port, Path(directory))
         try:
             node.wait_until("loading", "0")
             yield node
