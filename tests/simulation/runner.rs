@@ -21,6 +21,8 @@ use crate::{schedules, theme, waits};
 const SEEDS_PER_LINE: u64 = 500;
 /// Most seeds take less than a second.
 const SEED_TIME_USUAL_MAX: Duration = Duration::from_mins(1);
+/// One that takes this much longer has failed. Its thread runs until the process ends.
+const SEED_TIME_MAX: Duration = Duration::from_mins(10);
 
 thread_local! {
     /// The panics of the seed that runs on this thread; `None` while none runs.
@@ -112,7 +114,8 @@ pub(crate) fn run(search: Search, seed: u64) -> SeedResult {
     });
     result.recv_timeout(SEED_TIME_USUAL_MAX).unwrap_or_else(|_| {
         print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}:\n{}", history.render()));
-        result.recv().expect("the panics of a seed are caught")
+        let verdict = Err("it does not end".to_owned());
+        result.recv_timeout(SEED_TIME_MAX).unwrap_or_else(|_| SeedResult { seed, history: history.render(), verdict })
     })
 }
 
