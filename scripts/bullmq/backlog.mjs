@@ -5,6 +5,7 @@
 // The clients use two nodes, and the third is killed and restarted while they work the backlog off. At the end:
 //   * no client has got an error;
 //   * each job has run once, with the data that it was given;
+//   * a second backlog was removed by one call of `drain`;
 //   * the resident memory of no process has exceeded maxmemory and the margin of docs/memory.md.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -31,8 +32,8 @@ const [victim, ...used] = nodes()
 const runs = new Uint32Array(jobs), errors = []
 let added = 0, completed = 0
 
-async function produce({ connection }) {
-  const queue = new Queue('mail', { connection, defaultJobOptions: { removeOnComplete: true } }).on('error', error => errors.push(error))
+async function produce(name, { connection }) {
+  const queue = new Queue(name, { connection, defaultJobOptions: { removeOnComplete: true } }).on('error', error => errors.push(error))
   while (added < jobs) {
     const numbers = Array.from({ length: JOBS_PER_REQUEST }, () => added++)
     await queue.addBulk(numbers.map(number => ({ name: 'send', data: { number, text: textOf(number) } })))
@@ -56,7 +57,7 @@ async function untilCompleted(count) {
 }
 
 let began = performance.now()
-await Promise.all(used.map(produce))
+await Promise.all(used.map(node => produce('mail', node)))
 console.log(`BullMQ: added ${jobs} jobs of ${JOB_BYTES} bytes, ${rateSince(began, jobs)} a second`)
 
 began = performance.now()
@@ -71,6 +72,15 @@ console.log(`  ${victim.id} is in sync again after ${completed} jobs`)
 await untilCompleted(jobs)
 
 assert.equal(runs.findIndex(count => count !== 1), -1, 'the first job that has not run exactly once')
+
+added = 0
+await Promise.all(used.map(node => produce('spam', node)))
+const spam = new Queue('spam', { connection: used[0].connection })
+began = performance.now()
+await spam.drain()
+console.log(`  drained a second backlog in ${Math.round(performance.now() - began)} ms`)
+assert.deepEqual([await spam.count(), await spam.getJob('1'), errors], [0, undefined, []])
+
 peaks.push(...nodes().map(peakMib))
 console.log(`  each job has run once; the peaks of resident memory are ${peaks.join(', ')} MiB`)
 assert.ok(inMemory || Math.max(...peaks) <= Number(mib) + MARGIN_MIB, 'a node has exceeded its margin')

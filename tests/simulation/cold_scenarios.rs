@@ -12,7 +12,7 @@ use ringkv::disk::{File, SimulatedDirectory};
 use ringkv::mutation::Mutation;
 use ringkv::task::block_on;
 
-use crate::support::cluster::{ClientReply, Setup, TestCluster, slot};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, index, slot};
 use crate::support::rng::SeededRng;
 
 const MEMORY: u64 = 64 << 10;
@@ -263,7 +263,7 @@ async fn a_request_is_refused_if_its_values_do_not_fit_into_the_working_memory()
         }
         cluster.sleep_ms(500).await;
         let keys: Vec<_> = (0..60).map(|key| format!("k{key}")).collect();
-        let script = r#"EVAL "for n = 0, 59 do redis.call('GETRANGE', 'k' .. n, 0, 0) end" 0"#;
+        let script = r#"EVAL "for n = 0, 59 do redis.call('APPEND', 'k' .. n, '.') end" 0"#;
         ask(&cluster, 0, &format!("RPUSH names {}", keys.join(" "))).await;
         for command in [
             &format!("MGET {}", keys.join(" ")),
@@ -281,6 +281,92 @@ async fn a_request_is_refused_if_its_values_do_not_fit_into_the_working_memory()
         assert_eq!(client.call("GETRANGE k7 -2 -1").await, ClientReply::value("07"));
         assert_eq!(client.call(&format!("DEL {}", keys.join(" "))).await, ClientReply::value(":60"));
     }
+}
+
+/// Deletes so many keys, as a job queue drains its backlog.
+fn drain(count: u64) -> String {
+    let keys = format!("local keys = {{}} for n = 1, {count} do keys[n] = '{{q}}' .. n end");
+    format!(
+        r#"EVAL "{keys} redis.call('INCR', KEYS[1]) return redis.call('EXISTS', unpack(keys)) + redis.call('DEL', unpack(keys))" 1 {{q}}"#
+    )
+}
+
+/// A cluster with so many keys for [`drain`], whose values are twice the working memory.
+async fn start_with_backlog(setup: Setup, count: u64) -> Arc<TestCluster> {
+    let cluster = Setup { maxmemory: 1 << 20, ..setup }.start().await;
+    cluster.indices().for_each(|node| cluster.node(node).local().memory.set_allowance_min(2 << 20));
+    let value = "v".repeat(usize::try_from((6 << 20) / count).unwrap());
+    for key in 1..=count {
+        assert_eq!(ask(&cluster, 0, &format!("SET {{q}}{key} {value}")).await, "+OK");
+    }
+    cluster.sleep_ms(500).await;
+    cluster
+}
+
+fn reads_at(cluster: &TestCluster, node: usize) -> u64 {
+    cluster.node(node).replica().store.cold().reads().all.load(Relaxed)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_deletes_a_backlog_without_reading_it_while_others_change_its_keys() {
+    for (nodes, part_keys) in [(1, &[0]), (3, &[0]), (3, &[8]), (5, &[0]), (5, &[8])] {
+        let cluster = start_with_backlog(Setup { part_keys, ..setup(nodes) }, 60).await;
+        let others = async {
+            for node in cluster.indices().cycle().take(30) {
+                assert!(ask(&cluster, node, "INCR {q}").await.starts_with(':'));
+            }
+        };
+        let script = drain(60);
+        assert_eq!(tokio::join!(ask(&cluster, 0, &script), others).0, ":120", "{nodes} nodes, {part_keys:?}");
+        assert_eq!(cluster.get(0, "{q}").await, ClientReply::value("31"));
+        assert_eq!(ask(&cluster, 0, &script).await, ":0");
+        assert_eq!(
+            cluster.indices().map(|node| reads_at(&cluster, node)).sum::<u64>(),
+            0,
+            "{nodes} nodes, {part_keys:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_reads_more_values_than_fit_one_after_the_other() {
+    for (nodes, events) in [(1, ""), (3, ""), (3, "KA"), (5, "")] {
+        let cluster = start_with_backlog(setup(nodes), 60).await;
+        if !events.is_empty() {
+            assert_eq!(ask(&cluster, 0, &format!("CONFIG SET notify-keyspace-events {events}")).await, "+OK");
+        }
+        for (command, step) in [("EVAL_RO", "EXISTS"), ("EVAL", "EXISTS"), ("EVAL", "DEL")] {
+            let each = format!(
+                "local k = '{{q}}' .. n sum = sum + #redis.call('GETRANGE', k, 0, 1) + redis.call('{step}', k)"
+            );
+            let script = format!(r#"{command} "local sum = 0 for n = 1, 60 do {each} end return sum" 1 {{q}}"#);
+            assert_eq!(ask(&cluster, 0, &script).await, ":180", "{nodes} nodes: {script}");
+            let loaded = |node| cluster.node(node).replica().store.cold().loaded_bytes();
+            assert!(cluster.indices().map(loaded).sum::<usize>() < 1 << 20, "{nodes} nodes: {script}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_transaction_is_settled_without_reading_all_its_values() {
+    let keys: Vec<_> = (1..=60).map(|key| format!("{{q}}{key}")).collect();
+    let mut outcomes = Vec::new();
+    for after_ms in (15..330).step_by(45) {
+        let cluster = start_with_backlog(Setup { part_keys: &[4], ..setup(3) }, 60).await;
+        for (one, other) in cluster.indices().flat_map(|one| cluster.indices().map(move |other| (one, other))) {
+            cluster.network.set_delay(index(one), index(other), Duration::from_millis(5));
+        }
+        _ = tokio::time::timeout(Duration::from_millis(after_ms), ask(&cluster, 0, &drain(60))).await;
+        cluster.crash(0);
+        cluster.sleep_ms(5000).await;
+        let is_decided = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
+        cluster.wait_until("it is settled", |_| is_decided(1) && is_decided(2)).await;
+        let reads = [1, 2].map(|node| reads_at(&cluster, node));
+        assert!(reads.iter().all(|&reads| reads <= 4), "{reads:?} reads after {after_ms} ms");
+        outcomes.push(ask(&cluster, 1, &format!("EXISTS {}", keys.join(" "))).await);
+    }
+    outcomes.dedup();
+    assert_eq!(outcomes, [":60", ":0"]);
 }
 
 /// One step of a client, whose keys are strings and hashes. `model` has their contents.

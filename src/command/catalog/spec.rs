@@ -178,6 +178,12 @@ impl CommandSpec {
         self.names_one_key() && self.flags.contains(Flags::WRITE) && !self.uses_unnamed_keys
     }
 
+    /// Whether its handler asks only whether its keys exist.
+    #[inline]
+    pub(crate) fn ignores_values(&self) -> bool {
+        matches!(self.id, CommandId::MSet | CommandId::Del | CommandId::Unlink | CommandId::Exists | CommandId::Touch)
+    }
+
     /// Whether its first argument is the only key that it names.
     #[inline]
     pub(crate) fn names_one_key(&self) -> bool {

@@ -14,7 +14,7 @@ use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PrepareOptions, PrepareReply};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
-use crate::peer::{OmittedValues, PeerRequest, UpdateRequest};
+use crate::peer::{OmittedValues, PeerRequest, ReadValue, Summary, UpdateRequest};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
@@ -48,10 +48,7 @@ impl Batch<'_> {
         let replicas = plan.replicas(*slot);
         if let Some(here) = replicas.iter().position(|&node| node == replica.number) {
             progress.sent(here);
-            progress.answered(
-                here,
-                coordinator.prepare_local(*slot, key, (ballot, force, oldest_id), needs_value || needs_tree, now),
-            );
+            progress.answered(here, coordinator.prepare_local(*slot, key, (ballot, force, oldest_id), flags, now));
         }
         let known = progress.select_known();
         for (position, &node) in replicas.iter().enumerate() {
@@ -167,12 +164,16 @@ impl ConsistentHashingKvStore {
         slot: Slot,
         key: &[u8],
         terms: (Version, bool, Option<Hlc>),
-        needs_value: bool,
+        flags: PrepareFlags,
         now: UnixMs,
     ) -> PrepareReply {
-        // A peer leaves a value out in the same way.
-        let empty = |_| (!needs_value).then(|| Vec::new().into());
-        match self.replica.prepare(slot, key, terms, now, |lookup| super::convert::copy_record(lookup, empty)) {
+        // A value on disk is left out, in the same ways as a peer leaves one out.
+        let left_out = |info| match flags {
+            PrepareFlags { needs_tree: true, .. } => None,
+            PrepareFlags { needs_value: true, .. } => Some(ReadValue::Summary(Summary::from(info))),
+            _ => Some(Vec::new().into()),
+        };
+        match self.replica.prepare(slot, key, terms, now, |lookup| super::convert::copy_record(lookup, left_out)) {
             Ok(found) => PrepareReply::Granted(found),
             Err(refusal) => prepare_reply(Ok(refusal)),
         }

@@ -118,6 +118,14 @@ impl Stub {
         self.decode(encoded)
     }
 
+    /// The same for a request, so that it counts as a read in place.
+    pub(crate) fn read_copy(&self) -> StoredRecord {
+        let location = self.location();
+        location.file.counts.reads.all.fetch_add(1, Relaxed);
+        location.file.counts.reads.in_place.fetch_add(1, Relaxed);
+        self.read()
+    }
+
     /// Appends the bytes that the value has on disk. It blocks.
     pub(in crate::store) fn copy_encoded(&self, reader: &mut ReadAhead, out: &mut Vec<u8>) {
         let (location, at) = (self.location(), out.len());

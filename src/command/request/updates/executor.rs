@@ -146,15 +146,10 @@ pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
     traits.set(Traits::OPEN, spec.uses_unnamed_keys);
     traits.set(Traits::IN_PLACE, spec.in_place);
     traits.set(Traits::PUSH, spec.pushes());
-    match spec.id {
-        // Within one slot, these commands take more keys than a transaction can have.
-        CommandId::MSetNx | CommandId::BitOp => {
-            traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
-        }
-        CommandId::MSet | CommandId::Del | CommandId::Unlink | CommandId::Exists | CommandId::Touch => {
-            traits |= Traits::IGNORES_VALUES;
-        }
-        _ => {}
+    traits.set(Traits::IGNORES_VALUES, spec.ignores_values());
+    // Within one slot, these commands take more keys than a transaction can have.
+    if matches!(spec.id, CommandId::MSetNx | CommandId::BitOp) {
+        traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
     }
     traits
 }

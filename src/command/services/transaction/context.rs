@@ -9,6 +9,8 @@
 //! A command may name a key that the update was not given. Then it works on this node's own copy where that is possible,
 //! and otherwise the run stops. In both cases [`TransactionContext::finish`] requests the key.
 
+mod cold_values;
+mod further_keys;
 mod growth;
 mod limits;
 mod listing;
@@ -33,10 +35,9 @@ use crate::command::data::key::read_query::{self, ReadQuery};
 use crate::command::errors::CommandError;
 use crate::command::request::updates::{self, Handler};
 use crate::config::EventClasses;
-use crate::coordinator::{GroupKeys, Guess, RunScope, Seen, WatchedKey};
+use crate::coordinator::{GroupKeys, RunScope, Seen, WatchedKey};
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
 use crate::hash_tags::Tagging;
-use crate::mutation::{Mutation, is_on};
 use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -48,6 +49,7 @@ use crate::value::{Value, ValueRef};
 use crate::version::Version;
 
 use super::queue::{is_executable, is_message};
+use cold_values::{Access, ColdValues};
 use growth::Growth;
 use working_copies::{Source, WorkingCopies, WorkingCopy, names_of};
 
@@ -81,8 +83,9 @@ pub(in crate::command) struct TransactionContext<'a> {
     listed_bytes: usize,
     /// The replies and the large results of its commands so far.
     produced_bytes: usize,
-    /// The cold values of the keys that it was not given.
-    cold_bytes: usize,
+    /// Whether its node uses cold values.
+    has_cold_values: bool,
+    cold: ColdValues,
     /// It runs since the first script began.
     stopwatch: Option<Stopwatch>,
     /// By which SCRIPT KILL ends its scripts.
@@ -130,7 +133,8 @@ impl<'a> TransactionContext<'a> {
             published_bytes: 0,
             listed_bytes: 0,
             produced_bytes: 0,
-            cold_bytes: 0,
+            has_cold_values: scope.is_some_and(|scope| scope.replica.store.cold().is_in_use()),
+            cold: ColdValues::default(),
             stopwatch: None,
             kill_switch: None,
             has_read_clock: false,
@@ -176,9 +180,10 @@ impl<'a> TransactionContext<'a> {
 
     /// Whether a watched key is as WATCH has seen it.
     pub(super) fn is_unchanged(&self, watched: &WatchedKey) -> bool {
-        let before = self.keys.position_of(&watched.key).and_then(|position| self.keys[position].before(self.now));
+        let before =
+            self.keys.position_of(&watched.key).and_then(|position| self.keys[position].version_before(self.now));
         match before {
-            Some(before) => watched.seen() == Seen::Value(before.version),
+            Some(before) => watched.seen() == Seen::Value(before),
             None => self.scope.is_some_and(|scope| missing_keys::has_stayed_missing(watched, scope)),
         }
     }
@@ -220,7 +225,7 @@ impl<'a> TransactionContext<'a> {
         } else if !is_executable(spec) {
             return reply_error(out, &CommandError::NotInUpdate(spec.name));
         }
-        let keys = self.find_keys(key_names(spec, args))?;
+        let keys = self.find_keys(key_names(spec, args), self.access_of(spec))?;
         if spec.flags.contains(Flags::READONLY) {
             for &key in &keys {
                 self.keys[key].reads |= Accesses::READ_LAST;
@@ -228,7 +233,7 @@ impl<'a> TransactionContext<'a> {
         }
         if spec.flags.contains(Flags::READONLY) || spec.counts_lookup {
             for &key in &keys {
-                self.lookups[usize::from(self.keys[key].current(self.now).is_some())] += 1;
+                self.lookups[usize::from(self.keys[key].exists(self.now))] += 1;
             }
         }
         let reply_at = out.len();
@@ -305,68 +310,6 @@ impl<'a> TransactionContext<'a> {
         Ok(())
     }
 
-    /// Adds a key that the update was not given, as its group or else this node has it, and returns its position; `None` if
-    /// the run has to stop.
-    fn peek(&mut self, key: &[u8]) -> Option<usize> {
-        let scope = self.scope?;
-        let source = match scope.group.and_then(|group| group.get(key)) {
-            Some(key) => Source::Group(key),
-            None => match self.guess(scope, key).ok()? {
-                Guess::Likely(Some(record)) if record.stub().is_some() && !self.may_load(&record) => return None,
-                Guess::Likely(record) => record.map_or_else(|| Source::Absent(key.into()), Source::Own),
-                Guess::StandIn(record) => Source::StandIn(Box::new((key.into(), record))),
-            },
-        };
-        Some(self.keys.push(source))
-    }
-
-    /// What this node takes a key to hold, if the run can have it.
-    fn guess(&self, RunScope { replica, locks, guesses, .. }: RunScope<'_>, key: &[u8]) -> Result<Guess, MissingKeys> {
-        let slot = Slot::of_key(key);
-        // A key that only others keep is taken from the value cache or for absent, unless no quorum is going to confirm that.
-        if replica.topology.quorum.replicas == 1 && !replica.topology.replicas(slot).contains(replica.number) {
-            return Err(MissingKeys);
-        }
-        match locks {
-            // Once one lock has been refused, the run is over, and no other one is worth waiting for.
-            Some(_) if !self.missing.is_empty() => Err(MissingKeys),
-            Some(locks) => locks.lock_and_read(slot, key).map(Guess::Likely).map_err(|_| MissingKeys),
-            None if let Some(guesses) = guesses => Ok(guesses.look_up(slot, key)),
-            None => Ok(Guess::Likely(replica.likely_record(slot, key, self.now))),
-        }
-    }
-
-    /// The positions of a command's keys.
-    fn find_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> Result<SmallVec<[usize; 4]>, MissingKeys> {
-        let mut found = SmallVec::new();
-        for key in keys {
-            match self.keys.position_of(key).or_else(|| self.peek(key)) {
-                Some(position) => found.push(position),
-                None => drop(self.missing.insert(Bytes::copy_from_slice(key))),
-            }
-        }
-        if self.tagging.former.is_some() && !is_on(Mutation::ScriptMissesFormerKey) {
-            found.iter().for_each(|&position| self.move_from_former_key(position));
-        }
-        if self.missing.is_empty() { Ok(found) } else { Err(MissingKeys) }
-    }
-
-    /// Moves the value of a name whose hash tag has just changed. Requests that name it wait, but a script may compute it.
-    #[cold]
-    fn move_from_former_key(&mut self, position: usize) {
-        let Some(key) = self.tagging.former_key(self.keys[position].name()) else { return };
-        let Some(former) = self.keys.position_of(&key).or_else(|| self.peek(&key)) else {
-            self.missing.insert(key);
-            return;
-        };
-        if let Some(CurrentValue { value, expires_at, .. }) = self.current(former) {
-            if self.current(position).is_none() {
-                self.apply(position, Change::Put { value: value.to_value(), expires_at });
-            }
-            self.apply(former, Change::Delete);
-        }
-    }
-
     /// Carries out a command on the keys at these positions.
     fn run(
         &mut self,
@@ -409,8 +352,11 @@ impl<'a> TransactionContext<'a> {
             let pending_bytes;
             let (result, interruption) = {
                 let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|&key| self.keys[key].name()).collect();
-                let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
-                    keys.iter().map(|&key| self.current(key)).collect();
+                let current: SmallVec<[Option<CurrentValue<'_>>; 4]> = match self.access_of(spec) == Some(Access::Skip)
+                {
+                    true => keys.iter().map(|&key| self.keys[key].current_unread(self.now)).collect(),
+                    false => keys.iter().map(|&key| self.current(key)).collect(),
+                };
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
                 (context.events, context.is_interruptible) = (self.events, !self.may_block());
                 context.is_in_script = self.is_in_script;
@@ -434,7 +380,9 @@ impl<'a> TransactionContext<'a> {
             for key in &mut more_keys {
                 self.tagging.rules.place(key);
             }
-            let Ok(found) = self.find_keys(more_keys.iter().map(|key| &**key)) else { return Ok(()) };
+            let Ok(found) = self.find_keys(more_keys.iter().map(|key| &**key), Some(Access::Keep)) else {
+                return Ok(());
+            };
             keys.extend(found);
         }
     }
@@ -483,7 +431,7 @@ impl<'a> TransactionContext<'a> {
     fn apply(&mut self, key: usize, change: Change) {
         let copy = &mut self.keys[key];
         let is_first = copy.change.is_none();
-        if is_first && copy.before(self.now).is_none() {
+        if is_first && copy.version_before(self.now).is_none() {
             self.created.push(key);
         }
         copy.apply(change);
@@ -530,7 +478,7 @@ impl<'a> TransactionContext<'a> {
 
 #[inline]
 fn report_further_keys(further: &[WorkingCopy<'_>], now: UnixMs, update: &mut UpdateContext<'_>) {
-    update.peeked = further.iter().map(|key| Some(key.before(now)?.version)).collect();
+    update.peeked = further.iter().map(|key| key.version_before(now)).collect();
     update.more_keys = names_of(further);
 }
 

@@ -76,6 +76,12 @@ impl SharedContent {
         if let Self::Record(record) = self { record.is_live(now) } else { self.live(now).is_some() }
     }
 
+    /// Its record, if that has a cold value.
+    #[inline]
+    pub(in crate::coordinator::update) fn cold_record(&self) -> Option<&StoredRecord> {
+        if let Self::Record(record) = self { record.stub().map(|_| record) } else { None }
+    }
+
     #[cold]
     fn read_pooled(&self) -> (ValueRef<'_>, Option<UnixMs>) {
         let &Self::Pooled { ref pool, at, is_string, expires } = self else { unreachable!("its callers have checked") };

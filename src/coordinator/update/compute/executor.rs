@@ -16,7 +16,7 @@ use crate::handler::{CurrentValue, UpdateContext};
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::ring::ScanPosition;
-use crate::store::LockingReader;
+use crate::store::{LockingReader, StoredRecord};
 use crate::time::UnixMs;
 use crate::value::Kind;
 use crate::version::Version;
@@ -69,6 +69,12 @@ pub trait GroupKey {
 
     /// Its value, if it has one at that time.
     fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>>;
+
+    /// The version of that value.
+    fn live_version(&self, now: UnixMs) -> Option<Version>;
+
+    /// The record of that value, if it is a cold one.
+    fn cold_record(&self, now: UnixMs) -> Option<&StoredRecord>;
 
     /// The version of its record or flush marker, even if it has no value. `None` if the group has changed it.
     fn stored_version(&self) -> Option<Version>;

@@ -114,6 +114,7 @@ impl UpdateEngine {
         out: &mut Vec<u8>,
     ) -> LocalResult {
         let (listings, reply_at, mut more_keys) = (&KeyListings::default(), out.len(), Vec::<Bytes>::new());
+        let mut more_slots = Vec::new();
         let deadline = may_block.then(|| Instant::now() + 2 * self.replica.config.request_timeout());
         let mut run = usize::from(may_block || update.keys.is_empty());
         while deadline.map_or(run < QUICK_RUNS_MAX, |deadline| run <= RUNS_PER_LOCKED_RUN || Instant::now() < deadline)
@@ -121,7 +122,10 @@ impl UpdateEngine {
             let keys = with_more_keys(update.keys, &more_keys);
             let first = update.keys.first().map(|_| update.slot);
             let others = keys.iter().skip(first.iter().len()).map(|key| Slot::of_key(key));
-            let slots = ascending_slots(first.into_iter().chain(others));
+            let mut slots = ascending_slots(first.into_iter().chain(others));
+            if !more_slots.is_empty() {
+                slots = ascending_slots(slots.iter().chain(&more_slots).copied());
+            }
             if !slots.iter().all(|&slot| self.coordinator.is_replica(slot)) {
                 let Err(error) = self.coordinator.check_transaction(&slots) else { return LocalResult::NotHere };
                 return LocalResult::Failed(Box::new(refused_with(error.to_string())));
@@ -134,7 +138,7 @@ impl UpdateEngine {
                 [slot] => store.edit(slot, now, |editor| self.run_locked(&update, scope, (&slots, editor), now, out)),
                 _ => store.edit_all(&slots, now, |editor| self.run_locked(&update, scope, (&slots, editor), now, out)),
             };
-            let dropped = match ran {
+            let mut dropped = match ran {
                 Run::Ended(LocalResult::Done) => return LocalResult::Done,
                 Run::Publishing => {
                     block_on(self.coordinator.arrival_of_messages());
@@ -152,6 +156,11 @@ impl UpdateEngine {
             }
             if dropped.is_too_slow() || !self.replica.topology.is_unreplicated() {
                 return LocalResult::NotHere;
+            }
+            if update.action.is_some_and(Action::has_script) {
+                // The values that a run is given are all read at once. A script finds these again, one after the other.
+                let is_on_disk = |key: &mut Bytes| store.peek_unloaded(Slot::of_key(key), key, now).is_some();
+                more_slots.extend(dropped.more_keys.extract_if(.., is_on_disk).map(|key| Slot::of_key(&key)));
             }
             if !Unloaded::fit(&self.coordinator.node.memory, &dropped.more_keys, now) {
                 return LocalResult::Failed(Box::new(refused_with(NO_ROOM)));

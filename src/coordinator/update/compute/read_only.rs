@@ -43,6 +43,11 @@ impl UpdateEngine {
             if run.is_killed() || has_ended && are_read && run.more_keys.is_empty() {
                 return Some(reply);
             }
+            // A read would load all these values at once, while a prepare leaves them where they are.
+            let is_on_disk = |key: &Bytes| replica.store.peek_unloaded(Slot::of_key(key), key, now).is_some();
+            if replica.store.cold().has_any() && run.more_keys.iter().any(is_on_disk) {
+                break;
+            }
             update.keys.extend(run.more_keys);
             if reads_left == 0 || !coordinator.is_within_transaction_limits(update.keys.len(), 0) {
                 break;

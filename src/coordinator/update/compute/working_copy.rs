@@ -5,7 +5,7 @@ use triomphe::Arc;
 use super::content::{KeyContent, SharedContent};
 use super::executor::RunScope;
 use super::run::RunResult;
-use crate::coordinator::update::{Traits, Update, UpdateEngine};
+use crate::coordinator::update::{Action, Traits, Update, UpdateEngine};
 use crate::handler::{Change, CurrentValue, UpdateContext};
 use crate::mutation::{Mutation, is_on};
 use crate::store::StoredRecord;
@@ -17,7 +17,8 @@ use crate::version::Version;
 /// Whether an update looks at the values of its keys. Keyspace events are made by comparing with them.
 #[cold]
 pub(in crate::coordinator::update) fn needs_values(engine: &UpdateEngine, update: &Update) -> bool {
-    !update.traits.contains(Traits::IGNORES_VALUES) || engine.coordinator.node.subscriptions.events.active().is_some()
+    let has_events = engine.coordinator.node.subscriptions.events.active().is_some();
+    update.action != Action::Settle && (has_events || !update.traits.contains(Traits::IGNORES_VALUES))
 }
 
 /// A key's value after the updates so far.
@@ -58,6 +59,11 @@ impl WorkingCopy {
         }
     }
 
+    /// The version of that value, which takes no read.
+    pub(super) fn live_version(&self, now: UnixMs) -> Option<Version> {
+        self.content.is_live(now).then(|| self.shown_version())
+    }
+
     /// The ballot may not be drawn yet. To a WATCH, any other version than the first is a change.
     fn shown_version(&self) -> Version {
         if self.is_changed && !is_on(Mutation::WatchMissesEarlierMember) {
@@ -77,7 +83,10 @@ impl WorkingCopy {
     }
 
     pub(in crate::coordinator::update) fn apply(&mut self, change: Change, now: UnixMs) {
-        self.content = change.apply(|| std::mem::take(&mut self.content).into_owned().0, now).into();
+        let stays_on_disk = |at| self.content.cold_record().is_some_and(|record| record.expires_at() == at);
+        if !matches!(change, Change::Expire(at) if stays_on_disk(at)) {
+            self.content = change.apply(|| std::mem::take(&mut self.content).into_owned().0, now).into();
+        }
         self.is_changed = true;
     }
 

@@ -27,7 +27,7 @@ use crate::peer::ChangedSlots;
 use crate::pubsub::OwnedMessage;
 use crate::replica::Charge;
 use crate::ring::Slot;
-use crate::store::ascending_slots;
+use crate::store::{StoredRecord, ascending_slots};
 use crate::time::UnixMs;
 use crate::util::allocator::release_freed_memory;
 use crate::util::job::NO_ROOM;
@@ -348,7 +348,7 @@ impl Workspace {
                 output.further_keys.append(&mut result.more_keys);
             }
             // This node's copy of a key may have changed since the run has looked at it.
-            let versions = positions[before..].iter().map(|&key| Some(self.keys[key].copy.current(now)?.version));
+            let versions = positions[before..].iter().map(|&key| self.keys[key].copy.live_version(now));
             if has_ended && versions.eq(result.peeked.iter().copied()) {
                 break;
             }
@@ -477,7 +477,7 @@ impl WorkspaceKey {
 
     /// The memory of its new value. Trees are taken to share theirs with a stored value.
     fn unshared_bytes(&self) -> usize {
-        match self.copy.change().and_then(SharedContent::value) {
+        match self.copy.change().filter(|content| content.cold_record().is_none()).and_then(SharedContent::value) {
             Some(ValueRef::Tree(_)) | None => 0,
             Some(value) => value.byte_len(),
         }
@@ -491,6 +491,14 @@ impl GroupKey for WorkspaceKey {
 
     fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         self.copy.current(now)
+    }
+
+    fn live_version(&self, now: UnixMs) -> Option<Version> {
+        self.copy.live_version(now)
+    }
+
+    fn cold_record(&self, now: UnixMs) -> Option<&StoredRecord> {
+        self.copy.content.cold_record().filter(|record| record.is_live(now))
     }
 
     fn stored_version(&self) -> Option<Version> {

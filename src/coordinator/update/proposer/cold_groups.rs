@@ -24,7 +24,12 @@ impl ColdGroups {
         let (mut loads, now) = (Vec::<Self>::new(), engine.replica.wall.now());
         for mut group in std::mem::replace(groups, Vec::with_capacity(groups.len())) {
             let mut values = Unloaded::default();
-            let members = group.updates.iter().flat_map(|update| update.command.members());
+            // A slow script has a thread of its own, on which it reads only the values that it looks at.
+            let updates = group
+                .updates
+                .iter()
+                .filter(|update| update.company != Company::Slow || !update.command.action.has_script());
+            let members = updates.flat_map(|update| update.command.members());
             for key in members.filter(|update| needs_values(engine, update)).flat_map(|update| &update.keys) {
                 values.add(&engine.replica.store, Slot::of_key(key), key, now);
             }

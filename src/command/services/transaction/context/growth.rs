@@ -6,9 +6,10 @@
 use super::working_copies::WorkingCopy;
 use crate::handler::CurrentValue;
 use crate::node::Memory;
-use crate::store::key_memory;
+use crate::store::{StoredRecord, key_memory};
 use crate::time::UnixMs;
 use crate::util::working_memory::{Need, SMALL_BYTES};
+use crate::value::ValueRef;
 
 /// The memory of the changed keys of one run.
 pub(super) struct Growth<'a> {
@@ -30,7 +31,10 @@ impl<'a> Growth<'a> {
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
         if is_first {
-            self.before += size(copy.before(now)) as usize;
+            self.before += match copy.cold_record(now).and_then(StoredRecord::unloaded) {
+                Some(stub) => key_memory(copy.name().len(), ValueRef::String(b""), false) + stub.info().bytes,
+                None => size(copy.before(now)) as usize,
+            };
         }
         let counted = size(copy.current(now));
         self.after += counted as usize;

@@ -10,8 +10,6 @@ use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
 use crate::coordinator::RunScope;
 use crate::database::Database;
 use crate::handler::Interruption;
-use crate::node::Unloaded;
-use crate::store::StoredRecord;
 use crate::util::job::{self, Use};
 use crate::util::stopwatch::{Counted, Stopwatch};
 use crate::util::working_memory::{Need, SMALL_BYTES, WorkingMemory};
@@ -97,23 +95,6 @@ impl<'a> TransactionContext<'a> {
     /// Whether this thread may do so much work. If not, the run is stopped, to be repeated on another one.
     pub(super) fn may_do(&mut self, work: Work) -> bool {
         let is_allowed = work.is_quick() || self.may_block();
-        if !is_allowed {
-            self.time_out();
-        }
-        is_allowed
-    }
-
-    /// Whether the run may use a further cold value, which is read in place. If not, it is stopped.
-    #[cold]
-    pub(super) fn may_load(&mut self, record: &StoredRecord) -> bool {
-        self.cold_bytes += record.value_bytes();
-        let is_allowed = match self.may_block() {
-            true => job::reserve(Use::ColdValues, self.cold_bytes).is_ok(),
-            false => {
-                record.unloaded().is_none()
-                    || self.cold_bytes <= Unloaded::QUICK_BYTES_MAX && !self.time_left().is_zero()
-            }
-        };
         if !is_allowed {
             self.time_out();
         }

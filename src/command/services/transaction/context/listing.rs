@@ -19,6 +19,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::{ScanPosition, Slot};
 
 use super::TransactionContext;
+use super::cold_values::Access;
 
 /// The memory of all listings of one update, and what a key or a listing takes beside its bytes.
 const LISTED_BYTES_MAX: usize = 64 << 20;
@@ -113,7 +114,7 @@ impl TransactionContext<'_> {
             );
         }
         if self.may_do(Work::Elements(keys.len()))
-            && let Ok(positions) = self.find_keys(keys.iter().map(|key| &**key))
+            && let Ok(positions) = self.find_keys(keys.iter().map(|key| &**key), Some(Access::Skip))
         {
             for position in positions {
                 self.keys[position].apply(Change::Delete);
@@ -233,7 +234,7 @@ impl TransactionContext<'_> {
     fn added_keys(&self, database: Database) -> isize {
         let copies = self.keys.all.iter().filter(|copy| Database::of(copy.name()) == database);
         copies
-            .map(|copy| isize::from(copy.current(self.now).is_some()) - isize::from(copy.before(self.now).is_some()))
+            .map(|copy| isize::from(copy.exists(self.now)) - isize::from(copy.version_before(self.now).is_some()))
             .sum()
     }
 
@@ -244,7 +245,7 @@ impl TransactionContext<'_> {
         (database, range): (Database, ScanRange),
         request: &ScanRequest,
     ) -> Vec<&'k [u8]> {
-        let has_type = |position| self.current(position).is_some_and(|current| request.wants(current.value.kind()));
+        let has_type = |position| self.keys[position].kind(self.now).is_some_and(|kind| request.wants(kind));
         let listed =
             listing.keys.iter().map(|(key, had_type)| (&**key, self.keys.position_of(key).map_or(*had_type, has_type)));
         let is_covered = |position: ScanPosition| {

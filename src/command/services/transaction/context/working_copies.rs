@@ -12,6 +12,8 @@ use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::util::name_index::NameIndex;
 use crate::value::fingerprint::fingerprint;
+use crate::value::{Kind, ValueRef};
+use crate::version::Version;
 
 /// Up to so many keys are searched one by one, which takes less than hashing them.
 const FEW_KEYS: usize = 16;
@@ -46,6 +48,7 @@ impl<'a> WorkingCopies<'a> {
             source,
             change: None,
             was_put: false,
+            cold: ColdState::Unread,
             reads: Accesses::empty(),
             counted_bytes: 0,
         });
@@ -122,6 +125,8 @@ pub(super) enum Source<'a> {
     Group(&'a dyn GroupKey),
     /// This node's own copy.
     Own(StoredRecord),
+    /// The same with a cold value, and a record without a key into which that was read.
+    Copied(Box<(StoredRecord, StoredRecord)>),
     /// This node has no value for the key with this name.
     Absent(Box<[u8]>),
     /// The name, and the record of another key that stands in for its own.
@@ -135,10 +140,23 @@ impl Source<'_> {
             Self::Given(name, _) => name,
             Self::Group(key) => key.name(),
             Self::Own(record) => record.key(),
+            Self::Copied(records) => records.0.key(),
             Self::Absent(name) => name,
             Self::StandIn(stand_in) => &stand_in.0,
         }
     }
+}
+
+/// What a run has done with a cold value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ColdState {
+    Unread,
+    /// It has a copy of its own.
+    Copied,
+    /// It has freed that copy.
+    Freed,
+    /// It has counted the value's memory until its end.
+    Kept,
 }
 
 /// A key's value when the update began, and its change by the commands so far.
@@ -149,6 +167,7 @@ pub(super) struct WorkingCopy<'a> {
     pub(super) change: Option<Change>,
     /// Whether a command has given it a value, even if a later one has deleted that.
     was_put: bool,
+    pub(super) cold: ColdState,
     /// Whether commands that only read have used it, for CLIENT TRACKING.
     pub(super) reads: Accesses,
     /// What `growth.rs` has counted for its change. A value that is changed in place cannot tell its earlier size.
@@ -167,16 +186,87 @@ impl WorkingCopy<'_> {
             Source::Given(_, value) => value.copied(),
             Source::Group(key) => key.current(now),
             Source::Own(record) => CurrentValue::of(record),
+            Source::Copied(records) => {
+                let (cold, copy) = &**records;
+                Some(CurrentValue { value: copy.value()?, expires_at: cold.expires_at(), version: cold.version() })
+            }
             Source::Absent(_) => None,
             Source::StandIn(stand_in) => CurrentValue::of(&stand_in.1),
         }
+    }
+
+    /// The version of that value, which takes no read.
+    #[inline]
+    pub(super) fn version_before(&self, now: UnixMs) -> Option<Version> {
+        match &self.source {
+            Source::Given(_, value) => value.map(|value| value.version),
+            Source::Group(key) => key.live_version(now),
+            Source::Own(record) => Some(record.version()),
+            Source::Copied(records) => Some(records.0.version()),
+            Source::Absent(_) => None,
+            Source::StandIn(stand_in) => Some(stand_in.1.version()),
+        }
+    }
+
+    /// The record of that value, if it is a cold one that the run would have to read by itself.
+    pub(super) fn cold_record(&self, now: UnixMs) -> Option<&StoredRecord> {
+        match &self.source {
+            Source::Group(key) => key.cold_record(now),
+            Source::Own(record) => record.stub().map(|_| record),
+            Source::Copied(records) => Some(&records.0),
+            Source::Given(..) | Source::Absent(_) | Source::StandIn(_) => None,
+        }
+    }
+
+    /// Reads that value into memory of its own, unless it is loaded. It blocks.
+    pub(super) fn read_copy(&mut self, now: UnixMs) {
+        if let Some(record) = self.cold_record(now)
+            && let Some(stub) = record.unloaded()
+        {
+            self.source = Source::Copied(Box::new((record.clone(), stub.read_copy())));
+        }
+    }
+
+    /// Frees that memory.
+    pub(super) fn free_copy(&mut self) {
+        if let Source::Copied(records) = &self.source {
+            self.source = Source::Own(records.0.clone());
+        }
+        if self.cold == ColdState::Copied {
+            self.cold = ColdState::Freed;
+        }
+    }
+
+    /// Whether it has a value now.
+    #[inline]
+    pub(super) fn exists(&self, now: UnixMs) -> bool {
+        if self.change.is_none() { self.version_before(now).is_some() } else { self.current(now).is_some() }
+    }
+
+    /// The type of that value.
+    pub(super) fn kind(&self, now: UnixMs) -> Option<Kind> {
+        match (&self.change, self.cold_record(now)) {
+            (None, Some(record)) => Some(record.info()?.kind),
+            _ => Some(self.current(now)?.value.kind()),
+        }
+    }
+
+    /// As [`Self::current`], for a command that ignores values. An empty one stands for a cold one.
+    #[cold]
+    pub(super) fn current_unread(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
+        let (None, Some(record)) = (&self.change, self.cold_record(now)) else { return self.current(now) };
+        Some(CurrentValue {
+            value: ValueRef::String(b""),
+            expires_at: record.expires_at(),
+            version: self.version_before(now)?,
+        })
     }
 
     pub(super) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.change {
             None => self.before(now),
             Some(Change::Put { value, expires_at }) if expires_at.is_none_or(|at| now < at) => {
-                let version = self.before(now).map(|before| before.version).unwrap_or_default();
+                let version = self.version_before(now).unwrap_or_default();
                 Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
             }
             &Some(Change::Expire(expires_at)) if expires_at.is_none_or(|at| now < at) => {
@@ -199,14 +289,15 @@ impl WorkingCopy<'_> {
 
     /// What the commands so far have done with it, if anything.
     fn key_use(&self, now: UnixMs) -> Option<KeyUse> {
-        let (before, after, mut accesses) = (self.before(now), self.current(now), self.reads);
+        let (before, mut accesses) = (self.version_before(now), self.reads);
         accesses.set(Accesses::CHANGED, self.change.is_some());
         let is_written = self.change.is_some() && (before.is_some() || self.was_put);
+        let after = if is_written { self.current(now) } else { None };
         let content = || fingerprint(after.map(|after| after.value), after.and_then(|after| after.expires_at));
         (!accesses.is_empty()).then(|| KeyUse {
             key: self.name().to_vec().into(),
             accesses,
-            supersedes: before.map(|before| before.version).unwrap_or_default(),
+            supersedes: before.unwrap_or_default(),
             content: is_written.then(content).flatten(),
         })
     }
@@ -214,7 +305,7 @@ impl WorkingCopy<'_> {
     /// The change to carry out. A key that was absent and is absent again is deleted if it has had a value in between, so
     /// that WATCH notices.
     pub(super) fn into_change(self, now: UnixMs) -> Option<Change> {
-        let is_absent = self.before(now).is_none() && self.current(now).is_none();
+        let is_absent = self.version_before(now).is_none() && !self.exists(now);
         if is_absent { self.was_put.then_some(Change::Delete) } else { self.change }
     }
 }

@@ -74,7 +74,15 @@ impl ProposalKey {
     }
 
     /// After its prepare: takes a value that the replicas have left out from this node. If it is not here, the attempt ends.
-    pub(super) fn find_value(&mut self, context: &mut StepContext<'_>, settles: bool) {
+    /// One that the `needed` replicas have may stay on disk.
+    pub(super) fn find_value(&mut self, context: &mut StepContext<'_>, settles: bool, needed: usize) {
+        if let KeyState::Seen { prepared, .. } = &self.state
+            && let Some(ReadRecord { value: Some(ReadValue::Summary(_)), .. }) = prepared.newest
+            && let Some(own) = context.host.likely_record(self.slot, &self.name, context.now.wall)
+            && own.unloaded().is_some()
+        {
+            self.compact(Some(own), needed);
+        }
         let KeyState::Seen { prepared, content } = &mut self.state else { return };
         let cache = context.cache;
         let version = self.shown;

@@ -204,7 +204,9 @@ impl ProposalKey {
     pub(super) fn set_content(&mut self, new: SharedContent) {
         let KeyState::Seen { prepared, content } = &mut self.state else { return };
         let old = std::mem::replace(content, new);
-        let may_be_delta = self.flags.needs_value && content.value().is_some() && old.byte_len() >= LONG_BYTES;
+        let stays_on_disk = self.is_settled_alone && old.cold_record().is_some();
+        let may_be_delta =
+            self.flags.needs_value && !stays_on_disk && content.value().is_some() && old.byte_len() >= LONG_BYTES;
         if std::mem::take(&mut self.is_compact) && may_be_delta {
             let (value, expires_at) = old.into_owned();
             Arc::make_mut(prepared).newest =

@@ -106,7 +106,8 @@ impl ProposalKey {
                 }
                 return true;
             }
-            _ => content.clone().into_owned().0,
+            Some(_) => content.clone().into_owned().0,
+            None => None,
         };
         match write.content(base.as_ref()) {
             Ok(recorded) => {

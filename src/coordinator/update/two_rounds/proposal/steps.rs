@@ -134,7 +134,7 @@ impl Proposal {
         if fetches_for_series(self, context) && self.divide(context) {
             return self.end_attempt();
         }
-        self.keys.iter_mut().for_each(|key| key.find_value(context, settles));
+        self.keys.iter_mut().for_each(|key| key.find_value(context, settles, needed));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return false;
         }
