@@ -4,7 +4,7 @@
 #
 # Usage: scripts/job_queue_backlog.sh [--mib COUNT] [--in-memory]
 #
-#   --mib COUNT  the maxmemory of each node (default: 32, which takes about a minute and 3 GB of disk)
+#   --mib COUNT  the maxmemory of each node (default: 32, which takes about two minutes and 3 GB of disk)
 #   --in-memory  the same backlog without a limit of memory, to compare the rates
 #   --help       this text
 #

@@ -3,9 +3,9 @@
 // Usage: node backlog.mjs START_CLUSTER_SCRIPT STATE_DIRECTORY MIB [in-memory]
 //
 // The clients use two nodes, and the third is killed and restarted while they work the backlog off. At the end:
-//   * no client has got an error;
+//   * no client of BullMQ has got an error;
 //   * each job has run once, with the data that it was given;
-//   * a second backlog was removed by one call of `drain`;
+//   * a script that read a second backlog has met its time limit, and one call of `drain` has then removed that backlog;
 //   * the resident memory of no process has exceeded maxmemory and the margin of docs/memory.md.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -14,6 +14,7 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { Queue, Worker } from 'bullmq'
+import Redis from 'ioredis'
 
 const JOB_BYTES = 10_000
 const JOBS_PER_REQUEST = 50
@@ -76,6 +77,11 @@ assert.equal(runs.findIndex(count => count !== 1), -1, 'the first job that has n
 added = 0
 await Promise.all(used.map(node => produce('spam', node)))
 const spam = new Queue('spam', { connection: used[0].connection })
+const clients = nodes().map(({ connection }) => new Redis(connection))
+const endless = "for id = 1, ARGV[1] do redis.call('HGET', 'bull:spam:' .. id, 'name') end while true do end"
+await assert.rejects(clients[1].eval(endless, 1, 'bull:spam:wait', jobs), /the script was ended after/)
+// How long the disk takes is not what is tested.
+await Promise.all(clients.map(client => client.config('SET', 'script-time-limit-ms', 600_000)))
 began = performance.now()
 await spam.drain()
 console.log(`  drained a second backlog in ${Math.round(performance.now() - began)} ms`)

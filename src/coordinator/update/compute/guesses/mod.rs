@@ -131,7 +131,7 @@ impl<'a> Guesses<'a> {
     /// Ends a run that has used `further` keys in these `versions` beside the `named` ones. False if it has to be repeated.
     ///
     /// A run that has met a limit may have more keys than a transaction can have. If it has many, reads alone check them, and they
-    /// are taken out.
+    /// are taken out. Values on disk stay unchecked, since they may not fit into memory, and such a run has no effect.
     pub(super) fn end_run(
         &self,
         named: &[Bytes],
@@ -145,7 +145,10 @@ impl<'a> Guesses<'a> {
         if state.run.has_met_limit && !state.run.is_wrong && further.len() > PART_KEYS_MAX {
             if !std::mem::replace(&mut state.has_checked_own_copies, true) {
                 let used = further.iter().cloned().zip(versions.iter().copied());
-                state.run.unchecked = used.filter(|(key, _)| !state.known.contains_key(key)).collect();
+                let store = &self.coordinator.replica.store;
+                let is_on_disk = |key: &[u8]| store.peek_unloaded(Slot::of_key(key), key, self.now).is_some();
+                state.run.unchecked =
+                    used.filter(|(key, _)| !state.known.contains_key(key) && !is_on_disk(key)).collect();
                 self.check(state);
             }
             if !state.has_failed && self.coordinator.replica.reaches_quorums(further.iter().map(|key| &key[..])) {
