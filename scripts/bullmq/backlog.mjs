@@ -17,34 +17,37 @@ import { Queue, Worker } from 'bullmq'
 import Redis from 'ioredis'
 
 const JOB_BYTES = 10_000
+// The second backlog has as many bytes in fewer jobs, since `drain` needs working memory for the keys of each.
+const DRAINED_JOB_BYTES = 50_000
 const JOBS_PER_REQUEST = 50
 const MARGIN_MIB = 192
 
 const [startCluster, directory, mib, inMemory] = process.argv.slice(2)
-const jobs = Math.ceil(10 * Number(mib) * 2 ** 20 / JOB_BYTES / JOBS_PER_REQUEST) * JOBS_PER_REQUEST
+const jobsOf = bytes => Math.ceil(10 * Number(mib) * 2 ** 20 / bytes / JOBS_PER_REQUEST) * JOBS_PER_REQUEST
+const jobs = jobsOf(JOB_BYTES)
 
 const nodes = () => readFileSync(`${directory}/nodes`, 'utf8').trim().split('\n').map(line => line.split('\t'))
   .map(([id, pid, host, port]) => ({ id, pid: Number(pid), connection: { host, port: Number(port), maxRetriesPerRequest: null } }))
 const peakMib = ({ pid }) => Math.ceil(/VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))[1] / 1024)
-const textOf = number => createHash('shake128', { outputLength: JOB_BYTES * 3 / 4 }).update(String(number)).digest('base64')
+const textOf = (number, bytes) => createHash('shake128', { outputLength: bytes * 3 / 4 }).update(String(number)).digest('base64')
 const rateSince = (began, count) => Math.round(1000 * count / (performance.now() - began))
 
 const [victim, ...used] = nodes()
 const runs = new Uint32Array(jobs), errors = []
 let added = 0, completed = 0
 
-async function produce(name, { connection }) {
+async function produce(name, bytes, { connection }) {
   const queue = new Queue(name, { connection, defaultJobOptions: { removeOnComplete: true } }).on('error', error => errors.push(error))
-  while (added < jobs) {
+  while (added < jobsOf(bytes)) {
     const numbers = Array.from({ length: JOBS_PER_REQUEST }, () => added++)
-    await queue.addBulk(numbers.map(number => ({ name: 'send', data: { number, text: textOf(number) } })))
+    await queue.addBulk(numbers.map(number => ({ name: 'send', data: { number, text: textOf(number, bytes) } })))
   }
 }
 
 function startWorker({ connection }) {
   const run = async ({ data }) => {
     runs[data.number]++
-    assert.ok(data.text === textOf(data.number), `job ${data.number} has other data`)
+    assert.ok(data.text === textOf(data.number, JOB_BYTES), `job ${data.number} has other data`)
   }
   new Worker('mail', run, { connection, concurrency: 16 })
     .on('completed', () => completed++)
@@ -58,7 +61,7 @@ async function untilCompleted(count) {
 }
 
 let began = performance.now()
-await Promise.all(used.map(node => produce('mail', node)))
+await Promise.all(used.map(node => produce('mail', JOB_BYTES, node)))
 console.log(`BullMQ: added ${jobs} jobs of ${JOB_BYTES} bytes, ${rateSince(began, jobs)} a second`)
 
 began = performance.now()
@@ -75,11 +78,11 @@ await untilCompleted(jobs)
 assert.equal(runs.findIndex(count => count !== 1), -1, 'the first job that has not run exactly once')
 
 added = 0
-await Promise.all(used.map(node => produce('spam', node)))
+await Promise.all(used.map(node => produce('spam', DRAINED_JOB_BYTES, node)))
 const spam = new Queue('spam', { connection: used[0].connection })
 const clients = nodes().map(({ connection }) => new Redis(connection))
 const endless = "for id = 1, ARGV[1] do redis.call('HGET', 'bull:spam:' .. id, 'name') end while true do end"
-await assert.rejects(clients[1].eval(endless, 1, 'bull:spam:wait', jobs), /the script was ended after/)
+await assert.rejects(clients[1].eval(endless, 1, 'bull:spam:wait', added), /the script was ended after/)
 // How long the disk takes is not what is tested.
 await Promise.all(clients.map(client => client.config('SET', 'script-time-limit-ms', 600_000)))
 began = performance.now()

@@ -28,6 +28,8 @@ pub(super) struct ColdValues {
     /// The positions of the keys whose values it has copied, and the size of these.
     copied: Vec<usize>,
     copied_bytes: usize,
+    /// The size of the values that it has skipped or freed.
+    passed_bytes: usize,
 }
 
 impl TransactionContext<'_> {
@@ -54,6 +56,7 @@ impl TransactionContext<'_> {
             let bytes = record.value_bytes();
             has_unloaded |= record.unloaded().is_some();
             match (if self.may_free(copy.name()) { access } else { Access::Keep }, copy.cold) {
+                (Access::Skip, ColdState::Unread) => self.cold.passed_bytes += bytes,
                 (Access::Skip, _) | (Access::Read, ColdState::Copied) | (_, ColdState::Kept) => {}
                 (Access::Read, ColdState::Unread) => {
                     self.keys[position].cold = ColdState::Copied;
@@ -68,7 +71,9 @@ impl TransactionContext<'_> {
                 }
             }
         }
-        let bytes = self.cold.kept_bytes + self.cold.copied_bytes;
+        // A run that only deletes reserves nothing else. But a disk holds so many values that their keys alone could fill the node.
+        let key_bytes = self.scope.map_or(0, |scope| scope.node.memory.transaction_bytes(self.keys.all.len()));
+        let bytes = self.cold.kept_bytes + self.cold.copied_bytes + key_bytes.min(self.cold.passed_bytes);
         let fits = match self.may_block() {
             true => job::reserve(Use::ColdValues, bytes).is_ok(),
             false => !has_unloaded || bytes <= Unloaded::QUICK_BYTES_MAX && !self.time_left().is_zero(),
@@ -87,7 +92,7 @@ impl TransactionContext<'_> {
         if self.cold.copied_bytes > Unloaded::QUICK_BYTES_MAX && positions.iter().any(|&key| is_unread(&self.keys[key]))
         {
             self.cold.copied.drain(..).for_each(|position| self.keys[position].free_copy());
-            self.cold.copied_bytes = 0;
+            self.cold.passed_bytes += std::mem::take(&mut self.cold.copied_bytes);
         }
     }
 
