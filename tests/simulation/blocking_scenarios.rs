@@ -170,6 +170,24 @@ async fn a_pop_from_a_key_with_blocked_clients_gets_its_errors_and_its_element()
     assert!(reply("BLPOP key 0.001").await.ends_with('a'));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_strict_client_that_is_woken_passes_over_no_key_without_a_quorum() {
+    for (read_quorum, expected) in [(1, "job"), (2, "-NOQUORUM")] {
+        let cluster = distant_cluster(5, read_quorum).await;
+        let key_with = |dead: usize| {
+            let dead_replicas = |key: &String| cluster.replicas_of(key).iter().filter(|&&node| node >= 3).count();
+            (0..1000).map(|number| format!("k{number}")).find(|key| dead_replicas(key) == dead).unwrap()
+        };
+        let (high, low) = (key_with(2), key_with(0));
+        let mut workers = block(&cluster, [0].into_iter(), &format!("BLPOP {high} {low} 0")).await;
+        cluster.crash(3);
+        cluster.crash(4);
+        assert_eq!(cluster.call(1, &format!("RPUSH {low} job")).await, ClientReply::value(":1"));
+        let reply = workers[0].reply().await.unwrap();
+        assert!(reply.contains(expected), "R = {read_quorum}: {reply}");
+    }
+}
+
 /// Each takes a job from a backlog, reads it, and finishes it by a transaction that publishes to nobody. Both updates take one round,
 /// and a round trip to the proposer from another node.
 #[tokio::test(start_paused = true)]

@@ -292,14 +292,29 @@ async fn try_woken(
             (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply))
         }
         // A key of another type is no reason to stop waiting for the others.
-        Some(Attempt::Rejected(..)) if has_other_keys => try_alone(server, quorum, command, position).await,
-        Some(Attempt::NotDone(_)) if first < position => try_alone(server, quorum, command, position).await,
+        Some(Attempt::Rejected(..)) if has_other_keys => try_in_order(server, quorum, command, first, position).await,
+        Some(Attempt::NotDone(_)) if first < position => try_in_order(server, quorum, command, first, position).await,
         Some(outcome) => (position, outcome),
-        None => try_alone(server, quorum, command, position).await,
+        None => try_in_order(server, quorum, command, first, position).await,
     }
 }
 
-async fn try_alone(server: &Server, quorum: Quorum, command: &BlockingCommand, position: usize) -> (usize, Attempt) {
+/// Tries the keys from `first` to the one at `position`, each alone. A key without a quorum may have an element, so a strict
+/// client gets that error.
+async fn try_in_order(
+    server: &Server,
+    quorum: Quorum,
+    command: &BlockingCommand,
+    first: usize,
+    position: usize,
+) -> (usize, Attempt) {
+    for earlier in first..position {
+        match attempt(server, quorum, command, command.for_key(earlier)).await {
+            Attempt::Nothing | Attempt::Rejected(..) => {}
+            Attempt::NotDone(_) if !quorum.is_strict(server.coordinator.quorum()) => {}
+            outcome => return (earlier, outcome),
+        }
+    }
     (position, attempt(server, quorum, command, command.for_key(position)).await)
 }
 
