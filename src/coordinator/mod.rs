@@ -39,6 +39,7 @@ use crate::version::Version;
 use cluster::idle_nodes::IdleNodes;
 use ledger::delivered::Delivered;
 use ledger::peer_floors::PeerFloors;
+use operation::Completion;
 use reads::check_groups::Checks;
 use reads::read_sampler::ReadSampler;
 use reads::unconfirmed_slots::UnconfirmedSlots;
@@ -58,7 +59,7 @@ pub(crate) use eviction::{PolicySource, run as run_eviction};
 pub use field_expiry::run as run_field_expiry;
 pub(crate) use ledger::floors::run as trim_ledger;
 pub(crate) use ledger::serve::serve as serve_ledger;
-pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
+pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes, ReplacedRecord};
 pub use reads::speculative_retry::SpeculativeRetry;
 pub(crate) use reads::strict::StrictReads;
 pub(crate) use reads::unconfirmed_slots::run as confirm_slots;
@@ -73,7 +74,6 @@ pub(crate) use update::{Guess, KILLED, Registration, Seen};
 
 pub use cluster::written_slots::WrittenSlots;
 pub(crate) use writes::further_copies::{check_reachable, ensure_copies};
-pub use writes::write::ReplacedRecord;
 
 /// A key-value store that keeps each key on the N nodes that the ring names. Every node serves every key.
 pub struct ConsistentHashingKvStore {

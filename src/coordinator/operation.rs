@@ -4,10 +4,11 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::error::QuorumError;
-use super::writes::write::ReplacedRecord;
+use super::update::two_rounds::prepare::PreparedKey;
 use crate::peer::ReadRecord;
 use crate::ring::Slot;
 use crate::time::UnixMs;
+use crate::version::{Hlc, Version};
 
 /// The operations of a batch. A single one, as a client without a pipeline sends, needs no heap memory.
 pub type Operations = SmallVec<[Operation; 1]>;
@@ -81,5 +82,39 @@ impl Outcome {
             Self::Failed(error) => Err(error),
             Self::Written(_) => unreachable!("a read ends as a read"),
         }
+    }
+}
+
+/// The record that a replica had before a write, to count deleted keys correctly.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct ReplacedRecord {
+    /// The record's version, the smallest of all if there was no record.
+    pub version: Version,
+    /// Whether that record was a value.
+    pub live: bool,
+}
+
+/// How an operation has ended, which may also be a round of an update.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Completion {
+    /// The outcome for the client.
+    Outcome(Outcome),
+    /// The first round of an update has succeeded, with this result.
+    Prepared(PreparedKey),
+    /// An update did not start, because replicas withheld a record that may still be reverted: its prepare needs force,
+    /// after a pause if this version is contested. That is the newest one, if it is not known to be on a write quorum: writes are
+    /// racing, and in a moment those that lose will have been reverted. Force before that would prevent the reverts.
+    Unstable { contested: Option<Version> },
+    /// An update was reverted, or did not start, because of this version or ballot. It may start again above it.
+    Conflict(Version),
+    /// An update did not start, because the id of one of its requests is not above this fence.
+    Fenced(Hlc),
+    /// All participants have noted a part, and have met small transactions with these keys. Or else this ballot is in its way.
+    Noted(Result<Vec<Bytes>, Version>),
+}
+
+impl From<Outcome> for Completion {
+    fn from(outcome: Outcome) -> Self {
+        Self::Outcome(outcome)
     }
 }

@@ -1,10 +1,9 @@
-//! Converts peers' replies for the state machines, and the results of these for the coordinator's callers.
+//! Converts the replies of replicas for the state machines.
 
-use super::operation_state::Completion;
-use crate::coordinator::reads::read::{ReadOutcome, ReadProgress, ReadReply, WriteBackReply};
-use crate::coordinator::update::two_rounds::prepare::{PrepareOutcome, PrepareReply};
-use crate::coordinator::writes::write::{ReplacedRecord, WriteOutcome, WriteReply};
-use crate::coordinator::{Outcome, QuorumError};
+use crate::coordinator::ReplacedRecord;
+use crate::coordinator::reads::read::{ReadReply, WriteBackReply};
+use crate::coordinator::update::two_rounds::prepare::PrepareReply;
+use crate::coordinator::writes::write::WriteReply;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{LinkFault, PeerReply, ReadRecord, ReadValue};
 use crate::store::Lookup;
@@ -57,18 +56,6 @@ pub(super) fn prepare_reply(reply: Result<PeerReply, LinkFault>) -> PrepareReply
     }
 }
 
-pub(super) fn prepare_outcome(outcome: PrepareOutcome) -> Completion {
-    match outcome {
-        PrepareOutcome::Promised(prepared) => Completion::Prepared(prepared),
-        PrepareOutcome::Fenced(fence) => Completion::Fenced(fence),
-        PrepareOutcome::Conflict(ballot) => Completion::Conflict(ballot),
-        PrepareOutcome::Unstable { contested } => Completion::Unstable { contested },
-        PrepareOutcome::TooFew { reachable, needed } => {
-            Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed }).into()
-        }
-    }
-}
-
 pub(super) fn write_back_reply(reply: Result<PeerReply, LinkFault>) -> WriteBackReply {
     match reply {
         Ok(PeerReply::Ok) => WriteBackReply::Held,
@@ -107,33 +94,6 @@ pub(in crate::coordinator) fn refusal_reason(reply: &PeerReply) -> String {
         | PeerReply::Intents(_)
         | PeerReply::Text(_)
         | PeerReply::Integer(_) => "a replica answered something else than was asked".to_owned(),
-    }
-}
-
-pub(super) fn write_outcome(outcome: WriteOutcome, needed: u16) -> Completion {
-    let outcome = match outcome {
-        WriteOutcome::Acked(replaced) => Outcome::Written(replaced),
-        WriteOutcome::Conflict(above) => return Completion::Conflict(above),
-
-        WriteOutcome::Reverted { acks, reason } => Outcome::Failed(QuorumError::Reverted { acks, needed, reason }),
-        WriteOutcome::Indeterminate { acks, reason } => {
-            Outcome::Failed(QuorumError::Indeterminate { acks, needed, reason })
-        }
-    };
-    outcome.into()
-}
-
-pub(super) fn read_outcome(progress: ReadProgress) -> Outcome {
-    let quorum = progress.quorum();
-    match progress.into_outcome() {
-        ReadOutcome::Record(found) => Outcome::Read(found),
-        ReadOutcome::NoQuorum { answers, reason } => {
-            Outcome::Failed(QuorumError::TooFewForRead { answers, needed: quorum.read, reason })
-        }
-        ReadOutcome::Undecided => Outcome::Failed(QuorumError::UndecidedTransaction),
-        ReadOutcome::NotWrittenBack { holders, reason } => {
-            Outcome::Failed(QuorumError::NotWrittenBack { holders, needed: quorum.write, reason })
-        }
     }
 }
 

@@ -15,8 +15,8 @@ use crate::coordinator::batch::message_builder::{
 };
 use crate::coordinator::batch::operation_state::{CountedWrite, OperationState, Progress};
 use crate::coordinator::batch::replica_plan::PlannedPeer;
-use crate::coordinator::writes::write::{ReplacedRecord, WriteProgress, WriteReply};
-use crate::coordinator::{Outcome, QuorumError};
+use crate::coordinator::writes::write::{WriteProgress, WriteReply};
+use crate::coordinator::{Outcome, QuorumError, ReplacedRecord};
 use crate::peer::{BatchedWrite, PeerMessage, PeerReply, PeerRequest, PeerResponse};
 use crate::record::Record;
 use crate::replica::MissedWrites;

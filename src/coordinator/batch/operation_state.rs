@@ -10,14 +10,16 @@ use crate::coordinator::reads::read::ReadProgress;
 use crate::coordinator::update::transaction::part_progress::PartProgress;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
-use crate::coordinator::update::two_rounds::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
+use crate::coordinator::update::two_rounds::prepare::{PrepareOptions, PrepareProgress};
 use crate::coordinator::writes::unfinished::UnfinishedWrite;
-use crate::coordinator::writes::write::{ReplacedRecord, WriteProgress};
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome};
+use crate::coordinator::writes::write::WriteProgress;
+use crate::coordinator::{
+    Completion, ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, ReplacedRecord,
+};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
-use crate::version::{Hlc, Version};
+use crate::version::Version;
 
 /// One operation of a batch.
 pub(in crate::coordinator) struct OperationState {
@@ -87,29 +89,6 @@ pub(in crate::coordinator) enum Progress {
     /// A plain write that has its quorum.
     Written(ReplacedRecord),
     Done(Completion),
-}
-
-/// How an operation ended.
-pub(in crate::coordinator) enum Completion {
-    /// The outcome for the client.
-    Outcome(Outcome),
-    /// The first round of an update has succeeded, with this result.
-    Prepared(PreparedKey),
-    /// An update did not start, because replicas withheld a record that may still be reverted: its prepare needs force,
-    /// after a pause if this version is contested.
-    Unstable { contested: Option<Version> },
-    /// An update was reverted, or did not start, because of this version or ballot. It may start again above it.
-    Conflict(Version),
-    /// An update did not start, because the id of one of its requests is not above this fence.
-    Fenced(Hlc),
-    /// All participants have noted a part, and have met small transactions with these keys. Or else this ballot is in its way.
-    Noted(Result<Vec<Bytes>, Version>),
-}
-
-impl From<Outcome> for Completion {
-    fn from(outcome: Outcome) -> Self {
-        Self::Outcome(outcome)
-    }
 }
 
 impl Progress {

@@ -3,14 +3,13 @@
 use smallvec::SmallVec;
 
 use super::Batch;
-use super::operation_state::Completion;
 use super::write_backs::{WriteBack, WriteBacks};
-use crate::coordinator::batch::convert::{copy_record, read_outcome};
+use crate::coordinator::batch::convert::copy_record;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::ledger::marks::{OpenWrite, mark};
 use crate::coordinator::reads::read::{ReadAction, ReadReply};
-use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
+use crate::coordinator::{Completion, ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::ledger::Excerpt;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Health, PeerRequest, ReadValue, Summary};
@@ -92,7 +91,7 @@ impl Batch<'_> {
         else {
             return;
         };
-        self.complete(operation, read_outcome(*progress).into());
+        self.complete(operation, progress.into_outcome().into());
     }
 
     /// Writes records back behind these entries, and lets their reads go on.

@@ -6,14 +6,14 @@ use std::sync::Weak;
 
 use super::Batch;
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::batch::convert::{revert_reply, write_outcome};
+use crate::coordinator::batch::convert::revert_reply;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
+use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::deadline::Deadline;
 use crate::coordinator::writes::unfinished::UnfinishedWrite;
-use crate::coordinator::writes::write::{ReplacedRecord, WriteAction, WriteProgress, WriteReply};
-use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
+use crate::coordinator::writes::write::{WriteAction, WriteProgress, WriteReply};
+use crate::coordinator::{Completion, ConsistentHashingKvStore, Outcome, QuorumError, ReplacedRecord};
 use crate::peer::PeerRequest;
 use crate::record::Record;
 use crate::ring::Slot;
@@ -86,7 +86,7 @@ impl Batch<'_> {
                     WriteAction::Revert => self.revert(operation, now),
 
                     WriteAction::Done => {
-                        let completion = write_outcome(progress.outcome(), progress.needed());
+                        let completion = progress.completion();
                         if !matches!(completion, Completion::Outcome(Outcome::Written(_))) {
                             self.hints.get_or_insert_default().exclude(progress.stamps());
                         } else if progress.has_failed_replica() {

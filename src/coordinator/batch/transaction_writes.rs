@@ -7,7 +7,6 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Batch;
-use super::operation_state::Completion;
 use crate::coordinator::batch::convert::write_reply;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
@@ -18,7 +17,7 @@ use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::update::two_rounds::key_write::{KeyWrite, split};
 use crate::coordinator::writes::write_group::Waiters;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::coordinator::{Completion, ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
 use crate::record::Record;

@@ -6,14 +6,14 @@ use std::task::{Context, Poll};
 
 use super::Batch;
 use super::transaction_writes::begin_transaction;
-use crate::coordinator::batch::convert::{prepare_outcome, prepare_reply, write_reply};
+use crate::coordinator::batch::convert::{prepare_reply, write_reply};
 use crate::coordinator::batch::in_flight_messages::InFlightMessage;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
+use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PrepareOptions, PrepareReply};
 use crate::coordinator::writes::hint_collector::HintCollector;
-use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
+use crate::coordinator::{Completion, ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::{OmittedValues, PeerRequest, ReadValue, Summary, UpdateRequest};
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -110,9 +110,9 @@ impl Batch<'_> {
     pub(super) fn advance_prepares(&mut self) {
         for operation in 0..self.operations.len() {
             if let Progress::Prepare { progress, .. } = &mut self.operations[operation].progress
-                && let Some(outcome) = progress.outcome()
+                && let Some(completion) = progress.completion()
             {
-                self.complete(operation, prepare_outcome(outcome));
+                self.complete(operation, completion);
             }
         }
     }

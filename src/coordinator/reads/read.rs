@@ -9,6 +9,7 @@
 
 use smallvec::SmallVec;
 
+use crate::coordinator::{Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadRecord;
 use crate::topology::Quorum;
@@ -61,30 +62,6 @@ pub(crate) enum ReadAction {
     Done,
 }
 
-/// How a read ended.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ReadOutcome {
-    /// The newest record, `None` if there is none.
-    Record(Option<ReadRecord>),
-    /// Too few replicas replied.
-    NoQuorum {
-        /// Replicas that did.
-        answers: u16,
-        /// Why one of the others did not.
-        reason: Option<String>,
-    },
-    /// Too few replied, because a transaction of the key is not decided: the read has to start again.
-    Undecided,
-    /// Enough replied, but the newest record is on too few replicas and could not be written back to more: a later read
-    /// might miss it.
-    NotWrittenBack {
-        /// Replicas known to have it.
-        holders: u16,
-        /// Why one of the others does not.
-        reason: Option<String>,
-    },
-}
-
 /// What is known of one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum ReplicaState {
@@ -118,7 +95,7 @@ enum Phase {
         outstanding: u16,
         holders: u16,
     },
-    Done(ReadOutcome),
+    Done(Outcome),
 }
 
 /// The state of one read.
@@ -330,11 +307,11 @@ impl ReadProgress {
                 let newest = newest.clone();
                 return self.ask_for_string(&newest).unwrap_or_else(|| {
                     self.disagreement.stale += u64::from(missing);
-                    self.done(ReadOutcome::Record(Some(newest)))
+                    self.done(Outcome::Read(Some(newest)))
                 });
             }
         } else if missing + self.copies_min > self.quorum.replicas && !self.is_undecided && self.are_only_slow_left() {
-            return self.done(ReadOutcome::Record(None));
+            return self.done(Outcome::Read(None));
         }
         let is_speculating = std::mem::take(&mut self.is_speculating);
         let unasked = lacking.max(1).saturating_sub(self.awaited()).max(is_speculating.into());
@@ -343,7 +320,7 @@ impl ReadProgress {
         match asked.is_empty() {
             false => ReadAction::Ask(asked),
             true if self.awaited() > 0 => ReadAction::Wait,
-            true if missing > 0 && !self.is_undecided => self.done(ReadOutcome::Record(None)),
+            true if missing > 0 && !self.is_undecided => self.done(Outcome::Read(None)),
             true => self.no_quorum(0),
         }
     }
@@ -393,7 +370,7 @@ impl ReadProgress {
             return ReadAction::Wait;
         }
         let Some(newest) = self.newest_found().cloned() else {
-            return self.done(ReadOutcome::Record(None));
+            return self.done(Outcome::Read(None));
         };
         self.confirm(newest)
     }
@@ -417,7 +394,7 @@ impl ReadProgress {
         let stale = u64::from(self.reply_count() - holders);
         if is_confirmed {
             self.disagreement.stale += stale;
-            return self.done(ReadOutcome::Record(Some(newest)));
+            return self.done(Outcome::Read(Some(newest)));
         }
         let lacking: SmallVec<[usize; 5]> = (0..self.replicas.len())
             .filter(|&at| !holds(&self.replicas[at]) && self.replicas[at] != ReplicaState::Idle { reachable: false })
@@ -438,7 +415,7 @@ impl ReadProgress {
     fn evaluate_check(&mut self, outstanding: u16, holders: u16) -> ReadAction {
         if holders >= self.quorum.write {
             let newest = self.newest.take();
-            return self.done(ReadOutcome::Record(newest));
+            return self.done(Outcome::Read(newest));
         }
         if std::mem::take(&mut self.is_speculating) {
             self.checks_left = 0;
@@ -453,7 +430,7 @@ impl ReadProgress {
     fn evaluate_write_back(&mut self, outstanding: u16, holders: u16) -> ReadAction {
         if holders >= self.quorum.write {
             let newest = self.newest.take();
-            return self.done(ReadOutcome::Record(newest));
+            return self.done(Outcome::Read(newest));
         }
         if holders + outstanding >= self.quorum.write {
             return ReadAction::Wait;
@@ -465,10 +442,10 @@ impl ReadProgress {
         // A large collection is not written back: the replicas that lack it have asked its proposer for it.
         let is_large = self.newest.as_ref().and_then(|newest| newest.value.as_ref()?.summary()).is_some();
         if self.found_newer && is_large || self.is_undecided {
-            return self.done(ReadOutcome::Undecided);
+            return self.done(Outcome::Failed(QuorumError::UndecidedTransaction));
         }
         let reason = self.reason.take();
-        self.done(ReadOutcome::NotWrittenBack { holders, reason })
+        self.done(Outcome::Failed(QuorumError::NotWrittenBack { holders, needed: self.quorum.write, reason }))
     }
 
     /// Starts a new round without the replicas that failed. Those with a newer record are asked first: without them the
@@ -500,11 +477,15 @@ impl ReadProgress {
         asked
     }
 
-    /// How it ended; `NoQuorum` until it is done.
-    pub(crate) fn into_outcome(self) -> ReadOutcome {
+    /// How it ended. Until it is done, too few have replied.
+    pub(crate) fn into_outcome(self) -> Outcome {
         match self.phase {
             Phase::Done(outcome) => outcome,
-            _ => ReadOutcome::NoQuorum { answers: 0, reason: self.reason },
+            _ => Outcome::Failed(QuorumError::TooFewForRead {
+                answers: 0,
+                needed: self.quorum.read,
+                reason: self.reason,
+            }),
         }
     }
 
@@ -531,13 +512,13 @@ impl ReadProgress {
 
     fn no_quorum(&mut self, answers: u16) -> ReadAction {
         if self.is_undecided {
-            return self.done(ReadOutcome::Undecided);
+            return self.done(Outcome::Failed(QuorumError::UndecidedTransaction));
         }
         let reason = self.reason.take();
-        self.done(ReadOutcome::NoQuorum { answers, reason })
+        self.done(Outcome::Failed(QuorumError::TooFewForRead { answers, needed: self.quorum.read, reason }))
     }
 
-    fn done(&mut self, outcome: ReadOutcome) -> ReadAction {
+    fn done(&mut self, outcome: Outcome) -> ReadAction {
         self.phase = Phase::Done(outcome);
         ReadAction::Done
     }

@@ -36,7 +36,7 @@ fn the_first_record_completes_a_read_of_one() {
     assert_eq!(progress.next_action(), ReadAction::Wait);
     progress.answered(0, 0, ReadReply::Found(found(1, Some("x"))));
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(found(1, Some("x")))));
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(found(1, Some("x")))));
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn nil_is_returned_only_when_every_reachable_replica_has_none() {
     assert_eq!(progress.next_action(), ask(&[2]));
     progress.answered(2, 0, ReadReply::Missing);
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(None));
+    assert_eq!(progress.into_outcome(), Outcome::Read(None));
 }
 
 #[test]
@@ -58,14 +58,17 @@ fn a_replica_that_fails_is_replaced_by_the_next() {
     assert_eq!(progress.next_action(), ask(&[1]));
     progress.answered(1, 0, ReadReply::Found(found(4, None)));
     assert_eq!(progress.next_action(), ReadAction::Done, "a tombstone is an answer");
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(found(4, None))));
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(found(4, None))));
 }
 
 #[test]
 fn no_reachable_replica_is_no_quorum_and_never_nil() {
     let mut progress = read_of_three(2, 1, [false; 3]);
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::NoQuorum { answers: 0, reason: None });
+    assert_eq!(
+        progress.into_outcome(),
+        Outcome::Failed(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: None })
+    );
 }
 
 #[test]
@@ -89,7 +92,7 @@ fn newest_is_written_back_to_a_write_quorum_before_it_is_returned() {
     assert_eq!(progress.next_action(), ReadAction::Wait);
     progress.written_back(2, 0, WriteBackReply::Held);
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(found(5, Some("x")))));
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(found(5, Some("x")))));
 }
 
 #[test]
@@ -113,7 +116,10 @@ fn a_record_that_cannot_be_written_back_is_not_returned() {
     (0..2).for_each(|replica| progress.answered(replica, 0, ReadReply::Found(found(5, Some("x")))));
     assert_eq!(progress.next_action(), ReadAction::WriteBack(found(5, Some("x")), SmallVec::new()));
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::NotWrittenBack { holders: 2, reason: None });
+    assert_eq!(
+        progress.into_outcome(),
+        Outcome::Failed(QuorumError::NotWrittenBack { holders: 2, needed: 3, reason: None })
+    );
 }
 
 #[test]
@@ -123,7 +129,10 @@ fn too_few_replies_are_no_quorum() {
     progress.answered(0, 0, ReadReply::Found(found(5, Some("x"))));
     progress.answered(1, 0, down());
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::NoQuorum { answers: 1, reason: Some("down".into()) });
+    assert_eq!(
+        progress.into_outcome(),
+        Outcome::Failed(QuorumError::TooFewForRead { answers: 1, needed: 2, reason: Some("down".into()) })
+    );
 }
 
 /// One replica is stale, one has no record, and one is unreachable.
@@ -201,7 +210,7 @@ fn with_a_summary(first: u64, is_brief: bool) -> ReadProgress {
 fn a_summary_confirms_the_string_of_another_replica() {
     let mut progress = with_a_summary(2, false);
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(found(2, Some("x")))));
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(found(2, Some("x")))));
 }
 
 #[test]
@@ -213,7 +222,7 @@ fn a_newer_string_is_fetched_for_a_client_that_needs_it() {
     assert_eq!((progress.next_action(), progress.asks_briefly()), (ask(&[0, 2]), true));
     progress.answered(0, 0, ReadReply::Found(summary(2)));
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(long(2))));
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(long(2))));
 }
 
 #[test]
@@ -224,7 +233,7 @@ fn a_long_string_does_not_move_if_a_write_quorum_shows_its_version() {
     assert_eq!(progress.next_action(), ReadAction::Wait);
     progress.answered(2, 0, ReadReply::Found(summary(2)));
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(summary(2))));
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(summary(2))));
 }
 
 #[test]
@@ -249,7 +258,7 @@ fn a_check_that_finds_a_newer_version_goes_on_with_that() {
         progress.answered(replica, 0, ReadReply::Found(summary(3)));
     }
     assert_eq!(progress.next_action(), ReadAction::Done);
-    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(summary(3))));
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(summary(3))));
 }
 
 #[test]

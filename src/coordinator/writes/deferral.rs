@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::write::{ReplacedRecord, WriteReply};
-use crate::coordinator::ConsistentHashingKvStore;
+use super::write::WriteReply;
 use crate::coordinator::batch::convert::refusal_reason;
+use crate::coordinator::{ConsistentHashingKvStore, ReplacedRecord};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::ring::NodeNumber;
 use crate::version::{Incarnation, Version};

@@ -7,6 +7,7 @@
 
 use smallvec::SmallVec;
 
+use crate::coordinator::{Completion, Outcome, QuorumError, ReplacedRecord};
 use crate::mutation::{Mutation, is_on};
 use crate::topology::Quorum;
 use crate::version::{Incarnation, Version};
@@ -16,15 +17,6 @@ use crate::version::{Incarnation, Version};
 pub(crate) const STAMPS_MAX: usize = 32;
 /// The same for one that updates keep refusing, if it can go on as an update itself. That has a place in their queue, and can claim.
 const STAMPS_BEFORE_UPDATE: usize = 3;
-
-/// The record that a replica had before a write, to count deleted keys correctly.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct ReplacedRecord {
-    /// The record's version, the smallest of all if there was no record.
-    pub version: Version,
-    /// Whether that record was a value.
-    pub live: bool,
-}
 
 /// A replica's reply to a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,30 +50,6 @@ pub(crate) enum WriteAction {
 
     /// Nothing more: the outcome is final.
     Done,
-}
-
-/// How a write ended.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum WriteOutcome {
-    /// W replicas have the write. This is the newest record that they had before.
-    Acked(ReplacedRecord),
-    /// An update's write was reverted everywhere because of this version or ballot: the update may start again.
-    Conflict(Version),
-
-    /// It was reverted everywhere, or never sent: it has never been read, and never will be.
-    Reverted {
-        /// Acks received before giving up.
-        acks: u16,
-        /// Why one of the others did not ack.
-        reason: Option<String>,
-    },
-    /// The write may stay or vanish.
-    Indeterminate {
-        /// Acks received before giving up.
-        acks: u16,
-        /// Why one of the others did not ack, or did not confirm the revert.
-        reason: Option<String>,
-    },
 }
 
 /// What is known of the write at one replica.
@@ -373,18 +341,18 @@ impl WriteProgress {
     }
 
     /// How the write ended. Meaningful once it is done.
-    pub(crate) fn outcome(&self) -> WriteOutcome {
-        let (acks, reason) = (self.acks_reached, self.reason.clone());
-        let tolerated = if is_on(Mutation::RevertedTooEarly) { self.quorum.write - 1 } else { 0 };
-        match acks >= self.quorum.write {
-            true => WriteOutcome::Acked(self.replaced),
-
-            false if self.unconfirmed > tolerated => WriteOutcome::Indeterminate { acks, reason },
-            false if self.is_update && self.stale.max(self.conflicting_ballot) > Version::default() => {
-                WriteOutcome::Conflict(self.stale.max(self.conflicting_ballot))
+    pub(in crate::coordinator) fn completion(&self) -> Completion {
+        let (acks, needed, reason) = (self.acks_reached, self.quorum.write, self.reason.clone());
+        let tolerated = if is_on(Mutation::RevertedTooEarly) { needed - 1 } else { 0 };
+        let in_the_way = self.stale.max(self.conflicting_ballot);
+        Completion::Outcome(match acks >= needed {
+            true => Outcome::Written(self.replaced),
+            false if self.unconfirmed > tolerated => {
+                Outcome::Failed(QuorumError::Indeterminate { acks, needed, reason })
             }
-            false => WriteOutcome::Reverted { acks, reason },
-        }
+            false if self.is_update && in_the_way > Version::default() => return Completion::Conflict(in_the_way),
+            false => Outcome::Failed(QuorumError::Reverted { acks, needed, reason }),
+        })
     }
 
     fn count(&self, state: ReplicaState) -> u16 {

@@ -46,7 +46,10 @@ fn a_write_that_is_given_up_after_a_promise_is_not_stamped_again() {
     assert_eq!(progress.give_up("drift".to_owned()), WriteAction::Revert);
 
     assert_eq!(revert(&mut progress), WriteAction::Done);
-    assert!(matches!(progress.outcome(), WriteOutcome::Reverted { acks: 1, .. }));
+    assert!(matches!(
+        progress.completion(),
+        Completion::Outcome(Outcome::Failed(QuorumError::Reverted { acks: 1, .. }))
+    ));
 }
 
 #[test]
@@ -57,7 +60,7 @@ fn is_done_at_the_quorums_ack_and_not_before() {
     assert_eq!(progress.next_action(), WriteAction::Wait);
     progress.answered(0, 1, acked());
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert_eq!(progress.outcome(), WriteOutcome::Acked(ReplacedRecord::default()));
+    assert_eq!(progress.completion(), Completion::Outcome(Outcome::Written(ReplacedRecord::default())));
 }
 
 #[test]
@@ -66,7 +69,10 @@ fn newest_record_before_the_write_is_reported() {
     progress.answered(0, 1, WriteReply::Acked(ReplacedRecord { version: version(3), live: true }));
     progress.answered(1, 1, WriteReply::Acked(ReplacedRecord { version: version(4), live: false }));
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert_eq!(progress.outcome(), WriteOutcome::Acked(ReplacedRecord { version: version(4), live: false }));
+    assert_eq!(
+        progress.completion(),
+        Completion::Outcome(Outcome::Written(ReplacedRecord { version: version(4), live: false }))
+    );
 }
 
 #[test]
@@ -125,7 +131,10 @@ fn says_reverted_only_when_every_replica_it_was_sent_to_has_confirmed() {
             progress.revert_answered(replica, INCARNATION, reply);
         }
         assert_eq!(progress.next_action(), WriteAction::Done);
-        let reverted = matches!(progress.outcome(), WriteOutcome::Reverted { acks: 1, .. });
+        let reverted = matches!(
+            progress.completion(),
+            Completion::Outcome(Outcome::Failed(QuorumError::Reverted { acks: 1, .. }))
+        );
         assert_eq!(reverted, confirmations == 2, "{confirmations} confirmations");
     }
 }
@@ -141,7 +150,10 @@ fn a_restarted_replica_cannot_confirm_for_its_earlier_incarnation() {
         progress.revert_answered(replica, incarnation, Ok(()));
     }
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert!(matches!(progress.outcome(), WriteOutcome::Indeterminate { acks: 0, .. }));
+    assert!(matches!(
+        progress.completion(),
+        Completion::Outcome(Outcome::Failed(QuorumError::Indeterminate { acks: 0, .. }))
+    ));
 }
 
 #[test]
@@ -153,7 +165,7 @@ fn a_replica_that_cannot_be_asked_makes_the_outcome_indeterminate() {
     progress.revert_unsent("node-2 is down".into());
     progress.revert_answered(0, INCARNATION, Ok(()));
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert!(matches!(progress.outcome(), WriteOutcome::Indeterminate { .. }));
+    assert!(matches!(progress.completion(), Completion::Outcome(Outcome::Failed(QuorumError::Indeterminate { .. }))));
 }
 
 #[test]
@@ -161,7 +173,10 @@ fn a_write_that_was_never_sent_is_reverted_by_itself() {
     let mut progress = write_of_three(1, 0);
     assert_eq!(progress.next_action(), WriteAction::Revert);
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert_eq!(progress.outcome(), WriteOutcome::Reverted { acks: 0, reason: None });
+    assert_eq!(
+        progress.completion(),
+        Completion::Outcome(Outcome::Failed(QuorumError::Reverted { acks: 0, needed: 1, reason: None }))
+    );
 }
 
 #[test]
@@ -188,7 +203,7 @@ fn a_write_that_was_read_before_a_promise_refused_it_is_not_stamped_again() {
     progress.revert_answered(0, INCARNATION, Err("a replica could not take the write back any more".to_owned()));
     (1..3).for_each(|replica| progress.revert_answered(replica, INCARNATION, Ok(())));
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert!(matches!(progress.outcome(), WriteOutcome::Indeterminate { .. }));
+    assert!(matches!(progress.completion(), Completion::Outcome(Outcome::Failed(QuorumError::Indeterminate { .. }))));
 }
 
 #[test]
@@ -208,7 +223,7 @@ fn an_updates_write_is_reverted_instead_of_stamped_again() {
     progress.revert_sent();
     progress.revert_answered(0, INCARNATION, Ok(()));
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert_eq!(progress.outcome(), WriteOutcome::Conflict(version(20)));
+    assert_eq!(progress.completion(), Completion::Conflict(version(20)));
 }
 
 /// The replica can no longer confirm that the write was never there, but its reply says that it has refused it.
@@ -223,7 +238,7 @@ fn a_late_refusal_of_an_updates_write_is_as_good_as_a_revert() {
     progress.answered(2, 1, WriteReply::Stale(version(20)));
     progress.revert_answered(2, INCARNATION, Err("a replica could not take the write back any more".to_owned()));
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert_eq!(progress.outcome(), WriteOutcome::Conflict(version(20)));
+    assert_eq!(progress.completion(), Completion::Conflict(version(20)));
 }
 
 /// With a configured W of two, a read may have returned the write from the two replicas that stored it.
@@ -284,5 +299,5 @@ fn a_write_with_its_quorum_waits_for_a_required_reply() {
     assert_eq!(progress.next_action(), WriteAction::Wait);
     progress.answered(2, 1, lost());
     assert_eq!(progress.next_action(), WriteAction::Done);
-    assert!(matches!(progress.outcome(), WriteOutcome::Acked(_)));
+    assert!(matches!(progress.completion(), Completion::Outcome(Outcome::Written(_))));
 }

@@ -22,13 +22,15 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::coordinator::batch::Batch;
-use crate::coordinator::batch::operation_state::{Completion, OperationState};
+use crate::coordinator::batch::operation_state::OperationState;
 use crate::coordinator::ledger::questions::spread;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError};
+use crate::coordinator::{
+    Completion, ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError,
+};
 use crate::ledger::Entry;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::part_progress::PartProgress;
-use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
-use crate::coordinator::batch::operation_state::{Completion, OperationState};
+use crate::coordinator::batch::operation_state::OperationState;
 use crate::coordinator::update::UpdateEngine;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::proposer::renewals::keep_renewing;
 use crate::coordinator::update::two_rounds::driver;
 use crate::coordinator::update::two_rounds::proposal::{Parts, Proposal};
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
+use crate::coordinator::{Completion, ConsistentHashingKvStore};
 use crate::util::task;
 use crate::version::Version;
 

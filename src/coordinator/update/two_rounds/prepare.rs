@@ -8,6 +8,7 @@
 
 use smallvec::SmallVec;
 
+use crate::coordinator::{Completion, Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadRecord;
 use crate::topology::Quorum;
@@ -63,25 +64,6 @@ pub(crate) enum PrepareReply {
     Fenced(Hlc),
     /// It has promised nothing, or its reply is not known.
     Uncounted,
-}
-
-/// The result of a prepare.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum PrepareOutcome {
-    /// Enough replicas have promised.
-    Promised(PreparedKey),
-    /// Another update with this larger ballot is in progress.
-    Conflict(Version),
-    /// The oldest id is not above this fence.
-    Fenced(Hlc),
-    /// Too few replies, unless the prepare is repeated with force.
-    Unstable {
-        /// The newest version, if it is not known to be on a write quorum: writes are racing, and in a moment those
-        /// that lose will have been reverted. Force before that would prevent the reverts.
-        contested: Option<Version>,
-    },
-    /// Only so many replicas have replied or may still do so, which is too few.
-    TooFew { reachable: u16, needed: u16 },
 }
 
 /// What an update has read of one key.
@@ -241,9 +223,9 @@ impl PrepareProgress {
     }
 
     /// What follows from the replies so far, once the prepare was sent; `None`: wait for more.
-    pub(crate) fn outcome(&mut self) -> Option<PrepareOutcome> {
+    pub(in crate::coordinator) fn completion(&mut self) -> Option<Completion> {
         if let Some(fence) = self.fence {
-            return Some(PrepareOutcome::Fenced(fence));
+            return Some(Completion::Fenced(fence));
         }
         let count =
             |wanted: fn(&ReplicaState) -> bool| self.replicas.iter().map(|state| u16::from(wanted(state))).sum::<u16>();
@@ -265,7 +247,7 @@ impl PrepareProgress {
             };
             let replicas = self.replicas.iter().enumerate().map(shown).collect();
             let wanted = self.wanted.take();
-            return Some(PrepareOutcome::Promised(PreparedKey { ballot: self.ballot, newest, replicas, wanted }));
+            return Some(Completion::Prepared(PreparedKey { ballot: self.ballot, newest, replicas, wanted }));
         }
         let withheld =
             if self.options.flags.force { 0 } else { count(|state| matches!(state, ReplicaState::Unstable(_))) };
@@ -279,12 +261,12 @@ impl PrepareProgress {
         let sent = count(|state| *state != ReplicaState::Unsent);
         let would_retry = withheld > 0 || self.conflicting_ballot > Version::default();
         if would_retry && sent < self.needed && !is_on(Mutation::ProposerWithoutQuorumRetries) {
-            return Some(PrepareOutcome::TooFew { reachable: sent, needed: self.needed });
+            return Some(Outcome::Failed(QuorumError::TooFewForWrite { reachable: sent, needed: self.needed }).into());
         }
         Some(match self.conflicting_ballot > Version::default() {
-            true => PrepareOutcome::Conflict(self.conflicting_ballot),
-            false if withheld > 0 => PrepareOutcome::Unstable { contested: self.contested() },
-            false => PrepareOutcome::TooFew { reachable, needed: self.needed },
+            true => Completion::Conflict(self.conflicting_ballot),
+            false if withheld > 0 => Completion::Unstable { contested: self.contested() },
+            false => Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed: self.needed }).into(),
         })
     }
 
@@ -337,9 +319,9 @@ mod tests {
     fn a_quorum_of_replies_gives_the_newest_record_and_its_holders() {
         let mut progress = prepare_of_three(2);
         progress.answered(2, granted(5));
-        assert_eq!(progress.outcome(), None);
+        assert_eq!(progress.completion(), None);
         progress.answered(0, granted(7));
-        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        let Some(Completion::Prepared(prepared)) = progress.completion() else { panic!("two of three answered") };
         assert_eq!((base(&prepared), prepared.holder_count()), (version(7), 1));
         assert_eq!(holders(&prepared), [true, false, false]);
     }
@@ -354,14 +336,14 @@ mod tests {
         progress.answered(0, found(7, LONG_BYTES));
         assert_eq!(progress.select_known(), Some(version(7)));
         progress.answered(2, PrepareReply::GrantedKnown);
-        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        let Some(Completion::Prepared(prepared)) = progress.completion() else { panic!("two of three answered") };
         assert_eq!((base(&prepared), holders(&prepared)), (version(7), vec![true, false, true]));
 
         let mut progress = prepare_of_three(2);
         progress.answered(0, found(7, LONG_BYTES - 1));
         assert_eq!(progress.select_known(), None);
         progress.answered(2, PrepareReply::GrantedKnown);
-        assert_eq!(progress.outcome(), None, "what was not named is no answer");
+        assert_eq!(progress.completion(), None, "what was not named is no answer");
     }
 
     #[test]
@@ -369,7 +351,7 @@ mod tests {
         let mut progress = prepare_of_three(2);
         progress.answered(1, PrepareReply::Granted(None));
         progress.answered(2, PrepareReply::Granted(None));
-        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        let Some(Completion::Prepared(prepared)) = progress.completion() else { panic!("two of three answered") };
         assert_eq!((base(&prepared), prepared.holder_count()), (Version::default(), 2));
     }
 
@@ -378,16 +360,16 @@ mod tests {
         let mut progress = prepare_of_three(3);
         progress.answered(0, granted(5));
         progress.answered(1, granted(5));
-        assert_eq!(progress.outcome(), None, "the third could refuse for good a write that was seen");
+        assert_eq!(progress.completion(), None, "the third could refuse for good a write that was seen");
     }
 
     #[test]
     fn a_larger_ballot_wins_once_no_quorum_is_left() {
         let mut progress = prepare_of_three(2);
         progress.answered(0, PrepareReply::Conflict(version(200)));
-        assert_eq!(progress.outcome(), None);
+        assert_eq!(progress.completion(), None);
         progress.answered(1, PrepareReply::Uncounted);
-        assert_eq!(progress.outcome(), Some(PrepareOutcome::Conflict(version(200))));
+        assert_eq!(progress.completion(), Some(Completion::Conflict(version(200))));
     }
 
     #[test]
@@ -395,16 +377,16 @@ mod tests {
         let mut progress = prepare_of_three(2);
         progress.answered(0, PrepareReply::Unstable(version(9)));
         progress.answered(1, granted(5));
-        assert_eq!(progress.outcome(), None, "the third may answer");
+        assert_eq!(progress.completion(), None, "the third may answer");
         progress.answered(2, granted(5));
-        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        let Some(Completion::Prepared(prepared)) = progress.completion() else { panic!("two of three answered") };
         assert_eq!(holders(&prepared), [false, true, true]);
 
         for (other, contested) in [(9, None), (8, Some(version(9)))] {
             let mut progress = prepare_of_three(2);
             progress.answered(0, PrepareReply::Unstable(version(9)));
             progress.answered(1, PrepareReply::Unstable(version(other)));
-            assert_eq!(progress.outcome(), Some(PrepareOutcome::Unstable { contested }), "two have 9, or do not");
+            assert_eq!(progress.completion(), Some(Completion::Unstable { contested }), "two have 9, or do not");
         }
     }
 
@@ -412,9 +394,9 @@ mod tests {
     fn a_prepare_ends_once_an_unstable_record_is_known_to_be_on_a_quorum() {
         let mut progress = prepare_of_three(2);
         progress.answered(0, PrepareReply::Unstable(version(9)));
-        assert_eq!(progress.outcome(), None);
+        assert_eq!(progress.completion(), None);
         progress.answered(1, granted(9));
-        assert_eq!(progress.outcome(), Some(PrepareOutcome::Unstable { contested: None }));
+        assert_eq!(progress.completion(), Some(Completion::Unstable { contested: None }));
     }
 
     #[test]
@@ -422,7 +404,10 @@ mod tests {
         let mut progress = PrepareProgress::new(Quorum { replicas: 3, write: 2, read: 1 }, TENTATIVE);
         progress.sent(0);
         progress.answered(0, PrepareReply::Uncounted);
-        assert_eq!(progress.outcome(), Some(PrepareOutcome::TooFew { reachable: 0, needed: 2 }));
+        assert_eq!(
+            progress.completion(),
+            Some(Outcome::Failed(QuorumError::TooFewForWrite { reachable: 0, needed: 2 }).into())
+        );
     }
 
     #[test]
@@ -430,6 +415,9 @@ mod tests {
         let mut progress = PrepareProgress::new(Quorum { replicas: 3, write: 3, read: 1 }, TENTATIVE);
         (0..2).for_each(|replica| progress.sent(replica));
         progress.answered(0, granted(5));
-        assert_eq!(progress.outcome(), Some(PrepareOutcome::TooFew { reachable: 2, needed: 3 }));
+        assert_eq!(
+            progress.completion(),
+            Some(Outcome::Failed(QuorumError::TooFewForWrite { reachable: 2, needed: 3 }).into())
+        );
     }
 }

@@ -5,11 +5,10 @@ use smallvec::SmallVec;
 use triomphe::Arc;
 
 use super::context::StepContext;
-use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::compute::content::SharedContent;
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::{LONG_BYTES, PrepareFlags, PrepareOptions, PreparedKey};
-use crate::coordinator::{Outcome, QuorumError};
+use crate::coordinator::{Completion, Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::ring::Slot;

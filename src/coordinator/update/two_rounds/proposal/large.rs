@@ -15,7 +15,7 @@ use bytes::Bytes;
 use triomphe::Arc;
 
 use super::{KeyState, Proposal, ProposalKey, StepContext};
-use crate::coordinator::batch::operation_state::Completion;
+use crate::coordinator::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::compute::content::pool_values;
 use crate::coordinator::update::two_rounds::prepare::PreparedKey;

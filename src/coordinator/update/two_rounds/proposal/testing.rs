@@ -12,7 +12,6 @@ use super::{Effect, Host, KeysToSettle, Kind, Moment, Next, Parts, PeerState, Pr
 use crate::clock::HybridClock;
 use crate::codec::Protocol;
 use crate::config::{ClusterConfig, NodeConfig};
-use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::compute::time_readings::TimeReadings;
 use crate::coordinator::update::compute::workspace::{Output, Stop, Workspace};
@@ -23,7 +22,7 @@ use crate::coordinator::update::transaction::commit_record::{self, RecordedWrite
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::{PreparedKey, Shown};
 use crate::coordinator::update::{Action, GroupKeys, Keys, Traits, Update};
-use crate::coordinator::{Outcome, QuorumError, ReplacedRecord};
+use crate::coordinator::{Completion, Outcome, QuorumError, ReplacedRecord};
 use crate::handler::Change;
 use crate::ledger::Excerpt;
 use crate::peer::{ReadRecord, UpdateResult};

@@ -8,12 +8,11 @@ use smallvec::SmallVec;
 
 use super::key::insert_keys;
 use super::{Effect, KeyState, Kind, PeerState, Phase, Proposal, ProposalKey, Purpose, StepContext};
-use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::transaction::commit_record;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PreparedKey};
-use crate::coordinator::{QuorumError, Traits};
+use crate::coordinator::{Completion, QuorumError, Traits};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{is_commit_record, is_large_record};
