@@ -204,10 +204,6 @@ impl<'a> Batch<'a> {
                     self.send_accept(operation, &mut plan, builder, now);
                     None
                 }
-                Progress::Transaction { .. } => {
-                    self.send_transaction(operation, &mut plan, builder, now);
-                    None
-                }
                 Progress::Part(_) => {
                     self.send_part(operation, builder, now);
                     None
@@ -378,20 +374,10 @@ impl<'a> Batch<'a> {
             {
                 self.await_deferred(target.operation, (from, incarnation));
             }
-            (
-                Progress::Write { progress, .. }
-                | Progress::Accept { progress, .. }
-                | Progress::Transaction { progress, .. },
-                RequestKind::Write { attempt },
-            ) => {
+            (Progress::Write { progress, .. } | Progress::Accept { progress, .. }, RequestKind::Write { attempt }) => {
                 progress.answered(position_in(self.plan.replicas(*slot)), attempt, write_reply(reply));
             }
-            (
-                Progress::Write { progress, .. }
-                | Progress::Accept { progress, .. }
-                | Progress::Transaction { progress, .. },
-                RequestKind::Revert,
-            ) => {
+            (Progress::Write { progress, .. } | Progress::Accept { progress, .. }, RequestKind::Revert) => {
                 progress.revert_answered(position_in(self.plan.replicas(*slot)), incarnation, revert_reply(reply));
             }
             (Progress::Prepare { progress, .. }, RequestKind::Prepare) => {

@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 
 use crate::coordinator::reads::counted_read::CountedRead;
 use crate::coordinator::reads::read::ReadProgress;
+use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::update::transaction::part_progress::PartProgress;
-use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::{PrepareOptions, PrepareProgress};
 use crate::coordinator::writes::unfinished::UnfinishedWrite;
@@ -60,10 +60,11 @@ pub(in crate::coordinator) enum Progress {
         value: Option<Bytes>,
         expires_at: Option<UnixMs>,
     },
-    /// The write of an update.
+    /// The write of an update. Those of a transaction `are_together`: they are one write for all its keys.
     Accept {
         progress: Box<WriteProgress>,
-        write: Box<KeyWrite>,
+        writes: Vec<KeyWrite>,
+        are_together: bool,
     },
     /// The first round of an update, for one of its keys.
     Prepare {
@@ -73,11 +74,6 @@ pub(in crate::coordinator) enum Progress {
     },
     /// Keys that the participants of a large transaction add to its intent.
     Part(Box<PartProgress>),
-    /// The writes of a transaction, which are one write for all its keys.
-    Transaction {
-        progress: Box<WriteProgress>,
-        writes: Box<TransactionWrites>,
-    },
     /// A refused write that is not sent again, because `by`, a later write of its key in this batch, takes its place.
     Superseded {
         by: usize,
@@ -95,9 +91,7 @@ impl Progress {
     /// The state machine of a write, if it has one.
     pub(super) fn as_write(&mut self) -> Option<&mut WriteProgress> {
         match self {
-            Self::Write { progress, .. } | Self::Accept { progress, .. } | Self::Transaction { progress, .. } => {
-                Some(progress)
-            }
+            Self::Write { progress, .. } | Self::Accept { progress, .. } => Some(progress),
             _ => None,
         }
     }
@@ -109,26 +103,6 @@ impl Progress {
             _ => None,
         }
     }
-}
-
-/// The state machine for the writes of an update.
-///
-/// The `requesters`, which have forwarded the updates, get the writes before the reply, so that their clients find them in
-/// these nodes' own copies; and every replica gets a value before its deltas. A link keeps that order, unless the writes
-/// wait for a large value: then these nodes have to reply first.
-fn accept_progress(
-    coordinator: &ConsistentHashingKvStore,
-    writes: &[KeyWrite],
-    requesters: &[NodeNumber],
-) -> Box<WriteProgress> {
-    let mut progress = Box::new(WriteProgress::of_update(coordinator.quorum()));
-    for (position, &node) in coordinator.replica.topology.replicas(writes[0].slot).iter().enumerate() {
-        let needs_order = requesters.contains(&node) || writes.iter().any(KeyWrite::precedes_deltas);
-        if needs_order && writes.iter().any(|write| write.is_large_for(node)) {
-            progress.require_reply(position);
-        }
-    }
-    progress
 }
 
 impl OperationState {
@@ -177,29 +151,26 @@ impl OperationState {
         Self { slot: Slot::of_key(&key), key, progress: Progress::Part(Box::new(progress)) }
     }
 
-    /// The second round of a transaction: the writes that follow from what was read.
-    pub(in crate::coordinator) fn accept_all(
-        coordinator: &ConsistentHashingKvStore,
-        writes: TransactionWrites,
-        requesters: &[NodeNumber],
-    ) -> Self {
-        let KeyWrite { slot, key, .. } = &writes.writes[0];
-        let (slot, key, progress) = (*slot, key.clone(), accept_progress(coordinator, &writes.writes, requesters));
-        Self { slot, key, progress: Progress::Transaction { progress, writes: Box::new(writes) } }
-    }
-
-    /// The second round of an update: the write that follows from what was read.
+    /// The second round of an update: the write that follows from what was read, or several that `are_together`.
+    ///
+    /// The `requesters`, which have forwarded the updates, get the writes before the reply, so that their clients find them in
+    /// these nodes' own copies; and every replica gets a value before its deltas. A link keeps that order, unless the writes
+    /// wait for a large value: then these nodes have to reply first.
     pub(in crate::coordinator) fn accept(
         coordinator: &ConsistentHashingKvStore,
-        write: KeyWrite,
+        writes: Vec<KeyWrite>,
+        are_together: bool,
         requesters: &[NodeNumber],
     ) -> Self {
-        let progress = accept_progress(coordinator, std::slice::from_ref(&write), requesters);
-        Self {
-            slot: write.slot,
-            key: write.key.clone(),
-            progress: Progress::Accept { progress, write: Box::new(write) },
+        let (slot, key) = (writes[0].slot, writes[0].key.clone());
+        let mut progress = Box::new(WriteProgress::of_update(coordinator.quorum()));
+        for (position, &node) in coordinator.replica.topology.replicas(slot).iter().enumerate() {
+            let needs_order = requesters.contains(&node) || writes.iter().any(KeyWrite::precedes_deltas);
+            if needs_order && writes.iter().any(|write| write.is_large_for(node)) {
+                progress.require_reply(position);
+            }
         }
+        Self { slot, key, progress: Progress::Accept { progress, writes, are_together } }
     }
 
     /// A brief read of all reachable replicas, which writes the newest record back to each. `None` if there are fewer
@@ -258,7 +229,6 @@ impl OperationState {
                 | Progress::Superseded { .. }
                 | Progress::Accept { .. }
                 | Progress::Prepare { .. }
-                | Progress::Transaction { .. }
         )
     }
 

@@ -14,7 +14,7 @@ use crate::coordinator::deadline::Deadline;
 use crate::coordinator::writes::unfinished::UnfinishedWrite;
 use crate::coordinator::writes::write::{WriteAction, WriteProgress, WriteReply};
 use crate::coordinator::{Completion, ConsistentHashingKvStore, Outcome, QuorumError, ReplacedRecord};
-use crate::peer::PeerRequest;
+use crate::peer::{PeerRequest, TransactionRequest};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -176,12 +176,12 @@ impl Batch<'_> {
     fn copy_if_refused_here(&self, operation: usize, now: UnixMs) {
         let (replica, OperationState { slot, progress, .. }) = (&self.coordinator.replica, &self.operations[operation]);
         let Some(here) = self.plan.replicas(*slot).iter().position(|&node| node == replica.number) else { return };
-        match progress {
-            Progress::Accept { progress, write } if !progress.may_hold(here) => write.copy_to(replica, now),
-            Progress::Transaction { progress, writes } if !progress.may_hold(here) => {
-                writes.writes.iter().for_each(|write| write.copy_to(replica, now));
+        if let Progress::Accept { progress, writes, .. } = progress
+            && !progress.may_hold(here)
+        {
+            for write in writes {
+                write.copy_to(replica, now);
             }
-            _ => {}
         }
     }
 
@@ -221,8 +221,10 @@ impl Batch<'_> {
         let coordinator = self.coordinator;
         let OperationState { slot, key, progress: stage } = &mut self.operations[operation];
         let (progress, transaction) = match stage {
+            Progress::Accept { progress, writes, are_together: true } => {
+                (progress, Some(writes.iter().map(|write| &*write.key)))
+            }
             Progress::Write { progress, .. } | Progress::Accept { progress, .. } => (progress, None),
-            Progress::Transaction { progress, writes } => (progress, Some(&**writes)),
             _ => return,
         };
         let stamps: SmallVec<[Version; 4]> = progress.stamps().into();
@@ -238,16 +240,18 @@ impl Batch<'_> {
             for &version in &stamps {
                 progress.revert_sent();
                 if node == coordinator.replica.number {
-                    let reply = match transaction {
+                    let reply = match transaction.clone() {
                         None => coordinator.replica.revert(key, version, now),
-                        Some(writes) => coordinator.replica.revert_all(writes.keys(), version, now),
+                        Some(keys) => coordinator.replica.revert_all(keys, version, now),
                     };
                     progress.revert_answered(replica, incarnation, revert_reply(Ok(reply)));
                     continue;
                 }
-                let request = match transaction {
+                let request = match transaction.clone() {
                     None => PeerRequest::Revert { key, version },
-                    Some(writes) => writes.revert_request(),
+                    Some(keys) => {
+                        PeerRequest::Transaction(TransactionRequest::Revert { ballot: version, keys: keys.collect() })
+                    }
                 };
                 builder.push(node, &request, ReplyTarget { operation, kind: RequestKind::Revert });
             }

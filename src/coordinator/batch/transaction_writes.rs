@@ -1,28 +1,20 @@
-//! Transactions as operations of a batch: their keys are announced before they are prepared, and their writes are sent
-//! and reverted together.
+//! Transactions as operations of a batch: their keys are announced before they are prepared, and reads that meet them are repeated.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use smallvec::SmallVec;
-
 use super::Batch;
-use crate::coordinator::batch::convert::write_reply;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::claims::{Claim, QUICK_LOSSES_MAX};
 use crate::coordinator::deadline::Deadline;
 use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
-use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::update::two_rounds::key_write::{KeyWrite, split};
+use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::writes::write_group::Waiters;
 use crate::coordinator::{Completion, ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
-use crate::record::Record;
-use crate::ring::NodeNumber;
-use crate::store::{IntentPart, UpdateWrite};
+use crate::peer::{PeerReply, PeerRequest, TransactionRequest};
+use crate::store::IntentPart;
 use crate::time::UnixMs;
 use crate::timeouts::PAUSED_REREAD_TIMEOUTS;
 use crate::util::phases::{self, Phase};
@@ -86,51 +78,6 @@ impl Batch<'_> {
             && let Some(confirmation) = progress.answered(reply)
         {
             self.complete(operation, Completion::Noted(confirmation));
-        }
-    }
-
-    /// Stores a transaction's writes here, if this node is a replica, and adds them to the messages for the others. If
-    /// too few replicas are reachable, nothing is written anywhere.
-    pub(super) fn send_transaction(
-        &mut self,
-        operation: usize,
-        plan: &mut ReplicaPlan<'_>,
-        builder: &mut MessageBuilder,
-        now: UnixMs,
-    ) {
-        let coordinator = self.coordinator;
-        let OperationState { slot, progress: Progress::Transaction { progress, writes }, .. } =
-            &mut self.operations[operation]
-        else {
-            return;
-        };
-        let reachable = writes.writes.iter().map(|write| plan.eligible_count(write.slot)).min().unwrap_or_default();
-        let needed = progress.needed();
-        if reachable < needed {
-            return self.complete(operation, Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed }).into());
-        }
-        progress.stamp(writes.ballot);
-        let attempt = progress.attempt();
-        for (position, &node) in plan.replicas(*slot).iter().enumerate() {
-            if node == coordinator.replica.number {
-                progress.sent(position, coordinator.replica.incarnation());
-                let reply = write_reply(Ok(coordinator.accept_all_local(writes, now)));
-                progress.answered(position, attempt, reply);
-                continue;
-            }
-            let Some(incarnation) = plan.peer(node).incarnation else {
-                if coordinator.replica.hints.is_enabled() {
-                    writes.writes.iter().for_each(|write| write.add_hint(builder.unsent(node)));
-                }
-                continue;
-            };
-            progress.sent(position, incarnation);
-            let is_large = writes.writes.iter().any(|write| write.is_large_for(node));
-            let mut values = Vec::new();
-            let accept = writes.accept_request(node, &writes.writes[0].entry, is_large, &mut values);
-            let bases = writes.writes.iter().filter_map(|write| write.base_request(node, is_large));
-            let target = ReplyTarget { operation, kind: RequestKind::Write { attempt } };
-            builder.push_accept(node, bases, (accept, &values), is_large, target);
         }
     }
 
@@ -214,42 +161,5 @@ impl Batch<'_> {
                 self.operations[at].progress = Progress::Done(outcome.into());
             }
         }
-    }
-}
-
-impl TransactionWrites {
-    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.writes.iter().map(|write| &*write.key)
-    }
-
-    pub(super) fn revert_request(&self) -> PeerRequest<'_> {
-        PeerRequest::Transaction(TransactionRequest::Revert { ballot: self.ballot, keys: self.keys().collect() })
-    }
-
-    /// The request for the writes as `node` gets them. If `is_large`, it has placeholders for what is added to `values`.
-    fn accept_request<'a>(
-        &'a self,
-        node: NodeNumber,
-        entry: &'a [u8],
-        is_large: bool,
-        values: &mut Vec<Bytes>,
-    ) -> PeerRequest<'a> {
-        let mut writes = Vec::with_capacity(self.writes.len());
-        for write in &self.writes {
-            let (value, last) = split(write.payload_for(node), is_large);
-            values.extend_from_slice(last);
-            writes
-                .push(TransactionWrite { record: Record::new(&write.key, value, write.expires_at), base: write.base });
-        }
-        PeerRequest::Transaction(TransactionRequest::Accept { ballot: self.ballot, writes, entry })
-    }
-}
-
-impl ConsistentHashingKvStore {
-    /// Accepts a transaction's writes here.
-    fn accept_all_local(&self, writes: &TransactionWrites, now: UnixMs) -> PeerReply {
-        writes.writes.iter().for_each(|write| write.introduce_to(&self.replica, now));
-        let accepted: SmallVec<[UpdateWrite<'_>; 4]> = writes.writes.iter().map(KeyWrite::local).collect();
-        self.replica.accept_all(&accepted, writes.ballot, now)
     }
 }

@@ -11,6 +11,7 @@ use crate::coordinator::batch::in_flight_messages::InFlightMessage;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PrepareOptions, PrepareReply};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{Completion, ConsistentHashingKvStore, Outcome, QuorumError};
@@ -117,7 +118,7 @@ impl Batch<'_> {
         }
     }
 
-    /// Stores an update's write here, if this node is a replica, and adds it to the messages for the others. If too few
+    /// Stores an update's writes here, if this node is a replica, and adds them to the messages for the others. If too few
     /// replicas are reachable, nothing is written anywhere.
     pub(super) fn send_accept(
         &mut self,
@@ -127,32 +128,31 @@ impl Batch<'_> {
         now: UnixMs,
     ) {
         let replica = &self.coordinator.replica;
-        let Progress::Accept { progress, write } = &mut self.operations[operation].progress else { return };
-        let (reachable, needed) = (plan.eligible_count(write.slot), progress.needed());
+        let OperationState { slot, progress: stage, .. } = &mut self.operations[operation];
+        let &mut Progress::Accept { ref mut progress, ref writes, are_together } = stage else { return };
+        let reachable = writes.iter().map(|write| plan.eligible_count(write.slot)).min().unwrap_or_default();
+        let needed = progress.needed();
         if reachable < needed {
             return self.complete(operation, Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed }).into());
         }
-        progress.stamp(write.ballot);
+        progress.stamp(writes[0].ballot);
         let attempt = progress.attempt();
         let target = ReplyTarget { operation, kind: RequestKind::Write { attempt } };
-        for (position, &node) in plan.replicas(write.slot).iter().enumerate() {
+        for (position, &node) in plan.replicas(*slot).iter().enumerate() {
             if node == replica.number {
                 progress.sent(position, replica.incarnation());
-                write.introduce_to(replica, now);
-                let reply = replica.accept(write.local().record, (write.ballot, write.base), &write.entry, now);
+                let reply = KeyWrite::accept_at(writes, are_together, replica, now);
                 progress.answered(position, attempt, write_reply(Ok(reply)));
-            } else if let Some(incarnation) = plan.peer(node).incarnation.filter(|_| !write.leaves_out(node)) {
+            } else if let Some(incarnation) = plan.peer(node).incarnation.filter(|_| !writes[0].leaves_out(node)) {
                 progress.sent(position, incarnation);
-                let is_large = write.is_large_for(node);
-                builder.push_accept(
-                    node,
-                    write.base_request(node, is_large),
-                    write.accept_request(node, &write.entry, is_large),
-                    is_large,
-                    target,
-                );
+                let (is_large, mut values) = (writes.iter().any(|write| write.is_large_for(node)), Vec::new());
+                let accept = KeyWrite::accept_request(writes, are_together, node, is_large, &mut values);
+                let bases = writes.iter().filter_map(|write| write.base_request(node, is_large));
+                builder.push_accept(node, bases, (accept, &values), is_large, target);
             } else if replica.hints.is_enabled() {
-                write.add_hint(builder.unsent(node));
+                for write in writes {
+                    write.add_hint(builder.unsent(node));
+                }
             }
         }
     }

@@ -25,7 +25,7 @@ use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::OperationState;
 use crate::coordinator::ledger::questions::spread;
 use crate::coordinator::update::cluster_view::ClusterView;
-use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
+use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::coordinator::{
@@ -56,12 +56,12 @@ pub(in crate::coordinator::update) struct DistributedWrites {
 impl DistributedWrites {
     pub(in crate::coordinator::update) fn new(
         coordinator: &ConsistentHashingKvStore,
-        TransactionWrites { ballot, writes: mut single }: TransactionWrites,
+        mut single: Vec<KeyWrite>,
         proposal: &Proposal,
     ) -> Self {
         let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
         let entries = if proposal.settles() {
-            proposal.entries_of_unwritten(ballot)
+            proposal.entries_of_unwritten(single[0].ballot)
         } else {
             vec![single[0].entry.clone().into()]
         };
@@ -82,11 +82,13 @@ impl DistributedWrites {
             }
         };
         let deletions = records.iter().filter(|record| record.local().record.value.is_some()).map(delete).collect();
-        let records =
-            records.into_iter().map(|write| OperationState::accept(coordinator, write, &requesters)).collect();
+        let records = records
+            .into_iter()
+            .map(|write| OperationState::accept(coordinator, vec![write], false, &requesters))
+            .collect();
         let accept_all = |mut writes: Vec<_>| {
             add_entry(&mut writes);
-            OperationState::accept_all(coordinator, TransactionWrites { ballot, writes }, &requesters)
+            OperationState::accept(coordinator, writes, true, &requesters)
         };
         // What is settled may have no commit record, and relies on replicas that accept all its writes or none.
         let together: Vec<_> = single.extract_if(.., |write| proposal.settles_together(&write.key)).collect();
@@ -184,7 +186,7 @@ impl DistributedWrites {
                 true => cluster.part_len(single.as_slice().iter().map(KeyWrite::sent_bytes)),
                 false => single.len(),
             };
-            let accept = |write| OperationState::accept(coordinator, write, &self.requesters);
+            let accept = |write| OperationState::accept(coordinator, vec![write], false, &self.requesters);
             part.extend(single.by_ref().take(len).map(accept));
             if accept_all(coordinator, std::mem::take(&mut part), self.is_large).await.is_err() {
                 return false;

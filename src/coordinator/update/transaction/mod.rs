@@ -16,7 +16,6 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::cluster_view::ClusterView;
-use super::two_rounds::key_write::KeyWrite;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{PeerRequest, TransactionRequest};
 use crate::replica::FanOut;
@@ -36,12 +35,6 @@ pub(in crate::coordinator) struct TransactionKeys {
     pub(in crate::coordinator) is_large: bool,
     /// The ballot of all keys, drawn when the first of them is prepared.
     pub(in crate::coordinator) ballot: OnceLock<Version>,
-}
-
-/// The writes of a transaction, which are accepted together.
-pub(in crate::coordinator) struct TransactionWrites {
-    pub(in crate::coordinator) ballot: Version,
-    pub(in crate::coordinator) writes: Vec<KeyWrite>,
 }
 
 /// Why several keys cannot be updated at once.

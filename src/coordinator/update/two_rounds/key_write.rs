@@ -14,7 +14,10 @@ use super::prepare::{LONG_BYTES, PreparedKey, Shown};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::compute::content::KeyContent;
-use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest, VersionDelta};
+use crate::peer::{
+    Format, Payload, PayloadRef, PeerReply, PeerRequest, ReadValue, Summary, TransactionRequest, TransactionWrite,
+    UpdateRequest, VersionDelta,
+};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -127,7 +130,7 @@ impl KeyWrite {
     }
 
     /// The value as another node gets it; `None` deletes.
-    pub(in crate::coordinator) fn payload_for(&self, node: NodeNumber) -> Option<&Payload> {
+    pub(super) fn payload_for(&self, node: NodeNumber) -> Option<&Payload> {
         if self.delivery(node).gets_delta { self.delta.as_ref() } else { self.whole.as_ref() }
     }
 
@@ -172,28 +175,51 @@ impl KeyWrite {
         Some((PeerRequest::Update(request), last))
     }
 
-    /// As [`Self::base_request`], for the write itself.
+    /// The request for one write, or for all that `are_together`. If `is_large`, it has placeholders for what is added to `values`.
     pub(in crate::coordinator) fn accept_request<'a>(
-        &'a self,
+        writes: &'a [Self],
+        are_together: bool,
         node: NodeNumber,
-        entry: &'a [u8],
         is_large: bool,
-    ) -> (PeerRequest<'a>, &'a [Bytes]) {
-        let (value, last) = split(self.payload_for(node), is_large);
-        let &Self { ballot, base, expires_at, .. } = self;
-        (
-            PeerRequest::Update(UpdateRequest::Accept {
-                record: Record::new(&self.key, value, expires_at).into(),
+        values: &mut Vec<Bytes>,
+    ) -> PeerRequest<'a> {
+        let Self { ballot, base, ref entry, .. } = writes[0];
+        let mut record = |write: &'a Self| {
+            let (value, last) = split(write.payload_for(node), is_large);
+            values.extend_from_slice(last);
+            Record::new(&write.key, value, write.expires_at)
+        };
+        if !are_together {
+            return PeerRequest::Update(UpdateRequest::Accept {
+                record: record(&writes[0]).into(),
                 ballot,
                 base,
                 entry,
-            }),
-            last,
-        )
+            });
+        }
+        let writes = writes.iter().map(|write| TransactionWrite { record: record(write), base: write.base }).collect();
+        PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes, entry })
+    }
+
+    /// Has this node's own replica accept the same.
+    pub(in crate::coordinator) fn accept_at(
+        writes: &[Self],
+        are_together: bool,
+        own: &Replica,
+        now: UnixMs,
+    ) -> PeerReply {
+        let Self { ballot, base, ref entry, .. } = writes[0];
+        for write in writes {
+            write.introduce_to(own, now);
+        }
+        match are_together {
+            true => own.accept_all(&writes.iter().map(Self::local).collect::<SmallVec<[_; 4]>>(), ballot, now),
+            false => own.accept(writes[0].local().record, (ballot, base), entry, now),
+        }
     }
 
     /// Precedes the write at this node's own replica: stores the base if the replica may lack it, and keeps the delta.
-    pub(in crate::coordinator) fn introduce_to(&self, replica: &Replica, now: UnixMs) {
+    fn introduce_to(&self, replica: &Replica, now: UnixMs) {
         if let Some(BaseRecord { content: (value, expires_at), .. }) = self.base_for(replica.number) {
             replica.copy_base(
                 Record::new(&self.key, value.as_ref().map(NewValue::from), *expires_at),

@@ -241,13 +241,13 @@ impl Round<'_> {
 
     /// Continues the ready proposals: writes what follows from the replies, and finishes those that need no write.
     fn advance(&mut self, began: Instant) {
+        let coordinator = &*self.engine.coordinator;
         while !self.ready.is_empty() {
             let (mut keys, mut states) = (Vec::new(), Vec::new());
             for place in std::mem::take(&mut self.ready) {
                 let Some(proposal) = &mut self.proposals[place] else { continue };
                 match driver::step(self.engine, |context| proposal.advance(context)) {
                     Next::Review(review) => {
-                        let coordinator = &*self.engine.coordinator;
                         self.steps.push(task::boxed(async move {
                             StepEnd::Reviewed(place, review.ballot, review.run(coordinator).await)
                         }));
@@ -256,22 +256,18 @@ impl Round<'_> {
                         for (key, write) in writes {
                             let requesters = proposal.requesters();
                             keys.push((place, Some(key)));
-                            states.push(OperationState::accept(&self.engine.coordinator, write, &requesters));
+                            states.push(OperationState::accept(coordinator, vec![write], false, &requesters));
                         }
                     }
                     Next::WriteInSteps(writes) => {
                         self.engine.replica.activity.note_distributed(proposal.key_names(), proposal.updates().len());
-                        let writes = DistributedWrites::new(&self.engine.coordinator, writes, proposal);
-                        let written = Box::new(writes).write(&self.engine.coordinator);
+                        let writes = DistributedWrites::new(coordinator, writes, proposal);
+                        let written = Box::new(writes).write(coordinator);
                         self.steps.push(task::boxed(async move { StepEnd::Written(place, written.await) }));
                     }
                     Next::WriteTogether(writes) => {
                         keys.push((place, None));
-                        states.push(OperationState::accept_all(
-                            &self.engine.coordinator,
-                            writes,
-                            &proposal.requesters(),
-                        ));
+                        states.push(OperationState::accept(coordinator, writes, true, &proposal.requesters()));
                     }
                     Next::Retry => self.retry(place),
                     Next::Reply(replies) => {

@@ -53,7 +53,7 @@ use crate::coordinator::update::compute::workspace::Workspace;
 use crate::coordinator::update::proposer::key_limit::{has_open, uncovered_keys};
 use crate::coordinator::update::proposer::queue::UpdateGroup;
 use crate::coordinator::update::proposer::queued_update::{Company, QueuedUpdate, ReplyTo};
-use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
+use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PrepareOptions};
 use crate::coordinator::{Action, Traits};
@@ -129,10 +129,10 @@ pub(in crate::coordinator::update) enum Next {
     /// It writes these keys, each by itself.
     WriteEach(Vec<SeparateWrite>),
     /// It writes these keys all at once.
-    WriteTogether(TransactionWrites),
+    WriteTogether(Vec<KeyWrite>),
     /// It writes these keys, commit records among them, in the steps of a distributed transaction. Those of a large one are
     /// followed by [`Proposal::next_writes`].
-    WriteInSteps(TransactionWrites),
+    WriteInSteps(Vec<KeyWrite>),
     /// It begins another attempt after [`Proposal::pause`].
     Retry,
     /// It sends these results of the updates, in order, each with the versions that its update has left. The proposal has ended.

@@ -265,8 +265,8 @@ impl Player {
                 let entries = review.entries.iter().map(|_| "entry".to_owned());
                 self.output.push_back(format!("review {}", join(keys.chain(marks).chain(forgetting).chain(entries))));
             }
-            Next::WriteTogether(all) => self.send_writes("write together", None, &all.writes),
-            Next::WriteInSteps(all) => self.send_writes("write in steps", None, &all.writes),
+            Next::WriteTogether(all) => self.send_writes("write together", None, &all),
+            Next::WriteInSteps(all) => self.send_writes("write in steps", None, &all),
             Next::Retry => {
                 let when = if self.proposal.pause().is_zero() { "at once" } else { "after a pause" };
                 self.output.push_back(format!("retry {when}"));

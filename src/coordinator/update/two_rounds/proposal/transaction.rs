@@ -9,13 +9,13 @@ use smallvec::SmallVec;
 use super::key::insert_keys;
 use super::{Effect, KeyState, Kind, PeerState, Phase, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::update::cluster_view::ClusterView;
+use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::update::transaction::commit_record;
-use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PreparedKey};
 use crate::coordinator::{Completion, QuorumError, Traits};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{is_commit_record, is_large_record};
+use crate::store::is_large_record;
 use crate::version::Version;
 
 impl Proposal {
@@ -170,12 +170,6 @@ impl Proposal {
         let PrepareFlags { force, needs_value, .. } = self.keys[0].flags;
         let flags = PrepareFlags { force, needs_value, ..PrepareFlags::TENTATIVE };
         insert_keys(&mut self.keys, names, flags);
-    }
-
-    /// Whether these writes cannot be accepted at once.
-    pub(super) fn needs_steps(&self, writes: &TransactionWrites) -> bool {
-        self.kind.uses_commit_record() && self.settles()
-            || writes.writes.iter().any(|write| is_commit_record(&write.key))
     }
 
     /// Notes the result of the steps of a distributed transaction.

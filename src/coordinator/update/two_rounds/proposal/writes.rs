@@ -12,7 +12,6 @@ use super::{Effect, Next, Proposal, SeparateWrite, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::TransactionError;
 use crate::coordinator::update::request::result::refused;
-use crate::coordinator::update::transaction::TransactionWrites;
 use crate::coordinator::update::transaction::commit_record::{RecordedWrite, WRITE_OVERHEAD_BYTES};
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::LONG_BYTES;
@@ -201,13 +200,13 @@ impl Proposal {
         let receipts =
             computed.into_iter().flat_map(|computed| receipts(&self.updates, computed)).map(|(_, receipt)| receipt);
         writes[0].1.entry = self.proof.entry(ballot, written.chain(read), receipts);
-        let Some(ballot) = self.kind.ballot() else {
+        if self.kind.ballot().is_none() {
             self.awaited = writes.len();
             return Next::WriteEach(writes);
-        };
+        }
         self.awaited = 1;
-        let writes = TransactionWrites { ballot, writes: writes.into_iter().map(|(_, write)| write).collect() };
-        match self.needs_steps(&writes) {
+        let writes: Vec<_> = writes.into_iter().map(|(_, write)| write).collect();
+        match self.kind.uses_commit_record() && self.settles() || is_commit_record(&writes[0].key) {
             true => Next::WriteInSteps(writes),
             false => Next::WriteTogether(writes),
         }
