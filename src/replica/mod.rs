@@ -282,7 +282,13 @@ impl Replica {
 
     /// A new id for a request of this node's clients.
     pub(crate) fn next_id(&self) -> Version {
-        Version::new(self.clock.tick(self.wall.now()), self.number, self.incarnation())
+        self.next_id_at(self.wall.now())
+    }
+
+    /// The same for a caller that has read the clock.
+    #[inline]
+    pub(crate) fn next_id_at(&self, now: UnixMs) -> Version {
+        Version::new(self.clock.tick(now), self.number, self.incarnation())
     }
 
     /// Whether the runs in the pipelines of strict connections keep their order.

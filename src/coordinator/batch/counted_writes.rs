@@ -8,10 +8,9 @@ use smallvec::SmallVec;
 
 use super::Batch;
 use super::counted_reads::SingleReply;
-use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::batch::in_flight_messages::{InFlightMessage, ReplyMap};
 use crate::coordinator::batch::message_builder::{
-    MessageBuilder, ReplyTarget, RequestKind, SHARED_BYTES_MAX, SharedRequests, may_share, message_bytes,
+    MessageBuilder, ReplyTarget, RequestKind, SHARED_BYTES_MAX, SharedRequests, may_share, message_bytes, push_missed,
 };
 use crate::coordinator::batch::operation_state::{CountedWrite, OperationState, Progress};
 use crate::coordinator::batch::replica_plan::PlannedPeer;
@@ -49,7 +48,11 @@ impl Batch<'_> {
             return None;
         }
         let stamp = self.stamp_counted(operation, now);
-        self.push_counted(operation, builder);
+        let OperationState { slot, key, progress } = &self.operations[operation];
+        let Progress::CountedWrite(write) = progress else { return None };
+        let target = ReplyTarget { operation, kind: RequestKind::Write { attempt: 1 } };
+        let record = Record::new(key, write.value.as_ref(), write.expires_at);
+        builder.push_write(&mut self.plan, *slot, (record, write.version), false, target);
         stamp
     }
 
@@ -71,33 +74,9 @@ impl Batch<'_> {
                 (write.replaced, write.acks) = (replaced, 1);
             }
         } else {
-            write.version = Version::new(replica.clock.tick(now), replica.number, replica.incarnation());
+            write.version = replica.next_id_at(now);
         }
         Some(write.version.hlc())
-    }
-
-    /// Adds a stamped write to the messages for its replicas.
-    fn push_counted(&mut self, operation: usize, builder: &mut MessageBuilder) {
-        let OperationState { slot, key, progress } = &self.operations[operation];
-        let Progress::CountedWrite(write) = progress else { return };
-        let CountedWrite { value, expires_at, version, .. } = write;
-        let here = self.coordinator.replica.number;
-        let target = ReplyTarget { operation, kind: RequestKind::Write { attempt: 1 } };
-        let plan = &mut self.plan;
-        let others = plan.replicas(*slot).iter().copied().filter(|&node| node != here);
-        let reachable = others.filter(|&node| plan.peer(node).incarnation.is_some());
-        let request = PeerRequest::Write { record: Record::new(key, value.as_deref(), *expires_at), version: *version };
-        match value {
-            Some(large) if large.len() >= LARGE_BULK_BYTES => {
-                builder.push_large_to_all(reachable, &request, large, target);
-            }
-            _ => builder.push_to_all(reachable, &request, target),
-        }
-        if self.plan.has_unreachable() && self.coordinator.replica.hints.is_enabled() {
-            for node in self.plan.unreachable(*slot) {
-                push_missed(builder.unsent(node), key, write);
-            }
-        }
     }
 
     /// Sends the stamped writes to these peers, which all get the same bytes.
@@ -117,7 +96,11 @@ impl Batch<'_> {
                 let mut missed = MissedWrites::default();
                 for OperationState { key, progress, .. } in &self.operations {
                     if let Progress::CountedWrite(write) = progress {
-                        push_missed(&mut missed, key, write);
+                        push_missed(
+                            &mut missed,
+                            Record::new(key, write.value.as_deref(), write.expires_at),
+                            write.version,
+                        );
                     }
                 }
                 self.hints().add(node, missed);
@@ -209,13 +192,6 @@ impl Batch<'_> {
         let (value, expires_at) = (write.value.take(), write.expires_at);
         *stage = Progress::Write { progress, value, expires_at };
         self.is_counted = false;
-    }
-}
-
-/// Adds a write that an unreachable replica misses. Large values are left to anti-entropy.
-fn push_missed(missed: &mut MissedWrites, key: &[u8], write: &CountedWrite) {
-    if write.value.as_ref().is_none_or(|value| value.len() < LARGE_BULK_BYTES) {
-        missed.push(Record::new(key, write.value.as_deref(), write.expires_at), write.version);
     }
 }
 

@@ -5,11 +5,12 @@ use std::slice;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::replica_plan::ReplicaPlan;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{BatchedWrite, PeerMessage, PeerRequest, ReadResults, StepWriter};
 use crate::record::Record;
 use crate::replica::MissedWrites;
-use crate::ring::NodeNumber;
+use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -32,6 +33,13 @@ pub(in crate::coordinator) fn message_bytes(key: &Bytes, value: Option<&Bytes>) 
 /// Whether a write of this value may share its request with others.
 pub(super) fn may_share(value: &[u8], expires_at: Option<UnixMs>) -> bool {
     expires_at.is_none() && value.len() <= SHARING_VALUE_BYTES_MAX
+}
+
+/// Adds a write that an unreachable replica misses. Large values are left to anti-entropy.
+pub(super) fn push_missed(missed: &mut MissedWrites, record: Record<'_>, version: Version) {
+    if record.value.is_none_or(|value| value.len() < LARGE_BULK_BYTES) {
+        missed.push(record, version);
+    }
 }
 
 /// What kind of request a reply belongs to.
@@ -172,44 +180,41 @@ impl MessageBuilder {
         message.targets.push(target);
     }
 
-    /// Adds the same write to the messages for several nodes, encoded once.
-    pub(super) fn push_to_all(
+    /// Adds a stamped write to the messages for the other replicas of its slot, or to what these miss. A large value is not copied.
+    #[inline]
+    pub(super) fn push_write(
         &mut self,
-        to: impl Iterator<Item = NodeNumber>,
-        request: &PeerRequest<'_>,
+        plan: &mut ReplicaPlan<'_>,
+        slot: Slot,
+        (record, version): (Record<'_, Option<&Bytes>>, Version),
+        may_insert_below: bool,
         target: ReplyTarget,
     ) {
-        match *request {
-            PeerRequest::Write { record: Record { key, value: Some(value), expires_at }, version }
-                if may_share(value, expires_at) =>
-            {
+        let (Record { key, expires_at, .. }, replica) = (record, plan.own_replica());
+        let borrowed = record.with_value(record.value.map(AsRef::as_ref));
+        let others = plan.replicas(slot).iter().copied().filter(|&node| node != replica.number);
+        let to = others.filter(|&node| plan.peer(node).incarnation.is_some());
+        let retry = |value| PeerRequest::RetryWrite { record: Record { key, value, expires_at }, version };
+        match record.value {
+            Some(large) if large.len() >= LARGE_BULK_BYTES => to.for_each(|node| {
+                let position = self.position(node);
+                self.finish_request(position);
+                let OutgoingMessage { requests, targets, .. } = &mut self.messages[position];
+                match may_insert_below {
+                    true => requests.push_with_args(&retry(b""), slice::from_ref(large)),
+                    false => requests.push_write(record.with_value(large), version),
+                }
+                requests.return_unacked();
+                targets.push(target);
+            }),
+            Some(value) if may_insert_below => self.push_single(to, &retry(value), target),
+            Some(value) if may_share(value, expires_at) => {
                 self.push_batched(to, &BatchedWrite { key, value, version }, target);
             }
-            _ => self.push_single(to, request, target),
+            _ => self.push_single(to, &PeerRequest::Write { record: borrowed, version }, target),
         }
-    }
-
-    /// As [`Self::push_to_all`], for a large value, which is not copied. A request other than [`PeerRequest::Write`]
-    /// has an empty value in its place.
-    pub(super) fn push_large_to_all(
-        &mut self,
-        to: impl Iterator<Item = NodeNumber>,
-        request: &PeerRequest<'_>,
-        value: &Bytes,
-        target: ReplyTarget,
-    ) {
-        for node in to {
-            let position = self.position(node);
-            self.finish_request(position);
-            let OutgoingMessage { requests, targets, .. } = &mut self.messages[position];
-            match *request {
-                PeerRequest::Write { record, version } => {
-                    requests.push_write(record.with_value(value), version);
-                }
-                _ => requests.push_with_args(request, slice::from_ref(value)),
-            }
-            requests.return_unacked();
-            targets.push(target);
+        if plan.has_unreachable() && replica.hints.is_enabled() {
+            plan.unreachable(slot).for_each(|node| push_missed(self.unsent(node), borrowed, version));
         }
     }
 

@@ -47,7 +47,6 @@ use super::writes::watermark_guard::WatermarkGuard;
 use super::writes::write_group::Waiters;
 use super::{Completion, ConsistentHashingKvStore, Outcome, Outcomes, QuorumError};
 use crate::peer::{LinkFault, PeerReply, PeerResponse};
-use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::topology::{Permit, Quorum};
@@ -423,7 +422,13 @@ impl<'a> Batch<'a> {
 
     /// Sends every message, and notes what unreachable replicas miss.
     fn send_all(&mut self, builder: MessageBuilder) {
-        for (node, copies) in send_all(self.coordinator, builder, &mut self.in_flight) {
+        let (messages, unsent) = builder.finish();
+        for OutgoingMessage { to, requests, targets, shared, .. } in messages {
+            let reply_map = ReplyMap { targets, is_of_all_writes: false, is_given_up: false, shared };
+            let exchange = self.coordinator.peers.exchange(to, requests);
+            self.in_flight.push(InFlightMessage { to, reply_map, exchange });
+        }
+        for (node, copies) in unsent {
             self.hints().add(node, copies);
         }
     }
@@ -438,24 +443,6 @@ fn extend(stamps: &mut Option<(Hlc, Hlc)>, stamp: Option<Hlc>) {
     if let Some(last) = stamp {
         *stamps = Some((stamps.map_or(last, |(first, _)| first), last));
     }
-}
-
-/// Sends every message. Returns what unreachable replicas miss.
-fn send_all(
-    coordinator: &ConsistentHashingKvStore,
-    builder: MessageBuilder,
-    in_flight: &mut InFlightMessages,
-) -> Vec<(NodeNumber, MissedWrites)> {
-    let (messages, unsent) = builder.finish();
-    for OutgoingMessage { to, requests, targets, shared, .. } in messages {
-        let exchange = coordinator.peers.exchange(to, requests);
-        in_flight.push(InFlightMessage {
-            to,
-            reply_map: ReplyMap { targets, is_of_all_writes: false, is_given_up: false, shared },
-            exchange,
-        });
-    }
-    unsent
 }
 
 impl ConsistentHashingKvStore {

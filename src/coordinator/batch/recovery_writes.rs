@@ -5,7 +5,6 @@ use smallvec::SmallVec;
 use std::sync::Weak;
 
 use super::Batch;
-use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::batch::convert::revert_reply;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::{OperationState, Progress};
@@ -18,61 +17,9 @@ use crate::peer::{PeerRequest, TransactionRequest};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::time::UnixMs;
-use crate::version::{Hlc, Version};
+use crate::version::Version;
 
 impl Batch<'_> {
-    /// Stamps a write, stores it here if this node is a replica, and adds it to the messages for the others, to be sent
-    /// under the same stamp lock. Returns the new stamp: `None` if too few replicas are reachable: then
-    /// nothing is written anywhere.
-    pub(super) fn stamp_and_send(
-        &mut self,
-        operation: usize,
-        plan: &mut ReplicaPlan<'_>,
-        builder: &mut MessageBuilder,
-        now: UnixMs,
-    ) -> Option<Hlc> {
-        let coordinator = self.coordinator;
-        let OperationState { slot, key, progress: stage } = &mut self.operations[operation];
-        let Progress::Write { progress, value, expires_at } = stage else { return None };
-        let (reachable, needed) = (plan.eligible_count(*slot), progress.needed());
-        if progress.attempt() == 0 && reachable < needed {
-            self.complete(operation, Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed }).into());
-            return None;
-        }
-        let (bytes, value, expires_at) = (value.as_ref(), value.as_deref(), *expires_at);
-        let (version, is_deferred) =
-            coordinator.stamp_and_store(*slot, Record::new(key, bytes, expires_at), progress, now);
-        let large = bytes.filter(|bytes| bytes.len() >= LARGE_BULK_BYTES);
-        let request = match value {
-            Some(value) if progress.may_insert_below() => {
-                let value = if large.is_some() { b"" } else { value };
-                PeerRequest::RetryWrite { record: Record { key, value, expires_at }, version }
-            }
-            _ => PeerRequest::Write { record: Record { key, value, expires_at }, version },
-        };
-        let target = ReplyTarget { operation, kind: RequestKind::Write { attempt: progress.attempt() } };
-        let replicas = plan.replicas(*slot).iter().enumerate();
-        let others = replicas.filter(|&(_, &node)| node != coordinator.replica.number);
-        let reachable = others.filter_map(|(replica, &node)| {
-            progress.sent(replica, plan.peer(node).incarnation?);
-            Some(node)
-        });
-        match large {
-            Some(large) => builder.push_large_to_all(reachable, &request, large, target),
-            None => builder.push_to_all(reachable, &request, target),
-        }
-        if large.is_none() && plan.has_unreachable() && coordinator.replica.hints.is_enabled() {
-            for node in plan.unreachable(*slot) {
-                builder.unsent(node).push(Record { key, value, expires_at }, version);
-            }
-        }
-        drop(request);
-        if is_deferred {
-            self.await_deferred(operation, (coordinator.replica.number, coordinator.replica.incarnation()));
-        }
-        Some(version.hlc())
-    }
-
     /// Does what the writes' state machines say next, until all of them wait or have ended.
     pub(super) fn advance_writes(&mut self, now: UnixMs) {
         for operation in 0..self.operations.len() {
@@ -190,10 +137,11 @@ impl Batch<'_> {
     pub(super) fn restamp(&mut self, operation: usize, above: Version, now: UnixMs) {
         let (coordinator, by) = (self.coordinator, self.later_write(operation));
         let may_become_update = self.may_finish_as_update(&self.operations[operation].key);
-        let Progress::Write { progress, .. } = &mut self.operations[operation].progress else { return };
+        let OperationState { slot, key, progress: stage } = &mut self.operations[operation];
+        let Progress::Write { progress, value, expires_at } = stage else { return };
         progress.set_may_become_update(may_become_update);
         if let Some(by) = by {
-            self.operations[operation].progress = Progress::Superseded { by, needed: progress.needed() };
+            *stage = Progress::Superseded { by, needed: progress.needed() };
             self.pending -= 1;
             return;
         }
@@ -202,9 +150,19 @@ impl Batch<'_> {
             return self.revert(operation, now);
         }
         let mut stamp_lock = coordinator.stamp_lock.lock();
-        let mut builder = MessageBuilder::default();
-        if let Some(hlc) = self.stamp_and_send(operation, &mut ReplicaPlan::new(coordinator), &mut builder, now) {
-            stamp_lock.restamped(hlc);
+        let (mut plan, mut builder) = (ReplicaPlan::new(coordinator), MessageBuilder::default());
+        let (own, record) = (coordinator.replica.number, Record::new(key, value.as_ref(), *expires_at));
+        let (version, is_deferred) = coordinator.stamp_and_store(*slot, record, progress, now);
+        stamp_lock.restamped(version.hlc());
+        for (position, &node) in plan.replicas(*slot).iter().enumerate().filter(|&(_, &node)| node != own) {
+            if let Some(incarnation) = plan.peer(node).incarnation {
+                progress.sent(position, incarnation);
+            }
+        }
+        let target = ReplyTarget { operation, kind: RequestKind::Write { attempt: progress.attempt() } };
+        builder.push_write(&mut plan, *slot, (record, version), progress.may_insert_below(), target);
+        if is_deferred {
+            self.await_deferred(operation, (own, coordinator.replica.incarnation()));
         }
         self.send_all(builder);
     }
@@ -284,7 +242,7 @@ impl Batch<'_> {
 impl ConsistentHashingKvStore {
     /// Draws the next version of a write and, if this node is a replica, stores it here. Also returns whether this
     /// node has deferred its ack.
-    pub(super) fn stamp_and_store(
+    fn stamp_and_store(
         &self,
         slot: Slot,
         record: Record<'_, Option<&Bytes>>,
@@ -293,7 +251,7 @@ impl ConsistentHashingKvStore {
     ) -> (Version, bool) {
         let replica = &self.replica;
         let Some(here) = replica.topology.replicas(slot).iter().position(|&node| node == replica.number) else {
-            let version = Version::new(replica.clock.tick(now), replica.number, replica.incarnation());
+            let version = replica.next_id_at(now);
             progress.stamp(version);
             return (version, false);
         };

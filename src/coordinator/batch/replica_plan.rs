@@ -11,6 +11,7 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::LinkState;
 use crate::replica::LinkRank;
+use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Topology;
 use crate::version::Incarnation;
@@ -44,6 +45,10 @@ impl<'a> ReplicaPlan<'a> {
             has_unreachable: false,
             counted: (&[], 0),
         }
+    }
+
+    pub(super) fn own_replica(&self) -> &'a Replica {
+        &self.coordinator.replica
     }
 
     /// The replicas of `slot`, in the order of its preference list.

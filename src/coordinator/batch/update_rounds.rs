@@ -32,15 +32,14 @@ impl Batch<'_> {
     ) -> Option<Hlc> {
         let coordinator = self.coordinator;
         let replica = &coordinator.replica;
-        let draw = || Version::new(replica.clock.tick(now), replica.number, replica.incarnation());
         let OperationState { slot, key, progress: stage } = &mut self.operations[operation];
         let Progress::Prepare { progress, transaction } = stage else { return None };
         let large = transaction.as_ref().filter(|keys| keys.is_large);
         let ballot = match &*transaction {
-            None => draw(),
+            None => replica.next_id_at(now),
             Some(keys) => match keys.ballot.get() {
                 Some(&ballot) => ballot,
-                None => begin_transaction(coordinator, operation, keys, draw(), (plan, builder), now),
+                None => begin_transaction(coordinator, operation, keys, replica.next_id_at(now), (plan, builder), now),
             },
         };
         progress.stamp(ballot);

@@ -50,7 +50,6 @@ use crate::ring::NodeNumber;
 use crate::util::admission::{Admission, Ticket};
 use crate::util::phases;
 
-use crate::version::Version;
 use forwarding::Target;
 use forwarding::assigner::{Assigner, allows_one_round};
 use forwarding::batch_results::{BatchResults, Resolution};
@@ -195,8 +194,7 @@ impl UpdateEngine {
         let mut others = (Vec::new(), Vec::new());
         for (position, update) in updates.into_iter().enumerate() {
             if update.has_effect() && assigner.proposer_of(&update) == Some(replica.number) {
-                let id =
-                    Some(RequestId::new(Version::new(replica.clock.tick(now), replica.number, replica.incarnation())));
+                let id = Some(RequestId::new(replica.next_id_at(now)));
                 let reply_to = ReplyTo::Batch(Arc::clone(results), position);
                 own.push(QueuedUpdate { id, ..QueuedUpdate::arrived(update, reply_to, arrived_at) });
             } else {
