@@ -1,6 +1,7 @@
 //! Operations on the whole cluster instead of one key: counting all keys and flushing them.
 
 use super::listing_attempts::ListingAttempts;
+use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::database::Database;
 use crate::flush::FlushMarker;
@@ -107,7 +108,7 @@ impl ConsistentHashingKvStore {
             self.broadcast_flush(FlushMarker::default(), &others, &[]).await;
             return Err(QuorumError::TooFewForWrite { reachable, needed });
         }
-        let version = self.stamp_flush();
+        let (version, _) = WatermarkGuard::with_new_version(self);
         // The marker of a database would end the way back to a release that knows none.
         if database == Some(Database::DEFAULT) && !self.uses_databases(version, &others).await {
             database = None;
@@ -165,17 +166,6 @@ impl ConsistentHashingKvStore {
             }
         }
         below
-    }
-
-    /// Draws the version of a flush between two batches, so that it is above every write that this node has sent
-    /// before.
-    fn stamp_flush(&self) -> Version {
-        let mut stamp_lock = self.stamp_lock.lock();
-        let now = self.replica.wall.now();
-        let hlc = self.replica.clock.tick(now);
-        let batch = stamp_lock.begin(hlc, hlc);
-        self.replica.publish_watermark(stamp_lock.finish(&batch), now);
-        Version::new(hlc, self.replica.number, self.replica.incarnation())
     }
 
     /// Sends the same request to all `nodes` but this one.

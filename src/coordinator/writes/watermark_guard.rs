@@ -3,6 +3,7 @@
 use super::in_flight_writes::BatchId;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::time::UnixMs;
+use crate::version::Version;
 
 /// Keeps the watermark below a batch while one of its writes may be reverted. A batch that is dropped reverts nothing
 /// any more, so its guard may go.
@@ -17,6 +18,13 @@ pub(in crate::coordinator) struct WatermarkGuard<'a> {
 impl<'a> WatermarkGuard<'a> {
     pub(in crate::coordinator) fn new(coordinator: &'a ConsistentHashingKvStore, batch: BatchId, now: UnixMs) -> Self {
         Self { coordinator, batch, now }
+    }
+
+    /// Draws a version between two batches, so that it is above every write that this node has sent before, and guards it.
+    pub(in crate::coordinator) fn with_new_version(coordinator: &'a ConsistentHashingKvStore) -> (Version, Self) {
+        let (mut in_flight, now) = (coordinator.stamp_lock.lock(), coordinator.replica.wall.now());
+        let version = coordinator.replica.next_id_at(now);
+        (version, Self::new(coordinator, in_flight.begin(version.hlc(), version.hlc()), now))
     }
 }
 

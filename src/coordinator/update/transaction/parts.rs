@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::part_progress::PartProgress;
+use crate::coordinator::Completion;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::OperationState;
 use crate::coordinator::update::UpdateEngine;
@@ -13,9 +14,7 @@ use crate::coordinator::update::proposer::renewals::keep_renewing;
 use crate::coordinator::update::two_rounds::driver;
 use crate::coordinator::update::two_rounds::proposal::{Parts, Proposal};
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
-use crate::coordinator::{Completion, ConsistentHashingKvStore};
 use crate::util::task;
-use crate::version::Version;
 
 /// Keeps the watermark below the ballot of a large transaction, and renews its intents, until it is dropped.
 pub(in crate::coordinator::update) struct LargeAttempt<'a> {
@@ -28,7 +27,7 @@ impl<'a> LargeAttempt<'a> {
     pub(in crate::coordinator::update) async fn prepare(proposal: &mut Proposal, engine: &'a UpdateEngine) -> Self {
         let coordinator = &engine.coordinator;
         let transaction = Arc::clone(proposal.transaction().expect("a large proposal is a transaction"));
-        let (ballot, guard) = draw_ballot(coordinator);
+        let (ballot, guard) = WatermarkGuard::with_new_version(coordinator);
         let ballot = *transaction.ballot.get_or_init(|| ballot);
         let renewals =
             AbortOnDropHandle::new(tokio::spawn(task::boxed(keep_renewing(Arc::clone(coordinator), ballot))));
@@ -54,14 +53,4 @@ impl<'a> LargeAttempt<'a> {
         }
         Self { _guard: guard, _renewals: renewals }
     }
-}
-
-/// A new ballot, and the guard that keeps the watermark below it.
-fn draw_ballot(coordinator: &ConsistentHashingKvStore) -> (Version, WatermarkGuard<'_>) {
-    let replica = &coordinator.replica;
-    let now = replica.wall.now();
-    let mut in_flight = coordinator.stamp_lock.lock();
-    let time = replica.clock.tick(now);
-    let batch = in_flight.begin(time, time);
-    (Version::new(time, replica.number, replica.incarnation()), WatermarkGuard::new(coordinator, batch, now))
 }
