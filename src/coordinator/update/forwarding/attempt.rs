@@ -376,12 +376,7 @@ impl<'a> Proposer<'a> {
 }
 
 /// Appends the request that forwards the words of an update under this id.
-pub(in crate::coordinator::update) fn push_update(
-    message: &mut PeerMessage,
-    id: u64,
-    protocol: Protocol,
-    words: &[Bytes],
-) {
+fn push_update(message: &mut PeerMessage, id: u64, protocol: Protocol, words: &[Bytes]) {
     let is_large = words.iter().any(|word: &Bytes| word.len() >= LARGE_BULK_BYTES);
     let command = words.iter().map(|word| if is_large { b"" } else { &**word }).collect();
     let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol, command });

@@ -126,11 +126,7 @@ impl UpdateEngine {
     }
 
     /// Sends forwarded updates. A proposer that has announced its stop counts as down, so they go to the next one.
-    pub(in crate::coordinator::update) fn send_to_proposer(
-        &self,
-        proposer: NodeNumber,
-        message: PeerMessage,
-    ) -> Exchange {
+    pub(super) fn send_to_proposer(&self, proposer: NodeNumber, message: PeerMessage) -> Exchange {
         let peers = &self.coordinator.peers;
         match self.replica.forwarded.is_stopping(proposer, peers.incarnation(proposer)) {
             true => Exchange::unsent(LinkFault::Down, message),

@@ -10,15 +10,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::time::timeout;
 
 use crate::coordinator::deadline::Deadline;
-use crate::coordinator::update::forwarding::attempt::push_update;
+use crate::coordinator::update::forwarding::Target;
 use crate::coordinator::update::{Update, UpdateEngine};
-use crate::peer::{PeerMessage, PeerReply};
 use crate::replica::Repair;
 use crate::ring::Slot;
-use crate::timeouts::REPLY_TIMEOUTS;
 
 /// Repairs a key, by the node that has last proposed it or else by its preferred proposer. If that fails, the next delta or
 /// anti-entropy starts another repair.
@@ -36,18 +33,8 @@ pub(in crate::coordinator::update) async fn request(
             break;
         }
     }
-    let (pending, done) = replica.forwarded.begin(proposer, false);
-    let (update, mut message) = (Update::repair(key.clone()), PeerMessage::new());
-    push_update(&mut message, pending.id, update.protocol, &update.to_words());
-    let is_accepted =
-        proposer != replica.number && engine.send_to_proposer(proposer, message).await.replies == [PeerReply::Ok];
-    let reply = match is_accepted {
-        true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done)
-            .await
-            .ok()
-            .and_then(|done| Some(done.ok()?.0)),
-        false => engine.forward(&[update], Vec::new(), &mut Deadline::default()).await.pop(),
-    };
+    let target = (proposer != replica.number).then_some(Target::Proposer(proposer));
+    let reply = engine.forward(&[Update::repair(key.clone())], vec![target], &mut Deadline::default()).await;
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);
 }

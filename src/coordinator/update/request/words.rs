@@ -78,11 +78,6 @@ pub(in crate::coordinator::update) enum ScriptForm {
 type ChooseForm<'a> = dyn FnMut(ScriptDigest, &Bytes) -> ScriptForm + 'a;
 
 impl Update {
-    /// Its words, with the texts of its scripts.
-    pub(in crate::coordinator::update) fn to_words(&self) -> Cow<'_, [Bytes]> {
-        self.to_words_with(&mut |_, _| ScriptForm::Text)
-    }
-
     /// Its words, with its scripts in these forms.
     pub(in crate::coordinator::update) fn to_words_with(&self, form_of: &mut ChooseForm<'_>) -> Cow<'_, [Bytes]> {
         if let Action::Command(words) = &self.action {
@@ -445,7 +440,7 @@ mod tests {
             "RSYNC|k",
         ] {
             let update = Update::parse(words(line), Protocol::Resp3, &OneKey).unwrap();
-            assert_eq!(update.to_words(), words(line));
+            assert_eq!(update.to_words_with(&mut |_, _| ScriptForm::Text), words(line));
         }
     }
 
