@@ -122,8 +122,8 @@ impl Batch<'_> {
 
     fn complete_read(&mut self, operation: usize, found: Option<ReadRecord>, now: UnixMs) {
         let OperationState { slot, key, .. } = &self.operations[operation];
-        if !found.as_ref().is_some_and(ReadRecord::lacks_string) {
-            self.coordinator.sample_read(self.quorum, *slot, key, now);
+        if self.quorum.read == 1 && !found.as_ref().is_some_and(ReadRecord::lacks_string) {
+            self.coordinator.sample_for_repair(*slot, key, now);
         }
         self.complete(operation, Outcome::Read(found).into());
     }
@@ -169,12 +169,5 @@ impl ConsistentHashingKvStore {
         self.is_eligible(node, slot)
             && self.peers.health(node) == Health::Alive
             && !self.replica.slow_nodes.contains(node)
-    }
-
-    /// Samples, for read repair, a read that needed no state machine.
-    pub(super) fn sample_read(&self, quorum: Quorum, slot: Slot, key: &[u8], now: UnixMs) {
-        if quorum.read == 1 {
-            self.sample_for_repair(slot, key, now);
-        }
     }
 }

@@ -26,9 +26,9 @@ const PAUSE_DIVISOR: u32 = 4;
 
 /// A batch with at least one large value.
 pub(super) struct LargeValueBatch<'a> {
-    coordinator: &'a ConsistentHashingKvStore,
-    quorum: Quorum,
-    operations: Operations,
+    pub(super) coordinator: &'a ConsistentHashingKvStore,
+    pub(super) quorum: Quorum,
+    pub(super) operations: Operations,
 }
 
 /// The transfer of a value to a replica.
@@ -51,10 +51,6 @@ struct ReplicaTransfers<'a> {
 }
 
 impl<'a> LargeValueBatch<'a> {
-    pub(super) fn new(coordinator: &'a ConsistentHashingKvStore, quorum: Quorum, operations: Operations) -> Self {
-        Self { coordinator, quorum, operations }
-    }
-
     /// Sends the values and then the batch, and waits for its outcomes.
     pub(super) async fn wait(self, permit: Option<Permit<'a>>, timer: &mut SpeculativeRetry) -> Outcomes {
         let Self { coordinator, quorum, operations } = self;

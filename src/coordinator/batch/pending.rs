@@ -80,7 +80,7 @@ impl<'a> PendingBatch<'a> {
         now: UnixMs,
     ) -> Self {
         match operations.iter().any(Operation::is_large) {
-            true => Self(BatchKind::Large(Box::new(LargeValueBatch::new(coordinator, quorum, operations))), None),
+            true => Self(BatchKind::Large(Box::new(LargeValueBatch { coordinator, quorum, operations })), None),
             false => Self::after_values(coordinator, quorum, operations, now),
         }
     }

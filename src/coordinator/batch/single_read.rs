@@ -93,7 +93,7 @@ impl<'a> SingleRead<'a> {
                 // A version too far ahead is ignored.
                 let _ = coordinator.replica.clock.observe(record.version.hlc(), self.started_at);
                 if record.value.as_ref().is_none_or(|value| value.byte_len() < LARGE_BULK_BYTES) {
-                    coordinator.sample_read(self.quorum, self.operation.slot, &self.operation.key, self.started_at);
+                    coordinator.sample_for_repair(self.operation.slot, &self.operation.key, self.started_at);
                 }
                 return Outcome::Read(Some(record));
             }

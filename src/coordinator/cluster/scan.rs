@@ -6,9 +6,7 @@
 //! have come (`scan_pages.rs`). A node that does not reply is left out of the next attempt.
 
 use super::listing_attempts::ListingAttempts;
-use super::scan_pages::{
-    ScanPart, ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered,
-};
+use super::scan_pages::{ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest};
 use crate::replica::{FanOut, Patience};
@@ -115,7 +113,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// Merges the keys as far as all nodes have come, but not into a slot that too few replicas have covered.
-    fn merge_parts(&self, parts: Vec<ScanPart>, range: ScanRange, nodes: &[NodeNumber]) -> ScannedVersions {
+    fn merge_parts(&self, parts: Vec<PeerScanReply>, range: ScanRange, nodes: &[NodeNumber]) -> ScannedVersions {
         let last = parts.iter().filter_map(|part| part.stop).min().map_or(range.until - 1, |stop| stop.slot().number());
         let slots = (range.from.slot().number()..=last).filter_map(Slot::new);
         let ring = &self.replica.topology.ring;
@@ -132,7 +130,7 @@ impl ConsistentHashingKvStore {
         nodes: &[NodeNumber],
         request: &PeerScanRequest,
         patience: Patience<'_>,
-    ) -> Result<Vec<ScanPart>, (NodeNumber, String)> {
+    ) -> Result<Vec<PeerScanReply>, (NodeNumber, String)> {
         let own = self.replica.number;
         let mut asked = FanOut::default();
         for &node in nodes.iter().filter(|&&node| node != own) {
@@ -149,11 +147,9 @@ impl ConsistentHashingKvStore {
 }
 
 /// The page in a node's reply, or the reason why there is none.
-fn part_in(reply: Option<PeerReply>) -> Result<ScanPart, String> {
+fn part_in(reply: Option<PeerReply>) -> Result<PeerScanReply, String> {
     match reply {
-        Some(PeerReply::Scan(PeerScanReply { flush_markers, stop, keys })) => {
-            Ok(ScanPart { flush_markers, stop, keys })
-        }
+        Some(PeerReply::Scan(part)) => Ok(part),
         Some(other) => Err(crate::coordinator::batch::convert::refusal_reason(&other)),
         None => Err("does not answer".to_owned()),
     }

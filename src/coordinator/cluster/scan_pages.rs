@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::database::Database;
 use crate::flush::MarkerSet;
-use crate::peer::ScannedKey;
+use crate::peer::{PeerScanReply, ScannedKey};
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
 use crate::topology::Quorum;
 use crate::version::Version;
@@ -95,19 +95,8 @@ impl ScannedKeys {
     }
 }
 
-/// The keys that one node has returned.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct ScanPart {
-    /// The flush markers that it has applied.
-    pub(in crate::coordinator) flush_markers: MarkerSet,
-    /// The position up to which all its keys were returned; `None` if nothing is left.
-    pub(super) stop: Option<ScanPosition>,
-    /// Some of its keys, perhaps with duplicates and with some after that position.
-    pub(in crate::coordinator) keys: Vec<ScannedKey>,
-}
-
 /// The keys that exist according to all nodes, up to the position that all have reached, and at most up to `limit`.
-pub(super) fn merge(parts: Vec<ScanPart>, limit: Option<ScanPosition>) -> ScannedVersions {
+pub(super) fn merge(parts: Vec<PeerScanReply>, limit: Option<ScanPosition>) -> ScannedVersions {
     let next = parts.iter().filter_map(|part| part.stop).chain(limit).min();
     let mut flush_markers = MarkerSet::default();
     flush_markers.extend(parts.iter().flat_map(|part| part.flush_markers.iter()));
@@ -162,8 +151,12 @@ mod tests {
         ScannedKey { key: Bytes::from(key.to_owned()), version: version(hlc.unsigned_abs()), is_gone: hlc < 0 }
     }
 
-    fn part(keys: &[(&str, i64)], stop: Option<ScanPosition>) -> ScanPart {
-        ScanPart { flush_markers: MarkerSet::default(), stop, keys: keys.iter().copied().map(scanned_key).collect() }
+    fn part(keys: &[(&str, i64)], stop: Option<ScanPosition>) -> PeerScanReply {
+        PeerScanReply {
+            flush_markers: MarkerSet::default(),
+            stop,
+            keys: keys.iter().copied().map(scanned_key).collect(),
+        }
     }
 
     fn names(scanned: &ScannedVersions) -> Vec<&str> {

@@ -32,6 +32,11 @@ impl LocalKvStore {
         table.newest(self.hashed(key)).filter(|record| record.unloaded().is_some() && record.is_live(now)).cloned()
     }
 
+    /// Whether the value of a key would have to be read from the disk.
+    pub(crate) fn is_unloaded(&self, key: &[u8], now: UnixMs) -> bool {
+        self.cold().has_any() && self.peek_unloaded(Slot::of_key(key), key, now).is_some()
+    }
+
     /// The wanted keys of the page that begins at `from`. Their records and tombstones count as read.
     pub(crate) fn list(&self, from: ScanPosition, now: UnixMs, is_wanted: impl Fn(&[u8]) -> bool) -> KeyPage {
         let table = self.slots[from.slot().as_usize()].lock();

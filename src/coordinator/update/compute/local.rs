@@ -159,8 +159,8 @@ impl UpdateEngine {
             }
             if update.action.is_some_and(Action::has_script) {
                 // The values that a run is given are all read at once. A script finds these again, one after the other.
-                let is_on_disk = |key: &mut Bytes| store.peek_unloaded(Slot::of_key(key), key, now).is_some();
-                more_slots.extend(dropped.more_keys.extract_if(.., is_on_disk).map(|key| Slot::of_key(&key)));
+                let unloaded = dropped.more_keys.extract_if(.., |key| store.is_unloaded(key, now));
+                more_slots.extend(unloaded.map(|key| Slot::of_key(&key)));
             }
             if !Unloaded::fit(&self.coordinator.node.memory, &dropped.more_keys, now) {
                 return LocalResult::Failed(Box::new(refused_with(NO_ROOM)));

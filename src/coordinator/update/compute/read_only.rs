@@ -44,8 +44,7 @@ impl UpdateEngine {
                 return Some(reply);
             }
             // A read would load all these values at once, while a prepare leaves them where they are.
-            let is_on_disk = |key: &Bytes| replica.store.peek_unloaded(Slot::of_key(key), key, now).is_some();
-            if replica.store.cold().has_any() && run.more_keys.iter().any(is_on_disk) {
+            if run.more_keys.iter().any(|key| replica.store.is_unloaded(key, now)) {
                 break;
             }
             update.keys.extend(run.more_keys);

@@ -99,27 +99,16 @@ impl UpdateEngine {
         now: UnixMs,
         out: &mut Vec<u8>,
     ) -> RunResult {
-        let context = UpdateContext::new(update.args, update.keys, current, now, update.protocol, out);
-        self.run_in(update.action, context, scope)
-    }
-
-    /// The same in this context.
-    #[inline]
-    pub(super) fn run_in<'a>(
-        &'a self,
-        action: Option<&Action>,
-        mut context: UpdateContext<'a>,
-        scope: RunScope<'_>,
-    ) -> RunResult {
+        let mut context = UpdateContext::new(update.args, update.keys, current, now, update.protocol, out);
         (context.events, context.is_interruptible) =
             (self.coordinator.node.subscriptions.events.active(), !scope.may_block);
         context.memory = Some(&self.replica.working_memory);
-        match action {
+        match update.action {
             Some(Action::Repair) => reply::ok(context.out),
             // Its proposal replaces this reply by what it finds in the ledgers.
             Some(Action::Decide(_)) => context.out.extend_from_slice(Decision::Unknown.into_result().bytes()),
             Some(Action::Settle) => settle(&mut context),
-            _ => self.executor.run(action, &mut context, Some(scope)),
+            action => self.executor.run(action, &mut context, Some(scope)),
         }
         context.into()
     }

@@ -89,7 +89,7 @@ impl UpdateEngine {
         let stays = value.summary().is_some()
             && bytes >= STAYING_BYTES_MIN.max(all - bytes)
             && self.replica.known_value(Slot::of_key(key), key, version).is_none()
-            && !self.coordinator.supports_transaction(&query.slots())
+            && !self.coordinator.have_same_replicas(query.slots())
             && self.coordinator.check_transaction(&query.slots()).is_ok();
         stays.then(|| self.best_replica(Slot::of_key(key)))?
     }
@@ -111,7 +111,7 @@ impl UpdateEngine {
                 match self.replica.known_value(Slot::of_key(key), key, *version) {
                     Some(own) => *value = ReadValue::Whole(own),
                     None if may_forward
-                        && (self.coordinator.supports_transaction(&query.slots())
+                        && (self.coordinator.have_same_replicas(query.slots())
                             || self.holder_of_most(query, outcomes).is_some()) =>
                     {
                         return Ok(None);
@@ -166,8 +166,7 @@ impl UpdateEngine {
     /// The reply to a query that was forwarded, if this node's own copy has its version and it is quick.
     pub(in crate::coordinator::update) fn answer_from_own_copy(&self, update: &Update) -> Option<Bytes> {
         let (Action::Query(query), [key]) = (&update.action, &update.keys[..]) else { return None };
-        let store = &self.replica.store;
-        if store.cold().has_any() && store.peek_unloaded(update.slot, key, self.replica.wall.now()).is_some() {
+        if self.replica.store.is_unloaded(key, self.replica.wall.now()) {
             return None;
         }
         let value = self.replica.known_value(update.slot, key, query.version)?;

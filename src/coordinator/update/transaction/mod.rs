@@ -81,12 +81,6 @@ impl ConsistentHashingKvStore {
         ClusterView::of(&self.replica).check_transaction(slots)
     }
 
-    /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
-    #[must_use]
-    pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
-        self.have_same_replicas(slots.iter().copied())
-    }
-
     /// Whether the settings allow a transaction that writes so many keys, whose names and values have so many bytes.
     pub(crate) fn is_within_transaction_limits(&self, keys: usize, bytes: usize) -> bool {
         ClusterView::of(&self.replica).check_key_count(keys).is_ok()
@@ -98,7 +92,7 @@ impl ConsistentHashingKvStore {
         ClusterView::of(&self.replica).is_large_alone(keys)
     }
 
-    /// Whether the same nodes keep all these slots.
+    /// Whether the same nodes keep all these slots. Then their keys can be updated at once, whatever the size of their values.
     pub(crate) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
         ClusterView::of(&self.replica).have_same_replicas(slots)
     }

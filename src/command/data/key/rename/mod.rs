@@ -49,7 +49,7 @@ impl Context<'_> {
         let (source, destination) = (request.arg(1), request.arg(2));
         let (coordinator, slots) = (&self.server.coordinator, [self.slot, Slot::of_key(destination)]);
         let writes_one = source == destination || matches!(kind, MoveKind::Copy { .. });
-        let is_one_step = slots[0] == slots[1] && writes_one || coordinator.supports_transaction(&slots);
+        let is_one_step = slots[0] == slots[1] && writes_one || coordinator.have_same_replicas(slots);
         let is_distributed = slots[0] != slots[1] && coordinator.check_transaction(&slots).is_ok();
         // If it turns out too large, its batch goes on in steps.
         if (is_one_step || is_distributed)

@@ -135,7 +135,7 @@ fn keys_are_moved_in_one_update_where_the_same_nodes_keep_both() {
         assert_eq!(single.ask_with_flow(request).1, Flow::Next, "{request}");
     }
     let replicated = TestBench::three_nodes();
-    assert!(replicated.server.coordinator.supports_transaction(&["a", "b"].map(|key| Slot::of_key(key.as_bytes()))));
+    assert!(replicated.server.coordinator.have_same_replicas(["a", "b"].map(|key| Slot::of_key(key.as_bytes()))));
 }
 
 #[test]

@@ -145,10 +145,9 @@ impl<'a> Guesses<'a> {
         if state.run.has_met_limit && !state.run.is_wrong && further.len() > PART_KEYS_MAX {
             if !std::mem::replace(&mut state.has_checked_own_copies, true) {
                 let used = further.iter().cloned().zip(versions.iter().copied());
-                let store = &self.coordinator.replica.store;
-                let is_on_disk = |key: &[u8]| store.peek_unloaded(Slot::of_key(key), key, self.now).is_some();
+                let is_unloaded = |key: &[u8]| self.coordinator.replica.store.is_unloaded(key, self.now);
                 state.run.unchecked =
-                    used.filter(|(key, _)| !state.known.contains_key(key) && !is_on_disk(key)).collect();
+                    used.filter(|(key, _)| !state.known.contains_key(key) && !is_unloaded(key)).collect();
                 self.check(state);
             }
             if !state.has_failed && self.coordinator.replica.reaches_quorums(further.iter().map(|key| &key[..])) {
