@@ -188,6 +188,40 @@ async fn a_strict_client_that_is_woken_passes_over_no_key_without_a_quorum() {
     }
 }
 
+/// The last key has no quorum, so the pop cannot take all keys in one update.
+#[tokio::test(start_paused = true)]
+async fn a_strict_pop_keeps_its_priorities_while_a_later_key_has_no_quorum() {
+    let cluster = distant_cluster(5, 2).await;
+    let names = || (0..1000).map(|number| format!("k{number}"));
+    let dead_replicas = |key: &String| cluster.replicas_of(key).iter().filter(|&&node| node >= 3).count();
+    let lost = names().find(|key| dead_replicas(key) == 2).unwrap();
+    let mut kept = names().filter(|key| dead_replicas(key) == 0);
+    cluster.crash(3);
+    cluster.crash(4);
+    cluster.until_in_sync().await;
+    let mut outcomes = Vec::new();
+    for quarters in 0..32 {
+        let (high, low) = (kept.next().unwrap(), kept.next().unwrap());
+        let pop = async {
+            sleep(2 * ROUND_TRIP).await;
+            cluster.connect(0).pipeline(&[format!("BLPOP {high} {low} {lost} 0")]).await.remove(0).unwrap()
+        };
+        let push = async {
+            sleep(ROUND_TRIP * quarters / 4).await;
+            cluster.connect(1).transaction([format!("RPUSH {high} high"), format!("RPUSH {low} low")]).await
+        };
+        let reply = tokio::join!(pop, push).0;
+        outcomes.extend(["high", "low", "NOQUORUM"].into_iter().find(|outcome| reply.contains(outcome)));
+    }
+    outcomes.sort_unstable();
+    outcomes.dedup();
+    assert_eq!(outcomes, ["NOQUORUM", "high"]);
+    let (high, low) = (kept.next().unwrap(), kept.next().unwrap());
+    cluster.call(1, &format!("RPUSH {low} job")).await;
+    let reply = cluster.connect(0).pipeline(&[format!("BLPOP {high} {low} {lost} 0")]).await.remove(0).unwrap();
+    assert!(reply.ends_with("job"), "{reply}");
+}
+
 /// Each takes a job from a backlog, reads it, and finishes it by a transaction that publishes to nobody. Both updates take one round,
 /// and a round trip to the proposer from another node.
 #[tokio::test(start_paused = true)]

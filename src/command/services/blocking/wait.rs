@@ -1,7 +1,7 @@
 //! A blocking command at its client's node: tries it, waits to be woken, and tries again.
 
 use std::future::{pending, ready};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::command::request::updates;
 use crate::command::server::Server;
 use crate::command::services::tags::holding;
-use crate::coordinator::{Operation, OperationKind, Outcome, StrictReads};
+use crate::coordinator::{Operation, OperationKind, Outcome, StrictReads, Update};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 use crate::topology::Quorum;
@@ -270,9 +270,7 @@ async fn try_woken(
 ) -> (usize, Attempt) {
     // Nothing may be taken while an earlier key has an element.
     let first = if command.reads_streams() { position } else { command.keys.start };
-    let together = parse_update(command.for_keys(first..position + 1), command.protocol).ok().filter(|update| {
-        !command.needs_one_moment() && command.writes() && server.coordinator.check_transaction(&update.slots()).is_ok()
-    });
+    let together = update_of(server, command, first..position + 1);
     let outcome = match (together, turn.turn.take()) {
         (Some(update), Some((proposer, place))) if !is_on(Mutation::WaveIsUnordered) => {
             Some(server.updates.update_in_wave(update, proposer, place).await.into())
@@ -299,8 +297,8 @@ async fn try_woken(
     }
 }
 
-/// Tries the keys from `first` to the one at `position`, each alone. A key without a quorum may have an element, so a strict
-/// client gets that error.
+/// Tries the keys from `first` to the one at `position`, one after the other. A key without a quorum may have an element, so a
+/// strict client gets that error.
 async fn try_in_order(
     server: &Server,
     quorum: Quorum,
@@ -308,14 +306,45 @@ async fn try_in_order(
     first: usize,
     position: usize,
 ) -> (usize, Attempt) {
+    let mut from = first;
     for earlier in first..position {
-        match attempt(server, quorum, command, command.for_key(earlier)).await {
-            Attempt::Nothing | Attempt::Rejected(..) => {}
-            Attempt::NotDone(_) if !quorum.is_strict(server.coordinator.quorum()) => {}
-            outcome => return (earlier, outcome),
+        match try_last_of(server, quorum, command, from..earlier + 1).await {
+            (_, Attempt::Nothing) => {}
+            (_, Attempt::Rejected(..)) => from = earlier + 1,
+            (_, Attempt::NotDone(_)) if !command.is_strict => {}
+            outcome => return outcome,
         }
     }
-    (position, attempt(server, quorum, command, command.for_key(position)).await)
+    try_last_of(server, quorum, command, from..position + 1).await
+}
+
+/// Tries the last of these keys after the others were found empty. They may have got an element since, so a strict client
+/// takes them into the same update. Also returns the position of the key that the outcome is about.
+async fn try_last_of(
+    server: &Server,
+    quorum: Quorum,
+    command: &BlockingCommand,
+    keys: Range<usize>,
+) -> (usize, Attempt) {
+    let last = keys.end - 1;
+    let together = (command.is_strict && keys.len() > 1).then(|| update_of(server, command, keys));
+    let Some(update) = together.flatten() else {
+        return (last, attempt(server, quorum, command, command.for_key(last)).await);
+    };
+    match updates::run(server, update).await.into() {
+        Attempt::Found(reply) => (command.key_of(&reply).unwrap_or(last), Attempt::Found(reply)),
+        outcome => (last, outcome),
+    }
+}
+
+/// The command for these keys as one update, unless it only reads, needs all its streams, or they cannot be updated together.
+fn update_of(server: &Server, command: &BlockingCommand, keys: Range<usize>) -> Option<Update> {
+    parse_update(command.for_keys(keys), command.protocol).ok().filter(|update| {
+        command.writes()
+            && !command.needs_one_moment()
+            && server.coordinator.check_transaction(&update.slots()).is_ok()
+            && server.coordinator.is_within_transaction_limits(update.keys.len(), 0)
+    })
 }
 
 /// The reply of a command that has found nothing.
@@ -340,7 +369,9 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
             && let Some(outcome) = pop_from_all(server, command).await
         {
             return outcome.into_reply();
-        } else if let Some(reply) = attempt(server, quorum, command, command.for_key(key)).await.into_reply() {
+        }
+        let (_, outcome) = try_last_of(server, quorum, command, command.keys.start..key + 1).await;
+        if let Some(reply) = outcome.into_reply() {
             return Some(reply);
         }
     }
@@ -396,7 +427,7 @@ async fn read_streams(server: &Server, quorum: Quorum, command: &BlockingCommand
 }
 
 /// Pops from all keys in one update, so that nothing is taken while an earlier key has an element. `None` if the cluster cannot do
-/// that now. Then each key is tried alone.
+/// that now. Then the keys are tried one after the other.
 async fn pop_from_all(server: &Server, command: &BlockingCommand) -> Option<Attempt> {
     let update = parse_update(command.words.clone(), command.protocol).ok()?;
     match updates::run(server, update).await.into() {
