@@ -347,26 +347,67 @@ async fn a_script_reads_more_values_than_fit_one_after_the_other() {
     }
 }
 
+/// Its keys are many, or else only their values.
 #[tokio::test(start_paused = true)]
-async fn a_large_transaction_is_settled_without_reading_all_its_values() {
-    let keys: Vec<_> = (1..=60).map(|key| format!("{{q}}{key}")).collect();
-    let mut outcomes = Vec::new();
-    for after_ms in (15..330).step_by(45) {
-        let cluster = start_with_backlog(Setup { part_keys: &[4], ..setup(3) }, 60).await;
-        for (one, other) in cluster.indices().flat_map(|one| cluster.indices().map(move |other| (one, other))) {
-            cluster.network.set_delay(index(one), index(other), Duration::from_millis(5));
+async fn a_transaction_is_settled_without_reading_all_its_values() {
+    let keys = (1..=60).map(|key| format!("{{q}}{key}")).collect::<Vec<_>>().join(" ");
+    for (part_keys, command, step_ms) in
+        [(&[4], drain(60), 45), (&[0], drain(60), 18), (&[0], format!("DEL {keys}"), 18)]
+    {
+        let mut outcomes = Vec::new();
+        for after_ms in (0..7).map(|steps| step_ms / 3 + steps * step_ms) {
+            let cluster = start_with_backlog(Setup { part_keys, ..setup(3) }, 60).await;
+            cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 5));
+            _ = tokio::time::timeout(Duration::from_millis(after_ms), ask(&cluster, 0, &command)).await;
+            cluster.crash(0);
+            cluster.sleep_ms(5000).await;
+            let is_decided = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
+            cluster.wait_until("it is settled", |_| is_decided(1) && is_decided(2)).await;
+            let reads = [1, 2].map(|node| reads_at(&cluster, node));
+            assert!(reads.iter().all(|&reads| reads <= 4), "{command:.9}: {reads:?} reads after {after_ms} ms");
+            outcomes.push(ask(&cluster, 1, &format!("EXISTS {keys}")).await);
         }
-        _ = tokio::time::timeout(Duration::from_millis(after_ms), ask(&cluster, 0, &drain(60))).await;
-        cluster.crash(0);
-        cluster.sleep_ms(5000).await;
-        let is_decided = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
-        cluster.wait_until("it is settled", |_| is_decided(1) && is_decided(2)).await;
-        let reads = [1, 2].map(|node| reads_at(&cluster, node));
-        assert!(reads.iter().all(|&reads| reads <= 4), "{reads:?} reads after {after_ms} ms");
-        outcomes.push(ask(&cluster, 1, &format!("EXISTS {}", keys.join(" "))).await);
+        outcomes.dedup();
+        assert_eq!(outcomes, [":60", ":0"], "{command:.9}, {part_keys:?}");
     }
-    outcomes.dedup();
-    assert_eq!(outcomes, [":60", ":0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_transaction_is_settled_without_reading_in_place() {
+    let cluster = start_with_backlog(setup(3).with_two_rounds(), 60).await;
+    cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 5));
+    let client = cluster.connect(0);
+    client.send(&["DEL {q}1 {q}2 {q}3"]);
+    let is_decided = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
+    while is_decided(1) {
+        cluster.sleep_ms(1).await;
+    }
+    cluster.crash(0);
+    cluster.wait_until("it is settled", |_| is_decided(1) && is_decided(2)).await;
+    let in_place = |node| cluster.node(node).replica().store.cold().reads().in_place.load(Relaxed);
+    assert_eq!([1, 2].map(in_place), [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn values_that_too_few_replicas_have_are_loaded_one_after_the_other() {
+    let cluster = start_with_backlog(setup(3).without_anti_entropy().hint_bytes_max(0), 60).await;
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    for key in 1..=60 {
+        assert_eq!(ask(&cluster, 0, &format!("SET {{q}}{key} {}", value(key).repeat(25))).await, "+OK");
+    }
+    cluster.sleep_ms(500).await;
+    cluster.crash(1);
+    cluster.network.heal(index(0), index(2));
+    cluster.until_in_sync().await;
+    cluster.delay(2, &[0], 5);
+    let mut client = cluster.connect(0);
+    client.send(&[drain(60)]);
+    while reads_at(&cluster, 0) == 0 {
+        cluster.sleep_ms(1).await;
+    }
+    assert_eq!(reads_at(&cluster, 0), 1);
+    assert_eq!(client.reply().await.unwrap(), ":120");
 }
 
 /// One step of a client, whose keys are strings and hashes. `model` has their contents.

@@ -74,7 +74,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether transactions can have a commit record, which they need for keys with different replicas and to travel in parts.
-    fn allows_commit_records(&self) -> bool {
+    pub(super) fn allows_commit_records(&self) -> bool {
         let quorum = self.topology.quorum;
         quorum.replicas > 1 && 2 * quorum.write > quorum.replicas
     }

@@ -42,14 +42,24 @@ impl Unloaded {
         self.records.push(record);
     }
 
+    /// Those of these keys.
+    pub(crate) fn of(store: &LocalKvStore, keys: &mut dyn Iterator<Item = &[u8]>, now: UnixMs) -> Self {
+        let mut values = Self::default();
+        for key in keys.take_while(|_| store.cold().has_any()) {
+            values.add(store, Slot::of_key(key), key, now);
+        }
+        values
+    }
+
+    /// Whether they are too much for work that cannot be refused, even without the largest one.
+    pub(crate) fn are_many(&self) -> bool {
+        self.bytes - self.records.iter().map(StoredRecord::value_bytes).max().unwrap_or(0) > Self::SHARED_BYTES_MAX
+    }
+
     /// Whether there is room now for the cold values of keys that a command such as SORT has found.
     #[inline(never)]
     pub(crate) fn fit(memory: &Memory, keys: &[Bytes], now: UnixMs) -> bool {
-        let (store, mut values) = (&memory.replica.store, Self::default());
-        for key in keys.iter().take_while(|_| store.cold().has_any()) {
-            values.add(store, Slot::of_key(key), key, now);
-        }
-        let bytes = values.deduplicate();
+        let bytes = Self::of(&memory.replica.store, &mut keys.iter().map(|key| &key[..]), now).deduplicate();
         bytes <= Self::SHARED_BYTES_MAX || memory.replica.working_memory.admit_quick_work(Need { bytes, growth: 0 })
     }
 
@@ -92,7 +102,7 @@ impl Unloaded {
         Some(self.read(owner).await)
     }
 
-    /// The same for the request of a peer, which is neither refused nor kept waiting for long.
+    /// The same for work that peers wait for, which is neither refused nor kept waiting for long.
     pub(crate) async fn load_for_peer(self, memory: &Memory, owner: Owner) -> Loaded {
         memory.wait_for_cooling(true).await;
         let _charge = memory.replica.working_memory.charge(self.bytes);

@@ -19,6 +19,7 @@ use crate::coordinator::update::two_rounds::key_write::{delta_of, fits_in_hint};
 use crate::coordinator::update::two_rounds::prepare::LONG_BYTES;
 use crate::coordinator::{Action, GroupKeys, Traits, UpdateEngine};
 use crate::handler::Interruption;
+use crate::node::Unloaded;
 use crate::peer::Payload;
 use crate::replica::Replica;
 use crate::ring::Slot;
@@ -223,7 +224,10 @@ impl<'a> Computation<'a> {
             keys.iter().any(|key| key.content.is_some())
                 && !keys.iter().any(|key| may_overtake(replica, &key.name, key.base.version))
         };
-        if !self.workspace.messages.is_empty() && !may_publish() {
+        let cold_values = || Unloaded::of(&replica.store, &mut keys.iter().map(|key| &key.name[..]), now);
+        if !self.workspace.messages.is_empty() && !may_publish()
+            || keys.len() > 1 && replica.store.cold().has_any() && cold_values().are_many()
+        {
             return false;
         }
         self.bytes += bytes;

@@ -36,11 +36,13 @@ use super::{Action, LocalResult, Traits, Update, UpdateEngine, one_round};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::mutation::{Mutation, is_on};
+use crate::node::Unloaded;
 use crate::peer::{Place, Reason, ReplyHold, UpdateResult};
 use crate::replica::{ForwardedUpdate, SettleCause};
 use crate::ring::NodeNumber;
 use crate::timeouts::REPLY_TIMEOUTS;
 use crate::util::job::{self, Halt};
+use crate::util::lanes::Owner;
 use crate::util::phases::{Phase, PhaseTimer, PhaseTimes};
 use crate::util::task;
 use crate::util::vec_map::VecMap;
@@ -290,6 +292,11 @@ impl UpdateEngine {
             tokio::time::sleep(backoff).await;
         }
         let _turn = self.settled_keys.wait_for_turn(None).await;
+        let memory = &self.coordinator.node.memory;
+        let values = Unloaded::of(&self.replica.store, &mut keys.iter().map(|key| &key[..]), self.replica.wall.now());
+        if !values.try_load(memory) {
+            values.load_for_peer(memory, Owner::Unknown).await;
+        }
         let is_needless = abandoned.is_some_and(|keys| !self.is_still_abandoned(&keys));
         // An attempt that cannot succeed would only interrupt a node that reaches more replicas.
         if is_needless || self.keys_to_leave_out(&keys).is_none() {

@@ -13,6 +13,7 @@ use crate::coordinator::update::compute::workspace::{Stop, Workspace};
 use crate::coordinator::update::forwarding::assigner::Assigner;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::mutation::{Mutation, is_on};
+use crate::node::Unloaded;
 use crate::peer::{ReadValue, TransactionRequest};
 use crate::record::Record;
 use crate::replica::{Repair, Replica};
@@ -130,6 +131,10 @@ impl Host for UpdateEngine {
 
     fn is_large_value(&self, bytes: usize) -> bool {
         self.replica.is_large_value(bytes)
+    }
+
+    fn has_many_cold_values(&self, keys: &mut dyn Iterator<Item = &[u8]>, now: UnixMs) -> bool {
+        Unloaded::of(&self.replica.store, keys, now).are_many()
     }
 
     fn has_withdrawn_from(&self, key: &[u8]) -> bool {

@@ -110,6 +110,8 @@ struct Computation {
     latest: Option<Workspace>,
     /// The most bytes that the updates were found to write, or else those of their arguments.
     bytes: usize,
+    /// Whether its keys were found to have too many values on disk for a small transaction.
+    has_many_cold_values: bool,
     /// How often keys were added.
     extensions: usize,
     /// The time of the latest one, if the next one has to use it again.

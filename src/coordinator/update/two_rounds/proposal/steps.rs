@@ -23,7 +23,11 @@ impl Proposal {
             return false;
         }
         let goes_on = if self.settles() { self.choose_keys_to_settle(context) } else { self.predict(context) };
-        let needs_thread = || self.keys.len() > PART_KEYS_MAX && self.has_keys_for_parts(&context.cluster);
+        self.computation.has_many_cold_values |= self.keys.len() > 1
+            && !self.settles()
+            && context.host.has_many_cold_values(&mut self.key_names(), context.now.wall);
+        let has_much = self.keys.len() > PART_KEYS_MAX || self.computation.has_many_cold_values;
+        let needs_thread = || has_much && self.has_keys_for_parts(&context.cluster);
         if goes_on && (!self.pace.allows_keys(self.keys.len()) || !self.is_slow() && needs_thread()) {
             self.become_slow(context.now.instant);
             return false;
@@ -133,7 +137,13 @@ impl Proposal {
         if fetches_for_series(self, context) && self.divide(context) {
             return self.end_attempt();
         }
-        self.keys.iter_mut().for_each(|key| key.find_value(context, settles, needed));
+        for position in 0..self.keys.len() {
+            self.keys[position].find_value(context, settles, needed);
+            // Then the attempt writes only this key, and the values of the others may stay on disk.
+            if self.has_rare_base(&self.keys[position], context, needed) {
+                break;
+            }
+        }
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return false;
         }

@@ -318,6 +318,10 @@ impl Host for TestNode {
         bytes >= crate::codec::LARGE_BULK_BYTES
     }
 
+    fn has_many_cold_values(&self, _: &mut dyn Iterator<Item = &[u8]>, _: UnixMs) -> bool {
+        false
+    }
+
     fn has_withdrawn_from(&self, _: &[u8]) -> bool {
         false
     }

@@ -61,10 +61,11 @@ impl Proposal {
         }
     }
 
-    /// Whether its updates have so many keys that they travel in parts.
+    /// Whether its updates have so many keys, or so many values on disk, that they travel in parts.
     pub(super) fn has_keys_for_parts(&self, cluster: &ClusterView<'_>) -> bool {
         let key_count = self.keys.len() - usize::from(self.own_record.is_some());
-        if self.updates.len() == 1 { cluster.is_large_alone(key_count) } else { cluster.is_large(key_count) }
+        self.computation.has_many_cold_values && cluster.allows_commit_records()
+            || if self.updates.len() == 1 { cluster.is_large_alone(key_count) } else { cluster.is_large(key_count) }
     }
 
     /// Notes that it writes so many bytes. Returns whether its further attempts have to be large for that reason.

@@ -41,21 +41,28 @@ impl Proposal {
     /// Before the updates are computed: if too few replicas show a long value of a distributed transaction, the attempt only
     /// writes that one again. So it does with any large value, which then needs only an empty delta. Returns whether it does.
     pub(super) fn rewrite_base_first(&mut self, context: &StepContext<'_>, needed: usize) -> bool {
-        let is_recorded = self.records_writes() && !is_on(Mutation::RecordedBaseHasNoQuorum);
-        let has_rare_base = |key: &ProposalKey| match &key.state {
-            KeyState::Seen { prepared, .. } if prepared.holder_count() < needed => {
-                let bytes = base_bytes(prepared);
-                let is_written_anyway = self.settles() || key.rewrite != Rewrite::Never;
-                is_recorded && bytes >= LONG_BYTES || !is_written_anyway && context.host.is_large_value(bytes)
-            }
-            _ => false,
+        let Some(first) = self.keys.iter().position(|key| self.has_rare_base(key, context, needed)) else {
+            return false;
         };
-        let Some(first) = self.keys.iter().position(has_rare_base) else { return false };
         self.keys[first].flags.awaits_holders = true;
         for (_, key) in self.keys.iter_mut().enumerate().filter(|(position, _)| *position != first) {
             key.state = KeyState::Done;
         }
         true
+    }
+
+    /// Whether a key has such a value.
+    #[inline]
+    pub(super) fn has_rare_base(&self, key: &ProposalKey, context: &StepContext<'_>, needed: usize) -> bool {
+        match &key.state {
+            KeyState::Seen { prepared, .. } if prepared.holder_count() < needed => {
+                let is_recorded = self.records_writes() && !is_on(Mutation::RecordedBaseHasNoQuorum);
+                let (bytes, is_written_anyway) =
+                    (base_bytes(prepared), self.settles() || key.rewrite != Rewrite::Never);
+                is_recorded && bytes >= LONG_BYTES || !is_written_anyway && context.host.is_large_value(bytes)
+            }
+            _ => false,
+        }
     }
 
     /// Puts the writes into the commit record, unless the same replicas can accept them all. False: the attempt has ended,
