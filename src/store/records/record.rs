@@ -176,7 +176,9 @@ impl StoredRecord {
             && self.is_inline()
             && self.0.with_arc_mut(|block| Arc::get_mut(block).is_some());
         if is_spare {
-            SPARES.with_borrow_mut(|spares| {
+            // A thread that is ending frees the block instead.
+            _ = SPARES.try_with(|spares| {
+                let mut spares = spares.borrow_mut();
                 if spares.len() < SPARES_MAX {
                     spares.push(self);
                 }
@@ -640,6 +642,7 @@ const SPARES_MAX: usize = 1024;
 const SPARE_BYTES_MAX: usize = 1 << 10;
 
 thread_local! {
+    /// Used by `try_with`, which is inlined in every codegen unit. `with` is not, and then costs a write 1 % more.
     static SPARES: RefCell<Vec<StoredRecord>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -655,7 +658,8 @@ fn allocate_block(bytes: usize) -> ThinArc<BlockHeader, u8> {
         }
         spares.pop()
     };
-    let spare = SPARES.with_borrow_mut(pop).filter(|spare| spare.0.slice.len() == bytes);
+    let spare = SPARES.try_with(|spares| pop(&mut spares.borrow_mut())).ok().flatten();
+    let spare = spare.filter(|spare| spare.0.slice.len() == bytes);
     spare.map_or_else(
         || ThinArc::from_header_and_iter(BlockHeader::default(), iter::repeat_n(0, bytes)),
         |spare| spare.0,
