@@ -31,7 +31,9 @@ require_python_packages search-bench bench/drivers/requirements-search.txt
 prepare_to_measure
 export OMP_NUM_THREADS=1 OPENBLAS_NUM_THREADS=1
 if [[ -n $VECTORS ]]; then
-    run_interruptible "$PYTHON" "$ROOT/bench/drivers/search_bench.py" --directory "$TEMP" \
+    # Each driver numbers the directories of its servers from 1 on.
+    mkdir "$TEMP/embeddings"
+    run_interruptible "$PYTHON" "$ROOT/bench/drivers/search_bench.py" --directory "$TEMP/embeddings" \
         --vectors "$VECTORS" --source "$SOURCE" --redis "$REDIS" --out "$OUT"
 fi
 run_interruptible "$PYTHON" "$ROOT/bench/drivers/search_scale.py" --directory "$TEMP" --out "$OUT"
