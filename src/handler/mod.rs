@@ -30,6 +30,7 @@ pub struct CurrentValue<'a> {
 impl<'a> CurrentValue<'a> {
     /// The value of a live record.
     #[must_use]
+    #[inline]
     pub fn of(record: &'a StoredRecord) -> Option<Self> {
         Some(Self { value: record.value()?, expires_at: record.expires_at(), version: record.version() })
     }

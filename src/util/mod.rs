@@ -16,6 +16,7 @@ pub(crate) mod phases;
 pub(crate) mod prefetch;
 pub(crate) mod rate_limiter;
 pub(crate) mod script_digest;
+pub(crate) mod short_list;
 pub(crate) mod sort;
 pub(crate) mod stopwatch;
 pub mod task;

@@ -13,6 +13,7 @@ use crate::handler::UpdateContext;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
+use crate::util::short_list::collect_short;
 use crate::value::limits::in_place_bytes_max;
 
 use super::chains;
@@ -57,7 +58,7 @@ impl Context<'_> {
         if spec.writes_one_key() && !server.coordinator.is_only_replica(self.slot) {
             return Ok(self.join_batch_with_single_key(spec));
         }
-        let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+        let args: SmallVec<[&[u8]; 8]> = collect_short(request.args());
         if spec.writes_one_key() && self.update_single_key(spec, &args) {
             return Ok(Flow::Next);
         }

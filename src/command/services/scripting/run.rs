@@ -23,6 +23,7 @@ use crate::database::{Database, name_of};
 use crate::handler::UpdateContext;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 use crate::util::job;
+use crate::util::short_list::collect_short;
 use crate::util::stopwatch::Counted;
 
 pub(super) const WRITES_IN_READ_ONLY_CALL: &str = "ERR Can not execute a script with write flag using *_ro command.";
@@ -54,8 +55,8 @@ pub(in crate::command) fn execute(
     protocol: Protocol,
     out: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
-    let names: SmallVec<[&[u8]; 16]> = call.keys().iter().map(|key| name_of(key)).collect();
-    let args: SmallVec<[&[u8]; 8]> = call.words[call.key_count..].iter().map(|word| &**word).collect();
+    let names: SmallVec<[&[u8]; 16]> = collect_short(call.keys().iter().map(|key| name_of(key)));
+    let args: SmallVec<[&[u8]; 8]> = collect_short(call.words[call.key_count..].iter().map(|word| &**word));
     let (source, function) = match &call.code {
         ScriptCode::Text(source) => (&**source, None),
         ScriptCode::Function { name, library } => match context.find_function(name, library.as_ref()) {

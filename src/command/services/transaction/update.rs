@@ -13,6 +13,7 @@ use crate::command::services::scripting;
 use crate::coordinator::{Keys, StepRef, Traits, Transaction, Word};
 use crate::handler::UpdateContext;
 use crate::util::name_index::NameIndex;
+use crate::util::short_list::collect_short;
 
 use super::context::TransactionContext;
 use super::queue::is_message;
@@ -36,7 +37,7 @@ pub(in crate::command) fn describe(transaction: &Transaction) -> (Keys, Traits) 
                 call.keys().iter().for_each(|key| named.add(key.into()));
             }
             StepRef::Command(words) => {
-                let words: SmallVec<[Word<'_>; 8]> = words.collect();
+                let words: SmallVec<[Word<'_>; 8]> = collect_short(words);
                 if let Ok(spec) = table::resolve(words.iter().map(|word| word.bytes))
                     && !is_message(spec.id)
                 {
@@ -100,7 +101,9 @@ pub(in crate::command) fn apply(
                 context.is_stopped()
             }
             StepRef::Command(words) => {
-                args.extend(words.slices());
+                for word in words.slices() {
+                    args.push(word);
+                }
                 context.execute(&args, update.protocol, update.out).is_err()
             }
         };

@@ -21,6 +21,7 @@ use crate::ring::Slot;
 use crate::store::{FurtherSlots, KeyEditor, NewValue, StoredRecord, ascending_slots};
 use crate::time::UnixMs;
 use crate::util::job::NO_ROOM;
+use crate::util::short_list::collect_short;
 use crate::util::task::block_on;
 use crate::value::ValueRef;
 use crate::version::Version;
@@ -286,5 +287,5 @@ impl UpdateEngine {
 }
 
 fn with_more_keys<'a>(keys: &[&'a [u8]], more_keys: &'a [Bytes]) -> SmallVec<[&'a [u8]; 4]> {
-    keys.iter().copied().chain(more_keys.iter().map(|key| &**key)).collect()
+    collect_short(keys.iter().copied().chain(more_keys.iter().map(|key| &**key)))
 }
