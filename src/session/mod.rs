@@ -603,7 +603,11 @@ impl Session {
             match flow {
                 Flow::Defer(deferred) => break BatchEnd::Deferred(deferred),
                 Flow::Block(command) => break BatchEnd::Blocked(command),
-                Flow::Next if self.state.reply_mode != ReplyMode::Skipping => self.requests.advance(store),
+                Flow::Next if self.state.reply_mode != ReplyMode::Skipping => {
+                    // It owns nothing, and to drop it would be a call for each command.
+                    std::mem::forget(flow);
+                    self.requests.advance(store);
+                }
                 flow => {
                     self.requests.advance(store);
                     break match flow {
