@@ -15,6 +15,7 @@ use crate::store::records::memory::{movable_bytes, used_bytes};
 use crate::store::records::slot_table::SlotTable;
 use crate::store::{LocalKvStore, StoredRecord};
 use crate::time::UnixMs;
+use crate::util::prefetch::prefetch;
 use crate::value::Kind;
 
 /// A record that was written more recently is likely to be used or replaced soon.
@@ -120,11 +121,14 @@ impl Sweep {
         let table = &mut *store.slots[slot.as_usize()].lock();
         let mut to_unload = Vec::new();
         let mut next = None;
-        if table.stats.live > 0 {
+        // Most records are stubs, and each look at one waits for the memory.
+        let has_loaded = store.cold().loaded_bytes() > 0;
+        if table.stats.live > 0 && (has_loaded || table.extras.usage().is_none_or(|usage| usage.has_movable())) {
             let page = table.records.page(self.position);
             next = page.next;
+            page.records.iter().for_each(|record| prefetch(record.address()));
             for record in page.records {
-                match record.stub().map(Stub::loaded) {
+                match record.stub().map(|stub| if has_loaded { stub.loaded() } else { None }) {
                     Some(Some(content)) if self.takes_loaded(record, content, step) => to_unload.push(record.clone()),
                     None if self.takes(table, record, step) => step.to_move.push((slot, record.clone())),
                     Some(_) | None => {}

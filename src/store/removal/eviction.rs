@@ -39,6 +39,11 @@ pub(in crate::store) struct SlotUsage {
 }
 
 impl SlotUsage {
+    /// Whether the slot has a value that could move to the disk.
+    pub(in crate::store) fn has_movable(&self) -> bool {
+        self.movable_bytes > 0
+    }
+
     #[inline(never)]
     pub(in crate::store) fn add(&mut self, record: &StoredRecord) {
         let bytes = used_bytes(record);
