@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of src/util/prefetch.rs, and of the modules that use it, under Miri, which detects undefined behaviour. The only other
+# Runs the tests of src/util/prefetch.rs, and of some modules that use it, under Miri, which detects undefined behaviour. The only other
 # `unsafe` code, src/util/allocator.rs and src/script/c_api/, calls C, which Miri cannot run; in test builds Lua checks each of its calls.
 #
 # Usage: scripts/miri.sh

@@ -5,7 +5,7 @@
 //! Rust has no safe function for the instruction that does this.
 //!
 //! Sound, because a prefetch is a hint: it reads nothing that the program could see, and an address that is not mapped
-//! is ignored by the processor. `scripts/miri.sh` runs the tests of this file and of its users under Miri.
+//! is ignored by the processor. `scripts/miri.sh` runs the tests of this file and of some users under Miri.
 
 #![allow(unsafe_code, reason = "there is no safe prefetch; see the text above")]
 
