@@ -55,6 +55,7 @@ const FEATURES: &[(Release, &str)] = &[
          transaction-messages,field-expiry,release-0.3,release-0.4",
     ),
     (Release::V0_5, "release-0.5"),
+    (Release::V0_6, "release-0.6"),
 ];
 
 /// A release of ringkv. Each one can do all that the earlier ones can.
@@ -64,13 +65,15 @@ pub enum Release {
     Unsupported = 1,
     /// 0.4.0, commit 437431cc.
     V0_4,
-    /// This one, 0.5.0.
+    /// 0.5.0, commit ab645f18.
     V0_5,
+    /// This one, 0.6.0.
+    V0_6,
 }
 
 impl Release {
     /// The release of this program.
-    pub const CURRENT: Self = Self::V0_5;
+    pub const CURRENT: Self = Self::V0_6;
 
     /// The only earlier release that this one talks to.
     pub const PREVIOUS: Self = Self::V0_4;
@@ -84,7 +87,7 @@ impl Release {
     pub(super) fn from_features(text: &[u8]) -> Self {
         let is_listed = |name: &str| text.split(|&byte| byte == b',').any(|listed| listed == name.as_bytes());
         let is_complete = |release: &Self| release.feature_names().all(is_listed);
-        [Self::V0_5, Self::V0_4].into_iter().find(is_complete).unwrap_or(Self::Unsupported)
+        [Self::V0_6, Self::V0_5, Self::V0_4].into_iter().find(is_complete).unwrap_or(Self::Unsupported)
     }
 
     fn feature_names(self) -> impl Iterator<Item = &'static str> {
@@ -126,7 +129,7 @@ mod tests {
     fn each_release_is_known_by_its_features() {
         assert_eq!(Release::V0_4.features(), format!("{OF_0_3},release-0.4"));
         assert_eq!(Release::from_features(OF_0_3.as_bytes()), Release::Unsupported);
-        for release in [Release::V0_4, Release::V0_5] {
+        for release in [Release::V0_4, Release::V0_5, Release::V0_6] {
             assert_eq!(Release::from_features(release.features().as_bytes()), release);
         }
     }
