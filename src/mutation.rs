@@ -277,7 +277,7 @@ pub enum Mutation {
     RepliesPushOutEntries,
     /// Pushes and trims of lists with different replicas travel as one series.
     PipelineIsDistributedTransaction,
-    /// The keys of a claim travel as a Bloom filter.
+    /// A claim also stops the requests for other keys.
     ClaimHasOtherKeys,
     /// Clients that are woken together pop in any order.
     WaveIsUnordered,

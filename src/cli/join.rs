@@ -136,7 +136,7 @@ impl JoinArguments {
             match block_on(ask(seed, &access, "JOIN", &words)) {
                 Ok(json) => {
                     let topology = TopologyFile::parse(json.as_bytes()).map_err(failure)?;
-                    // A seed of 0.4.0 has no advice, and the user may lack the permission for it.
+                    // The user may lack the permission for the advice.
                     if topology.state.begins_to_divide_keys()
                         && let Ok(advice) = block_on(ask(seed, &access, "TAGS", &["ADVICE".to_owned()]))
                     {

@@ -7,22 +7,15 @@
 //! what a node supports: `speaks`, the newest protocol that it knows, and `features`, a list of names. The names tell
 //! the [`Release`] of a node, and all other code asks for that. Commits between two releases are not supported.
 //!
-//! # What 0.4.0 lacks
+//! # What 0.5.0 lacks
 //!
-//! Each use of [`Release::V0_5`] is a place where a node of 0.4.0 is treated differently.
+//! Each use of [`Release::V0_6`] is a place where a node of 0.5.0 is treated differently.
 //!
-//! It does not report its links or its room (`node/pace/probe.rs`), and passes no messages on (`coordinator/cluster/publish.rs`).
+//! # What 0.5.0 may still send
 //!
-//! It knows of a watched key only that it was missing (`update/request/watched.rs`, `node/removals/watches.rs`).
-//!
-//! It cannot be asked for the policy before an eviction (`command/admin/config/eviction_policy.rs`).
-//!
-//! As a searcher it takes no steps of an aggregation (`command/services/search/searching.rs`).
-//! It cannot read the definition of an index with vectors of 16 or 8 bits (`command/services/search/indexes.rs`).
-//! As a source it cannot be polled for many followers at once (`command/services/search/idle.rs`).
-//! It takes no turns to change definitions (`command/services/search/turns.rs`).
-//!
-//! It needs the zeros of a large value in full (`peer/values/transfer.rs`).
+//! A node of 0.5.0 keeps to the forms of 0.4.0 while it remembers a member of that release, even one that is down. So this release reads two
+//! forms that it never makes: the keys of a claim as a Bloom filter (`peer/messages/server/claimed_keys.rs`), and a watched key
+//! of which only its absence is known (`coordinator/update/request/watched.rs`).
 //!
 //! # How a release extends the protocol between nodes
 //!
@@ -44,27 +37,24 @@ pub const BASE_PROTOCOL: u32 = 5;
 /// The newest protocol that this release knows.
 pub const NEWEST_PROTOCOL: u32 = 6;
 
-/// The names in the field `features`, by the first supported release that has them. A node of 0.4.0 takes a peer that leaves
+/// The names in the field `features`, by the first supported release that has them. A node of 0.5.0 takes a peer that leaves
 /// out one of its names for an earlier release.
 const FEATURES: &[(Release, &str)] = &[
     (
-        Release::V0_4,
+        Release::V0_5,
         "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,distributed-transactions,\
          disk,eviction,users,secret-proof,membership,member-settings,version-reads,write-questions,update-results,\
          partial-settling,one-round-updates,settling,database-flushes,series,keyed-digests,removals,cluster-id,\
-         transaction-messages,field-expiry,release-0.3,release-0.4",
+         transaction-messages,field-expiry,release-0.3,release-0.4,release-0.5",
     ),
-    (Release::V0_5, "release-0.5"),
     (Release::V0_6, "release-0.6"),
 ];
 
 /// A release of ringkv. Each one can do all that the earlier ones can.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Release {
-    /// Any release before 0.4.0. Its nodes are refused.
+    /// Any release before 0.5.0. Its nodes are refused.
     Unsupported = 1,
-    /// 0.4.0, commit 437431cc.
-    V0_4,
     /// 0.5.0, commit ab645f18.
     V0_5,
     /// This one, 0.6.0.
@@ -76,7 +66,7 @@ impl Release {
     pub const CURRENT: Self = Self::V0_6;
 
     /// The only earlier release that this one talks to.
-    pub const PREVIOUS: Self = Self::V0_4;
+    pub const PREVIOUS: Self = Self::V0_5;
 
     /// The value of the field `features` that a node of this release sends.
     pub(super) fn features(self) -> String {
@@ -87,7 +77,7 @@ impl Release {
     pub(super) fn from_features(text: &[u8]) -> Self {
         let is_listed = |name: &str| text.split(|&byte| byte == b',').any(|listed| listed == name.as_bytes());
         let is_complete = |release: &Self| release.feature_names().all(is_listed);
-        [Self::V0_6, Self::V0_5, Self::V0_4].into_iter().find(is_complete).unwrap_or(Self::Unsupported)
+        [Self::V0_6, Self::V0_5].into_iter().find(is_complete).unwrap_or(Self::Unsupported)
     }
 
     fn feature_names(self) -> impl Iterator<Item = &'static str> {
@@ -119,17 +109,17 @@ impl Capabilities {
 mod tests {
     use super::*;
 
-    /// What a node of 0.3.0 sends.
-    const OF_0_3: &str = "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,\
+    /// What a node of 0.4.0 sends.
+    const OF_0_4: &str = "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,\
         distributed-transactions,disk,eviction,users,secret-proof,membership,member-settings,version-reads,\
         write-questions,update-results,partial-settling,one-round-updates,settling,database-flushes,series,\
-        keyed-digests,removals,cluster-id,transaction-messages,field-expiry,release-0.3";
+        keyed-digests,removals,cluster-id,transaction-messages,field-expiry,release-0.3,release-0.4";
 
     #[test]
     fn each_release_is_known_by_its_features() {
-        assert_eq!(Release::V0_4.features(), format!("{OF_0_3},release-0.4"));
-        assert_eq!(Release::from_features(OF_0_3.as_bytes()), Release::Unsupported);
-        for release in [Release::V0_4, Release::V0_5, Release::V0_6] {
+        assert_eq!(Release::V0_5.features(), format!("{OF_0_4},release-0.5"));
+        assert_eq!(Release::from_features(OF_0_4.as_bytes()), Release::Unsupported);
+        for release in [Release::V0_5, Release::V0_6] {
             assert_eq!(Release::from_features(release.features().as_bytes()), release);
         }
     }
@@ -142,6 +132,6 @@ mod tests {
 
     #[test]
     fn a_release_needs_the_features_of_the_earlier_ones_too() {
-        assert_eq!(Release::from_features(format!("{OF_0_3},release-0.5").as_bytes()), Release::Unsupported);
+        assert_eq!(Release::from_features(format!("{OF_0_4},release-0.6").as_bytes()), Release::Unsupported);
     }
 }

@@ -129,13 +129,6 @@ impl Definition {
         Self::parse([&self.words, words].concat())
     }
 
-    /// Whether it has vectors with elements of 16 or 8 bits.
-    pub(crate) fn has_narrow_vectors(&self) -> bool {
-        self.fields.iter().any(
-            |field| matches!(&field.kind, FieldKind::Vector(options) if options.element.byte_len() < size_of::<f32>()),
-        )
-    }
-
     /// Whether it is an earlier definition with further fields.
     pub(crate) fn extends(&self, earlier: &Self) -> bool {
         let added = self.words.strip_prefix(&earlier.words[..]);

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::table::ClaimId;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ClaimRequest, ClaimedKeys, Health, KeyEncoding, PeerReply, Release, ServerRequest};
+use crate::peer::{ClaimRequest, ClaimedKeys, Health, KeyEncoding, PeerReply, ServerRequest};
 use crate::replica::FanOut;
 use crate::ring::NodeNumber;
 use crate::timeouts::{CLAIM_RENEWALS, RENEWALS_PER_TIMEOUT};
@@ -60,9 +60,7 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Claim<C> {
 
     /// Gives it these keys. [`Self::announce`] or [`Self::confirm`] has to follow.
     pub(in crate::coordinator) fn set_keys(&self, keys: &mut dyn Iterator<Item = &[u8]>) {
-        let is_exact = self.coordinator.replica.all_have(Release::V0_5) && !is_on(Mutation::ClaimHasOtherKeys);
-        *self.keys.lock() =
-            (ClaimedKeys::of(keys, if is_exact { KeyEncoding::Hashes } else { KeyEncoding::Filter }), 0);
+        *self.keys.lock() = (ClaimedKeys::of(keys), 0);
     }
 
     /// Returns when the nodes that answer in time have it, and this node's clock is above all that they have stamped before.
@@ -106,7 +104,7 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Claim<C> {
         let (keys, sent) = &mut *self.keys.lock();
         loop {
             let part = keys.parts().get(*sent % keys.parts().len().max(1)).map_or(&[][..], |part| part);
-            let messages = announce(&self.coordinator, self.id, keys.encoding, part);
+            let messages = announce(&self.coordinator, self.id, part);
             *sent += 1;
             if *sent >= keys.parts().len() {
                 return messages;
@@ -117,13 +115,15 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Claim<C> {
 
 impl<C: Deref<Target = ConsistentHashingKvStore>> Drop for Claim<C> {
     fn drop(&mut self) {
-        announce(&self.coordinator, self.id, KeyEncoding::default(), &[]);
+        announce(&self.coordinator, self.id, &[]);
     }
 }
 
 /// Tells all nodes of a part of a claim. Returns the messages whose responses are worth waiting for.
-fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, encoding: KeyEncoding, keys: &[u8]) -> FanOut {
+fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: &[u8]) -> FanOut {
     let ConsistentHashingKvStore { replica, peers, .. } = coordinator;
+    // The end of a claim has no keys, and names no encoding.
+    let encoding = if keys.is_empty() { KeyEncoding::default() } else { KeyEncoding::Hashes };
     note(coordinator, id, (encoding, keys), false);
     let is_unreached = |&node: &NodeNumber| node != replica.number && peers.health(node) != Health::Alive;
     let unreached = replica.topology.numbers().filter(is_unreached).collect();

@@ -2,6 +2,7 @@
 
 use tokio::time::Instant;
 
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{ClaimedKeys, KeyEncoding, KeyHash};
 use crate::ring::NodeNumber;
 use crate::util::vec_map::VecMap;
@@ -81,7 +82,8 @@ impl OlderClaims {
         while oldest > 0
             && let Some(key) = keys.next().map(KeyHash::of)
         {
-            oldest = self.0[..oldest].iter().position(|(keys, _)| keys.contains(key)).unwrap_or(oldest);
+            let has_key = |keys: &ClaimedKeys| keys.contains(key) || is_on(Mutation::ClaimHasOtherKeys);
+            oldest = self.0[..oldest].iter().position(|(keys, _)| has_key(keys)).unwrap_or(oldest);
         }
         Some(self.0.get(oldest)?.1)
     }
@@ -99,7 +101,7 @@ mod tests {
     }
 
     fn part(key: &str) -> (KeyEncoding, &'static [u8]) {
-        let keys = ClaimedKeys::of(&mut [key.as_bytes()].into_iter(), KeyEncoding::Hashes);
+        let keys = ClaimedKeys::of(&mut [key.as_bytes()].into_iter());
         (keys.encoding, keys.parts()[0].to_vec().leak())
     }
 

@@ -14,7 +14,7 @@ use super::serve::floor;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::writes::in_flight_writes::BatchId;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest, Release};
+use crate::peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -65,7 +65,7 @@ async fn report_answers(coordinator: &ConsistentHashingKvStore) {
         let message = PeerMessage::from(PeerRequest::Ledger(LedgerRequest::Answered(
             replica.store.ledger.answers_to_report().await,
         )));
-        for node in coordinator.linked_nodes().filter(|&node| replica.peer_has(node, Release::V0_5)) {
+        for node in coordinator.linked_nodes() {
             drop(coordinator.peers.exchange(node, message.clone()));
         }
     }

@@ -11,7 +11,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
     DiskRequest, FollowRequest, LinkReport, LogState, NodeCommunicator, PaceReport, PeerMessage, PeerReply,
-    PeerRequest, Release, ServerRequest,
+    PeerRequest, ServerRequest,
 };
 use crate::ring::NodeNumber;
 use crate::util::vec_map::VecMap;
@@ -75,11 +75,9 @@ async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Ans
         let round_trip = previous.get(&peer).map_or(Duration::ZERO, |answer| answer.round_trip);
         let mut message = PeerMessage::from(ServerRequest::Pace(PaceReport { cause, round_trip }));
         message.push(&PeerRequest::Disk(DiskRequest::Report));
-        if replica.peer_has(peer, Release::V0_5) {
-            message.push(&PeerRequest::Server(ServerRequest::Links));
-            if !replica.topology.is_fully_replicated() {
-                message.push(&PeerRequest::Server(ServerRequest::Room));
-            }
+        message.push(&PeerRequest::Server(ServerRequest::Links));
+        if !replica.topology.is_fully_replicated() {
+            message.push(&PeerRequest::Server(ServerRequest::Room));
         }
         let exchange = peers.exchange(peer, message.repeatable());
         exchanges.spawn(async move { (peer, exchange.await) });

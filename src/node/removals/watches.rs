@@ -4,7 +4,7 @@ use foldhash::{HashMap, HashSet};
 
 use super::{REQUEST_BYTES_MAX, RemovalReply, Removals};
 use crate::binary::{put_version, take_all, take_version};
-use crate::peer::{PeerReply, Release, RemovalRequest};
+use crate::peer::{PeerReply, RemovalRequest};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::watch_hash;
@@ -19,9 +19,7 @@ impl Removals<'_> {
     /// `None` if a member has not replied.
     pub(in crate::node) async fn watched_among(self, keys: &[&[u8]], absent: &[NodeNumber]) -> Option<HashSet<u64>> {
         let replica = &self.node.replica;
-        let is_asked = |node: &NodeNumber| {
-            *node == replica.number || !absent.contains(node) && replica.peer_has(*node, Release::V0_5)
-        };
+        let is_asked = |node: &NodeNumber| *node == replica.number || !absent.contains(node);
         let mut watched = HashSet::default();
         for keys in keys.chunks(REQUEST_HASHES_MAX) {
             let request = RemovalRequest::Watched(keys.iter().copied().map(watch_hash).collect());
@@ -44,7 +42,7 @@ impl Removals<'_> {
             by_node.get_or_insert_default(node).push(watch_hash(key));
         }
         let mut sent = Vec::new();
-        for (&node, hashes) in by_node.iter().filter(|(node, _)| replica.peer_has(**node, Release::V0_5)) {
+        for (&node, hashes) in &by_node {
             for hashes in hashes.chunks(REQUEST_HASHES_MAX) {
                 sent.push((hashes, self.ask(node, RemovalRequest::Stamp(hashes.to_vec()))));
             }

@@ -39,7 +39,7 @@ pub enum LedgerRequest<'a> {
     Floors,
     /// Asks a proposer for the highest number of a forwarded update whose result may not have reached the sender: `RLEDGER LOST`.
     Lost,
-    /// Says that the sender has the replies to these requests: `RLEDGER ANSWERED version*`. Not for 0.4.0.
+    /// Says that the sender has the replies to these requests: `RLEDGER ANSWERED version*`.
     Answered(Vec<Version>),
     /// Delivers the messages of an attempt, unless they were delivered before: `RLEDGER PUBLISH ballot messages`.
     Publish {

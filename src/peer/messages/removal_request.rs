@@ -102,10 +102,10 @@ pub enum RemovalRequest<'a> {
     /// `RREMOVAL WITNESS [key version ...]`. The reply is a text with one letter for each.
     Witness(Vec<RemovedKey<'a>>),
     /// Asks which of the keys with these hashes the receiver's clients watch, so that their tombstones have to stay:
-    /// `RREMOVAL WATCHED hashes`, with eight bytes for each. The reply is a text with those hashes. Only for nodes of 0.5.0.
+    /// `RREMOVAL WATCHED hashes`, with eight bytes for each. The reply is a text with those hashes.
     Watched(Vec<u64>),
     /// Has the only replica of these keys, which keeps no tombstones, notice their writes for WATCH: `RREMOVAL STAMP hashes`.
-    /// The reply is a text with the stamp of each. Only for nodes of 0.5.0.
+    /// The reply is a text with the stamp of each.
     Stamp(Vec<u64>),
 }
 

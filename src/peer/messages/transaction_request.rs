@@ -90,7 +90,7 @@ pub enum TransactionRequest<'a> {
     /// The sender proposes transactions of these keys, which it does not keep, and asks for their other updates, too:
     /// `RTXN ANNOUNCE ballot key [key ..]`.
     Announce {
-        /// The id of the assignment, which lasts for a minute. A node of 0.4.0 sends the ballot of its latest transaction.
+        /// The id of the assignment, which lasts for a minute.
         ballot: Version,
         /// The keys.
         keys: Vec<&'a [u8]>,

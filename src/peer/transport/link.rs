@@ -7,7 +7,6 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -29,7 +28,6 @@ use super::redial::{ConnectionEnd, redial};
 use super::ticker::Ticker;
 use super::write_buffer::WriteBuffer;
 use crate::codec::DecodeLimits;
-use crate::peer::Release;
 use crate::peer::greeting::dialback::{Dialback, DialbackQuestion};
 use crate::peer::messages::reply_reader::{ReadError, ReplyReader};
 use crate::peer::values::{TransferQueue, ValueTransfer};
@@ -137,7 +135,6 @@ impl TcpLink {
     }
 
     fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
-        self.transfers.omits_zeros.store(hello_reply.capabilities.release >= Release::V0_5, Ordering::Relaxed);
         *self.pipeline.lock() = Some(Pipeline::new(hello_reply.incarnation));
         self.status_cell.connected(hello_reply, clock);
     }

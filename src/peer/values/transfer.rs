@@ -32,7 +32,6 @@ pub(in crate::peer) struct Put {
     started: Option<(u64, RemoteValueGuard)>,
     sent: usize,
     acked: usize,
-    omits_zeros: bool,
     done: oneshot::Sender<RemoteValueGuard>,
 }
 
@@ -82,7 +81,7 @@ pub(super) struct DeliveredValue {
 impl Transfer {
     /// Sends `value`. `done` gets its guard when it has arrived, and is dropped if it does not.
     pub(super) fn put(value: Bytes, done: oneshot::Sender<RemoteValueGuard>) -> Self {
-        Self::Put(Put { value, started: None, sent: 0, acked: 0, omits_zeros: false, done })
+        Self::Put(Put { value, started: None, sent: 0, acked: 0, done })
     }
 
     /// Fetches the values that `finished` lacks, and removes them from `offers`.
@@ -159,7 +158,7 @@ impl Put {
             return None;
         }
         self.sent += chunk.len();
-        if self.omits_zeros && *chunk == super::ZERO_CHUNK {
+        if *chunk == super::ZERO_CHUNK {
             let message =
                 PeerMessage::from(PeerRequest::Value(ValueRequest::Zeros { number: *number, bytes: self.value.len() }));
             return Some(message);
@@ -256,15 +255,12 @@ impl Drop for Get {
 pub(super) struct Transfers {
     waiting: VecDeque<(u64, Transfer)>,
     last_ticket: u64,
-    /// Whether the peer knows [`ValueRequest::Zeros`].
-    pub(super) omits_zeros: bool,
 }
 
 impl Transfers {
     /// Adds a transfer. A value to be sent gets its number.
     pub(super) fn add(&mut self, mut transfer: Transfer, remote_values: &mut RemoteValues) {
         if let Transfer::Put(put) = &mut transfer {
-            put.omits_zeros = self.omits_zeros;
             put.started = Some(remote_values.begin(put.value.clone()));
             // By the next tick, a quick link would have piled up hundreds of megabytes at both ends.
             let unused = remote_values.take_unused();

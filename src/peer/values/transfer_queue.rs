@@ -29,8 +29,6 @@ pub(in crate::peer) struct TransferQueue {
     published: Mutex<PublishQueue>,
     /// Whether values are being fetched.
     is_fetching: AtomicBool,
-    /// Whether the peer knows [`ValueRequest::Zeros`].
-    pub(in crate::peer) omits_zeros: AtomicBool,
 }
 
 impl TransferQueue {
@@ -160,7 +158,6 @@ impl TcpLink {
     /// Runs transfers for as long as the connection lasts.
     pub(in crate::peer) async fn run_transfers(&self) -> Infallible {
         let mut transfers = Transfers::default();
-        transfers.omits_zeros = self.transfers.omits_zeros.load(Ordering::Relaxed);
         let mut in_flight = VecDeque::<(u64, Instant, Exchange)>::new();
         let mut window = chunk_window();
         loop {

@@ -200,15 +200,12 @@ fn replies_that_lack_nothing_are_left_alone() {
 }
 
 #[test]
-fn a_chunk_of_zeros_is_only_named_to_a_peer_that_knows_that() {
+fn a_chunk_of_zeros_is_only_named() {
     let value = Bytes::from([vec![0; 2 * CHUNK_BYTES], vec![0, 1]].concat());
-    for (omits_zeros, expected) in [(true, ["ZEROS", "ZEROS", "PUT"]), (false, ["PUT"; 3])] {
-        let mut bench = Bench::default();
-        bench.transfers.omits_zeros = omits_zeros;
-        let _arrived = bench.put(&value);
-        for word in expected {
-            assert!(bench.next().unwrap().1.contains(&word.into()), "{word}");
-        }
-        assert!(bench.next().is_none());
+    let mut bench = Bench::default();
+    let _arrived = bench.put(&value);
+    for word in ["ZEROS", "ZEROS", "PUT"] {
+        assert!(bench.next().unwrap().1.contains(&word.into()), "{word}");
     }
+    assert!(bench.next().is_none());
 }

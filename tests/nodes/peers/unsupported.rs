@@ -1,4 +1,4 @@
-//! Members of a release before 0.4.0: a node that starts beside them says which step is missing, and a cluster that serves goes on.
+//! Members of a release before 0.5.0: a node that starts beside them says which step is missing, and a cluster that serves goes on.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,17 +7,18 @@ use std::path::{Path, PathBuf};
 use super::*;
 use crate::harness::ringkv_command;
 
-const MISSING_STEP: &str = "runs a release before 0.4.0 (upgrade all nodes to 0.4.0 first";
+const MISSING_STEP: &str = "runs a release before 0.5.0 (upgrade all nodes to 0.5.0 first";
 
 /// What the replies of 58a3128 and 6f0afff to a `Hello` say of their capabilities, the latter in part.
 const FIRST: &[&str] = &[];
 const SECOND: &[&str] = &["6", "values-in-parts,any-stamp,transactions,collections,disk"];
-/// The same for 0.2.0.
-const THIRD: &[&str] = &[
+/// The same for 0.4.0.
+const LATEST: &[&str] = &[
     "6",
     "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,distributed-transactions,disk,\
      eviction,users,secret-proof,membership,member-settings,version-reads,write-questions,update-results,partial-settling,\
-     one-round-updates,settling,database-flushes,series,keyed-digests,removals,cluster-id,transaction-messages,field-expiry",
+     one-round-updates,settling,database-flushes,series,keyed-digests,removals,cluster-id,transaction-messages,field-expiry,\
+     release-0.3,release-0.4",
 ];
 
 /// Replies to greetings as an old node does, in the place of the node with this index.
@@ -58,7 +59,7 @@ fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn a_node_beside_old_members_is_not_ready_until_they_are_upgraded() {
     let mut cluster = Cluster::configure(impatient());
-    let old = [old_node(&cluster, 1, FIRST), old_node(&cluster, 2, THIRD)];
+    let old = [old_node(&cluster, 1, FIRST), old_node(&cluster, 2, LATEST)];
     cluster.spawn(0);
     wait_until_refused(&cluster, 0, "node-2 node-3");
     std::thread::sleep(Duration::from_millis(cluster.layout.request_timeout_ms + 500));
@@ -104,7 +105,7 @@ fn a_node_beside_an_old_member_leaves_an_old_directory_unchanged() {
 fn a_cluster_that_serves_goes_on_beside_an_old_member_also_after_a_restart() {
     let mut cluster = Cluster::start(&impatient());
     cluster.kill(2);
-    let _old = old_node(&cluster, 2, THIRD);
+    let _old = old_node(&cluster, 2, LATEST);
     for index in [0, 1] {
         wait_until_refused(&cluster, index, "node-3");
         assert!(is_ready(&cluster, index));

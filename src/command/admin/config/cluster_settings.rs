@@ -22,7 +22,7 @@ use crate::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerConfig, 
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, SAFEGUARDS_FIELD, VALUE_PREFIX};
 use crate::node::shared_table::{SharedTable, Sharing};
-use crate::peer::{PeerReply, Release, ServerRequest};
+use crate::peer::{PeerReply, ServerRequest};
 use crate::replica::FanOut;
 use crate::util::fsync::SmallFiles;
 
@@ -94,9 +94,7 @@ pub(in crate::command::admin) async fn fetch_settings(server: &Server) -> usize 
     // By then, a node that starts has tried its links.
     server.users().loaded().await;
     let enough = (replica.topology.members().len() / 2 + 1).max(replica.topology.quorum.write.into());
-    let (current, earlier): (Vec<_>, Vec<_>) =
-        coordinator.linked_nodes().partition(|&node| replica.peer_has(node, Release::V0_5));
-    let mut asked = FanOut::to_all(&*coordinator.peers, current, &ServerRequest::GetSettings.into());
+    let mut asked = FanOut::to_all(&*coordinator.peers, coordinator.linked_nodes(), &ServerRequest::GetSettings.into());
     let mut heard = 1;
     while heard < enough
         && let Some((node, mut response)) = asked.next(coordinator.until_suspect()).await
@@ -111,8 +109,7 @@ pub(in crate::command::admin) async fn fetch_settings(server: &Server) -> usize 
         }
     }
     table.until_applied().await;
-    // Nodes of 0.4.0 cannot be asked, and eviction has to go on beside them.
-    heard + earlier.len()
+    heard
 }
 
 /// `configured` with the settings of the cluster in `directory`. A node needs them before it opens its data, because a log

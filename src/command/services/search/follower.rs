@@ -21,7 +21,7 @@ use super::wire::Wire;
 use crate::coordinator::QuorumError;
 use crate::mutation::{Mutation, is_on};
 use crate::node::IndexStage;
-use crate::peer::{PeerReply, PeerResponse, Release};
+use crate::peer::{PeerReply, PeerResponse};
 use crate::replica::{FanOut, Patience, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::search::Index;
@@ -184,11 +184,10 @@ impl Follower {
         }
     }
 
-    /// Waits for a search or a change, unless something is left to do. A source of 0.4.0 cannot be polled.
+    /// Waits for a search or a change, unless something is left to do.
     async fn wait_while_idle(&mut self) {
         let state = *self.followed.state.lock();
-        let may_wait =
-            state.is_built && !state.has_failed && state.former_memory == 0 && self.replica.all_have(Release::V0_5);
+        let may_wait = state.is_built && !state.has_failed && state.former_memory == 0;
         let Some(cursors) = self.sources.idle_cursors().filter(|_| may_wait) else { return };
         let Some(own) = self.sources.cursor(self.replica.number).filter(|&own| !self.indexes.logs.has_changes(own))
         else {

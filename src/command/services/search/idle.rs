@@ -15,7 +15,7 @@ use super::messages::{Cursor, Request};
 use super::room::IndexRoom;
 use super::wire::Wire;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{PeerReply, Release};
+use crate::peer::PeerReply;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::util::task::{boxed, join_all};
@@ -55,12 +55,10 @@ impl IdleFollowers {
         let replica = &coordinator.replica;
         loop {
             sleep(IDLE_INTERVAL).await;
-            let (epoch, now, may_poll) = (replica.topology.epoch, replica.wall.now(), replica.all_have(Release::V0_5));
+            let (epoch, now) = (replica.topology.epoch, replica.wall.now());
             let polled: Vec<_> = {
                 let mut all = self.0.lock();
-                all.retain(|(idle, sender)| {
-                    may_poll && idle.epoch == epoch && now < idle.due_at && !sender.is_closed()
-                });
+                all.retain(|(idle, sender)| idle.epoch == epoch && now < idle.due_at && !sender.is_closed());
                 std::iter::from_fn(|| all.pop_front()).take(POLLED_MAX).collect()
             };
             let mut places = VecMap::<NodeNumber, Vec<_>>::new();

@@ -19,7 +19,6 @@ use crate::command::errors::CommandError;
 use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::command::services::named_table::{self, Edit, NamedTable, sharing};
 use crate::coordinator::{ConsistentHashingKvStore, Deadline, QuorumError};
-use crate::peer::Release;
 use crate::rdb::IndexDefinition;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -98,27 +97,11 @@ impl Indexes {
         &self,
         decide: impl FnOnce(&Definitions) -> Result<Edit<Entry>, CommandError> + Send,
     ) -> Result<(), EncodedReply> {
-        let decide = |table: &Definitions| {
-            let edit = decide(table)?;
-            let is_narrow = |(_, entry): &(_, _)| matches!(entry, Some(Entry::Index(new)) if new.has_narrow_vectors());
-            if edit.changes.iter().any(is_narrow) {
-                self.require_upgrade("A vector of 16 or 8 bits")?;
-            }
-            Ok(edit)
-        };
         let change = async {
             self.catch_up_with_quorum().await?;
             named_table::change(&self.definitions, &self.coordinator, decide).await
         };
         self.turns.run(&self.coordinator, boxed(change)).await
-    }
-
-    /// Refuses a feature that 0.4.0 lacks, while a node has that release.
-    pub(super) fn require_upgrade(&self, feature: &str) -> Result<(), CommandError> {
-        if self.coordinator.replica.all_have(Release::V0_5) {
-            return Ok(());
-        }
-        Err(CommandError::text(format!("{feature} needs ringkv 0.5 on all nodes; finish the upgrade first")))
     }
 
     /// Drops all indexes, if there are any.

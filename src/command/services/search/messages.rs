@@ -18,9 +18,9 @@ pub(super) enum Request {
     Poll(Version),
     /// A piece of the encoded outcome of an order, and whether it is the last. The reply is `OK` if it is awaited.
     Outcome(Version, Bytes, bool),
-    /// The epoch of idle followers, and their ids and places. The reply has the ids of those that should ask. 0.4.0 does not know it.
+    /// The epoch of idle followers, and their ids and places. The reply has the ids of those that should ask.
     News(u64, Vec<(Version, Option<Cursor>)>),
-    /// A step of a turn to change the definitions. The reply is `OK` if it is granted. Nor does 0.4.0 know this.
+    /// A step of a turn to change the definitions. The reply is `OK` if it is granted.
     Turn(Version, TurnStep),
 }
 
@@ -87,11 +87,11 @@ pub(super) enum Task {
     Describe,
     Statistics(Search),
     Rows(Search, Page, Option<Statistics>),
-    /// The first steps of an aggregation. A node of 0.4.0 does not know it.
+    /// The first steps of an aggregation.
     Reduce(Search, Option<Statistics>),
-    /// The id of a cursor, the count of a read or none to delete it, and whether the client speaks RESP3. Nor does it know this.
+    /// The id of a cursor, the count of a read or none to delete it, and whether the client speaks RESP3.
     Cursor(u64, Option<usize>, bool),
-    /// Its part is these statistics of all shards, with the best score among its own. It is new in 0.5.0, too.
+    /// Its part is these statistics of all shards, with the best score among its own.
     BestScore(Search, Statistics),
 }
 

@@ -23,7 +23,6 @@ use crate::command::request::batch::joined::SearchRequest;
 use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::command::server::Server;
 use crate::coordinator::Deadline;
-use crate::peer::Release;
 use crate::search::{Outcome, Page, Plan, Row, SearchError, Statistics, Verb, Work};
 use crate::util::lanes::Owner;
 use crate::util::task::{BoxedFuture, boxed, join_all};
@@ -100,9 +99,6 @@ impl<'a> Attempts<'a> {
 
 async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Protocol) -> Result<Bytes, Unserved> {
     let (plan, verb) = (parse(gathering.indexes, &gathering.index.definition, search).await?, search.0);
-    if !matches!(verb, Verb::Search | Verb::Aggregate) {
-        gathering.indexes.require_upgrade("This command")?;
-    }
     let replica = Arc::clone(&gathering.indexes.coordinator.replica);
     let (cursors, index) = (Arc::clone(&gathering.indexes.cursors), gathering.index.version);
     let write = move |plan: &Plan, outcome| {
@@ -160,7 +156,7 @@ pub(super) async fn find<T: Send + 'static>(
         true => Some(statistics_of(gathering, search, plan).await?),
         false => None,
     };
-    if plan.is_reducible() && gathering.indexes.coordinator.replica.all_have(Release::V0_5) {
+    if plan.is_reducible() {
         let reduced_in = |part| if let Part::Reduced(reduced) = part { Some(reduced) } else { None };
         let finish =
             move |plan: &Plan, parts, work: &mut Work<'_>| Ok(conclude(plan, plan.finish_reduced(parts, work)?));
@@ -195,7 +191,6 @@ async fn statistics_of(
         all.add(&inside(part)?);
     }
     if plan.needs_best_score() {
-        gathering.indexes.require_upgrade("This scorer")?;
         for part in gathering.gather(&Task::BestScore(search.clone(), all.clone()), Some(plan)).await? {
             all.best = all.best.into_iter().chain(inside(part)?.best).reduce(f64::max);
         }

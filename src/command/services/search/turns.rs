@@ -13,7 +13,7 @@ use super::messages::{Request, TurnStep};
 use crate::command::request::batch::quorum_errors::EncodedReply;
 use crate::coordinator::{ConsistentHashingKvStore, Deadline, QuorumError};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{PeerReply, Release};
+use crate::peer::PeerReply;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::util::task::{boxed, join_all};
@@ -54,14 +54,14 @@ impl Turns {
         asked.first().is_some_and(|&(first, _)| first == id)
     }
 
-    /// Carries out a change while no other node does. A node of 0.4.0 neither takes nor grants turns.
+    /// Carries out a change while no other node does.
     pub(super) async fn run(
         &self,
         coordinator: &ConsistentHashingKvStore,
         change: impl Future<Output = Result<(), EncodedReply>>,
     ) -> Result<(), EncodedReply> {
         let (_own, replica) = (self.own.lock().await, &coordinator.replica);
-        if !replica.all_have(Release::V0_5) || is_on(Mutation::DefinitionsChangeAtOnce) {
+        if is_on(Mutation::DefinitionsChangeAtOnce) {
             return change.await;
         }
         let (mut change, mut deadline) = (std::pin::pin!(change), Deadline::default());

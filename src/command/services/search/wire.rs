@@ -94,7 +94,7 @@ wire_struct!(Page: from, skip, count, is_loaded);
 wire_struct!(Summary: documents, faults, last_fault);
 wire_enum!(Verb: 0 => Search, 1 => Aggregate, 2 => Tags, 3 => HybridText, 4 => HybridVector);
 
-/// They end each message that has them. So the best score needs no tag, and without one the bytes are those of 0.4.0.
+/// They end each message that has them. So the best score needs no tag.
 impl Wire for Statistics {
     fn put(&self, out: &mut Vec<u8>) {
         (self.documents, self.words).put(out);

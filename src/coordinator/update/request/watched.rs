@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::peer::Release;
 use crate::replica::Replica;
 use crate::store::watch_hash;
 use crate::version::{Hlc, Incarnation, Version};
@@ -30,7 +29,7 @@ pub(crate) enum Seen {
     Tombstone { version: Version, time: Hlc },
     /// A key without replicas had no value, and this stamp.
     Stamp(Version),
-    /// It had no value. Nodes of 0.4.0 know no more than that.
+    /// It had no value. Only a node of 0.5.0 says no more than that (`peer/release.rs`).
     Missing,
 }
 
@@ -49,7 +48,6 @@ impl WatchedKey {
     /// What an attempt has to find that begins now.
     pub(crate) fn seen(&self) -> Seen {
         match (&self.registration, self.seen) {
-            (Some(registration), _) if !registration.replica.all_have(Release::V0_5) => Seen::Missing,
             (Some(registration), Seen::Tombstone { .. }) if registration.has_lapsed() => Seen::nothing(),
             (_, seen) => seen,
         }

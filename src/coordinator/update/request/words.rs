@@ -8,7 +8,7 @@
 //! | script by its digest | as a script, with `REVALSHA` and the 20 bytes of its digest, which its source may follow in the same word |
 //! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
-//! | what was seen of an absent key | `"- version time"` with replicas and `"- stamp"` without, in place of `-`; only for nodes of 0.5.0 |
+//! | what was seen of an absent key | `"- version time"` with replicas and `"- stamp"` without, in place of `-` |
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
 //! | series | `RMANY "length..." update...` |
 //! | a member that may block, or is divided | `RBLOCKS update`, `RDIVIDED update`, or both in this order |

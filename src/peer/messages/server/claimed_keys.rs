@@ -10,10 +10,7 @@ pub(super) const HASH_BYTES: usize = 8;
 const PART_KEYS_MAX: usize = 4096;
 /// Further parts are ignored. These hold more keys than a transaction can have.
 const PARTS_MAX: usize = 1024;
-/// The sizes of a Bloom filter, and the bits that a key sets in it.
-const FILTER_BYTES_PER_KEY: usize = 2;
-const FILTER_BYTES_MIN: usize = 128;
-const FILTER_BYTES_MAX: usize = 256 << 10;
+/// The bits that a key sets in a Bloom filter.
 const FILTER_BITS_SET: u32 = 3;
 
 /// How the keys of a claim are encoded.
@@ -21,7 +18,7 @@ const FILTER_BITS_SET: u32 = 3;
 pub enum KeyEncoding {
     /// Ascending hashes, each with its highest byte first.
     Hashes,
-    /// A Bloom filter, which is all that 0.4.0 knows. It also matches one in 200 of the other keys.
+    /// A Bloom filter, which also matches some other keys. Only a node of 0.5.0 makes one (`peer/release.rs`).
     #[default]
     Filter,
 }
@@ -47,22 +44,18 @@ impl KeyHash {
 /// The keys of a claim, as far as their parts have arrived. A filter is one part.
 #[derive(Clone, Default)]
 pub(crate) struct ClaimedKeys {
-    pub(crate) encoding: KeyEncoding,
+    encoding: KeyEncoding,
     /// In ascending order. None is empty, and none overlaps another.
     parts: Arc<Vec<Bytes>>,
 }
 
 impl ClaimedKeys {
-    pub(crate) fn of(keys: &mut dyn Iterator<Item = &[u8]>, encoding: KeyEncoding) -> Self {
+    pub(crate) fn of(keys: &mut dyn Iterator<Item = &[u8]>) -> Self {
         let mut hashes: Vec<_> = keys.map(KeyHash::of).collect();
         hashes.sort_unstable();
         hashes.dedup();
         let encode = |part: &[KeyHash]| part.iter().flat_map(|hash| hash.0.to_be_bytes()).collect();
-        let parts = match encoding {
-            KeyEncoding::Hashes => hashes.chunks(PART_KEYS_MAX).map(encode).collect(),
-            KeyEncoding::Filter => vec![filter_of(&hashes)],
-        };
-        Self { encoding, parts: Arc::new(parts) }
+        Self { encoding: KeyEncoding::Hashes, parts: Arc::new(hashes.chunks(PART_KEYS_MAX).map(encode).collect()) }
     }
 
     pub(crate) fn parts(&self) -> &[Bytes] {
@@ -95,42 +88,42 @@ fn hashes_in(part: &[u8]) -> &[[u8; HASH_BYTES]] {
     part.as_chunks().0
 }
 
-fn filter_of(hashes: &[KeyHash]) -> Bytes {
-    let mut bytes = vec![0; (hashes.len() * FILTER_BYTES_PER_KEY).clamp(FILTER_BYTES_MIN, FILTER_BYTES_MAX)];
-    for hash in hashes {
-        hash.bits(bytes.len()).for_each(|(position, mask)| bytes[position] |= mask);
-    }
-    bytes.into()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_bring_all_keys_in_any_order_and_only_a_filter_has_others() {
-        for (encoding, others_max) in [(KeyEncoding::Hashes, 0), (KeyEncoding::Filter, 100)] {
-            let mut received = ClaimedKeys::default();
-            assert!(!received.contains(KeyHash::of(b"k")));
-            for count in [2, 5_000, 100_000] {
-                let keys: Vec<_> = (0..count).map(|number| format!("item:{number}")).collect();
-                let sent = ClaimedKeys::of(&mut keys.iter().map(String::as_bytes), encoding);
-                for part in sent.parts().iter().rev().chain(&sent.parts()[..1]) {
-                    received.add(encoding, part);
-                }
-                let has = |key: &String| received.contains(KeyHash::of(key.as_bytes()));
-                assert!(keys.iter().all(has));
-                let others = (0..10_000).map(|number| format!("other:{number}")).filter(has).count();
-                assert!(others <= others_max, "{others} beside {count} keys");
+    fn the_parts_bring_all_keys_in_any_order_and_no_others() {
+        let mut received = ClaimedKeys::default();
+        assert!(!received.contains(KeyHash::of(b"k")));
+        for count in [2, 5_000, 100_000] {
+            let keys: Vec<_> = (0..count).map(|number| format!("item:{number}")).collect();
+            let sent = ClaimedKeys::of(&mut keys.iter().map(String::as_bytes));
+            for part in sent.parts().iter().rev().chain(&sent.parts()[..1]) {
+                received.add(KeyEncoding::Hashes, part);
             }
+            let has = |key: &String| received.contains(KeyHash::of(key.as_bytes()));
+            assert!(keys.iter().all(has));
+            let others = (0..10_000).map(|number| format!("other:{number}")).filter(has).count();
+            assert_eq!(others, 0, "beside {count} keys");
         }
     }
 
     #[test]
     fn the_bytes_of_a_key_are_those_that_other_nodes_expect() {
-        let part = |encoding| ClaimedKeys::of(&mut [b"".as_slice()].into_iter(), encoding).parts()[0].clone();
-        let set: Vec<_> = part(KeyEncoding::Filter).into_iter().enumerate().filter(|(_, byte)| *byte != 0).collect();
-        assert_eq!(set, [(24, 4), (26, 1), (28, 8)]);
-        assert_eq!(part(KeyEncoding::Hashes)[..], 0x2d06_8005_38d3_94c2_u64.to_be_bytes());
+        let keys = ClaimedKeys::of(&mut [b"".as_slice()].into_iter());
+        assert_eq!(keys.parts()[0][..], 0x2d06_8005_38d3_94c2_u64.to_be_bytes());
+    }
+
+    #[test]
+    fn a_filter_of_the_previous_release_is_understood() {
+        let mut filter_of_empty_key = [0; 128];
+        for (position, byte) in [(24, 4), (26, 1), (28, 8)] {
+            filter_of_empty_key[position] = byte;
+        }
+        let mut received = ClaimedKeys::default();
+        received.add(KeyEncoding::Filter, &filter_of_empty_key);
+        assert!(received.contains(KeyHash::of(b"")));
+        assert!(!received.contains(KeyHash::of(b"k")));
     }
 }
