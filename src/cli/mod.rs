@@ -39,6 +39,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use crate::config::ClusterConfig;
 use output::{FAILURE, Failure, USAGE_ERROR, print, warn, write_final};
 
 pub use crate::config::{is_foreign_log_filter, log_filter};
@@ -89,6 +90,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
     let config = cli.config.as_deref();
     let serve = |options: ServeOptions| {
         warn(secrets::node_warnings(&options.cluster, &options.server));
+        warn(config.map(ClusterConfig::named_file_warnings).transpose()?.unwrap_or_default());
         original::check_has_stopped(&options)?;
         serve(options).map_err(|error| Failure::from_error(error.as_ref()))
     };

@@ -49,6 +49,7 @@ impl ServeArguments {
     pub(super) fn read_directives(&mut self) -> Result<Vec<String>, Failure> {
         let conf =
             RedisConf::of_flags(LoadedConfig::default(), &self.directives.lines).map_err(Failure::usage_error)?;
+        let conf = conf.with_files_located(self.settings.alone().dir);
         self.fill_in(conf.arguments);
         Ok([self.directives.warnings.clone(), conf.warnings].concat())
     }
@@ -88,7 +89,7 @@ impl ServeArguments {
     /// Combines these arguments with the `files` of a redis.conf, and adds what differs from Redis to `warnings`.
     fn options_with_redis_conf(mut self, files: &[&Path], warnings: &mut Vec<String>) -> Result<ServeOptions, Failure> {
         let RedisConf { mut config, arguments, acl_files, warnings: own, .. } =
-            RedisConf::load(files).map_err(Failure::usage_error)?;
+            RedisConf::load(files).map_err(Failure::usage_error)?.with_files_located(self.settings.alone().dir);
         let shown = files.iter().map(|file| file.to_string_lossy()).collect::<Vec<_>>().join(" and ");
         let closes_port = self.port.is_none() && arguments.port == Some(0);
         self.fill_in(arguments);
@@ -126,21 +127,20 @@ impl ServeArguments {
         if !self.directives.lines.is_empty() {
             let conf =
                 RedisConf::of_flags(loaded.clone(), &self.directives.lines).map_err(ConfigError::without_file)?;
+            let conf = conf.with_files_located(self.settings.alone().dir);
             *loaded = conf.config;
             acl_files.extend(conf.acl_files);
         }
         let own = &mut loaded.cluster.nodes[node.as_usize()];
         own.announce = self.announce.or(own.announce.take());
         self.settings.apply(loaded);
-        let server = &mut loaded.server;
-        let dir = server.dir.as_deref();
-        for file in
-            [&mut server.tls_cert_file, &mut server.tls_key_file, &mut server.tls_ca_cert_file].into_iter().flatten()
-        {
-            *file = locate(file, dir);
+        // The configurations have found their own files, and warned. What is left may be in the node's directory.
+        let dir = loaded.server.dir.clone();
+        for file in loaded.server.tls_files_mut().chain(&mut acl_files) {
+            *file = locate(file, dir.as_deref(), &[], &mut Vec::new());
         }
         for file in &acl_files {
-            read_acl_file(&locate(file, dir), &mut loaded.cluster.users).map_err(ConfigError::without_file)?;
+            read_acl_file(file, &mut loaded.cluster.users).map_err(ConfigError::without_file)?;
         }
         if let Some(port) = self.settings.tls_port() {
             loaded.set_tls_port(node, port);

@@ -9,10 +9,11 @@ use std::path::Path;
 
 use toml::{Spanned, Value};
 
+use super::named_files::{find_file, is_hidden};
 use super::nodes::NodeTables;
 use super::numeric_setting::{NAME_BYTES_MAX, NumericSetting, SECRET_BYTES_MAX};
 use super::raw::{Document, Entry, RawFile, decode, line_number_at};
-use super::{ClusterConfig, ConfigError, Kind, LoadedConfig, Section, Setting, Source, defaults};
+use super::{ClusterConfig, ConfigError, Kind, LoadedConfig, NodeConfig, Section, Setting, Source, defaults};
 use crate::hash_tags::{HashTags, RuleChange};
 use crate::ring::NodeNumber;
 
@@ -42,22 +43,23 @@ impl LoadedConfig {
         self.apply_default_tls_port();
     }
 
-    /// Takes a TLS file from beside the configuration at `path`, if neither the working directory nor that of a node has it.
-    fn with_files_beside(mut self, path: &Path) -> Self {
-        let Self { cluster, server } = &mut self;
-        for file in
-            [&mut server.tls_cert_file, &mut server.tls_key_file, &mut server.tls_ca_cert_file].into_iter().flatten()
-        {
-            let mut directories = cluster
-                .nodes
-                .iter()
-                .filter_map(|node| Some(server.dir.as_ref()?.join(directory_name(node.id.as_str()))));
+    /// Takes each TLS file from beside the configuration at `path`, if it is there. So the working directory does not decide whom
+    /// a node or a tool trusts. Returns a warning for each different file of that name there, or in the directory of a node.
+    fn take_files_beside(&mut self, path: &Path) -> Vec<String> {
+        let of_node = |node: &NodeConfig| Some(self.server.dir.as_ref()?.join(directory_name(node.id.as_str())));
+        let directories: Vec<_> = self.cluster.nodes.iter().filter_map(of_node).collect();
+        let mut warnings = Vec::new();
+        for file in self.server.tls_files_mut() {
             let beside = path.with_file_name(&*file);
-            if !file.exists() && !directories.any(|directory| directory.join(&*file).exists()) && beside.exists() {
+            if beside.exists() {
+                let mut candidates = vec![beside, file.clone()];
+                candidates.extend(directories.iter().map(|directory| directory.join(&*file)));
+                *file = find_file(file, &candidates, &mut warnings);
+            } else if is_hidden(&beside) {
                 *file = beside;
             }
         }
-        self
+        warnings
     }
 
     fn apply_default_tls_port(&mut self) {
@@ -93,7 +95,18 @@ impl ClusterConfig {
     /// If it cannot be read, and for the first mistake in it.
     pub fn load(path: impl AsRef<Path>) -> Result<LoadedConfig, ConfigError> {
         let file = path.as_ref().to_string_lossy();
-        Ok(Self::parse(&read(path.as_ref(), &file)?, &file)?.with_files_beside(path.as_ref()))
+        let mut config = Self::parse(&read(path.as_ref(), &file)?, &file)?;
+        config.take_files_beside(path.as_ref());
+        Ok(config)
+    }
+
+    /// The warnings about the files that the file at `path` names. A pipe has none, since no file is beside it.
+    pub(crate) fn named_file_warnings(path: &Path) -> Result<Vec<String>, ConfigError> {
+        if !path.is_file() {
+            return Ok(Vec::new());
+        }
+        let file = path.to_string_lossy();
+        Ok(Self::parse(&read(path, &file)?, &file)?.take_files_beside(path))
     }
 
     /// Reads `text`, naming it `file_name` in errors.

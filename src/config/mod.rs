@@ -15,6 +15,7 @@ mod event_classes;
 mod file;
 mod input_limits;
 mod log_filter;
+mod named_files;
 mod nodes;
 mod numeric_setting;
 mod output_limits;
@@ -62,6 +63,7 @@ pub use self::{
 };
 pub(crate) use assignment::Assignment;
 pub(crate) use input_limits::QUERY_BUFFER_BYTES_MIN;
+pub(crate) use named_files::find_file;
 pub use output_limits::parse_bytes;
 pub(crate) use raw::decode;
 pub(crate) use setting::{Effect, Kind, Source};

@@ -35,6 +35,11 @@ impl ServerConfig {
             replication: self.tls_replication,
         })
     }
+
+    /// The paths of the certificate, the key and the authorities, as far as they are set.
+    pub(crate) fn tls_files_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        [&mut self.tls_cert_file, &mut self.tls_key_file, &mut self.tls_ca_cert_file].into_iter().flatten()
+    }
 }
 
 impl ClusterConfig {

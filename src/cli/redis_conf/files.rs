@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, RequestDecoder};
+use crate::config::find_file;
 use crate::util::byte_order_mark;
 
 /// The name that stands for standard input.
@@ -18,8 +19,17 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 pub(super) const LINE_ENDS: [&str; 6] = ["\r\n", "\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"];
 
 /// Where the `file` of a setting is. Redis changes into `dir`, so a relative one that the working directory lacks may be there.
-pub(in crate::cli) fn locate(file: &Path, dir: Option<&Path>) -> PathBuf {
-    dir.map(|dir| dir.join(file)).filter(|in_dir| !file.exists() && in_dir.exists()).unwrap_or_else(|| file.to_owned())
+/// The folders of the `configurations` come last, since Redis does not look into them. Different files of that name add to `warnings`.
+pub(in crate::cli) fn locate(
+    file: &Path,
+    dir: Option<&Path>,
+    configurations: &[PathBuf],
+    warnings: &mut Vec<String>,
+) -> PathBuf {
+    let mut candidates = vec![file.to_owned()];
+    candidates.extend(dir.map(|dir| dir.join(file)));
+    candidates.extend(configurations.iter().map(|configuration| configuration.with_file_name(file)));
+    find_file(file, &candidates, warnings)
 }
 
 pub(super) fn read_file(file: &Path) -> Result<Vec<u8>, String> {

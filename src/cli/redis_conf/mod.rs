@@ -38,6 +38,8 @@ pub(super) struct RedisConf {
     /// What differs from Redis, for the operator.
     pub(super) warnings: Vec<String>,
     ignored: BTreeSet<String>,
+    /// The files that have been read, with those that they include.
+    files: Vec<PathBuf>,
 }
 
 /// The directives that a node without a cluster.toml otherwise takes as arguments.
@@ -78,6 +80,15 @@ impl RedisConf {
         Ok(conf.with_ignored_listed())
     }
 
+    /// Finds the files that the directives name. `dir` is that of a flag or a variable, which outranks a directive.
+    pub(super) fn with_files_located(mut self, dir: Option<PathBuf>) -> Self {
+        let dir = dir.or_else(|| self.config.server.dir.clone());
+        for file in self.config.server.tls_files_mut().chain(&mut self.acl_files) {
+            *file = locate(file, dir.as_deref(), &self.files, &mut self.warnings);
+        }
+        self
+    }
+
     fn new(config: LoadedConfig) -> Self {
         Self {
             config,
@@ -85,6 +96,7 @@ impl RedisConf {
             acl_files: Vec::new(),
             warnings: Vec::new(),
             ignored: BTreeSet::new(),
+            files: Vec::new(),
         }
     }
 
@@ -97,6 +109,7 @@ impl RedisConf {
     }
 
     fn read(&mut self, bytes: &[u8], file: &Path, depth: usize) -> Result<(), String> {
+        self.files.push(file.to_owned());
         // A file in another encoding, such as Latin-1, is good as long as only its comments show that.
         let text = decode(bytes);
         for (number, line) in (1..).zip(lines(text.as_deref().map_or(bytes, str::as_bytes))) {
@@ -117,10 +130,7 @@ impl RedisConf {
                 ));
                 self.include(Path::new(other), place, depth)
             }
-            ("include", [other]) if !other.is_empty() => {
-                let other = locate(Path::new(other), self.config.server.dir.as_deref());
-                self.include(&other, place, depth)
-            }
+            ("include", [other]) if !other.is_empty() => self.include(Path::new(other), place, depth),
             ("include", _) => Err(error("write the path of exactly one file")),
             (name, _) => match self.apply(name, values, place).map_err(|why| error(&format!("`{name}`: {why}")))? {
                 Directive::Read => Ok(()),
@@ -139,7 +149,8 @@ impl RedisConf {
         if depth == INCLUDE_DEPTH_MAX {
             return Err(format!("{place}: files include each other too deeply; remove the cycle"));
         }
-        self.read(&read_file(file)?, file, depth + 1)
+        let file = locate(file, self.config.server.dir.as_deref(), &self.files, &mut self.warnings);
+        self.read(&read_file(&file)?, &file, depth + 1)
     }
 
     /// Notes a directive at `place` that is not read, or refuses it.

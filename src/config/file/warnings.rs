@@ -19,14 +19,16 @@ impl ClusterConfig {
         let file = path.as_ref().to_string_lossy();
         // The file is read only once, because it may be a pipe.
         let text = read(path.as_ref(), &file)?;
-        let config = Self::parse(&text, &file)?.with_files_beside(path.as_ref());
+        let mut config = Self::parse(&text, &file)?;
+        let of_files =
+            config.take_files_beside(path.as_ref()).into_iter().map(|text| ConfigError::of_file(&file, text));
         let document = Document { file: &file, text: &text };
         let mut raw = document.read()?;
         let ids = raw.nodes.take().into_iter().flat_map(Spanned::into_inner).map(|node| node.into_inner().0.id);
         document.reject_lookalikes(ids.flatten())?;
         let secrets = Setting::all().filter(|setting| matches!(setting.kind, Kind::Password));
         let warnings = secrets.filter_map(|secret| document.line_break_warning(secret.key, raw.value_of(secret)?));
-        Ok((config, warnings.collect()))
+        Ok((config, warnings.chain(of_files).collect()))
     }
 }
 

@@ -162,6 +162,44 @@ fn new_users_and_selectors_have_the_channels_of_acl_pubsub_default() {
 }
 
 #[test]
+fn no_file_silently_replaces_a_different_one_beside_a_redis_conf() {
+    for (directive, own, other) in [
+        ("aclfile", "user app on", "user all on"),
+        ("aclfile", "maxclients 5", "maxclients 6"),
+        ("include", "maxclients 5", "maxclients 6"),
+        ("tls-port 1\ntls-cert-file c\ntls-key-file k\ntls-ca-cert-file", "one", "two"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+        for folder in ["etc", "data"] {
+            fs::create_dir(directory.path().join(folder)).unwrap();
+        }
+        write("etc/redis.conf", &format!("dir data\n{directive} named"));
+        write("etc/outer.conf", "include etc/redis.conf");
+        let assert_warns = |expected: bool| {
+            for config in ["etc/redis.conf", "etc/outer.conf"] {
+                let (code, text) = run(directory.path(), &format!("check {config}"));
+                let warns = text.lines().any(|line| line.contains("the different file") && line.contains("etc/named;"));
+                assert_eq!((code, warns), (Some(0), expected), "{directive}: {text}");
+            }
+        };
+        write("named", other);
+        assert_warns(false);
+        write("etc/named", own);
+        assert_warns(true);
+        write("named", own);
+        assert_warns(false);
+        // Only the working directory can have an `aclfile` with other directives.
+        if (directive, own) != ("aclfile", "maxclients 5") {
+            fs::remove_file(directory.path().join("named")).unwrap();
+            assert_warns(false);
+            write("data/named", other);
+            assert_warns(true);
+        }
+    }
+}
+
+#[test]
 fn an_aclfile_keeps_the_quotes_of_passwords_and_is_named_in_its_errors() {
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();

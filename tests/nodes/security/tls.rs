@@ -12,7 +12,8 @@ use tempfile::TempDir;
 
 use super::{edit_config, failed_start, layout};
 use crate::harness::{
-    Cluster, Layout, Ports, RawClient, Reply, Requirement, TIMEOUT, command, require, ringkv_command, wait_until,
+    Cluster, Layout, Ports, Program, RawClient, Reply, Requirement, TIMEOUT, command, require, ringkv_command,
+    wait_until,
 };
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext subjectAltName=IP:127.0.0.1";
@@ -315,6 +316,48 @@ fn a_subcommand_says_which_argument_for_tls_is_missing() {
             assert!(text.contains(remedy) && !text.contains("no node answers"), "{line}: {text}");
         }
     }
+}
+
+#[test]
+fn the_files_beside_a_configuration_outrank_those_of_the_working_directory() {
+    require!(Openssl);
+    let (files, foreign, ports) = (Certificates::new(), Certificates::new(), Ports::reserve(1));
+    let port = ports.numbers[0];
+    let text = format!(
+        "[server]\ntls_port = {port}\ntls_cert_file = 'node.crt'\ntls_key_file = 'node.key'\ntls_ca_cert_file = 'ca.crt'\n\
+         [[nodes]]\nid = 'a'\naddr = '127.0.0.1:{port}'\n"
+    );
+    // The third folder has only the configuration.
+    let [own, other, bare] = [files.path("c.toml"), foreign.path("c.toml"), foreign.path("bare/c.toml")];
+    fs::create_dir(foreign.path("bare")).unwrap();
+    for config in [&own, &other, &bare] {
+        fs::write(config, &text).unwrap();
+    }
+    let mut log = PathBuf::new();
+    let _node = Program::start(ringkv_command(None), port, |command, directory| {
+        for name in ["node.crt", "node.key", "ca.crt"] {
+            fs::copy(foreign.path(name), directory.join(name)).unwrap();
+        }
+        command.args(["--config", &own]);
+        log = directory.join("log");
+    });
+    let warning = format!("`ca.crt` is read from {}, and not from the different file", files.path("ca.crt"));
+    wait_until("the node warns", || fs::read_to_string(&log).unwrap().contains(&warning));
+
+    let run = |words: &[&str], config: &str, directory: &Certificates| {
+        ringkv_command(None).args(words).args(["--config", config]).current_dir(&directory.0).output().unwrap()
+    };
+    let status = ["status", "--timeout", "20000"];
+    wait_until("the node is healthy", || run(&status, &own, &files).status.success());
+    for (config, directory, is_trusted) in
+        [(&own, &foreign, true), (&other, &files, false), (&bare, &files, true), (&bare, &foreign, false)]
+    {
+        let output = run(&status, config, directory);
+        assert_eq!(output.status.success(), is_trusted, "{config}: {output:?}");
+    }
+    let checked_in = |directory| String::from_utf8(run(&["check"], &own, directory).stdout).unwrap();
+    assert!(checked_in(&foreign).contains(&warning));
+    assert!(!checked_in(&files).contains("different file"));
 }
 
 #[test]
