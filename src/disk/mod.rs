@@ -8,6 +8,7 @@
 //! `docs/internals/disk.md` has the rules and the format.
 
 mod block;
+mod durability;
 mod entry_reader;
 mod files;
 mod header;
@@ -25,6 +26,7 @@ mod writer;
 use std::io;
 
 pub use crate::util::file::File;
+pub use durability::KeptLog;
 pub use files::{Directory, LockedDirectory};
 pub(crate) use header::{Identity, Origin};
 pub(crate) use redis_files::warn_of_redis_files;

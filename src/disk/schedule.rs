@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use super::state::Shared;
 use super::{DiskStatus, Health};
-use crate::config::{AppendFsync, DiskConfig};
+use crate::config::AppendFsync;
 
 /// Logs are replaced by a snapshot when they have this percentage of the size of the last one, but not below a size.
 const LOG_PERCENT: u64 = 60;
@@ -45,10 +46,12 @@ pub(super) struct SinceSnapshot {
 }
 
 /// Whether a snapshot begins without a request.
-pub(super) fn is_snapshot_due(config: &DiskConfig, status: &DiskStatus, since: SinceSnapshot) -> bool {
+pub(super) fn is_snapshot_due(shared: &Shared, since: SinceSnapshot) -> bool {
+    let Shared { config, status, .. } = shared;
     let long_bytes = (status.snapshot_bytes / 100 * LOG_PERCENT).max(LOG_BYTES_MIN);
     let is_long = status.log_bytes + since.delta_cost >= long_bytes;
-    config.appendonly && (!status.is_logging || is_long || since.logs >= LOGS_MAX)
+    let has_wanted_log = if config.appendonly { status.is_logging } else { shared.has_log };
+    shared.wants_log() && (!has_wanted_log || is_long || since.logs >= LOGS_MAX)
         || since.spill_bytes >= long_bytes
         || matches!(status.health, Health::Failed(_))
         || config

@@ -157,6 +157,9 @@ impl Writer {
     /// Begins a snapshot if one is due, or continues it. Only errors of the log are returned: it goes on if there is
     /// merely no room for a snapshot.
     pub(super) fn step_snapshot(&mut self, node: &NodeState<'_>) -> io::Result<()> {
+        if self.awaits_catch_up(node) {
+            return Ok(());
+        }
         let mut result = Ok(());
         if self.snapshots.is_running() {
             let due_bytes = PACE * self.log_end().map_or(0, |log| log.bytes.saturating_sub(BLOCK_BYTES as u64));
@@ -201,7 +204,7 @@ impl Writer {
                 || instant >= retry_at
                     && (shared.must_set_aside
                         || self.spill_files.is_marker_outdated(cold)
-                        || is_snapshot_due(&shared.config, &shared.status, since));
+                        || is_snapshot_due(shared, since));
             shared.status.snapshots_begun += u64::from(is_due);
             is_due
         })
@@ -294,6 +297,7 @@ impl Writer {
         // The log has gone on meanwhile.
         let log_bytes = self.log_end().unwrap_or_default().bytes;
         self.disk.update(|shared| {
+            shared.is_data_saved = true;
             let status = &mut shared.status;
             (status.snapshots_ended, status.snapshot_error) = (status.snapshots_begun, None);
             (status.saved_at, status.saved_sequence) = (node.now, self.written);

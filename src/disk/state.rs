@@ -25,7 +25,7 @@ use crate::ring::NodeNumber;
 use crate::store::{Entry, Journal};
 use crate::time::UnixMs;
 use crate::util::vec_map::VecMap;
-use crate::version::LogPosition;
+use crate::version::{LogPosition, Version};
 
 /// From this much unwritten data on, replies wait for the disk, so that clients write no faster than it does.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
@@ -104,6 +104,7 @@ pub struct Disk {
     is_always: AtomicBool,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Shared {
     pub(super) config: DiskConfig,
     pub(super) status: DiskStatus,
@@ -111,6 +112,14 @@ pub(super) struct Shared {
     pub(super) wanted: u64,
     /// How far this node's files have come, and the positions of peers that they hold.
     pub(super) positions: VecMap<NodeNumber, LogPosition>,
+    /// Whether there is a log that would be loaded. Unless `appendonly` is on, no reply waits for it.
+    pub(super) has_log: bool,
+    /// How many [`KeptLog`](super::KeptLog)s there are.
+    pub(super) log_keepers: usize,
+    /// Whether the files have data, or are to get those of other nodes' files.
+    pub(super) is_data_saved: bool,
+    /// Whether this process has discarded records in order to fetch them again.
+    pub(super) has_discarded: bool,
     /// Whether the files have to be set aside before any is removed.
     pub(super) must_set_aside: bool,
     /// Whether the node saves when it stops, if SHUTDOWN has said so.
@@ -153,6 +162,10 @@ impl Disk {
                 status,
                 wanted: 0,
                 positions: loaded.positions.clone(),
+                has_log: false,
+                log_keepers: 0,
+                is_data_saved: snapshot_bytes > 0 || loaded.newest != Version::default(),
+                has_discarded: false,
                 must_set_aside: is_damaged,
                 saves_at_stop: None,
                 silence: Duration::ZERO,
@@ -249,6 +262,8 @@ impl Disk {
     pub fn request_snapshot(&self) -> u64 {
         self.request(|shared| {
             shared.status.is_snapshot_requested = true;
+            // Whoever asks for a snapshot wants what the store has now.
+            shared.has_discarded = false;
             shared.status.snapshots_begun + 1
         })
     }
@@ -404,7 +419,7 @@ impl Disk {
         self.request(|_| ());
     }
 
-    fn request<T>(&self, act: impl FnOnce(&mut Shared) -> T) -> T {
+    pub(super) fn request<T>(&self, act: impl FnOnce(&mut Shared) -> T) -> T {
         let mut shared = self.shared.lock();
         shared.has_work = true;
         self.work.notify_one();

@@ -175,7 +175,12 @@ impl Writer {
             }
         });
         self.disk.note_snapshot_bytes(self.snapshots.written_bytes);
-        self.snapshots.is_running()
+        self.snapshots.is_running() && !self.awaits_catch_up(node)
+    }
+
+    /// Whether a snapshot would replace the only files that have records which the node has yet to fetch again.
+    pub(super) fn awaits_catch_up(&self, node: &NodeState<'_>) -> bool {
+        !node.is_in_sync && self.disk.read(|shared| shared.has_discarded && !shared.config.appendonly)
     }
 
     /// Begins a new log when the node has learned more of its origin, such as the id of its cluster, so that a header has it.
@@ -197,6 +202,7 @@ impl Writer {
             self.remove_unfinished();
             return Ok(());
         }
+        self.disk.update(|shared| shared.has_discarded = false);
         if !self.snapshots.is_running() {
             self.disk.request_snapshot();
         }
@@ -295,6 +301,7 @@ impl Writer {
     pub(super) fn publish(&self) {
         if self.is_logging {
             self.disk.update(|shared| {
+                shared.has_log = true;
                 shared.status.is_logging = shared.config.appendonly;
                 shared.positions.insert(self.identity.node, self.position);
                 self.disk.synced.store(self.written, Ordering::SeqCst);
@@ -319,12 +326,9 @@ impl Writer {
         Ok(self.last_number)
     }
 
-    /// With `appendonly` off, there is a log only while a snapshot is written.
+    /// With `appendonly` off, there is a log only while a snapshot is written, and during maintenance.
     fn close_unwanted_log(&mut self, node: &NodeState<'_>) -> io::Result<()> {
-        if self.log_end().is_some()
-            && !self.snapshots.is_running()
-            && !self.disk.read(|shared| shared.config.appendonly)
-        {
+        if self.log_end().is_some() && !self.snapshots.is_running() && !self.disk.wants_log() {
             self.sync_log(node)?;
             self.seal()?;
             self.close_log();
@@ -335,7 +339,10 @@ impl Writer {
     pub(super) fn close_log(&mut self) {
         self.disk.journal.stop();
         (*self.disk.log.lock(), self.is_logging) = (Log::default(), false);
-        self.disk.update(|shared| shared.status.is_logging = false);
+        self.disk.update(|shared| {
+            shared.has_log = false;
+            shared.status.is_logging = false;
+        });
     }
 
     /// Gives the log up, and the snapshot that needs it.

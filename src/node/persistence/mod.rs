@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, KeptLog};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Exchange, Horizons, NodeCommunicator, PeerMessage, ReplyHold};
 use crate::replica::Replica;
@@ -77,6 +77,22 @@ impl Persistence {
     #[inline]
     pub fn disk(&self) -> Option<&Arc<Disk>> {
         self.disk.as_ref()
+    }
+
+    /// Makes [`Self::make_durable`] cheap while the result lives: a node that keeps only snapshots then has a log, too.
+    pub fn keep_log(&self) -> Option<KeptLog> {
+        self.disk.as_ref().map(Disk::keep_log)
+    }
+
+    /// Waits until all changes so far are on this node's disk, unless it keeps no data. It waits for as long as the disk hangs.
+    ///
+    /// # Errors
+    /// Why the files cannot be written.
+    pub async fn make_durable(&self) -> Result<(), String> {
+        match &self.disk {
+            Some(disk) => disk.make_durable().await,
+            None => Ok(()),
+        }
     }
 
     /// What the replies to requests that were served since `began` have to wait for, if anything.

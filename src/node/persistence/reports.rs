@@ -82,6 +82,7 @@ impl LogReports<'_> {
             if report.yours <= disk.position_of(self.node.replica.number) || is_on(Mutation::OldDirectoryIsBelieved) {
                 continue;
             }
+            disk.note_discard();
             let (peer, kept_in) = (self.node.replica.topology.name(node), disk.set_aside());
             tracing::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");
             for slots in self.node.replica.shared_with(node).chunks(DISCARDED_AT_ONCE) {

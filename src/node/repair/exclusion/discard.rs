@@ -24,6 +24,9 @@ pub(in crate::node) async fn apply(local: &Node, peers: &dyn NodeCommunicator, h
     let affected: Vec<NodeNumber> = others.iter().copied().filter(is_affected).collect();
     disconnect(local, peers, &affected).await;
     drain(replica).await;
+    if let Some(disk) = local.persistence.disk() {
+        disk.note_discard();
+    }
     // A node that has started empty may have fetched from an excluded one. A disk has the horizons of all drops, unless it is outdated.
     if !replica.syncing.is_loaded() && !is_on(Mutation::CopiesOfExcludedNodeStay) {
         discard_syncing_slots(replica, Version::last_of(horizons.highest())).await;
