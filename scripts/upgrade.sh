@@ -3,21 +3,23 @@
 # is lost, a deleted value comes back, a counter is wrong, or a request fails at a node that does not restart.
 # That is done with R = 1 and with R = 2.
 #
-# A cluster of a release before 0.4.0 goes through each release in between, in both directions, and before 0.3.0 only with R = 2:
-# scripts/upgrade.sh 58a3128 6f0afff 45f40c1e 2d01f1a5
+# A cluster of a release before 0.5.0 goes through each release in between, in both directions, and before 0.3.0 only with R = 2:
+# scripts/upgrade.sh 58a3128 6f0afff 45f40c1e 2d01f1a5 437431cc
 # While a node before 0.3.0 is left, an update that the restarting node carries out may end INDETERMINATE at the other nodes.
 #
 # From 6f0afff on, the nodes have directories, and the clients also use collections, transactions, scripts and blocking
 # commands. In the end all nodes are stopped, and each of the two releases must open the directories that the other has left.
 # From 0.2.0 on, the clients also load and call functions, and write hash fields that expire.
 # From 0.4.0 on, they also write documents, and search for them in an index.
+# From 0.5.0 on, the cluster with R = 2 has rules for hash tags and cold values. The tool of the earlier release runs a continuous backup
+# all the time, and the later release restores two of its moments.
 #
 # While a node of 58a3128 is left, updates may fail in two ways: with INDETERMINATE, or reverted because another proposer
 # updated the same key. The script prints how often that happened.
 #
 # Usage: scripts/upgrade.sh [COMMIT...] [--build-only] [--help]
 #
-#   COMMIT        the earlier release, as a git revision (default: 437431cc, and the newest tag before this commit)
+#   COMMIT        the earlier release, as a git revision (default: ab645f18, and the newest tag before this commit)
 #   --build-only  only build the earlier releases
 #   --help        this text
 #
@@ -36,8 +38,10 @@ RELEASE_0_2=45f40c1e
 RELEASE_0_3=2d01f1a5
 # 0.4.0, the first release with documents and indexes.
 RELEASE_0_4=437431cc
+# 0.5.0, the first release with rules for hash tags, cold values and a continuous backup.
+RELEASE_0_5=ab645f18
 # The releases that a running cluster cannot skip, oldest first. This release talks only to the last one.
-REQUIRED_RELEASES=("$RELEASE_0_2" "$RELEASE_0_3" "$RELEASE_0_4")
+REQUIRED_RELEASES=("$RELEASE_0_2" "$RELEASE_0_3" "$RELEASE_0_4" "$RELEASE_0_5")
 PREVIOUS_RELEASE=${REQUIRED_RELEASES[-1]}
 NODES=3
 REQUEST_TIMEOUT_MS=3000
@@ -127,21 +131,29 @@ build_chain() {
     has_release "$commit" "$RELEASE_0_3" || CHAIN+=(--without-ledger "$EARLIER")
 }
 
-# start_earlier DIR READ_QUORUM BASE_PORT: starts a cluster of the earlier release. The long request timeout keeps nodes from being
+# uses_rules COMMIT READ_QUORUM: whether that cluster has rules, cold values and a continuous backup. They take time, so only one of the two does.
+uses_rules() {
+    (($2 == 2)) && has_release "$1" "$RELEASE_0_5"
+}
+
+# start_earlier COMMIT DIR READ_QUORUM BASE_PORT: starts a cluster of the earlier release. The long request timeout keeps nodes from being
 # considered dead when a busy machine does not run them for a second.
 start_earlier() {
     printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = %d\nrequest_timeout_ms = %d\nsecret = "upgrade"\n%s\n' \
-        "$2" "$REQUEST_TIMEOUT_MS" "$(node_tables "$3" "$NODES")" >"$1.toml"
-    run_interruptible env RINGKV_BIN="$EARLIER" "$ROOT/scripts/start_cluster.sh" --config "$1.toml" --dir "$1"
+        "$3" "$REQUEST_TIMEOUT_MS" "$(node_tables "$4" "$NODES")" >"$2.toml"
+    # The clients write about 12 MB.
+    if uses_rules "$1" "$3"; then printf '[server]\nmaxmemory = "8mb"\ncold_bytes_max = "1gb"\n' >>"$2.toml"; fi
+    run_interruptible env RINGKV_BIN="$EARLIER" "$ROOT/scripts/start_cluster.sh" --config "$2.toml" --dir "$2"
 }
 
 # upgrade COMMIT READ_QUORUM: upgrades a cluster of COMMIT and downgrades it again.
 upgrade() {
-    local dir=$TEMP/${1//\//_}-r$2
-    start_on_free_ports "$NODES" start_earlier "$dir" "$2"
+    local dir=$TEMP/${1//\//_}-r$2 options=("${CHAIN[@]}")
+    uses_rules "$1" "$2" || options+=(--without-rules)
+    start_on_free_ports "$NODES" start_earlier "$1" "$dir" "$2"
     say "upgrading a cluster of $1 with R = $2 under load"
     run_interruptible timeout "$UPGRADE_SECONDS_MAX" python3 "$ROOT/scripts/upgrade.py" --dir "$dir" --earlier "$EARLIER" --later "$BIN" \
-        --restart "$ROOT/scripts/start_cluster.sh" --read-quorum "$2" "${CHAIN[@]}" \
+        --restart "$ROOT/scripts/start_cluster.sh" --read-quorum "$2" "${options[@]}" \
         || die "the upgrade from $1 with R = $2 failed, see above"
     stop_servers_below "$TEMP"
 }

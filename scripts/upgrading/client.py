@@ -3,15 +3,19 @@
 import re
 import socket
 import threading
+import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
 HOST = "127.0.0.1"
 # Longest wait for a reply. A node always replies within a few request timeouts.
 REPLY_SECONDS_MAX = 30.0
+# The pause before each request while the load is light.
+LIGHT_LOAD_PAUSE_SECONDS = 0.2
 # The error of an update that was forwarded to a node just before that stopped.
 PROPOSER_STOPPED = re.compile(r"INDETERMINATE .*\(node-(\d+), which carries it out, does not answer\)")
 
@@ -87,6 +91,16 @@ class UpgradeStatus:
         self.restart_counts = [0] * len(ports)
         # The current step, for error messages.
         self.step = "all nodes serve"
+        self.is_load_light = False
+
+    @contextmanager
+    def light_load(self) -> Iterator[None]:
+        """Slows the clients down, so that they leave processor time for the work that is awaited meanwhile."""
+        self.is_load_light = True
+        try:
+            yield
+        finally:
+            self.is_load_light = False
 
     def begin_restart(self, node: int) -> None:
         """Marks a node as restarting: from now on its clients' requests may fail."""
@@ -131,6 +145,8 @@ class Client(ABC):
     def request_all(self, commands: Sequence[Command]) -> Reply:
         """Sends commands to the chosen node and returns the last reply. If one fails, records whether that is allowed, and raises the
         error again."""
+        if self.status.is_load_light:
+            time.sleep(LIGHT_LOAD_PAUSE_SECONDS)
         node = self.choose_node()
         restart_counts, was_restarting, was_allowed = list(self.status.restart_counts), list(self.status.restarting), self.status.allowed
 
