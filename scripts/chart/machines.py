@@ -10,6 +10,9 @@ from .pod import Pod
 
 Address = tuple[str, int]
 
+# The release that scripts/helm.sh calls PREVIOUS_RELEASE.
+PREVIOUS_VERSION = "0.5.0"
+
 
 class Machines:
     def __init__(self, api: ControlPlane, binary: Path, previous_binary: Path) -> None:
@@ -78,7 +81,8 @@ class Machines:
         pods = {}
         for described in self.api.items(f"{CORE}/pods?fieldSelector=spec.nodeName!="):
             metadata = described["metadata"]
-            binary = self.previous_binary if described["spec"]["containers"][0]["image"].endswith(":0.4.0") else self.binary
+            image = described["spec"]["containers"][0]["image"]
+            binary = self.previous_binary if image.endswith(f":{PREVIOUS_VERSION}") else self.binary
             if described["spec"]["containers"][0]["name"] in ("backup", "restore"):
                 if metadata["name"] not in self.job_pods:
                     self.job_pods[metadata["name"]] = job_pod = JobPod(self.api, described, binary)

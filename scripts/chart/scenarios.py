@@ -6,7 +6,7 @@ import http.client
 from .basics import run, wait_until
 from .control_plane import CORE, NAMESPACE, ZONES, ControlPlane
 from .load import Load
-from .machines import Machines
+from .machines import PREVIOUS_VERSION, Machines
 from .release import CHART, Client, Release
 
 
@@ -87,10 +87,15 @@ def upgrade(machines: Machines) -> None:
     release = Release(machines, "ringkv-old", {"replicaCount": 4}, str(machines.api.state / "previous"))
     release.settle()
     load = Load(release)
-    with load.during("an upgrade from the chart of 0.4.0"):
+
+    def runs_previous() -> list[bool]:
+        return [f"ringkv_version:{PREVIOUS_VERSION}" in str(release.connect(address).call("INFO")) for address in release.endpoints()]
+
+    assert all(runs_previous())
+    with load.during(f"an upgrade from the chart of {PREVIOUS_VERSION}"):
         # These values lack all that is new in the chart.
         run("helm", "upgrade", release.name, CHART, "--reuse-values")
-    assert all("ringkv_version:0.4" not in str(release.connect(address).call("INFO")) for address in release.endpoints())
+    assert not any(runs_previous())
     with load.during("4 to 3 nodes"):
         release.apply({"replicaCount": 3})
     machines.stale_seconds = 30

@@ -53,7 +53,7 @@ def check(machines: Machines) -> None:
     for helm in ["helm", "helm3"]:
         check_rollback(machines, helm)
         check_rollback_to_first_chart(machines, helm)
-    check_way_back_through_previous_chart(machines)
+    check_way_back_through_second_chart(machines)
     check_aliases(machines)
 
 
@@ -90,11 +90,11 @@ def check_rollback_to_first_chart(machines: Machines, helm: str) -> None:
     run(helm, "uninstall", name)
 
 
-def check_way_back_through_previous_chart(machines: Machines) -> None:
-    """Secrets that have left the revisions stay out of them, and the notes name a way back that works."""
+def check_way_back_through_second_chart(machines: Machines) -> None:
+    """Secrets that have left the revisions with the chart of 0.4.0 stay out of them, and the notes name a way back that works."""
     name, first = "ringkv-through", str(machines.api.state / "first")
     run("helm3", "install", name, first, "--set", "replicaCount=0")
-    run("helm3", "upgrade", name, str(machines.api.state / "previous"))
+    run("helm3", "upgrade", name, str(machines.api.state / "second"))
     assert "Go back with `helm upgrade`" in run("helm3", "upgrade", name, CHART)
     expect_rollback_keeps_password(machines, "helm3", name)
     run("helm3", "rollback", name, "2")
