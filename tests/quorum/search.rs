@@ -269,6 +269,44 @@ async fn a_cursor_is_read_at_any_node_until_it_ends_is_deleted_or_expires() {
     assert!(ask(&cluster, 2, &format!("FT.CURSOR READ items {lost}")).await.ends_with("repeat the aggregation"));
 }
 
+const OPEN_CURSOR: &str = "FT.AGGREGATE items * LOAD 1 @__key WITHCURSOR COUNT 1";
+
+async fn open_cursor(cluster: &TestCluster, node: usize) -> u64 {
+    ask(cluster, node, OPEN_CURSOR).await.rsplit(':').next().unwrap().parse().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_id_of_a_cursor_fits_into_31_bits_unless_an_earlier_release_has_to_find_its_node() {
+    for old_nodes in [&[][..], &[0], &[3]] {
+        let cluster = with_items(five().old_release(old_nodes), 10).await;
+        for owner in cluster.indices() {
+            let id = open_cursor(&cluster, owner).await;
+            assert_eq!(i32::try_from(id).is_ok(), old_nodes.is_empty(), "{id}");
+            assert!(old_nodes.is_empty() || id >> 37 == owner as u64, "{id}");
+            for reader in cluster.indices() {
+                let page = ask(&cluster, reader, &format!("FT.CURSOR READ items {id}")).await;
+                assert!(page.contains("item:") && page.ends_with(&format!(":{id}")), "{page}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_from_before_a_restart_reads_no_new_cursor() {
+    let cluster = with_items(three(), 10).await;
+    // Both processes count from the same number on.
+    fastrand::seed(1);
+    let stale = open_cursor(&cluster, 1).await;
+    cluster.start(1);
+    cluster.until_in_sync().await;
+    cluster.sleep_ms(2000).await;
+    fastrand::seed(1);
+    for _ in 0..20 {
+        assert_ne!(open_cursor(&cluster, 1).await, 0);
+    }
+    assert!(ask(&cluster, 0, &format!("FT.CURSOR READ items {stale}")).await.starts_with("-Cursor not found"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_old_index_serves_its_fields_while_an_altered_one_is_built() {
     let cluster = with_items(three(), 0).await;

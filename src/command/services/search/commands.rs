@@ -10,7 +10,7 @@ use super::messages::{Failure, Order, Part, Request, Task};
 use super::searcher::parse;
 use super::searching::{Attempts, Caller, SEARCHES, find, wrong_part};
 use super::wire::Wire;
-use super::{cursors, follower, info, remote, searcher};
+use super::{cursor_ids, cursors, follower, info, remote, searcher};
 use crate::codec::{Protocol, reply};
 use crate::command::admin::acl;
 use crate::command::catalog::spec::{Access, CommandId};
@@ -180,7 +180,7 @@ async fn serve_cursor(
     let order =
         Order { epoch: topology.epoch, index: (index.name, index.version), shards: Vec::new(), waits: false, task };
     let is_peer = |&node: &_| node != indexes.coordinator.replica.number && topology.member(node).is_some();
-    let part = match cursors::node_of(id).filter(is_peer) {
+    let part = match cursor_ids::node_of(&indexes.coordinator.replica, id).filter(is_peer) {
         Some(node) => remote::ask(indexes, node, order).await,
         None => searcher::serve(indexes, order, None, Owner::current()).await,
     };

@@ -7,26 +7,31 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::messages::Failure;
-use super::replies;
+use super::{cursor_ids, replies};
 use crate::codec::Protocol;
-use crate::peer::Release;
 use crate::replica::Replica;
-use crate::ring::NodeNumber;
 use crate::search::{CursorOptions, Options, Outcome, Row, Verb};
 use crate::util::working_memory::Charge;
 use crate::version::Version;
 
 /// The cursors of one node, and their memory. They take a quarter of the room of requests at most.
 const CURSORS_MAX: usize = 1024;
+const _: () = assert!(CURSORS_MAX + 1 < cursor_ids::IDS_MIN, "an id is always free");
 const BYTES_MAX: usize = 1 << 30;
 const ROOM_DIVISOR: usize = 4;
 /// A page ends with the row with which it has so many bytes, since it is made on a thread that serves clients.
 const PAGE_BYTES: usize = 4 << 20;
-/// The bits of an id below the number of its node. The whole fits into a JavaScript number.
-const RANDOM_BITS: u32 = 37;
+
+/// The open cursors of a node.
+#[derive(Default)]
+pub(super) struct Cursors(Mutex<Table>);
 
 #[derive(Default)]
-pub(super) struct Cursors(Mutex<HashMap<u64, OpenCursor>>);
+struct Table {
+    open: HashMap<u64, OpenCursor>,
+    /// Counts the ids, from a random number on.
+    counter: Option<u32>,
+}
 
 struct OpenCursor {
     /// The version of the definition of its index.
@@ -40,9 +45,17 @@ struct OpenCursor {
     charge: Charge,
 }
 
-/// The node that keeps a cursor.
-pub(super) fn node_of(id: u64) -> Option<NodeNumber> {
-    (id >> RANDOM_BITS).try_into().ok().map(NodeNumber)
+impl Table {
+    fn new_id(&mut self, replica: &Replica) -> u64 {
+        loop {
+            let counter = self.counter.unwrap_or_else(|| fastrand::u32(..)).wrapping_add(1);
+            self.counter = Some(counter);
+            let id = cursor_ids::make(replica, counter);
+            if id != 0 && !self.open.contains_key(&id) {
+                return id;
+            }
+        }
+    }
 }
 
 pub(super) fn not_found(id: u64) -> String {
@@ -59,16 +72,15 @@ impl Cursors {
         mut outcome: Outcome,
         protocol: Protocol,
     ) -> Vec<u8> {
-        let wanted =
-            options.cursor.filter(|cursor| cursor.count < outcome.rows.len() && replica.all_have(Release::V0_5));
+        let wanted = options.cursor.filter(|cursor| cursor.count < outcome.rows.len());
         if let Some(CursorOptions { count, idle_max }) = wanted {
             self.expire();
             let bytes: usize = outcome.rows.iter().map(Row::byte_len).sum();
             let bytes_max = BYTES_MAX.min(replica.working_memory.room().capacity / ROOM_DIVISOR);
             let mut all = self.0.lock();
-            let id = u64::from(replica.number.0) << RANDOM_BITS | fastrand::u64(1..1 << RANDOM_BITS);
-            let taken: usize = all.values().map(|cursor| cursor.charge.bytes()).sum();
-            if all.len() < CURSORS_MAX && taken + bytes <= bytes_max && !all.contains_key(&id) {
+            let taken: usize = all.open.values().map(|cursor| cursor.charge.bytes()).sum();
+            if all.open.len() < CURSORS_MAX && taken + bytes <= bytes_max {
+                let id = all.new_id(replica);
                 outcome.rows.reverse();
                 let charge = replica.working_memory.charge(bytes);
                 let cursor = OpenCursor {
@@ -80,7 +92,7 @@ impl Cursors {
                     read_at: Instant::now(),
                     charge,
                 };
-                return all.entry(id).or_insert(cursor).next_page(id, protocol);
+                return all.open.entry(id).or_insert(cursor).next_page(id, protocol);
             }
         }
         replies::write(verb, options, &outcome, 0, protocol)
@@ -96,7 +108,7 @@ impl Cursors {
     ) -> Result<Vec<u8>, Failure> {
         self.expire();
         let mut all = self.0.lock();
-        let Some(cursor) = all.get_mut(&id).filter(|cursor| cursor.index == index) else {
+        let Some(cursor) = all.open.get_mut(&id).filter(|cursor| cursor.index == index) else {
             return Err(Failure::Refused(if count.is_some() {
                 not_found(id)
             } else {
@@ -106,14 +118,14 @@ impl Cursors {
         cursor.count = count.filter(|&count| count > 0).unwrap_or(cursor.count);
         let page = count.map(|_| cursor.next_page(id, protocol));
         if page.is_none() || cursor.left.rows.is_empty() {
-            all.remove(&id);
+            all.open.remove(&id);
         }
         Ok(page.unwrap_or_else(|| b"+OK\r\n".to_vec()))
     }
 
     pub(super) fn expire(&self) {
         let now = Instant::now();
-        self.0.lock().retain(|_, cursor| now - cursor.read_at < cursor.idle_max);
+        self.0.lock().open.retain(|_, cursor| now - cursor.read_at < cursor.idle_max);
     }
 }
 

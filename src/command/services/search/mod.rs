@@ -17,6 +17,7 @@
 
 mod commands;
 mod copies;
+mod cursor_ids;
 mod cursors;
 mod definitions;
 mod followed;
