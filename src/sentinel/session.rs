@@ -48,6 +48,19 @@ enum Login {
     Unlimited,
 }
 
+/// What a client has shown of how it reads SENTINEL MASTERS.
+///
+/// Ray has no name for its master. It sends INFO SENTINEL to tell a Sentinel from a server, then SENTINEL MASTERS, and gives up unless
+/// that has exactly one row. redis-py looks for its name among the rows, and sends no INFO by itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    Unknown,
+    /// Its last command was INFO SENTINEL, which has told it of one master.
+    ExpectsOneMaster,
+    /// It has named its library, as redis-py does and Ray does not. An application may send INFO on such a connection.
+    Library,
+}
+
 const ANY: usize = usize::MAX;
 
 #[expect(clippy::redundant_closure_for_method_calls, reason = "a method is bound to one lifetime of the session")]
@@ -66,8 +79,7 @@ const COMMANDS: &[Command] = &[
     command("client|setname", 1..=1, Access::Normal, |session, args| {
         session.set_name(args[0]).and_then(|()| session.ok())
     }),
-    // No list shows the library, but some clients take an error for a failed connection.
-    command("client|setinfo", 2..=2, Access::Normal, |session, _| session.ok()),
+    command("client|setinfo", 2..=2, Access::Normal, |session, _| session.set_library()),
     // Libraries set up all their connections alike. This port has no keys to track, and evicts no client.
     command("client|tracking", 1..=ANY, Access::Normal, |session, args| session.accept_switch(args[0])),
     command("client|no-evict", 1..=1, Access::Normal, |session, args| session.accept_switch(args[0])),
@@ -129,6 +141,7 @@ pub(super) struct Session<'a> {
     endpoint: Endpoint,
     protocol: Protocol,
     login: Login,
+    caller: Caller,
     name: String,
     subscriptions: Subscriptions,
     /// The view that the last events have led to.
@@ -151,6 +164,7 @@ impl<'a> Session<'a> {
             } else {
                 Login::Missing
             },
+            caller: Caller::Unknown,
             name: String::new(),
             subscriptions: Subscriptions::default(),
             announced: monitor.views(),
@@ -173,6 +187,11 @@ impl<'a> Session<'a> {
         }
         if let Err(error) = self.run(name, args) {
             reply::error(&mut self.out, &error.to_string());
+        }
+        if self.caller != Caller::Library {
+            let is_probe = name.eq_ignore_ascii_case(b"INFO")
+                && matches!(args, [section] if section.eq_ignore_ascii_case(b"SENTINEL"));
+            self.caller = if is_probe { Caller::ExpectsOneMaster } else { Caller::Unknown };
         }
         ControlFlow::Continue(())
     }
@@ -314,6 +333,12 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    /// No list shows the library, but some clients take an error for a failed connection.
+    fn set_library(&mut self) -> Served {
+        self.caller = Caller::Library;
+        self.ok()
+    }
+
     fn accept_switch(&mut self, word: &[u8]) -> Served {
         let is_switch = word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off");
         if is_switch { self.ok() } else { Err(CommandError::Syntax) }
@@ -359,9 +384,11 @@ impl<'a> Session<'a> {
         let server = &self.monitor.server;
         let tags = server.replica.topology.tagging.rules.iter().map(|(tag, _)| Name::Tag(tag.to_owned()));
         let mut masters = Vec::new();
-        for name in
-            [Name::Configured].into_iter().chain(tags).chain(self.monitor.offers_spread().then_some(Name::Spread))
-        {
+        let mut names = vec![Name::Configured];
+        if self.caller != Caller::ExpectsOneMaster {
+            names.extend(tags.chain(self.monitor.offers_spread().then_some(Name::Spread)));
+        }
+        for name in names {
             for spelling in name.spellings(self.master_name()) {
                 masters.push(Fields::of_master(
                     server,

@@ -308,3 +308,38 @@ fn a_failover_leaves_the_clients_of_other_names_alone() {
     cluster.kill(spread);
     agreed_on("spread", &cluster, &[(spread + 1) % 3, (spread + 2) % 3], Some(spread));
 }
+
+/// The name and the port of each row of SENTINEL MASTERS, in RESP2.
+fn listed_masters(client: &mut RawClient) -> Vec<(String, u16)> {
+    let Reply::Array(rows) = ask(client, "SENTINEL MASTERS") else { panic!("no array") };
+    let field = |row: &Reply, name: &str| {
+        let Reply::Array(fields) = row else { panic!("no row") };
+        fields.chunks(2).find(|pair| pair[0].text() == name).expect("the field")[1].text()
+    };
+    rows.iter().map(|row| (field(row, "name"), field(row, "port").parse().unwrap())).collect()
+}
+
+/// The requests are those of `RedisContext::Connect` in Ray, and of `Sentinel.discover_master` in redis-py.
+#[test]
+fn ray_finds_one_master_while_redis_py_finds_all_names() {
+    let (cluster, master, _) = start(&Layout { hash_tags: "mail = ['job:']".into(), ..layout() });
+    let mut ray = sentinel(&cluster, 0);
+    assert!(ask(&mut ray, "INFO SENTINEL").text().contains("sentinel_masters:1"));
+    assert_eq!(listed_masters(&mut ray), [("mymaster".to_owned(), cluster.ports[master])]);
+    let mut ray = cluster.node(master).client();
+    assert_eq!(ask(&mut ray, "INFO SENTINEL"), Reply::bulk(""), "or else Ray takes it for another Sentinel");
+    assert_eq!(ask(&mut ray, "INFO CLUSTER").text(), "# Cluster\r\ncluster_enabled:0\r\n");
+    assert_eq!(ask(&mut ray, "DEL DUMMY"), Reply::Integer(0));
+
+    // Before version 5, redis-py does not name itself. An application may send INFO on its connections.
+    let library = ["CLIENT SETINFO LIB-NAME redis-py", "CLIENT SETINFO LIB-VER 6.4.0"];
+    let with_info = [library[0], library[1], "INFO sentinel"];
+    for earlier in [&[][..], &library, &with_info, &["INFO"], &["INFO sentinel", "PING"]] {
+        let mut client = sentinel(&cluster, 0);
+        for line in earlier {
+            ask(&mut client, line);
+        }
+        let names: Vec<String> = listed_masters(&mut client).into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["mymaster", "tag-mail", "{mail}", "spread"], "after {earlier:?}");
+    }
+}
