@@ -42,6 +42,7 @@ pub async fn run(local: Arc<Node>) {
         let captured = replica.store.observers().set_capture_room(local.memory.capture_room());
         replica.value_cache.shrink_to(local.memory.cache_room().saturating_sub(captured));
         replica.assignments.sweep(replica.config.request_timeout(), Instant::now());
+        replica.store.observers().end_recent_changes(replica.config.request_timeout(), Instant::now());
         from = expire(replica, from).await;
     }
 }

@@ -90,6 +90,7 @@ impl Node {
             PeerRequest::Publish(message) => self.deliver(message).encode(out),
             PeerRequest::Subscriptions(query) => self.find_subscriptions(&query).encode(out),
             PeerRequest::SlotDigests { slots, kind } => replica.slot_digests(&slots, kind, now).encode(out),
+            PeerRequest::SlotChanges(question) => replica.slot_changes(question, now).encode(out),
             PeerRequest::Clock if replica.syncing.count() > 0 => PeerReply::Syncing.encode(out),
             PeerRequest::Clock | PeerRequest::MaxPromise => PeerReply::Integer(replica.clock.last().0).encode(out),
             PeerRequest::Heartbeat => PeerReply::Integer(replica.machine_time().0).encode(out),

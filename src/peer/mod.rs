@@ -92,6 +92,7 @@ pub use messages::server::{
     BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, ScriptRequest,
     ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,
 };
+pub(crate) use messages::slot_changes::{KeyStates, SlotAnswer, SlotQuestion};
 pub(crate) use messages::slot_overview::{SlotContent, SlotOverview};
 pub(crate) use messages::steps::StepWriter;
 pub use messages::steps::{Step, Steps};

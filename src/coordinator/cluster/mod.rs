@@ -1,6 +1,7 @@
 //! Commands about the whole cluster: SCAN, RANDOMKEY, DBSIZE, FLUSHALL, WAIT and PUBLISH.
 
 mod cluster_wide;
+mod holders;
 pub(super) mod idle_nodes;
 mod listing_attempts;
 pub(super) mod publish;

@@ -211,7 +211,7 @@ impl ConsistentHashingKvStore {
         }
         let others = holders.saturating_sub(1);
         if others > 0 && !updated.is_empty() {
-            self.wait(&mut updated, others as u64, Some(Instant::now() + UPDATE_PATIENCE)).await;
+            self.wait_for_equal_digests(&mut updated, others as u64, Instant::now() + UPDATE_PATIENCE).await;
         }
     }
 

@@ -1,52 +1,80 @@
-//! WAIT: how many other replicas have what a connection has written.
+//! WAIT and WAITAOF: how many other replicas, and how many disks, have what a connection has written.
 //!
 //! A write is acknowledged at its W-th ack; the other replicas get it a moment later, or as a hint, or by anti-entropy.
 //! To remember for each write which replicas have it would cost every write something. So a connection remembers only
-//! which slots it has written, and WAIT compares their digests on all reachable replicas. Replicas with the same digest
-//! have the same records, and if there are N-W+1 of them, one was among those that acknowledged. So each has the
-//! connection's writes or newer ones, whichever node coordinated them and however they came. Fewer equal replicas prove
-//! nothing and count as none.
+//! which slots it has written, and WAIT finds the replicas that hold all earlier writes of these (`holders.rs`), whichever
+//! node coordinated them and however they came. As in Redis, later writes of other clients do not delay it.
 //!
-//! The result is the minimum over the slots, less one: the other replicas. Writes of other connections may make
-//! replicas differ for a moment; then they are asked again.
+//! The result is the minimum over the slots, less one: the other replicas.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::holders::{Holders, Method, Nodes};
 use super::written_slots::WrittenSlots;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::LogReports;
-use crate::peer::{DigestState, PeerMessage, PeerReply, PeerRequest};
-use crate::replica::{FanOut, Patience};
 use crate::ring::{NodeNumber, Slot};
-use crate::topology::Quorum;
-use crate::version::{DigestKind, Version};
+use crate::util::task::{BoxedFuture, boxed};
 
-/// Slots per request.
-const SLOTS_PER_REQUEST: usize = 512;
 /// How long to wait before replicas are asked again: at first, and at most.
 const PAUSE_FIRST: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(64);
 
-/// A replica's digest of a slot: the newest FLUSHALL that it knows of, and the sum of its live records.
-type ReplicaDigest = (Version, u64);
+/// Whether this node's disk has some writes, and how many of other replicas do.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+struct Disks {
+    is_local: bool,
+    others: u16,
+}
+
+impl Disks {
+    const ALL: Self = Self { is_local: true, others: u16::MAX };
+
+    fn fewer(self, other: Self) -> Self {
+        Self { is_local: self.is_local && other.is_local, others: self.others.min(other.others) }
+    }
+
+    fn more(self, other: Self) -> Self {
+        Self { is_local: self.is_local || other.is_local, others: self.others.max(other.others) }
+    }
+
+    fn covers(self, wanted: Self) -> bool {
+        self.fewer(wanted) == wanted
+    }
+}
 
 impl ConsistentHashingKvStore {
     /// Waits until at least `wanted` other replicas have what was written to `written`, or until `deadline`, and
     /// returns how many do. Slots that all their replicas have are removed.
     ///
-    /// Without any write: as many as could have one. If none is wanted: as many as one comparison finds. Else the most
-    /// that any has found: a replica keeps what it has as long as it runs, and the last comparison may be cut short.
+    /// Without any write: as many as could have one. If none is wanted: as many as one attempt finds. Else the most
+    /// that any has found: a replica keeps what it has as long as it runs.
     pub async fn wait(&self, written: &mut WrittenSlots, wanted: u64, deadline: Option<Instant>) -> u16 {
+        self.wait_by(Method::KeyByKey, written, wanted, deadline).await
+    }
+
+    /// As [`Self::wait`], for callers that no client has asked to wait. A busy slot may never be found, but its writers pay nothing.
+    pub(in crate::coordinator) async fn wait_for_equal_digests(
+        &self,
+        written: &mut WrittenSlots,
+        wanted: u64,
+        deadline: Instant,
+    ) {
+        self.wait_by(Method::Digests, written, wanted, Some(deadline)).await;
+    }
+
+    async fn wait_by(&self, method: Method, written: &mut WrittenSlots, wanted: u64, deadline: Option<Instant>) -> u16 {
+        let mut holders = Holders::new(self, written.iter(), written.witnesses(self.quorum()), method);
+        let is_enough = |_: Slot, held: &[NodeNumber]| wanted > 0 && held.len() as u64 > wanted;
         let (mut pause, mut others) = (PAUSE_FIRST, 0);
         loop {
             let nodes = self.in_sync_nodes(&[]);
-            let held = if written.is_empty() {
-                self.possible_holders(&nodes)
-            } else {
-                self.count_holders(written, &nodes, wanted, deadline).await
-            };
+            with_deadline(holders.search(&nodes, &is_enough), deadline).await;
+            let held = self.fewest_holders(&holders, &nodes, written);
             others = others.max(held.saturating_sub(1));
             let next = Instant::now() + pause;
             if u64::from(others) >= wanted {
@@ -63,127 +91,66 @@ impl ConsistentHashingKvStore {
         }
     }
 
+    /// The fewest of `nodes` that are known to have a slot's writes. Slots that all replicas have are removed from `written`.
+    fn fewest_holders(&self, holders: &Holders<'_>, nodes: &[NodeNumber], written: &mut WrittenSlots) -> u16 {
+        let mut fewest = None;
+        for (slot, held) in holders.among(nodes) {
+            let held = count(&held);
+            fewest = Some(held.min(fewest.unwrap_or(held)));
+            if held == self.quorum().replicas {
+                written.set_replicated(slot);
+            }
+        }
+        let possible = || self.distinct_slots().map(|slot| count(&self.replicas_in(slot, nodes))).min();
+        fewest.or_else(possible).unwrap_or_default()
+    }
+
     /// WAITAOF: waits until this node, if `wanted.0`, and `wanted.1` other replicas have synced what was written to
     /// `written`, or until `deadline`, and returns how many have. If none is wanted: what one attempt finds.
+    ///
+    /// Without any write, it waits for all nodes that can be reached, and counts the replicas of all slots.
     pub async fn wait_until_durable(
         &self,
         written: &WrittenSlots,
         wanted: (bool, u64),
         deadline: Option<Instant>,
     ) -> (bool, u16) {
-        let (slots, mut found): (Vec<Slot>, _) = (written.iter().collect(), (false, 0));
-        loop {
-            let limit = Instant::now() + self.replica.config.request_timeout();
-            let attempt = self.make_durable(&slots, deadline.map_or(limit, |deadline| deadline.min(limit)));
-            let Some((is_local, others)) = with_deadline(attempt, deadline).await else { return found };
-            found = (found.0 | is_local, found.1.max(others));
-            let is_enough = (found.0 || !wanted.0) && u64::from(found.1) >= wanted.1;
-            if is_enough || with_deadline(sleep(PAUSE_MAX), deadline).await.is_none() {
-                return found;
-            }
-        }
-    }
-
-    /// Waits until all reachable replicas of `slots` have been equal, and then has them sync. Returns whether this node
-    /// has, and the fewest other replicas of any slot.
-    async fn make_durable(&self, slots: &[Slot], deadline: Instant) -> (bool, u16) {
-        let (nodes, here) = (self.in_sync_nodes(&[]), self.replica.number);
-        let (mut differing, mut pause) = (slots.to_vec(), PAUSE_FIRST);
-        loop {
-            let digests = self.fetch_digests(&differing, &nodes, Some(deadline), |_| false).await;
-            let mut equal = digests.iter().map(|shown| usize::from(holders(shown, self.quorum())));
-            differing.retain(|&slot| equal.next() != Some(self.replicas_among(slot, &nodes).count()));
-            if differing.is_empty() {
-                break;
-            }
-            if timeout_at(deadline, sleep(pause)).await.is_err() {
-                return (false, 0);
-            }
-            pause = (2 * pause).min(PAUSE_MAX);
-        }
-        let synced = LogReports { node: &self.node, peers: &*self.peers }.sync(&nodes, deadline).await;
-        let synced: Vec<NodeNumber> = synced.into_iter().map(|(node, _)| node).collect();
-        // Of a key that this node does not keep, one of the replicas stands for the local copy.
-        let count = |slot: Slot| {
-            let all: u16 = self.replicas_among(slot, &synced).map(|_| 1).sum();
-            let is_local = if self.is_replica(slot) { synced.contains(&here) } else { all > 0 };
-            (is_local, all - u16::from(is_local))
+        let wanted = Disks { is_local: wanted.0, others: wanted.1.try_into().unwrap_or(u16::MAX) };
+        let mut search = DiskSearch {
+            coordinator: self,
+            written,
+            holders: Holders::new(self, written.iter(), written.witnesses(self.quorum()), Method::KeyByKey),
+            sought: if wanted == Disks::default() || written.is_unused() { Disks::ALL } else { wanted },
+            found: Disks::default(),
+            late: Nodes::new(),
         };
-        let fewest = |one: (bool, u16), other: (bool, u16)| (one.0 & other.0, one.1.min(other.1));
-        // WAIT forgets the slots that all replicas have in memory, so every slot may have been written.
-        let distinct = if self.replica.topology.is_fully_replicated() { 1 } else { usize::MAX };
-        Slot::all().take(distinct).map(count).reduce(fewest).unwrap_or_default()
-    }
-
-    /// The fewest replicas of any slot that are among `nodes`.
-    fn possible_holders(&self, nodes: &[NodeNumber]) -> u16 {
-        let replicas = self.quorum().replicas;
-        if usize::from(replicas) == self.replica.topology.members().len() {
-            return u16::try_from(nodes.len()).unwrap_or(replicas);
-        }
-        let among = |slot: Slot| self.replicas_among(slot, nodes).map(|_| 1).sum();
-        Slot::all().map(among).min().unwrap_or_default()
-    }
-
-    /// The fewest replicas that are known to have a slot's writes. Slots that all have are removed from `written`.
-    async fn count_holders(
-        &self,
-        written: &mut WrittenSlots,
-        nodes: &[NodeNumber],
-        wanted: u64,
-        deadline: Option<Instant>,
-    ) -> u16 {
-        let slots: Vec<Slot> = written.iter().collect();
-        let is_enough = |digests: &[Vec<ReplicaDigest>]| {
-            wanted > 0
-                && digests.iter().all(|shown| u64::from(holders(shown, self.quorum()).saturating_sub(1)) >= wanted)
+        let attempts = async {
+            let mut pause = PAUSE_FIRST;
+            search.attempt().await;
+            while !search.found.covers(wanted) {
+                sleep(pause).await;
+                pause = (2 * pause).min(PAUSE_MAX);
+                search.attempt().await;
+            }
         };
-        let digests = self.fetch_digests(&slots, nodes, deadline, is_enough).await;
-        let mut fewest = self.quorum().replicas;
-        for (slot, of_slot) in slots.into_iter().zip(digests) {
-            let held = holders(&of_slot, self.quorum());
-            fewest = fewest.min(held);
-            if held == self.quorum().replicas {
-                written.remove(slot);
-            }
-        }
-        fewest
+        with_deadline(attempts, deadline).await;
+        (search.found.is_local, search.found.others)
     }
 
-    /// The digests of each slot, from the replicas that reply in time, or until `is_enough` holds.
-    async fn fetch_digests(
-        &self,
-        slots: &[Slot],
-        nodes: &[NodeNumber],
-        deadline: Option<Instant>,
-        is_enough: impl Fn(&[Vec<ReplicaDigest>]) -> bool,
-    ) -> Vec<Vec<ReplicaDigest>> {
-        let kept_by = |node| -> Vec<usize> {
-            (0..slots.len()).filter(|&index| self.replica.topology.replicas(slots[index]).contains(node)).collect()
-        };
-        let mut asked = FanOut::default();
-        let mut digests = vec![Vec::with_capacity(nodes.len()); slots.len()];
-        for &node in nodes {
-            let kept = kept_by(node);
-            let slots: Vec<Slot> = kept.iter().map(|&index| slots[index]).collect();
-            if node == self.replica.number {
-                add_digests(
-                    &mut digests,
-                    &kept,
-                    self.replica.slot_digests(&slots, DigestKind::Keyed, self.replica.wall.now()),
-                );
-            } else if !kept.is_empty() {
-                asked.send(&*self.peers, node, digest_request(&slots));
-            }
-        }
-        while !is_enough(&digests)
-            && let Some(Some((node, response))) = with_deadline(asked.next(Patience::UntilDown), deadline).await
-        {
-            for (part, reply) in kept_by(node).chunks(SLOTS_PER_REQUEST).zip(response.replies) {
-                add_digests(&mut digests, part, reply);
-            }
-        }
-        digests
+    /// Counts these replicas of a slot. Of a key that this node does not keep, one of them stands for the local copy.
+    fn disks_of(&self, slot: Slot, replicas: &[NodeNumber]) -> Disks {
+        let is_local =
+            if self.is_replica(slot) { replicas.contains(&self.replica.number) } else { !replicas.is_empty() };
+        Disks { is_local, others: count(replicas) - u16::from(is_local) }
+    }
+
+    /// Slots among which is one for each set of replicas.
+    fn distinct_slots(&self) -> impl Iterator<Item = Slot> {
+        Slot::all().take(if self.replica.topology.is_fully_replicated() { 1 } else { usize::MAX })
+    }
+
+    fn replicas_in(&self, slot: Slot, nodes: &[NodeNumber]) -> Nodes {
+        self.replicas_among(slot, nodes).collect()
     }
 
     pub(super) fn replicas_among<'a>(
@@ -196,70 +163,94 @@ impl ConsistentHashingKvStore {
     }
 }
 
-/// Requests a node's digests of these slots.
-fn digest_request(slots: &[Slot]) -> PeerMessage {
-    let mut message = PeerMessage::default();
-    for part in slots.chunks(SLOTS_PER_REQUEST) {
-        message.push(&PeerRequest::SlotDigests { slots: part.to_vec(), kind: DigestKind::Keyed });
-    }
-    message
+/// The state of one WAITAOF.
+struct DiskSearch<'a> {
+    coordinator: &'a ConsistentHashingKvStore,
+    written: &'a WrittenSlots,
+    holders: Holders<'a>,
+    /// An attempt ends as soon as it has found these.
+    sought: Disks,
+    /// The most that any attempt has found.
+    found: Disks,
+    /// The nodes whose disks have failed or were overtaken. Other holders are looked for in their place.
+    late: Nodes,
 }
 
-async fn with_deadline<T>(future: impl Future<Output = T>, deadline: Option<Instant>) -> Option<T> {
+impl DiskSearch<'_> {
+    /// Finds holders, and then has all nodes sync their logs.
+    async fn attempt(&mut self) {
+        let coordinator = self.coordinator;
+        let nodes = coordinator.in_sync_nodes(&[]);
+        let is_enough = |slot: Slot, held: &[NodeNumber]| {
+            let punctual: Nodes = held.iter().copied().filter(|node| !self.late.contains(node)).collect();
+            coordinator.disks_of(slot, &punctual).covers(self.sought)
+        };
+        self.holders.search(&nodes, &is_enough).await;
+
+        let reports = LogReports { node: &coordinator.node, peers: &*coordinator.peers };
+        let limit = Instant::now() + coordinator.replica.config.request_timeout();
+        let sync = |&node: &NodeNumber| boxed(async move { (node, !reports.sync(&[node], limit).await.is_empty()) });
+        let mut running: Vec<_> = nodes.iter().map(sync).collect();
+        let possible = self.sought.fewer(self.fewest_disks(&nodes));
+        let mut synced = Nodes::new();
+        while !running.is_empty() && (self.written.is_unused() || !self.found.covers(possible)) {
+            match first_of(&mut running).await {
+                (node, true) => synced.push(node),
+                (node, false) if !self.late.contains(&node) => self.late.push(node),
+                (_, false) => {}
+            }
+            self.found = self.found.more(self.fewest_disks(&synced));
+            // This happens once at most, since the quicker replicas may never be found to hold the writes.
+            if self.late.is_empty() && self.could_be_enough(&synced) {
+                self.late = nodes.iter().copied().filter(|node| !synced.contains(node)).collect();
+                break;
+            }
+        }
+    }
+
+    /// The fewest disks that have the writes of a slot, if these nodes have `synced` after the holders were found.
+    fn fewest_disks(&self, synced: &[NodeNumber]) -> Disks {
+        self.fewest_with(self.holders.among(synced), synced)
+    }
+
+    /// Whether these nodes would be enough if all of them held the writes.
+    fn could_be_enough(&self, synced: &[NodeNumber]) -> bool {
+        let assumed = self.written.iter().map(|slot| (slot, self.coordinator.replicas_in(slot, synced)));
+        self.fewest_with(assumed, synced).covers(self.sought)
+    }
+
+    fn fewest_with(&self, holders: impl Iterator<Item = (Slot, Nodes)>, synced: &[NodeNumber]) -> Disks {
+        let Self { coordinator, written, .. } = *self;
+        let unwritten = written.is_unused().then(|| coordinator.distinct_slots()).into_iter().flatten();
+        let everywhere =
+            written.replicated().chain(unwritten).map(|slot| (slot, coordinator.replicas_in(slot, synced)));
+        // A key without other replicas is written here without a note of its slot.
+        let here = Disks { is_local: synced.contains(&coordinator.replica.number), ..Disks::ALL };
+        holders.chain(everywhere).map(|(slot, held)| coordinator.disks_of(slot, &held)).fold(here, Disks::fewer)
+    }
+}
+
+fn count(nodes: &[NodeNumber]) -> u16 {
+    nodes.len().try_into().unwrap_or(u16::MAX)
+}
+
+/// Runs `work` until it ends, or until `deadline`.
+async fn with_deadline(work: impl Future<Output = ()>, deadline: Option<Instant>) {
     match deadline {
-        Some(deadline) => timeout_at(deadline, future).await.ok(),
-        None => Some(future.await),
+        Some(deadline) => timeout_at(deadline, work).await.unwrap_or_default(),
+        None => work.await,
     }
 }
 
-/// Adds the digests that a node has sent of the slots at `kept`.
-fn add_digests(by_slot: &mut [Vec<ReplicaDigest>], kept: &[usize], reply: PeerReply) {
-    let PeerReply::Digests { flush_markers, digests } = reply else { return };
-    for (&index, digest) in kept.iter().zip(digests) {
-        if digest.state != DigestState::Syncing {
-            by_slot[index].push((flush_markers.started.newest(), digest.sum));
+/// Runs these futures side by side, and removes the first that ends.
+fn first_of<T>(running: &mut Vec<BoxedFuture<'_, T>>) -> impl Future<Output = T> {
+    poll_fn(move |context| {
+        for position in 0..running.len() {
+            if let Poll::Ready(output) = running[position].as_mut().poll(context) {
+                drop(running.swap_remove(position));
+                return Poll::Ready(output);
+            }
         }
-    }
-}
-
-/// How many replicas are known to have a slot's acknowledged writes, by the digests of those that replied.
-fn holders(digests: &[ReplicaDigest], quorum: Quorum) -> u16 {
-    let equal = |one: &ReplicaDigest| digests.iter().filter(|other| *other == one).count();
-    let most = digests.iter().map(equal).max().unwrap_or_default();
-    u16::try_from(most).ok().filter(|&most| most >= quorum.stale_limit()).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn equal_replicas_have_all_writes_if_one_of_them_must_have_acknowledged() {
-        let marker = Version::default();
-        let table: [((u16, u16), &[u64], u16); 12] = [
-            ((3, 2), &[7, 7, 7], 3),
-            ((3, 2), &[7, 7, 8], 2),
-            ((3, 2), &[7, 8, 9], 0),
-            ((3, 2), &[7, 7], 2),
-            ((3, 2), &[7], 0),
-            ((3, 2), &[], 0),
-            ((3, 3), &[7, 8, 9], 1),
-            ((3, 1), &[7, 7, 8], 0),
-            ((3, 1), &[7, 7, 7], 3),
-            ((2, 1), &[7, 7], 2),
-            ((5, 3), &[7, 7, 7, 8, 8], 3),
-            ((5, 3), &[7, 7, 8, 8, 9], 0),
-        ];
-        for ((replicas, write), sums, expected) in table {
-            let digests: Vec<ReplicaDigest> = sums.iter().map(|&sum| (marker, sum)).collect();
-            assert_eq!(holders(&digests, Quorum { replicas, write, read: 1 }), expected, "{replicas} {write} {sums:?}");
-        }
-    }
-
-    #[test]
-    fn a_replica_that_missed_a_flush_has_another_digest() {
-        let later = Version::new(crate::version::Hlc(1), NodeNumber(0), crate::version::Incarnation::FIRST);
-        let quorum = Quorum { replicas: 3, write: 2, read: 1 };
-        assert_eq!(holders(&[(later, 0), (Version::default(), 0), (later, 0)], quorum), 2);
-    }
+        Poll::Pending
+    })
 }

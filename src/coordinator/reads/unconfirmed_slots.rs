@@ -98,7 +98,7 @@ pub(crate) async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
         });
         if !compared.is_empty() {
             let mut differing = compared.clone();
-            coordinator.wait(&mut differing, 0, Some(deadline)).await;
+            coordinator.wait_for_equal_digests(&mut differing, 0, deadline).await;
             compared.iter().filter(|&slot| !differing.contains(slot)).for_each(|slot| unconfirmed_slots.confirm(slot));
         }
         sleep_until(deadline).await;

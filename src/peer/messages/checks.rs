@@ -70,12 +70,12 @@ impl Difference {
 }
 
 #[inline]
-fn put_state(state: Base, out: &mut Vec<u8>) {
+pub(super) fn put_state(state: Base, out: &mut Vec<u8>) {
     put_version(state.version, out);
     out.push(state.is_live.into());
 }
 
 #[inline]
-fn take_state(input: &mut &[u8]) -> Option<Base> {
+pub(super) fn take_state(input: &mut &[u8]) -> Option<Base> {
     Some(Base { version: take_version(input)?, is_live: take_flag(input)? })
 }

@@ -28,6 +28,7 @@ pub(super) mod reply_reader;
 pub(super) mod request;
 pub(super) mod scan;
 pub(super) mod server;
+pub(super) mod slot_changes;
 pub(super) mod slot_overview;
 pub(super) mod steps;
 pub(super) mod transaction_request;

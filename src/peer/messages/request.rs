@@ -152,6 +152,8 @@ pub enum PeerRequest<'a> {
         /// The kind of the digests.
         kind: DigestKind,
     },
+    /// WAIT compares a busy slot key by key, from 0.6.0 on: `RSUMS SINCE question`, see `slot_changes.rs`.
+    SlotChanges(&'a [u8]),
     /// Reads the receiver's hybrid clock: `RCLOCK`.
     Clock,
     /// FLUSHALL reads the receiver's hybrid clock, to choose a flush marker above it. Until that marker arrives, the
@@ -281,6 +283,7 @@ impl<'a> PeerRequest<'a> {
             Self::Scan(request) => request.encode(out),
             Self::RandomKey { random, nodes } => scan::encode_random_key(*random, nodes, out),
             Self::SlotDigests { slots, kind } => scan::encode_slot_digests(slots, *kind, out),
+            Self::SlotChanges(question) => encode_with_argument(b"*3\r\n$5\r\nRSUMS\r\n$5\r\nSINCE\r\n", question, out),
             Self::Clock => out.extend_from_slice(b"*1\r\n$6\r\nRCLOCK\r\n"),
             Self::PausePromises => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$4\r\nHOLD\r\n"),
             Self::MaxPromise => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$8\r\nPROMISES\r\n"),
@@ -377,6 +380,7 @@ impl<'a> PeerRequest<'a> {
                 publish::parse_message(kind, channel, payload).map(Self::Publish)
             }
             (b"RSUBS", args) => publish::parse_query(args),
+            (b"RSUMS", [b"SINCE", question]) => Ok(Self::SlotChanges(question)),
             (b"RSUMS", [slots]) => scan::parse_slot_digests(slots, DigestKind::Versions),
             (b"RSUMS", [slots, b"KEYED"]) => scan::parse_slot_digests(slots, DigestKind::Keyed),
             _ => match UPDATE_NAMES.into_iter().find(|known| known.as_bytes() == name) {

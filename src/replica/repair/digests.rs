@@ -1,6 +1,6 @@
 //! The digests of slots, by which two nodes compare what they share.
 
-use crate::peer::{Digest, DigestScope, DigestState, PeerReply};
+use crate::peer::{Digest, DigestScope, DigestState, KeyStates, PeerReply, SlotAnswer, SlotQuestion};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::SlotDigest;
@@ -34,6 +34,25 @@ impl Replica {
     pub(crate) fn slot_digests(&self, slots: &[Slot], kind: DigestKind, now: UnixMs) -> PeerReply {
         let flush_markers = self.store.flush_markers();
         PeerReply::Digests { flush_markers, digests: self.digests_of(slots, kind, now).collect() }
+    }
+
+    /// Answers a [`SlotQuestion`]. The present records of its keys count as read, since WAIT relies on them.
+    pub(crate) fn slot_changes(&self, question: &[u8], now: UnixMs) -> PeerReply {
+        let Some(SlotQuestion { slot, since, mut room, keys }) = SlotQuestion::decode(question) else {
+            return PeerReply::Refused("ERR the question about a slot is malformed".to_owned());
+        };
+        if self.syncing.contains(slot) {
+            return PeerReply::Syncing;
+        }
+        let flush_marker = self.store.flush_markers().started.newest();
+        let earlier = self.store.earlier_slot(slot, since, &keys);
+        let states = keys.iter().zip(earlier.states);
+        let states =
+            states.map(|(key, earlier)| KeyStates { earlier, present: self.checked_state(slot, key, false, now) });
+        let mut further_keys = earlier.changed_keys;
+        further_keys.retain(|key| room.checked_sub(SlotQuestion::bytes_of(key)).map(|left| room = left).is_some());
+        let (position, rest) = (earlier.position, earlier.rest);
+        PeerReply::Text(SlotAnswer { flush_marker, position, rest, states: states.collect(), further_keys }.encode())
     }
 
     /// The digest of each slot; one that is still syncing has none.

@@ -8,5 +8,6 @@ pub(super) mod entry_buffer;
 pub(super) mod feed;
 pub(super) mod journal;
 pub(super) mod observers;
+pub(super) mod recent;
 pub(super) mod replay;
 pub(super) mod watched_keys;

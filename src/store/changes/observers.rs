@@ -1,4 +1,4 @@
-//! The observers of changes of keys: the journal, feeds, captures, clients of any node that track or watch keys, and subscribers to expiries and evictions.
+//! The observers of changes of keys: the journal, feeds, captures, WAIT, clients of any node that track or watch keys, and subscribers to expiries and evictions.
 //!
 //! One word says whether there is any of them, so a write without observers costs one branch.
 
@@ -7,7 +7,9 @@ mod removals;
 use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -15,6 +17,7 @@ use tokio::time::Instant;
 use super::capture::{Captures, OpenCaptures};
 use super::change::{Cause, Change};
 use super::feed::ChangedKeys;
+use super::recent::RecentChanges;
 use super::watched_keys::{WatchedKeys, watch_hash};
 use crate::config::EventClasses;
 use crate::pubsub::{KeyEvent, KeyState, Tracker, Tracking, Watchers};
@@ -22,6 +25,7 @@ use crate::ring::{NodeNumber, Slot};
 use crate::store::writes::commit::CommitRules;
 use crate::store::{DroppedRecords, LocalKvStore, StoredRecord};
 use crate::value::fingerprint::fingerprint;
+use crate::version::Base;
 
 use removals::Removals;
 
@@ -33,7 +37,8 @@ const WATCHERS: usize = 8;
 const CAPTURES: usize = 16;
 const SNAPSHOTS: usize = 32;
 const WATCHED_KEYS: usize = 64;
-const TRACKER: usize = 128;
+const RECENT_CHANGES: usize = 128;
+const TRACKER: usize = 256;
 
 /// The observers of a store.
 #[derive(Default)]
@@ -43,6 +48,8 @@ pub struct Observers {
     feeds: RwLock<Vec<Arc<ChangedKeys>>>,
     /// Where they are noted for backups, exports and indexes.
     captures: Captures,
+    /// Where they are noted for WAIT.
+    recent_changes: RecentChanges,
     /// The clients that track keys.
     pub tracking: Tracking,
     /// The other nodes whose clients do.
@@ -118,6 +125,17 @@ impl Observers {
     fn note_for_feeds(&self, key: &[u8]) {
         let slot = Slot::of_key(key);
         self.feeds.read().iter().for_each(|feed| feed.note(slot, key));
+    }
+
+    /// The present position in the log of a slot, and what keys held before each change from the position `since` on. The slot is
+    /// logged from now on. The caller holds its lock, which makes writers see this.
+    pub(in crate::store) fn recent_changes(&self, slot: Slot, since: Option<u64>) -> (u64, Vec<(Bytes, Base)>) {
+        self.recent_changes.read(slot, since, || _ = self.present.fetch_or(RECENT_CHANGES, Ordering::SeqCst))
+    }
+
+    /// Stops logging the slots whose changes nobody has asked for within `idle_max`.
+    pub(crate) fn end_recent_changes(&self, idle_max: Duration, now: Instant) {
+        self.recent_changes.end_idle(idle_max, now, || _ = self.present.fetch_and(!RECENT_CHANGES, Ordering::SeqCst));
     }
 
     /// Starts tracking for a client, or changes its options. The lock of each slot that it reads afterwards makes
@@ -226,6 +244,9 @@ impl CommitRules {
         }
         if !self.is_replicated() && matches!(change, Change::Write { .. }) {
             observers.note_for_watches(change.key());
+        }
+        if present & RECENT_CHANGES != 0 && self.is_replicated() {
+            observers.recent_changes.note(change);
         }
         if present & CAPTURES != 0 {
             observers.captures.note(change);

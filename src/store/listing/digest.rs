@@ -3,16 +3,20 @@
 //! A digest does not count expired records, so they are removed first. Millions may expire together, and then requests
 //! for digests remove only some, however many of them arrive at once. They report the other slots as busy until the sweep has been there.
 
+use std::collections::hash_map::Entry;
+
 use bytes::Bytes;
+use foldhash::{HashMap, HashSet};
 
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
+use crate::store::changes::recent::state_of;
 use crate::store::records::record::StoredRecord;
 use crate::store::records::segments::{ExpiryPass, position_of};
 use crate::store::records::slot_records::Page;
 use crate::store::records::slot_table::SlotTable;
 use crate::time::UnixMs;
-use crate::version::{DigestKind, Hlc, Version};
+use crate::version::{Base, DigestKind, Hlc, Version};
 
 /// Records that are checked for expiry, on average for each slot whose digest is requested: some milliseconds for all slots.
 const EXPIRY_RECORDS_PER_DIGEST: usize = 2;
@@ -59,6 +63,18 @@ pub struct RecordPage {
     pub next: Option<u32>,
 }
 
+/// A slot as it was at a position of its log of changes.
+pub(crate) struct EarlierSlot {
+    /// The present position.
+    pub(crate) position: u64,
+    /// What the keys held that were asked for.
+    pub(crate) states: Vec<Base>,
+    /// The digest of all other keys.
+    pub(crate) rest: u64,
+    /// Those of the other keys that have changed since, in the order of their first changes.
+    pub(crate) changed_keys: Vec<Bytes>,
+}
+
 impl LocalKvStore {
     /// The digests of some slots at `now`.
     #[inline]
@@ -96,6 +112,39 @@ impl LocalKvStore {
             let unfinished = self.expire(table, ExpiryPass::new(now), budget, context);
             SlotDigest { sum: table.digest(slot, kind), is_busy: unfinished.is_some() || !table.pending.is_empty() }
         })
+    }
+
+    /// How a slot was at the position `since` of an earlier call, or is now. No key may be named twice.
+    pub(crate) fn earlier_slot(&self, slot: Slot, since: Option<u64>, keys: &[&[u8]]) -> EarlierSlot {
+        let table = self.slots[slot.as_usize()].lock();
+        let (position, changes) = self.observers().recent_changes(slot, since);
+        let present = |key: &[u8]| state_of(table.newest(self.hashed(key)));
+        let (mut sum, mut live_keys) = (table.stats.digest, table.records.live_keys());
+        let mut replace = |key: &[u8], state: Base| {
+            let term = |state: Base| if state.is_live { state.version.hash64() } else { 0 };
+            let present = present(key);
+            sum = sum.wrapping_sub(term(present)).wrapping_add(term(state));
+            if present.is_live != state.is_live {
+                live_keys.toggle(key);
+            }
+        };
+        let named: HashSet<&[u8]> = keys.iter().copied().collect();
+        let mut earlier = HashMap::<&[u8], Base>::default();
+        let mut changed_keys = Vec::new();
+        for (key, before) in &changes {
+            if let Entry::Vacant(first) = earlier.entry(key) {
+                first.insert(*before);
+                if !named.contains(&**key) {
+                    replace(key, *before);
+                    changed_keys.push(key.clone());
+                }
+            }
+        }
+        for key in keys {
+            replace(key, Base::default());
+        }
+        let states = keys.iter().map(|key| earlier.get(key).copied().unwrap_or_else(|| present(key))).collect();
+        EarlierSlot { position, states, rest: sum.wrapping_add(live_keys.get().into()), changed_keys }
     }
 
     /// A page of a slot's records, tombstones included, from the position `from` on (0 is the beginning). This does not

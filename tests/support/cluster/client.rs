@@ -79,6 +79,11 @@ impl Client {
         replies
     }
 
+    /// Sends commands in one piece, and returns the reply to the last one.
+    pub(crate) async fn last_reply(&mut self, commands: &[&str]) -> String {
+        self.pipeline(commands).await.pop().flatten().expect("the session goes on")
+    }
+
     pub(crate) async fn call(&mut self, command: &str) -> ClientReply {
         self.send(&[command]);
         ClientReply::of(self.reply().await)

@@ -96,9 +96,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RPick, "rpick", 4, "Returns a random key of those that this node counts among the given nodes.")
         .flags(READ)
         .arguments(&[Argument::integer("slot-draw"), Argument::integer("key-draw"), Argument::string("nodes")]),
-    command(CommandId::RSums, "rsums", -2, "Returns the digests of some slots that this node keeps.")
-        .flags(READ)
-        .arguments(&[Argument::string("slots"), Argument::string("kind").optional()]),
+    command(
+        CommandId::RSums,
+        "rsums",
+        -2,
+        "Returns the digests of some slots that this node keeps, or the recent changes of one.",
+    )
+    .flags(READ)
+    .arguments(&[Argument::string("slots"), Argument::string("kind").optional()]),
     command(CommandId::RPublish, "rpublish", 4, "Delivers a message to the subscribers of this node.")
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[Argument::string("kind"), Argument::string("channel"), Argument::string("message")]),
