@@ -37,6 +37,7 @@ use crate::topology::Quorum;
 use crate::version::Version;
 
 use cluster::idle_nodes::IdleNodes;
+use cluster::relayed_questions::RelayedQuestions;
 use ledger::delivered::Delivered;
 use ledger::peer_floors::PeerFloors;
 use operation::Completion;
@@ -51,7 +52,9 @@ use writes::write_group::WriteGroup;
 
 pub use batch::PendingBatch;
 pub(crate) use claims::serve as serve_claim;
+pub(crate) use cluster::all_nodes::{AllNodes, NoAnswer};
 pub use cluster::publish::PendingPublish;
+pub(crate) use cluster::publish::{Incomplete, SlowNodes};
 pub use cluster::scan_pages::{ScanRange, ScannedKeys};
 pub(crate) use deadline::Deadline;
 pub use error::QuorumError;
@@ -96,6 +99,7 @@ pub struct ConsistentHashingKvStore {
     read_sampler: ReadSampler,
     /// Nodes that have no subscribers, so that messages need not be sent to them.
     idle_nodes: IdleNodes,
+    relayed_questions: RelayedQuestions,
     indeterminate_keys: IndeterminateKeys,
     /// The updates of this node's clients that have no final result yet.
     open_updates: Mutex<InFlightWrites>,
@@ -123,6 +127,7 @@ impl ConsistentHashingKvStore {
             claims: claims::Claims::default(),
             forwarded: AtomicU64::new(0),
             idle_nodes: IdleNodes::new(config.nodes.len()),
+            relayed_questions: RelayedQuestions::default(),
             indeterminate_keys: IndeterminateKeys::default(),
             open_updates: Mutex::default(),
             peer_floors: PeerFloors::default(),

@@ -89,8 +89,8 @@ pub(crate) use messages::server::LinkReport;
 pub use messages::server::claimed_keys::KeyEncoding;
 pub(crate) use messages::server::claimed_keys::{ClaimedKeys, KeyHash};
 pub use messages::server::{
-    BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, ScriptRequest,
-    ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,
+    BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, RelayRequest,
+    ScriptRequest, ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,
 };
 pub(crate) use messages::slot_changes::{KeyStates, SlotAnswer, SlotQuestion};
 pub(crate) use messages::slot_overview::{SlotContent, SlotOverview};

@@ -11,6 +11,10 @@
 //!
 //! Each use of [`Release::V0_6`] is a place where a node of 0.5.0 is treated differently.
 //!
+//! It passes no questions on, and does not count the receivers of a message that it passes on (`coordinator/cluster/all_nodes.rs`).
+//! WAIT can compare its slots only by their digests (`coordinator/cluster/holders.rs`).
+//! It finds the node of a cursor only in a long id (`command/services/search/cursor_ids.rs`).
+//!
 //! # What 0.5.0 may still send
 //!
 //! A node of 0.5.0 keeps to the forms of 0.4.0 while it remembers a member of that release, even one that is down. So this release reads two

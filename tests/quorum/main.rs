@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod all_nodes;
 mod backlog;
 mod client_quorums;
 mod clocks;

@@ -60,16 +60,20 @@ async fn without_its_quorum_a_write_is_refused_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_hangs_holds_up_a_publisher_for_a_quarter_of_the_timeout() {
+async fn a_node_that_hangs_holds_up_a_publisher_once_and_no_subscriber() {
     let cluster = three().start().await;
     let mut subscribers = [0, 1, 2].map(|node| cluster.connect(node));
     for subscriber in &mut subscribers {
         subscriber.call("SUBSCRIBE news").await;
     }
     cluster.network.freeze(index(2));
-    let began = Instant::now();
-    assert_eq!(cluster.call(0, "PUBLISH news text").await, ClientReply::value(":2"));
-    assert!(began.elapsed() <= cluster.config.request_timeout() / 4, "{:?}", began.elapsed());
+    let (began, mut publisher) = (Instant::now(), cluster.connect(0));
+    publisher.send(&["PUBLISH news text"]);
+    assert!(subscribers[1].reply().await.unwrap().ends_with("text"));
+    assert!(began.elapsed() <= cluster.config.request_timeout() / 10, "{:?}", began.elapsed());
+    assert_eq!(publisher.reply().await.unwrap(), ":2");
+    assert_eq!(publisher.last_reply(&["PUBLISH news text"]).await, ":2");
+    assert!(began.elapsed() <= cluster.config.request_timeout(), "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

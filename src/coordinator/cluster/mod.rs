@@ -1,11 +1,13 @@
 //! Commands about the whole cluster: SCAN, RANDOMKEY, DBSIZE, FLUSHALL, WAIT and PUBLISH.
 
+pub(super) mod all_nodes;
 mod cluster_wide;
 mod holders;
 pub(super) mod idle_nodes;
 mod listing_attempts;
 pub(super) mod publish;
 mod random_key;
+pub(super) mod relayed_questions;
 mod scan;
 pub(super) mod scan_pages;
 mod wait;

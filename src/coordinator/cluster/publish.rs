@@ -4,8 +4,9 @@
 //! earlier write of this node when it delivers the message. Behind a broken link, a node gets it through a third one.
 //! A node that none can reach misses it: messages are not stored.
 //!
-//! A publisher learns how many subscribers have got the message, from the nodes that answer soon; a hung one
-//! delays it only until it is known to be suspect. A slow one is not waited for: it reports its numbers of subscribers.
+//! The reply to PUBLISH is a count, and programs take 0 for proof that nobody listens. So it waits as all counts do (`all_nodes.rs`).
+//! Only the publisher waits: the message has left by then. A node that hangs costs it one timeout in all. A slow one would cost
+//! it something with each message, so that one reports its numbers of subscribers instead.
 
 mod removals;
 
@@ -14,18 +15,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
+use super::all_nodes::{AllNodes, Attempt, NoAnswer, Relayed, encode_message};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
 use crate::node::Departure;
-use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, Release, ServerRequest};
+use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, ServerRequest};
 use crate::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
 use crate::replica::FanOut;
 use crate::ring::{NodeNumber, Slot};
-
-/// How long to wait for other nodes' subscribers to be counted, as a fraction of `request_timeout`.
-const ANSWER_DIVISOR: u32 = 4;
 
 /// How long a message waits for earlier updates to reach all replicas. Others may go on changing the same slots, so that
 /// they never become equal.
@@ -37,23 +36,37 @@ pub struct PendingPublish {
     /// The subscribers of this node and of slow ones.
     known: u64,
     sent_at: Instant,
-    /// Set if it waits for this node's disk. The patience begins after that.
-    departure: Option<Departure>,
     exchanges: SmallVec<[(NodeNumber, Exchange); 2]>,
-    /// How long to wait for the other nodes. `None`: as long as it takes, which is bounded by the links.
-    patience: Option<Duration>,
+    /// For the nodes behind broken links.
+    relayed: Vec<Relayed>,
+}
+
+/// How the subscribers of slow nodes are found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SlowNodes {
+    /// They are asked as all others are. A lock may depend on the newest subscription.
+    Asked,
+    /// By their reports, as for PUBLISH.
+    Reported,
+}
+
+/// Why the subscriptions of a node are not known.
+pub(crate) enum Incomplete {
+    /// The node with this name has too many that match.
+    TooMany(String),
+    NoAnswer(NoAnswer),
 }
 
 impl PendingPublish {
     /// How many subscribers have got the message, if no other node has to be waited for.
     #[must_use]
     pub fn known_count(&self) -> Option<u64> {
-        self.exchanges.is_empty().then_some(self.known)
+        (self.exchanges.is_empty() && self.relayed.is_empty()).then_some(self.known)
     }
 }
 
 impl ConsistentHashingKvStore {
-    /// Publishes a message. Returns how many subscribers have got it, on all nodes that answer in time.
+    /// Publishes a message. Returns how many subscribers have got it, on all nodes that are not down.
     pub async fn publish(&self, message: Message<'_>) -> u64 {
         self.count_receivers(self.start_publish(message)).await
     }
@@ -62,11 +75,7 @@ impl ConsistentHashingKvStore {
     /// the other arrive in that order, also if nobody waits for the first.
     #[must_use]
     pub fn start_publish(&self, message: Message<'_>) -> PendingPublish {
-        let mut pending = self.start_publish_by(message, &|node, request| self.send_after_disk(node, request));
-        if !pending.exchanges.is_empty() {
-            pending.departure = self.node.persistence.outbox.departure();
-        }
-        pending
+        self.start_publish_by(message, &|node, request| self.send_after_disk(node, request))
     }
 
     /// The same for a client whose earlier writes and messages have all passed that wait. It is sent before this returns.
@@ -91,49 +100,52 @@ impl ConsistentHashingKvStore {
     ) -> PendingPublish {
         let sent_at = Instant::now();
         let is_large = message.payload.len() >= LARGE_BULK_BYTES;
-        let patience = (!is_large).then(|| self.replica.config.request_timeout() / ANSWER_DIVISOR);
-        let mut pending = PendingPublish { known: 0, sent_at, departure: None, exchanges: SmallVec::new(), patience };
+        let mut pending = PendingPublish { known: 0, sent_at, exchanges: SmallVec::new(), relayed: Vec::new() };
         let mut encoded = None;
         for node in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
             if self.peers.link_state(node) == LinkState::Down {
-                self.relay(node, message, send);
+                pending.relayed.extend(self.relay(node, message, send));
                 continue;
             }
             if self.idle_nodes.contains(node, sent_at) {
                 continue;
             }
-            let request = encoded.get_or_insert_with(|| encode(message, None));
+            let request = encoded.get_or_insert_with(|| encode_message(message, PeerRequest::Publish));
             let exchange = send(node, request.clone());
             if !is_large && let Some(there) = self.reported_by_slow_node(node, |counts| Some(counts.receivers(message)))
             {
                 pending.known += there as u64;
-            } else if is_large || self.peers.health(node) == Health::Alive {
+            } else {
                 pending.exchanges.push((node, exchange));
-                if self.has_publish_backlog(node) {
-                    pending.patience = None;
-                }
             }
         }
         pending.known += self.node.subscriptions.deliver(message);
         pending
     }
 
-    /// Has a third node pass a message on to `node`, if the link to that is broken. Its subscribers are not counted.
+    /// Has a third node pass a message on to `node`, if the link to that is broken. One of 0.5.0 does not count the subscribers.
     #[cold]
-    fn relay(&self, node: NodeNumber, message: Message<'_>, send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange) {
-        let replica = &self.replica;
-        let reaches =
-            |&relay: &NodeNumber| replica.peer_has(relay, Release::V0_5) && !replica.broken_links.contains(relay, node);
-        if replica.broken_links.contains(replica.number, node)
-            && let Some(relay) = self.linked_nodes().find(reaches)
-        {
-            drop(send(relay, encode(message, Some(node))));
+    fn relay(
+        &self,
+        node: NodeNumber,
+        message: Message<'_>,
+        send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange,
+    ) -> Option<Relayed> {
+        let nodes = AllNodes(self);
+        if !nodes.is_behind_broken_link(node) {
+            return None;
         }
+        if let Some(relay) = nodes.relay_to(node) {
+            return Some(nodes.send_through(relay, node, &PeerRequest::Publish(message), |ask| send(relay, ask)));
+        }
+        let relay = self.linked_nodes().find(|&relay| !self.replica.broken_links.contains(relay, node))?;
+        drop(send(relay, encode_message(message, |message| PeerRequest::Server(ServerRequest::Relay(node, message)))));
+        None
     }
 
     /// RRELAY. As any message, it is lost if the link is down.
     pub(crate) fn pass_on(&self, node: NodeNumber, message: Message<'_>) {
-        drop(self.peers.exchange(node, encode(message, None)));
+        drop(self.peers.exchange(node, encode_message(message, PeerRequest::Publish)));
     }
 
     /// Reads the numbers of subscribers at `node`, if it is slow and has reported them.
@@ -168,7 +180,8 @@ impl ConsistentHashingKvStore {
 
     /// Ends when no message so far waits for this node's disk.
     pub(crate) async fn departure_of_messages(&self) {
-        if let Some(departure) = self.node.persistence.outbox.departure() {
+        let departure: Option<Departure> = self.node.persistence.outbox.departure();
+        if let Some(departure) = departure {
             let _is_stopping = departure.await.is_err();
         }
     }
@@ -215,57 +228,62 @@ impl ConsistentHashingKvStore {
         }
     }
 
-    /// Waits until the other nodes have counted the subscribers that got a message, but not for long.
+    /// Waits until each other node has counted the subscribers that got a message, or is down.
     pub async fn count_receivers(&self, pending: PendingPublish) -> u64 {
-        let PendingPublish { known, sent_at, departure, exchanges, patience } = pending;
-        let left_at = match departure {
-            Some(departure) => departure.await.unwrap_or(sent_at),
-            None => sent_at,
-        };
-        let mut count = known;
+        let PendingPublish { known: mut count, sent_at, exchanges, relayed } = pending;
         for (node, exchange) in exchanges {
-            let response = match patience {
-                Some(patience) => timeout_at(left_at + patience, exchange).await.ok(),
-                None => Some(exchange.await),
-            };
-            match response.and_then(|response| response.replies.into_iter().next()) {
+            match exchange.await.replies.pop() {
                 Some(PeerReply::Integer(there)) => count += there,
                 Some(PeerReply::Missing) => self.idle_nodes.insert(node, sent_at),
-                // It has not got the message, or has answered too late to be counted.
+                // The message may be lost with the connection. It is not sent again, since it must not arrive twice.
                 Some(_) | None => {}
+            }
+        }
+        for question in relayed {
+            if let Attempt::Answered(PeerReply::Integer(there)) = Box::pin(AllNodes(self).answer_to(question)).await {
+                count += there;
             }
         }
         count
     }
 
-    /// The names that `query` selects, with their numbers of subscribers on all nodes that answer in time.
+    /// The names that `query` selects, with their numbers of subscribers on all nodes that are not down.
     ///
     /// # Errors
-    /// The name of a node that has too many of them.
+    /// The name of a node that has too many of them, or that runs and does not answer.
     pub async fn find_subscriptions(&self, query: SubscriptionQuery<'_>) -> Result<BTreeMap<Bytes, u64>, String> {
-        let deadline = Instant::now() + self.replica.config.request_timeout() / ANSWER_DIVISOR;
-        let message = PeerMessage::from(PeerRequest::Subscriptions(query.clone()));
+        let found = self.subscriptions_of_all(query, SlowNodes::Asked).await;
+        found.map_err(|(Incomplete::TooMany(node) | Incomplete::NoAnswer(NoAnswer(node)))| node)
+    }
+
+    /// As [`Self::find_subscriptions`], with the reason for a failure.
+    pub(crate) async fn subscriptions_of_all(
+        &self,
+        query: SubscriptionQuery<'_>,
+        slow_nodes: SlowNodes,
+    ) -> Result<BTreeMap<Bytes, u64>, Incomplete> {
+        let too_many = |node| Incomplete::TooMany(self.name(node).to_owned());
         let mut found = BTreeMap::new();
         let mut add = |names: Vec<SubscriberCount>| {
             for (name, count) in names {
                 *found.entry(name).or_default() += count;
             }
         };
-        let mut exchanges = Vec::new();
-        for node in self.linked_nodes().filter(|&node| !self.idle_nodes.contains(node, Instant::now())) {
-            match self.reported_by_slow_node(node, |counts| counts.find(&query)) {
-                Some(names) => add(names),
-                None => exchanges.push((node, self.peers.exchange(node, message.clone().repeatable()))),
+        add(self.node.subscriptions.find(&query).ok_or_else(|| too_many(self.replica.number))?);
+        let mut asked = Vec::new();
+        for node in AllNodes(self).others().filter(|&node| !self.idle_nodes.contains(node, Instant::now())) {
+            if slow_nodes == SlowNodes::Reported
+                && let Some(names) = self.reported_by_slow_node(node, |counts| counts.find(&query))
+            {
+                add(names);
+            } else {
+                asked.push(node);
             }
         }
-        add(self.node.subscriptions.find(&query).ok_or_else(|| self.name(self.replica.number).to_owned())?);
-        for (node, exchange) in exchanges {
-            let Ok(response) = timeout_at(deadline, exchange).await else { continue };
-            match response.replies.into_iter().next() {
-                Some(PeerReply::Subscribers(names)) => add(names),
-                Some(_) => return Err(self.name(node).to_owned()),
-                None => {}
-            }
+        let request = PeerRequest::Subscriptions(query);
+        for (node, reply) in AllNodes(self).ask_some(asked, &request).await.map_err(Incomplete::NoAnswer)? {
+            let PeerReply::Subscribers(names) = reply else { return Err(too_many(node)) };
+            add(names);
         }
         Ok(found)
     }
@@ -280,21 +298,4 @@ impl ConsistentHashingKvStore {
 pub(in crate::coordinator) fn are_large(messages: &[OwnedMessage]) -> bool {
     let bytes = |message: Message<'_>| size_of::<OwnedMessage>() + message.channel.len() + message.payload.len();
     messages.iter().map(OwnedMessage::as_message).map(bytes).sum::<usize>() >= LARGE_BULK_BYTES
-}
-
-/// The request that delivers a message, or that has it passed on to a node.
-fn encode(message: Message<'_>, relay_to: Option<NodeNumber>) -> PeerMessage {
-    let request = |message| match relay_to {
-        Some(node) => PeerRequest::Server(ServerRequest::Relay(node, message)),
-        None => PeerRequest::Publish(message),
-    };
-    let mut encoded = PeerMessage::new();
-    if message.payload.len() < LARGE_BULK_BYTES {
-        encoded.push(&request(message));
-    } else {
-        let payload = Bytes::copy_from_slice(message.payload);
-        encoded.push_with_args(&request(Message { payload: b"", ..message }), &[payload]);
-    }
-    encoded.keep_publish_order();
-    encoded
 }

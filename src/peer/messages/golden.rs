@@ -32,6 +32,7 @@ pub(crate) const PUBSUB: &str = include_str!("../../../tests/golden/pubsub.txt")
 pub(crate) const FORWARDED: &str = include_str!("../../../tests/golden/forwarded.txt");
 pub(crate) const LINKS: &str = include_str!("../../../tests/golden/links.txt");
 pub(crate) const SLOT_CHANGES: &str = include_str!("../../../tests/golden/slot-changes.txt");
+pub(crate) const RELAYS: &str = include_str!("../../../tests/golden/relays.txt");
 pub(crate) const SETTINGS: &str = include_str!("../../../tests/golden/settings.txt");
 pub(crate) const DISK: &str = include_str!("../../../tests/golden/disk.txt");
 pub(crate) const SERVER: &str = include_str!("../../../tests/golden/server.txt");

@@ -67,15 +67,30 @@ fn blocked_clients_and_subscribers_are_served_behind_a_one_way_link() {
 
     observer.ask(&["SUBSCRIBE", "news"]);
     let subscriber = thread::spawn(move || (observer.reply(), observer));
-    wait_until("messages are passed on", || {
-        assert_eq!(producer.ask(&["PUBLISH", "news", "probe"]), Reply::Integer(0));
-        subscriber.is_finished()
-    });
+    wait_until("messages are passed on", || producer.ask(&["PUBLISH", "news", "probe"]) == Reply::Integer(1));
     let (probe, mut subscriber) = subscriber.join().unwrap();
     let payloads = ["x".repeat(2 << 20), "last".to_owned()];
     for payload in &payloads {
-        producer.ask(&["PUBLISH", "news", payload]);
+        assert_eq!(producer.ask(&["PUBLISH", "news", payload]), Reply::Integer(1));
     }
     let received = std::iter::repeat_with(|| subscriber.reply()).filter(|reply| *reply != probe).take(2);
     assert!(received.eq(payloads.map(|payload| Reply::Array(["message", "news", &payload].map(Reply::bulk).into()))));
+}
+
+#[test]
+fn the_clients_behind_a_broken_link_are_listed_unblocked_and_closed() {
+    let layout = Layout { has_proxies: true, server: "client_view = \"single\"".into(), ..Layout::of(3) };
+    let cluster = Cluster::start(&layout);
+    let (mut asker, mut worker) = (cluster.node(0).client(), cluster.node(1).client());
+    let Reply::Integer(id) = worker.ask(&["CLIENT", "ID"]) else { panic!("no id") };
+    worker.send(command(&["BRPOP", "jobs", "0"]));
+    cluster.links.as_ref().unwrap().cut(0, 1);
+    wait_until("the link is down", || asker.ask(&["INFO", "ring"]).text().contains("health=down"));
+
+    let id = id.to_string();
+    assert!(asker.ask(&["CLIENT", "LIST"]).text().contains(&format!("id={id} ")));
+    assert_eq!(asker.ask(&["CLIENT", "UNBLOCK", &id]), Reply::Integer(1));
+    worker.reply();
+    assert_eq!(asker.ask(&["CLIENT", "KILL", "ID", &id]), Reply::Integer(1));
+    assert!(worker.is_closed());
 }

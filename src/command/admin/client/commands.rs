@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
@@ -19,7 +20,7 @@ use crate::peer::ClientsRequest;
 
 use super::filter::{Filter, Purpose};
 use super::registry::{Client, ClientInfo};
-use super::view::Forwarded;
+use super::view::{kill_at_others, lines_of_others};
 
 /// CLIENT ID: the connection's number in the cluster.
 pub(crate) fn id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -68,11 +69,16 @@ pub(crate) fn list(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         return Ok(reply_client_lines(context, &clients));
     }
     let own = client_lines(context, &clients);
-    let others = Forwarded::send(context.server, ClientsRequest::List(args));
-    Ok(Flow::defer(move |DeferredContext { state, batch, .. }| {
+    let filter: Vec<_> = args.into_iter().map(Bytes::copy_from_slice).collect();
+    Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         infallible(async move {
-            let lines = [own.into_bytes(), others.lines().await].concat();
-            reply::verbatim(&mut batch.out, state.protocol, &VerbatimStringFormat::Text, &lines);
+            match lines_of_others(server, &filter).await {
+                Ok(others) => {
+                    let lines = [own.into_bytes(), others].concat();
+                    reply::verbatim(&mut batch.out, state.protocol, &VerbatimStringFormat::Text, &lines);
+                }
+                Err(error) => reply::error(&mut batch.out, &error.to_string()),
+            }
         })
     }))
 }
@@ -91,10 +97,13 @@ pub(crate) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         write_reply(killed.count, &mut context.batch.out);
         return Ok(killed.flow());
     }
-    let others = Forwarded::send(context.server, ClientsRequest::Kill(args));
-    Ok(Flow::defer(move |DeferredContext { client, batch, .. }| {
+    let filter: Vec<_> = args.into_iter().map(Bytes::copy_from_slice).collect();
+    Ok(Flow::defer(move |DeferredContext { server, client, batch, .. }| {
         infallible(async move {
-            write_reply(killed.count + others.count().await, &mut batch.out);
+            match kill_at_others(server, &filter).await {
+                Ok(others) => write_reply(killed.count + others, &mut batch.out),
+                Err(error) => reply::error(&mut batch.out, &error.to_string()),
+            }
             if killed.includes_self {
                 client.kill_token.kill();
             }

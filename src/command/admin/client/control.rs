@@ -9,6 +9,7 @@ use crate::command::catalog::frame::{integer, map};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::request::context::{Context, Flow};
+use crate::command::request::deferred::{DeferredContext, infallible};
 use crate::command::services::blocking::Unblock;
 use crate::command::services::pubsub::output::write_messages;
 use crate::config::QuorumErrors;
@@ -17,7 +18,7 @@ use crate::topology::Quorum;
 
 use super::pause::PauseScope;
 use super::state::ReplyMode;
-use super::view::{Forwarded, remote_node};
+use super::view::{count_at, other_owner};
 
 /// CLIENT REPLY: begins a new batch, because the replies of a batch are either all sent or all dropped.
 pub(crate) fn reply_mode(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -78,15 +79,17 @@ pub(crate) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         _ => return Err(CommandError::subcommand_syntax(b"UNBLOCK", "CLIENT")),
     };
     let client = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?.cast_unsigned();
-    let Some(node) = remote_node(context, client) else {
+    let Some(node) = other_owner(context, client) else {
         return Ok(context.integer(context.server.clients.blocked.unblock(client, how).into()));
     };
     let request = ClientsRequest::Unblock { client, with_error: matches!(how, Unblock::Error) };
-    let forwarded = Forwarded::send_to(context.server, std::iter::once(node), request);
-    Ok(Flow::task(async move {
-        let mut out = Vec::new();
-        reply::count(&mut out, forwarded.count().await);
-        out
+    Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+        infallible(async move {
+            match count_at(server, vec![node], request).await {
+                Ok(count) => reply::count(&mut batch.out, count),
+                Err(error) => reply::error(&mut batch.out, &error.to_string()),
+            }
+        })
     }))
 }
 

@@ -1,15 +1,17 @@
 //! The client view of a connection, and what the view `single` means for commands on other clients.
 //!
 //! Behind a balancer a client does not know its node, so in that view CLIENT LIST and KILL cover all nodes. They are passed
-//! on as `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Nodes that do not answer
+//! on as `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Only nodes that are down
 //! are left out. `RCLIENTS UNBLOCK argument..` goes only to the node that the id belongs to.
+
+use bytes::Bytes;
 
 use crate::command::errors::CommandError;
 use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::config::ClientView;
-use crate::peer::{ClientsRequest, PeerReply, ServerRequest};
-use crate::replica::{FanOut, Patience};
+use crate::coordinator::{AllNodes, NoAnswer};
+use crate::peer::{ClientsRequest, PeerReply, PeerRequest, ServerRequest};
 use crate::ring::NodeNumber;
 
 use super::registry::node_of;
@@ -31,39 +33,40 @@ pub(crate) fn view(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// The other node at which the connection can reach the client with this id, if there is one.
 pub(super) fn remote_node(context: &Context<'_>, id: u64) -> Option<NodeNumber> {
-    let owner = node_of(id).filter(|_| context.state.view == ClientView::Single)?;
+    let owner = other_owner(context, id)?;
     context.server.coordinator.linked_nodes().find(|&node| node == owner)
 }
 
-/// A subcommand of CLIENT that was sent to other nodes.
-pub(super) struct Forwarded(FanOut);
+/// The other node that has given this id to a client, if the connection's view covers it.
+pub(super) fn other_owner(context: &Context<'_>, id: u64) -> Option<NodeNumber> {
+    let owner = node_of(id).filter(|_| context.state.view == ClientView::Single)?;
+    AllNodes(&context.server.coordinator).others().find(|&node| node == owner)
+}
 
-impl Forwarded {
-    pub(super) fn send(server: &Server, request: ClientsRequest<'_>) -> Self {
-        Self::send_to(server, server.coordinator.linked_nodes(), request)
-    }
+/// The lines of CLIENT LIST at the other nodes.
+pub(super) async fn lines_of_others(server: &Server, filter: &[Bytes]) -> Result<Vec<u8>, NoAnswer> {
+    let request = PeerRequest::Server(ServerRequest::Clients(ClientsRequest::List(words(filter))));
+    let replies = AllNodes(&server.coordinator).ask(&request).await?.into_iter();
+    let texts = replies.filter_map(|(_, reply)| if let PeerReply::Text(text) = reply { Some(text) } else { None });
+    Ok(texts.collect::<Vec<_>>().concat())
+}
 
-    pub(super) fn send_to(
-        server: &Server,
-        nodes: impl Iterator<Item = NodeNumber>,
-        request: ClientsRequest<'_>,
-    ) -> Self {
-        Self(FanOut::to_all(&*server.coordinator.peers, nodes, &ServerRequest::Clients(request).into()))
-    }
+/// Has the other nodes close the clients that match, and counts these.
+pub(super) async fn kill_at_others(server: &Server, filter: &[Bytes]) -> Result<u64, NoAnswer> {
+    count_at(server, AllNodes(&server.coordinator).others().collect(), ClientsRequest::Kill(words(filter))).await
+}
 
-    /// The other nodes' lines.
-    pub(super) async fn lines(self) -> Vec<u8> {
-        let texts =
-            self.replies().await.filter_map(|reply| if let PeerReply::Text(text) = reply { Some(text) } else { None });
-        texts.collect::<Vec<_>>().concat()
-    }
+/// How many clients these nodes have closed or unblocked.
+pub(super) async fn count_at(
+    server: &Server,
+    nodes: Vec<NodeNumber>,
+    request: ClientsRequest<'_>,
+) -> Result<u64, NoAnswer> {
+    let request = PeerRequest::Server(ServerRequest::Clients(request));
+    let replies = AllNodes(&server.coordinator).ask_some(nodes, &request).await?;
+    Ok(replies.into_iter().map(|(_, reply)| if let PeerReply::Integer(count) = reply { count } else { 0 }).sum())
+}
 
-    /// How many clients the other nodes have closed or unblocked.
-    pub(super) async fn count(self) -> u64 {
-        self.replies().await.map(|reply| if let PeerReply::Integer(count) = reply { count } else { 0 }).sum()
-    }
-
-    async fn replies(self) -> impl Iterator<Item = PeerReply> {
-        self.0.replies(Patience::UntilDown).await.into_values().flatten()
-    }
+fn words(arguments: &[Bytes]) -> Vec<&[u8]> {
+    arguments.iter().map(|argument| &**argument).collect()
 }

@@ -16,8 +16,7 @@ use crate::command::errors::CommandError;
 use crate::command::request::cold_admission;
 use crate::command::request::context::{Context, Flow};
 use crate::command::services::{blocking, capture, notifications, scripting, search};
-use crate::coordinator::serve_claim;
-use crate::coordinator::serve_ledger;
+use crate::coordinator::{AllNodes, serve_claim, serve_ledger};
 use crate::mutation::{Mutation, is_on};
 use crate::node::Unanswered;
 use crate::node::addresses::Trust;
@@ -139,6 +138,10 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
             return Ok(Flow::Next);
         }
         ServerRequest::Relay(node, message) => server.coordinator.pass_on(node, message),
+        ServerRequest::Relayed(request) => {
+            AllNodes(&server.coordinator).serve(peer, request).encode(&mut context.batch.out);
+            return Ok(Flow::Next);
+        }
         ServerRequest::Info(_) => return info::info(context),
     }
     Ok(context.ok())

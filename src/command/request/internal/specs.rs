@@ -198,15 +198,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RRoom, "rroom", 1, "Returns how many bytes a result may add to the keys of this node.")
         .documented(Group::Internal, "0.5.0", "O(1)")
         .flags(INTERNAL),
-    command(CommandId::RRelay, "rrelay", 5, "Passes a message on to the subscribers of another node.")
-        .documented(Group::Internal, "0.5.0", "O(1)")
-        .flags(INTERNAL)
-        .arguments(&[
-            Argument::integer("node"),
-            Argument::string("kind"),
-            Argument::string("channel"),
-            Argument::string("message"),
-        ]),
+    command(
+        CommandId::RRelay,
+        "rrelay",
+        -4,
+        "Passes a message or a question on to another node, or returns the answer.",
+    )
+    .documented(Group::Internal, "0.5.0", "O(1)")
+    .flags(INTERNAL)
+    .arguments(&[
+        Argument::string("node-or-step"),
+        Argument::string("kind-or-id"),
+        Argument::string("argument").multiple(),
+    ]),
     command(CommandId::RClients, "rclients", -2, "Lists or closes the node's clients, for a client of another node.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::string("filter").optional().multiple()]),

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::request::context::{Context, Flow};
+use crate::coordinator::AllNodes;
 use crate::node::Unanswered;
 use crate::peer::{
     ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ServerRequest, ValueRequest, ZERO_CHUNK,
@@ -86,6 +87,9 @@ fn serve_with_values(
         Ok(PeerRequest::Server(ServerRequest::Relay(node, message))) => {
             context.server.coordinator.pass_on(node, message);
             reply::ok(out);
+        }
+        Ok(PeerRequest::Server(ServerRequest::Relayed(request))) => {
+            AllNodes(&context.server.coordinator).serve(peer, request).encode(out);
         }
         // It might wait for the admission that the request around it holds.
         Ok(PeerRequest::Membership(_)) => reply::error(out, NO_LARGE_VALUES),

@@ -16,7 +16,7 @@ use crate::command::request::batch::RequestBatch;
 use crate::command::request::batch::messages::QueuedMessage;
 use crate::command::request::updates;
 use crate::command::server::Server;
-use crate::coordinator::{Action, ConsistentHashingKvStore, Traits, Transaction, Update};
+use crate::coordinator::{Action, ConsistentHashingKvStore, SlowNodes, Traits, Transaction, Update};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::UpdateResult;
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
@@ -148,7 +148,7 @@ pub(in crate::command) async fn wait_for_earlier_updates(
 }
 
 /// The subscribers of each message, at all nodes. There are no numbers if those of the proposer have to do: no other node can be
-/// reached, or one has more patterns than it lists.
+/// reached, or one does not answer or has more patterns than it lists.
 pub(in crate::command) async fn count_subscribers(
     coordinator: &ConsistentHashingKvStore,
     messages: &[Message<'_>],
@@ -162,15 +162,14 @@ pub(in crate::command) async fn count_subscribers(
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
-        coordinator
-            .find_subscriptions(SubscriptionQuery { kind, filter: NameFilter::Names(Vec::from_iter(names)) })
-            .await
+        let query = SubscriptionQuery { kind, filter: NameFilter::Names(Vec::from_iter(names)) };
+        coordinator.subscriptions_of_all(query, SlowNodes::Reported).await
     };
     let patterns = SubscriptionQuery { kind: SubscriptionKind::Pattern, filter: NameFilter::Any };
     let (Ok(channels), Ok(shard_channels), Ok(patterns)) = tokio::join!(
         named(SubscriptionKind::Channel, false),
         named(SubscriptionKind::ShardChannel, true),
-        coordinator.find_subscriptions(patterns)
+        coordinator.subscriptions_of_all(patterns, SlowNodes::Reported)
     ) else {
         return Vec::new();
     };

@@ -13,6 +13,7 @@ use crate::command::request::context::{Context, Flow};
 use crate::command::request::deferred::DeferredContext;
 use crate::command::server::Server;
 use crate::config::ClientView;
+use crate::coordinator::{Incomplete, SlowNodes};
 use crate::pubsub::{NameFilter, SubscriptionKind, SubscriptionQuery};
 
 /// A query of PUBSUB.
@@ -65,7 +66,7 @@ pub(in crate::command) async fn count_subscribers(
         for at in of_kind {
             replies[at] = match &found {
                 Ok(found) => reply_with_counts(&commands[at].1, found).into(),
-                Err(node) => CommandError::TooManyChannels(node.clone()).into(),
+                Err(error) => error.clone().into(),
             };
         }
     }
@@ -82,25 +83,34 @@ fn reply_with_counts(names: &[Bytes], found: &BTreeMap<Bytes, u64>) -> Bytes {
     out.into()
 }
 
-/// The names that a client with this view finds, with their numbers of subscribers; or else a node that has too many.
+/// The names that a client with this view finds, with their numbers of subscribers.
 async fn find(
     server: &Server,
     view: ClientView,
     wanted: SubscriptionQuery<'_>,
-) -> Result<BTreeMap<Bytes, u64>, String> {
+) -> Result<BTreeMap<Bytes, u64>, CommandError> {
     match view {
         ClientView::Cluster => {
             let here = server.node.subscriptions.find(&wanted).map(BTreeMap::from_iter);
-            here.ok_or_else(|| server.replica.topology.name(server.replica.number).to_owned())
+            here.ok_or_else(|| {
+                CommandError::TooManyChannels(server.replica.topology.name(server.replica.number).to_owned())
+            })
         }
-        ClientView::Mixed | ClientView::Single => server.coordinator.find_subscriptions(wanted).await,
+        ClientView::Mixed | ClientView::Single => {
+            server.coordinator.subscriptions_of_all(wanted, SlowNodes::Asked).await.map_err(|incomplete| {
+                match incomplete {
+                    Incomplete::TooMany(node) => CommandError::TooManyChannels(node),
+                    Incomplete::NoAnswer(error) => CommandError::text(error.to_string()),
+                }
+            })
+        }
     }
 }
 
 /// Serves PUBSUB.
 ///
 /// # Errors
-/// [`CommandError::TooManyChannels`] if a node has too many names that match.
+/// [`CommandError::TooManyChannels`] if a node has too many names that match, and `TRYAGAIN` if one runs and does not answer.
 pub(crate) async fn serve_query(
     server: &Server,
     view: ClientView,
@@ -112,7 +122,7 @@ pub(crate) async fn serve_query(
         PubSubQuery::Names(kind, None) => (*kind, NameFilter::Any),
         PubSubQuery::PatternCount => (SubscriptionKind::Pattern, NameFilter::Any),
     };
-    let found = find(server, view, SubscriptionQuery { kind, filter }).await.map_err(CommandError::TooManyChannels)?;
+    let found = find(server, view, SubscriptionQuery { kind, filter }).await?;
     match query {
         PubSubQuery::Names(..) => {
             reply::array(out, found.len());

@@ -24,11 +24,14 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update};
+use crate::coordinator::{
+    Action, AllNodes, NoAnswer, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update,
+};
 use crate::database::Database;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, ScriptRequest, ServerRequest};
-use crate::replica::{FanOut, Patience};
+use crate::replica::FanOut;
 use crate::script::{self, Library, ScriptDigest};
+use crate::util::task;
 
 use crate::command::admin::client::state::SessionState;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
@@ -42,6 +45,9 @@ use crate::command::request::updates;
 use crate::command::server::Server;
 
 use functions::FUNCTION_NOT_FOUND;
+
+/// The replies to so many digests fit into one exchange, also if the scripts are long.
+const DIGESTS_AT_ONCE: usize = 256;
 
 pub(in crate::command) use load::valid_sources;
 pub(in crate::command) use run::{apply, execute};
@@ -120,7 +126,7 @@ impl Context<'_> {
     pub(in crate::command) fn script_exists(&mut self) -> Flow {
         let Self { server, request, .. } = *self;
         let digests: Vec<Bytes> = (2..request.len()).map(|argument| request.bytes(argument)).collect();
-        if server.coordinator.linked_nodes().next().is_some()
+        if AllNodes(&server.coordinator).others().next().is_some()
             && !unknown_digests(server, request.args().skip(2)).is_empty()
         {
             return Flow::defer(move |DeferredContext { server, batch, .. }| {
@@ -137,7 +143,9 @@ impl Context<'_> {
         let digest = ScriptDigest::parse(self.request.arg(2));
         Flow::defer(move |DeferredContext { server, batch, .. }| {
             infallible(async move {
-                fetch(server, unknown).await;
+                if let Err(error) = fetch_from_all(server, unknown).await {
+                    return reply::error(&mut batch.out, &error.to_string());
+                }
                 match digest.and_then(|digest| server.scripts.get(digest)) {
                     Some(source) => reply::bulk(&mut batch.out, &source),
                     None => reply::error(&mut batch.out, "NOSCRIPT No matching script."),
@@ -157,17 +165,22 @@ impl Context<'_> {
 
     /// SCRIPT KILL: ends the slow scripts of all nodes. Nothing of them is done, so those that have written can be ended, too.
     pub(in crate::command) fn script_kill(&mut self) -> Result<Flow, CommandError> {
-        let server = self.server;
-        let asked = send_to_all(server, ScriptRequest::Kill);
-        let mut has_killed = server.replica.limits.kill_runs() > 0;
-        if asked.is_empty() {
+        let has_killed = self.server.replica.limits.kill_runs() > 0;
+        if AllNodes(&self.server.coordinator).others().next().is_none() {
             return has_killed.then(|| self.ok()).ok_or(CommandError::NoScriptRuns);
         }
-        Ok(Flow::task(async move {
-            for (_, reply) in asked.replies(Patience::UntilDown).await {
-                has_killed |= matches!(reply, Some(PeerReply::Integer(1..)));
-            }
-            if has_killed { Bytes::from_static(b"+OK\r\n") } else { reply::encoded_error(&CommandError::NoScriptRuns) }
+        Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+            infallible(async move {
+                match ask_all(server, ScriptRequest::Kill).await {
+                    Ok(replies)
+                        if has_killed || replies.iter().any(|reply| matches!(reply, PeerReply::Integer(1..))) =>
+                    {
+                        reply::ok(&mut batch.out);
+                    }
+                    Ok(_) => reply::error(&mut batch.out, &CommandError::NoScriptRuns.to_string()),
+                    Err(error) => reply::error(&mut batch.out, &error.to_string()),
+                }
+            })
         }))
     }
 }
@@ -293,8 +306,6 @@ pub(in crate::command) fn unknown_digests<'a>(
 
 /// Copies scripts from the first nodes that have them.
 pub(in crate::command) async fn fetch(server: &Server, digests: BTreeSet<ScriptDigest>) {
-    /// The replies to so many digests fit into one exchange, also if the scripts are long.
-    const DIGESTS_AT_ONCE: usize = 256;
     let coordinator = &*server.coordinator;
     for digests in Vec::from_iter(digests).chunks(DIGESTS_AT_ONCE) {
         let mut message = PeerMessage::new();
@@ -315,11 +326,27 @@ pub(in crate::command) async fn fetch(server: &Server, digests: BTreeSet<ScriptD
     }
 }
 
+/// Copies scripts from the nodes that have them. Unlike [`fetch`], whose client then sends the text, it leaves no node out.
+async fn fetch_from_all(server: &Server, digests: BTreeSet<ScriptDigest>) -> Result<(), NoAnswer> {
+    let digests: Vec<String> = digests.iter().map(ScriptDigest::to_string).collect();
+    for digests in digests.chunks(DIGESTS_AT_ONCE) {
+        let questions =
+            digests.iter().map(|digest| task::boxed(ask_all(server, ScriptRequest::Get(digest.as_bytes()))));
+        for replies in task::join_all(questions.collect()).await {
+            if let Some(source) = first_text(replies?) {
+                server.scripts.insert(&source);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Serves SCRIPT EXISTS with the help of the other nodes.
 pub(in crate::command) async fn find(server: &Server, digests: Vec<Bytes>, out: &mut Vec<u8>) {
-    let unknown = unknown_digests(server, digests.iter().map(|word| &**word));
-    fetch(server, unknown).await;
-    write_known(server, &digests, out);
+    match fetch_from_all(server, unknown_digests(server, digests.iter().map(|word| &**word))).await {
+        Ok(()) => write_known(server, &digests, out),
+        Err(error) => reply::error(out, &error.to_string()),
+    }
 }
 
 fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
@@ -329,45 +356,39 @@ fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
     }
 }
 
-/// Sends a request to all other nodes that can be reached.
-fn send_to_all(server: &Server, request: ScriptRequest<'_>) -> FanOut {
-    let coordinator = &server.coordinator;
-    FanOut::to_all(
-        &*coordinator.peers,
-        coordinator.linked_nodes(),
-        &PeerMessage::from(ServerRequest::Script(request)).repeatable(),
-    )
+/// The replies of all other nodes that are not down.
+async fn ask_all(server: &Server, request: ScriptRequest<'_>) -> Result<Vec<PeerReply>, NoAnswer> {
+    let replies = AllNodes(&server.coordinator).ask(&PeerRequest::Server(ServerRequest::Script(request))).await?;
+    Ok(replies.into_iter().map(|(_, reply)| reply).collect())
+}
+
+fn first_text(replies: Vec<PeerReply>) -> Option<Bytes> {
+    replies.into_iter().find_map(|reply| if let PeerReply::Text(text) = reply { Some(text) } else { None })
 }
 
 /// The description of a function that this node is running, or else one that another node is.
-async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> {
-    if let Some(own) = server.libraries.running.describe(protocol) {
-        return Some(own);
+async fn running_function(server: &Server, protocol: Protocol) -> Result<Option<Bytes>, NoAnswer> {
+    match server.libraries.running.describe(protocol) {
+        Some(own) => Ok(Some(own)),
+        None => ask_all(server, ScriptRequest::Running(protocol)).await.map(first_text),
     }
-    let mut asked = send_to_all(server, ScriptRequest::Running(protocol));
-    while let Some((_, mut response)) = asked.next(server.coordinator.until_suspect()).await {
-        if let Some(PeerReply::Text(description)) = response.replies.pop() {
-            return Some(description);
-        }
-    }
-    None
 }
 
-/// Tells all nodes that can be reached, and appends the reply.
+/// Tells the other nodes, and appends the reply. A node that misses a script fetches it when it is called, so SCRIPT LOAD need not
+/// wait for a suspect one.
 pub(in crate::command) async fn change_caches(server: &Server, change: CacheChange, out: &mut Vec<u8>) {
-    let replica = &server.replica;
-    let request = match &change {
-        CacheChange::Add(source) => ScriptRequest::Add(source),
-        CacheChange::Clear => ScriptRequest::Clear,
-    };
-    for (node, reply) in send_to_all(server, request).replies(server.coordinator.until_suspect()).await {
-        if reply != Some(PeerReply::Ok) {
-            tracing::debug!(peer = %replica.topology.name(node), "a node has not confirmed a change of its scripts");
-        }
-    }
+    let coordinator = &server.coordinator;
     match change {
-        CacheChange::Add(source) => reply::bulk(out, ScriptDigest::of(&source).to_string().as_bytes()),
-        CacheChange::Clear => reply::ok(out),
+        CacheChange::Add(source) => {
+            let message = PeerMessage::from(ServerRequest::Script(ScriptRequest::Add(&source))).repeatable();
+            let asked = FanOut::to_all(&*coordinator.peers, coordinator.linked_nodes(), &message);
+            asked.replies(coordinator.until_suspect()).await;
+            reply::bulk(out, ScriptDigest::of(&source).to_string().as_bytes());
+        }
+        CacheChange::Clear => match ask_all(server, ScriptRequest::Clear).await {
+            Ok(_) => reply::ok(out),
+            Err(error) => reply::error(out, &error.to_string()),
+        },
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::{AllNodes, ConsistentHashingKvStore};
 use crate::peer::{FollowRequest, PeerReply, ServerRequest};
 use crate::pubsub::{Follower, Message, Outdated, PeerCounts};
 use crate::ring::NodeNumber;
@@ -36,7 +36,8 @@ pub(crate) struct RemoteReceivers {
 /// Counts them at the nodes to which the message would be sent.
 pub(crate) fn count(coordinator: &ConsistentHashingKvStore, message: Message<'_>) -> RemoteReceivers {
     let (all, mut receivers) = (coordinator.node.subscriptions.peer_counts.read(), RemoteReceivers::default());
-    for node in coordinator.linked_nodes() {
+    let nodes = AllNodes(coordinator);
+    for node in nodes.others().filter(|&node| nodes.runs(node)) {
         match counts_of(coordinator, &all, node).filter(|counts| counts.is_complete) {
             Some(counts) => receivers.known += counts.receivers(message),
             None => receivers.unknown_nodes += 1,

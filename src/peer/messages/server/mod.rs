@@ -6,6 +6,7 @@ mod claims;
 mod clients;
 mod links;
 mod pace;
+mod relay;
 mod scripts;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use claims::ClaimRequest;
 pub use clients::{ClientsRequest, TrackingRequest};
 pub(crate) use links::LinkReport;
 pub use pace::{PaceReport, SlowCause};
+pub use relay::RelayRequest;
 pub use scripts::{BarrierRequest, FollowRequest, ScriptRequest};
 pub use wait_queues::{Place, QueueEntry, WaitQueueRequest};
 
@@ -78,6 +80,8 @@ pub enum ServerRequest<'a> {
     /// The receiver passes a message on to the subscribers at a node that the sender cannot reach:
     /// `RRELAY node CHANNELS|SHARD channel message`.
     Relay(NodeNumber, Message<'a>),
+    /// The same for a request whose answer the sender needs: `RRELAY ASK` and `RRELAY ANSWER`.
+    Relayed(RelayRequest<'a>),
     /// The dashboard asks for these sections by the clients' own command: `INFO [section ..]`.
     Info(Vec<&'a [u8]>),
 }
@@ -116,6 +120,7 @@ impl<'a> ServerRequest<'a> {
                 bulk_number(node.0.into(), out);
                 publish::encode_arguments(message, out);
             }
+            Self::Relayed(request) => request.encode(out),
             Self::Info(sections) => encode_words(&[b"INFO"], sections, out),
         }
     }
@@ -145,6 +150,7 @@ impl<'a> ServerRequest<'a> {
             ("RPACE", [cause, millis]) => PaceReport::parse(cause, millis).map(Self::Pace),
             ("RLINKS", []) => Ok(Self::Links),
             ("RROOM", []) => Ok(Self::Room),
+            ("RRELAY", [b"ASK" | b"ANSWER", ..]) => RelayRequest::parse(args).map(Self::Relayed),
             ("RRELAY", [node, kind, channel, payload]) => {
                 Ok(Self::Relay(NodeNumber(number_of("node", node)?), publish::parse_message(kind, channel, payload)?))
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::codec::Protocol;
 use crate::peer::KeyEncoding;
-use crate::peer::messages::golden::{CLAIMS, LINKS, SERVER, SETTINGS, WAVES, bytes_of, lines};
+use crate::peer::messages::golden::{CLAIMS, LINKS, RELAYS, SERVER, SETTINGS, WAVES, bytes_of, lines};
 use crate::peer::messages::golden_tests::{assert_golden_requests, version};
 use crate::peer::{Health, PeerRequest};
 use crate::pubsub::{KeyState, SubscriptionKind};
@@ -176,6 +176,17 @@ fn messages_about_broken_links_keep_their_golden_bytes() {
     for report in [report, LinkReport::default()] {
         assert_eq!(LinkReport::from_reply(&report.to_reply()), Some(report));
     }
+}
+
+#[test]
+fn relayed_questions_keep_their_golden_bytes() {
+    let (id, request) = (Version::default(), b"*1\r\n$7\r\nRSCRIPT\r\n");
+    let requests = [
+        ("ask", RelayRequest::Ask { id, node: NodeNumber(2), request }),
+        ("answer", RelayRequest::Answer { id, reply: b":1\r\n" }),
+    ];
+    let requests = requests.map(|(name, request)| (name, PeerRequest::Server(ServerRequest::Relayed(request))));
+    assert_golden_requests(RELAYS, "request:", requests.into());
 }
 
 #[test]

@@ -111,6 +111,10 @@ pub(in crate::command) fn stats() -> Flow {
         infallible(async move {
             let (protocol, out) = (state.protocol, &mut batch.out);
             let (running, ()) = tokio::join!(running_function(server, protocol), catch_up(server));
+            let running = match running {
+                Ok(running) => running,
+                Err(error) => return reply::error(out, &error.to_string()),
+            };
             reply::map(out, protocol, 2);
             reply::bulk(out, b"running_script");
             match running {
