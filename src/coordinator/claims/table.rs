@@ -102,7 +102,7 @@ mod tests {
 
     fn part(key: &str) -> (KeyEncoding, &'static [u8]) {
         let keys = ClaimedKeys::of(&mut [key.as_bytes()].into_iter());
-        (keys.encoding, keys.parts()[0].to_vec().leak())
+        (KeyEncoding::Hashes, keys.parts()[0].to_vec().leak())
     }
 
     fn waits(table: &ClaimTable, key: &str, age: Option<Version>) -> bool {
