@@ -11,6 +11,7 @@ mod functions;
 mod indexes;
 mod live;
 mod moment;
+mod older_tools;
 mod omissions;
 mod scheduled;
 mod setup;

@@ -9,6 +9,7 @@ use super::cluster::{CaptureError, Cluster};
 use super::follow::{self, Cursor};
 use super::messages::Request;
 use super::moment::{self, Moment};
+use super::naming::Naming;
 use super::values::{self, Entry};
 use crate::codec::reply;
 use crate::command::admin::acl;
@@ -19,6 +20,7 @@ use crate::command::integer::parse_i64;
 use crate::command::request::context::{Context, Flow};
 use crate::command::request::deferred::{DeferredContext, infallible};
 use crate::command::server::Server;
+use crate::rdb::IndexDefinition;
 use crate::store::Position;
 use crate::version::Version;
 
@@ -52,22 +54,22 @@ pub(in crate::command) fn capture(context: &mut Context<'_>) -> Result<Flow, Com
         let indexes = Arc::clone(&context.server.indexes);
         return Ok(Flow::task(async move {
             let (mut out, indexes) = (Vec::new(), indexes.export().await);
-            write_strings(indexes.iter().map(|index| index.encode().into()).collect::<Vec<Bytes>>().iter(), &mut out);
+            write_strings(indexes.iter().map(IndexDefinition::encode), &mut out);
             out
         }));
     }
-    let (id, action, chain) = parse(context).ok_or(CommandError::Syntax)?;
+    let ((id, naming), action, chain) = parse(context).ok_or(CommandError::Syntax)?;
     context.client.update_info(|client_info| client_info.no_evict = true);
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
-            if let Err(error) = run(Cluster::new(server, id), action, chain, &mut batch.out).await {
+            if let Err(error) = run(Cluster::new(server, id), naming, action, chain, &mut batch.out).await {
                 reply::error(&mut batch.out, &error.to_string());
             }
         })
     }))
 }
 
-fn parse(context: &Context<'_>) -> Option<(Version, Action, Option<Cursor>)> {
+fn parse(context: &Context<'_>) -> Option<((Version, Naming), Action, Option<Cursor>)> {
     let request = context.request;
     let words: Vec<&[u8]> = request.args().skip(1).collect();
     let (chain, words) = match &words[..] {
@@ -90,24 +92,31 @@ fn parse(context: &Context<'_>) -> Option<(Version, Action, Option<Cursor>)> {
         (b"CLOSE", [_]) => Action::Close,
         _ => return None,
     };
-    let is_new = matches!(action, Action::Snapshot(_) | Action::Follow | Action::Moment(_) | Action::Chain);
-    let id = if is_new { context.server.replica.next_id() } else { Version::parse(args.first()?)? };
+    let replica = &context.server.replica;
+    let id = match action {
+        Action::Snapshot(_) | Action::Follow => (replica.next_id(), Naming::WithoutTags),
+        Action::Moment(_) | Action::Chain => (replica.next_id(), Naming::AsStored),
+        Action::Page(_) | Action::Changes(_) | Action::Read(_) | Action::Close => Naming::parse_id(args.first()?)?,
+    };
     (chain.is_none() || matches!(action, Action::Page(_) | Action::Read(_))).then_some((id, action, chain))
 }
 
 /// Appends the reply, or nothing if it fails.
 async fn run(
     cluster: Cluster<'_>,
+    naming: Naming,
     action: Action,
     mut chain: Option<Cursor>,
     out: &mut Vec<u8>,
 ) -> Result<(), CaptureError> {
+    let tagging = &cluster.topology.tagging;
+    let id = naming.id_text(cluster.id, tagging);
     match action {
         Action::Snapshot(pause_max) => {
             let Moment { libraries, pause, nodes, .. } = moment::begin(cluster, pause_max).await?;
             tracing::info!(?pause, nodes, "began a snapshot of the cluster");
             reply::array(out, 2);
-            reply::bulk(out, &cluster.id.to_text());
+            reply::bulk(out, &id);
             write_strings(libraries.iter(), out);
         }
         Action::Moment(pause_max) => {
@@ -116,7 +125,7 @@ async fn run(
             require_whole(cluster).await?;
             tracing::debug!(?pause, nodes, "began a snapshot of the cluster");
             reply::array(out, 3);
-            reply::bulk(out, &cluster.id.to_text());
+            reply::bulk(out, &id);
             reply::count(out, time.0);
             write_strings(libraries.iter(), out);
         }
@@ -124,14 +133,14 @@ async fn run(
             let cursor = follow::begin(cluster, true).await?;
             let source = backup_state::source_id(cluster.server).await;
             reply::array(out, 3);
-            reply::bulk(out, &cluster.id.to_text());
+            reply::bulk(out, &id);
             reply::bulk(out, cursor.to_string().as_bytes());
             reply::bulk(out, source.as_bytes());
         }
         Action::Follow => {
             let cursor = follow::begin(cluster, false).await?;
             reply::array(out, 2);
-            reply::bulk(out, &cluster.id.to_text());
+            reply::bulk(out, &id);
             reply::bulk(out, cursor.to_string().as_bytes());
         }
         Action::Page(from) => {
@@ -139,7 +148,7 @@ async fn run(
             begin_with_cursor(chain, out);
             reply::array(out, 2);
             reply::count(out, if next < Position::END { next.0 } else { 0 });
-            write_entries(&entries, out);
+            write_entries(&entries, naming, out);
         }
         Action::Changes(cursor) => {
             let changes = follow::next(cluster, &cursor).await?;
@@ -147,12 +156,13 @@ async fn run(
             reply::bulk(out, changes.cursor.to_string().as_bytes());
             reply::integer(out, changes.is_last.into());
             reply::integer(out, changes.has_intents.into());
-            write_strings(changes.keys.iter(), out);
+            write_strings(changes.keys.iter().map(|key| naming.show(key)), out);
         }
-        Action::Read(keys) => {
+        Action::Read(mut keys) => {
+            keys.iter_mut().for_each(|key| naming.resolve(key, tagging));
             let entries = values::read(cluster, &keys, chain.as_mut()).await?;
             begin_with_cursor(chain, out);
-            write_entries(&entries, out);
+            write_entries(&entries, naming, out);
         }
         Action::Close => {
             cluster.close().await;
@@ -179,18 +189,18 @@ fn begin_with_cursor(chain: Option<Cursor>, out: &mut Vec<u8>) {
     }
 }
 
-fn write_strings<'a>(strings: impl ExactSizeIterator<Item = &'a Bytes>, out: &mut Vec<u8>) {
+fn write_strings(strings: impl ExactSizeIterator<Item = impl AsRef<[u8]>>, out: &mut Vec<u8>) {
     reply::array(out, strings.len());
     for string in strings {
-        reply::bulk(out, string);
+        reply::bulk(out, string.as_ref());
     }
 }
 
-fn write_entries(entries: &[Entry], out: &mut Vec<u8>) {
+fn write_entries(entries: &[Entry], naming: Naming, out: &mut Vec<u8>) {
     reply::array(out, entries.len());
     for Entry { key, dumped, is_stable } in entries {
         reply::array(out, 4);
-        reply::bulk(out, key);
+        reply::bulk(out, &naming.show(key));
         reply::count(out, dumped.expires_at.map_or(0, |at| at.0));
         reply::bulk(out, &dumped.payload);
         reply::integer(out, (*is_stable).into());

@@ -11,6 +11,7 @@ mod member;
 mod merge;
 mod messages;
 mod moment;
+mod naming;
 #[cfg(test)]
 mod tests;
 mod values;
