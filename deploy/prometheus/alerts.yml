@@ -164,6 +164,16 @@ groups:
           description: "See the logs of ringkv restore --follow and of the backup."
           runbook: "docs/continuous-backup.md#when-something-fails"
 
+      # Without it, the series of the rules on backups and standbys could vanish unnoticed.
+      - alert: RingkvBackupStateLost
+        expr: max without (instance, pod) (ringkv_backup_state_kept) == 0 and max without (instance, pod) (max_over_time(ringkv_backup_state_kept[7d])) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster has forgotten its backups, or that it was a standby"
+          description: "All nodes have started without their files. Restore it, and start its backup or follower again, or send CAPTURE REPORT NONE."
+          runbook: "docs/continuous-backup.md#when-something-fails"
+
       - alert: RingkvBackupShrunk
         expr: max without (instance, pod) (ringkv_last_backup_shrunk) == 1
         for: 5m

@@ -31,7 +31,7 @@ def standby(machines: Machines) -> None:
     spare = Release(machines, "ringkv-spare", {"backup": backup, "restore.enabled": True, "restore.follow": True})
     for release in main, spare:
         release.settle()
-    wait_until("the standby has a moment", lambda: "standby_age_seconds" in str(spare.connect().call("INFO", "persistence")))
+    wait_until("the standby has a moment", lambda: "standby_loading:0" in str(spare.connect().call("INFO", "persistence")))
     main.connect().call("MSET", "a", "1", "b", "2")
     wait_until("the standby has the keys", lambda: "keys_held:2" in str(spare.connect().call("INFO", "ring")))
     run("helm", "uninstall", main.name)

@@ -221,7 +221,10 @@ impl NodeReport {
             fuller_backup: fields.get("last_backup_shrunk_from").copied().map(sanitize),
             unfinished_restore: fields.get("restore_name").copied().map(sanitize),
             is_standby: fields.get("restore_state") == Some(&"standby"),
-            standby_age_seconds: number(&fields, "standby_age_seconds"),
+            standby_age_seconds: match number::<u8>(&fields, "standby_loading") {
+                Some(1) => None,
+                _ => number(&fields, "standby_age_seconds"),
+            },
             separate_nodes: fields.get("separate_nodes").unwrap_or(&"").split_whitespace().map(sanitize).collect(),
             unsupported_nodes: fields
                 .get("unsupported_nodes")

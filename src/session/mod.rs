@@ -443,6 +443,8 @@ impl Session {
     /// Looks up once what holds for all commands of the next batch.
     #[inline]
     fn prepare_batch(&mut self, now: UnixMs) {
+        // This comes first, so that a new lock of a restore is either seen below or waits for this batch.
+        self.client.progress.begin_using_keys(now);
         self.batch.out = buffers::acquire_output();
         let (node, replica) = (&self.server.node, &self.server.replica);
         self.batch.checks_writes = node.refuses_writes()
@@ -533,7 +535,6 @@ impl Session {
     /// compiled separately from the state machine around it, with [`command::dispatch`] inlined.
     #[inline(never)]
     fn dispatch_batch(&mut self, now: UnixMs) -> BatchEnd {
-        self.client.progress.begin_using_keys(now);
         self.state.begin_batch(|| self.requests.may_contain_prefix());
         if self.server.replica.topology.has_tags() {
             self.look_up_rules();

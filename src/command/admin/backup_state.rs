@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::restore_lock::{BEHIND_SINCE, TIME, TOKEN};
 use super::standby;
 use crate::codec::reply;
 use crate::command::admin::config::cluster_settings::{fetch_settings, sharing};
@@ -38,17 +39,20 @@ const DONE: &str = "done";
 /// Keys of the table with their next values.
 pub(super) type Values = Vec<(&'static str, Option<String>)>;
 
-/// Whether a key of the table is one of these, or of those in `standby.rs`.
+/// Whether a key of the table is one of these, or of those in `standby.rs` and `restore_lock.rs`.
 pub(super) fn owns(key: &str) -> bool {
     key.starts_with("backup.") || key.starts_with("restore.")
 }
 
-/// CAPTURE REPORT GOOD \[seconds\] | SHRUNK name | FAILED | NONE | RESTORING name | RESTORED.
+/// CAPTURE REPORT GOOD \[seconds \[WHOLE\]\] | SHRUNK name | FAILED | NONE | RESTORING name | RESTORED.
 pub(in crate::command) fn report(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words: Vec<&[u8]> = context.request.args().skip(2).collect();
     let values = values_of(&words, context.server.replica.wall.now()).ok_or(CommandError::Syntax)?;
     if values.iter().any(|&(key, _)| key == RESTORE) {
         standby::check_report(context)?;
+    }
+    if values == restored_state() && is_restoring(context.server) {
+        return Ok(standby::serve_end());
     }
     let shared = share(context.server, values);
     Ok(Flow::task(
@@ -60,20 +64,19 @@ pub(in crate::command) fn report(context: &mut Context<'_>) -> Result<Flow, Comm
 fn values_of(words: &[&[u8]], now: UnixMs) -> Option<Values> {
     let text = |text: &str| Some(text.to_owned());
     let good = vec![(STATUS, text("ok")), (GOOD_AT, Some(now.0.to_string()))];
+    let interval = |seconds: &[u8]| Some((INTERVAL, Some(u32::try_from(parse_i64(seconds)?).ok()?.to_string())));
     let (what, rest) = words.split_first()?;
     Some(match (what.to_ascii_uppercase().as_slice(), rest) {
         (b"GOOD", []) => [good, vec![(INTERVAL, None), (SHRUNK_FROM, None)]].concat(),
-        (b"GOOD", [seconds]) => {
-            [good, vec![(INTERVAL, Some(u32::try_from(parse_i64(seconds)?).ok()?.to_string()))]].concat()
+        (b"GOOD", [seconds]) => [good, vec![interval(seconds)?]].concat(),
+        (b"GOOD", [seconds, whole]) if whole.eq_ignore_ascii_case(b"WHOLE") => {
+            [good, vec![interval(seconds)?, (SHRUNK_FROM, None)]].concat()
         }
         (b"SHRUNK", [name]) => vec![(SHRUNK_FROM, text(backup_name(name)?))],
         (b"FAILED", []) => vec![(STATUS, text("err"))],
         (b"NONE", []) => vec![(STATUS, None), (GOOD_AT, None), (INTERVAL, None), (SHRUNK_FROM, None)],
         (b"RESTORING", [name]) => vec![(RESTORE, text(RUNNING)), (RESTORE_NAME, text(backup_name(name)?))],
-
-        (b"RESTORED", []) => {
-            vec![(RESTORE, text(DONE)), (RESTORE_NAME, None), (standby::TOKEN, None), (standby::TIME, None)]
-        }
+        (b"RESTORED", []) => restored_state(),
         _ => return None,
     })
 }
@@ -83,8 +86,13 @@ pub(super) fn standby_state() -> Values {
     vec![(RESTORE, Some(STANDBY.to_owned())), (RESTORE_NAME, None)]
 }
 
+/// What it is after a restore.
+pub(super) fn restored_state() -> Values {
+    vec![(RESTORE, Some(DONE.to_owned())), (RESTORE_NAME, None), (TOKEN, None), (TIME, None), (BEHIND_SINCE, None)]
+}
+
 /// Changes the table. The future ends once that is in force at the linked nodes, with the error if any has not stored it.
-pub(super) fn share(server: &Server, values: Values) -> impl Future<Output = Option<String>> + use<> {
+fn share(server: &Server, values: Values) -> impl Future<Output = Option<String>> + use<> {
     let coordinator = Arc::clone(&server.coordinator);
     let table = Arc::clone(&server.runtime_config.of_cluster);
     table.insert(values, server.replica.number, server.replica.wall.now().0);
@@ -127,21 +135,29 @@ pub(crate) fn is_restored(server: &Server) -> bool {
 /// The fields of `INFO persistence`. Those of which nothing was reported are left out.
 pub(super) fn info_fields(server: &Server, now: UnixMs) -> impl Iterator<Item = (&'static str, String)> {
     let table = &server.runtime_config.of_cluster;
-    let age = |key| Some((now.0.saturating_sub(table.value(key)?.parse().ok()?) / 1000).to_string());
-    let flag = |key| Some(u8::from(table.value(key).is_some()).to_string());
-    let is_missing = server.settings.dir.is_some() && !table.has_entry(STATUS) && !is_restoring(server);
+    let time = |key| table.value(key)?.parse::<u64>().ok();
+    let age = |time: Option<u64>| Some((now.0.saturating_sub(time?) / 1000).to_string());
+    let flag = |is_set: bool| Some(u8::from(is_set).to_string());
+    let has = |key| table.value(key).is_some();
+    let was_reported = |key| table.changed_at(key).is_some();
+    let is_missing = server.settings.dir.is_some() && !was_reported(STATUS) && !is_restoring(server);
+    let if_locked = |value: Option<String>| if has(TOKEN) { value } else { None };
+    // A node of 0.5.0 notes no time with its lock.
+    let behind_since = time(TIME).or_else(|| time(BEHIND_SINCE)).or_else(|| table.changed_at(TOKEN));
     let fields = [
-        ("backup_missing", Some(u8::from(is_missing).to_string())),
+        ("backup_missing", flag(is_missing)),
+        ("backup_state_kept", flag(was_reported(STATUS) || was_reported(RESTORE))),
         ("last_backup_status", table.value(STATUS)),
-        ("last_backup_age_seconds", age(GOOD_AT)),
+        ("last_backup_age_seconds", age(time(GOOD_AT))),
         ("backup_interval_seconds", table.value(INTERVAL)),
-        ("last_backup_shrunk", age(GOOD_AT).and(flag(SHRUNK_FROM))),
+        ("last_backup_shrunk", time(GOOD_AT).and(flag(has(SHRUNK_FROM)))),
         ("last_backup_shrunk_from", table.value(SHRUNK_FROM)),
         ("restore_state", table.value(RESTORE)),
         ("restore_name", table.value(RESTORE_NAME)),
-        ("restore_unfinished", flag(RESTORE_NAME)),
-        ("restore_locked", table.value(standby::TOKEN).map(|_| 1.to_string())),
-        ("standby_age_seconds", age(standby::TIME)),
+        ("restore_unfinished", flag(has(RESTORE_NAME))),
+        ("restore_locked", if_locked(flag(true))),
+        ("standby_age_seconds", if_locked(age(behind_since))),
+        ("standby_loading", if_locked(flag(!has(TIME)))),
     ];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }

@@ -131,6 +131,11 @@ impl UpdateEngine {
         proposer::run(self).await;
     }
 
+    /// Whether this node is the proposer of no update at present.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.queues.is_empty()
+    }
+
     /// Has the peers forward no further updates to this node, and returns when they have the results of the earlier ones.
     pub async fn finish_forwarded(&self) {
         proposer::stopping::announce(&self.replica, &*self.coordinator.peers).await;

@@ -80,7 +80,12 @@ pub(super) const NODE: &[Mapping] = &[
         "ringkv_backup_interval_seconds",
         "The time between two moments of the continuous backup.",
     ),
-    ("standby_age_seconds", "ringkv_standby_age_seconds", "The age of the moment that this standby has."),
+    (
+        "standby_age_seconds",
+        "ringkv_standby_age_seconds",
+        "The age of this standby's last moment, or else of its lock.",
+    ),
+    ("backup_state_kept", "ringkv_backup_state_kept", "Whether the cluster remembers any backup or restore."),
     ("restore_unfinished", "ringkv_restore_unfinished", "Whether a restore has begun and not ended."),
     ("disk_unwell", "ringkv_disk_unwell", "Whether the disk has failed or is too slow."),
     ("backup_missing", "ringkv_backup_missing", "Whether data on disk has never had a scheduled backup."),

@@ -23,7 +23,7 @@ use crate::util::task::{self, BoxedFuture};
 use confirmations::Confirmations;
 
 /// How often changes are offered to peers that have not confirmed them.
-const OFFER_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const OFFER_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait after a table could not be saved.
 const SAVE_RETRY: Duration = Duration::from_secs(10);
 
@@ -43,7 +43,8 @@ pub(crate) trait SharedTable: Sync {
         if reply == PeerReply::Ok { Ok(None) } else { Err(Unconfirmed::Malformed) }
     }
 
-    /// Ends once all changes so far are in the table's file, if it has one.
+    /// Ends once all changes so far are in the table's file, if it has one. `WouldBlock` says that it has waited for a while, and is to
+    /// be called again.
     fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
         task::boxed(async { Ok(()) })
     }
@@ -127,6 +128,7 @@ impl Sharing<'_> {
             let changed = async { generations.changed().await.expect("the table has the sender") };
             match saved {
                 Ok(()) => changed.await,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => {
                     tracing::error!(%error, "cannot save the {} in the node's directory; trying again", self.table.name());
                     let _is_changed = timeout(SAVE_RETRY, changed).await.is_ok();
@@ -157,7 +159,7 @@ impl Sharing<'_> {
 
     /// Offers each of these peers the changes after a generation. That takes two round trips at most: if the second reply
     /// shows that the peer lacks more, these are changes from after the first request.
-    async fn offer(&self, offers: Vec<(NodeNumber, u64)>) -> Vec<Outcome> {
+    pub(crate) async fn offer(&self, offers: Vec<(NodeNumber, u64)>) -> Vec<Outcome> {
         let send = |(node, since)| (node, self.peers.exchange(node, self.table.request(since).repeatable()));
         let first: Vec<_> = offers.into_iter().map(send).collect();
         let mut second = Vec::new();

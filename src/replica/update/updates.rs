@@ -213,7 +213,7 @@ impl Replica {
     }
 
     /// The latest incarnation of `peer` that this node knows.
-    pub(super) fn last_incarnation_of(&self, peer: NodeNumber) -> Incarnation {
+    pub(crate) fn last_incarnation_of(&self, peer: NodeNumber) -> Incarnation {
         Incarnation::new(self.peers[peer.as_usize()].latest_incarnation.load(Ordering::Acquire))
     }
 

@@ -10,6 +10,7 @@ mod follow;
 mod functions;
 mod indexes;
 mod live;
+mod lock;
 mod moment;
 mod older_tools;
 mod omissions;

@@ -5,11 +5,9 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
@@ -17,13 +15,10 @@ use crate::command::request::context::Flow;
 use crate::command::server::Server;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::shared_table::{SharedTable, Sharing};
-use crate::peer::{LinkState, PeerMessage, ServerRequest, UserDirectory};
+use crate::peer::{PeerMessage, ServerRequest, UserDirectory};
 use crate::util::task::{self, BoxedFuture};
 
 use super::users::Users;
-
-/// How often a starting node looks whether its links have been tried.
-const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl SharedTable for Arc<Users> {
     fn name(&self) -> &'static str {
@@ -80,13 +75,10 @@ pub(in crate::command) fn serve_peer(server: &Server, changes: &[u8]) -> Result<
     Ok(save(server))
 }
 
-/// Ends the loading of the users, and then acts on their changes until it is dropped.
+/// Acts on the changes of the users, from the end of their loading until it is dropped.
 pub(crate) async fn replicate_users(server: Arc<Server>) {
     let (users, config) = (server.users(), &server.replica.config);
-    while !has_asked_peers(&server.coordinator) {
-        sleep(LOADING_POLL_INTERVAL).await;
-    }
-    users.finish_loading();
+    users.loaded().await;
     for user in config.users.iter().filter(|user| users.was_changed(user.name.as_bytes())) {
         tracing::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
     }
@@ -96,13 +88,6 @@ pub(crate) async fn replicate_users(server: Arc<Server>) {
         );
     }
     tokio::join!(disconnect_deleted_users(&server), sharing(&server.coordinator, users).run());
-}
-
-/// Whether a peer that has been running has answered, or each peer has been dialled once.
-fn has_asked_peers(coordinator: &ConsistentHashingKvStore) -> bool {
-    let mut links = coordinator.replica.topology.numbers().filter_map(|node| coordinator.peers.status(node));
-    coordinator.linked_nodes().any(|node| !coordinator.replica.is_peer_syncing(node))
-        || links.all(|link| link.state == LinkState::Up || !link.last_error.is_empty())
 }
 
 /// After each change, closes the connections of deleted users.

@@ -191,12 +191,12 @@ impl Users {
         self.is_loading.load(Ordering::Acquire)
     }
 
-    /// Returns once a node that has just started has asked its peers for their users.
+    /// Returns once a node that has just started has asked its peers for their users and settings.
     pub async fn loaded(&self) {
         self.wait_until(|| !self.is_loading()).await;
     }
 
-    pub(super) fn finish_loading(&self) {
+    pub(in crate::command::admin) fn finish_loading(&self) {
         self.is_loading.store(false, Ordering::Release);
         self.changed.notify_waiters();
     }

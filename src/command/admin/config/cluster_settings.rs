@@ -13,7 +13,7 @@ use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable};
 use super::settings_trial::Trial;
 use super::{eviction_policy, live_settings, safeguards};
 use crate::codec::reply;
-use crate::command::admin::{backup_state, standby};
+use crate::command::admin::{backup_state, lock_keeper, shared_tables};
 use crate::command::errors::CommandError;
 use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
@@ -90,9 +90,14 @@ pub(in crate::command) fn show_to_peer(context: &mut Context<'_>) -> Flow {
 
 /// Takes over the settings of a majority, or of all nodes that answer. Returns how many nodes these are, with this one.
 pub(in crate::command::admin) async fn fetch_settings(server: &Server) -> usize {
-    let (Server { coordinator, replica, .. }, table) = (server, &server.runtime_config.of_cluster);
     // By then, a node that starts has tried its links.
     server.users().loaded().await;
+    ask_for_settings(server).await
+}
+
+/// As [`fetch_settings`], over the links that are up at present.
+async fn ask_for_settings(server: &Server) -> usize {
+    let (Server { coordinator, replica, .. }, table) = (server, &server.runtime_config.of_cluster);
     let enough = (replica.topology.members().len() / 2 + 1).max(replica.topology.quorum.write.into());
     let mut asked = FanOut::to_all(&*coordinator.peers, coordinator.linked_nodes(), &ServerRequest::GetSettings.into());
     let mut heard = 1;
@@ -151,7 +156,7 @@ pub(crate) fn load_settings(server: &Server, directory: Arc<dyn SmallFiles>) -> 
     Ok(())
 }
 
-/// Applies, saves and passes on all changes, until it is dropped.
+/// Learns what the node has missed, and applies, saves and passes on all changes, until it is dropped.
 pub(crate) async fn replicate_settings(server: Arc<Server>) {
     let table = &server.runtime_config.of_cluster;
     let keep_applying = async {
@@ -167,6 +172,8 @@ pub(crate) async fn replicate_settings(server: Arc<Server>) {
     };
     tokio::join!(
         keep_applying,
+        shared_tables::load(&server, ask_for_settings(&server)),
+        lock_keeper::run(&server),
         sharing(&server.coordinator, table).run(),
         eviction_policy::share_with_first_peer(&server)
     );
@@ -229,7 +236,7 @@ fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
             }
         }
     }
-    standby::follow_table(server);
+    lock_keeper::follow_table(server, &entries);
     table.applied.send_replace(Applied { generation, entries, refusals });
     memory
 }

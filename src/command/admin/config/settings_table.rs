@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::config::Assignment;
 use crate::node::shared_table::SharedTable;
@@ -56,6 +58,22 @@ pub(in crate::command::admin) struct Applied {
     pub(in crate::command::admin) refusals: BTreeMap<String, String>,
 }
 
+/// The table as far as the node may save and confirm it. `lock_keeper.rs` says what that waits for.
+#[derive(Default, Debug)]
+struct Settled {
+    generation: u64,
+    entries: Entries,
+    obstacle: Option<Obstacle>,
+}
+
+/// What keeps a change from being settled.
+#[derive(Clone, Debug)]
+pub(in crate::command::admin) struct Obstacle {
+    pub(in crate::command::admin) reason: String,
+    /// For how long an attempt to save the table waits for its end.
+    pub(in crate::command::admin) patience: Duration,
+}
+
 /// A node's copy of the table.
 #[derive(Default, Debug)]
 pub(in crate::command::admin) struct SettingsTable {
@@ -63,6 +81,7 @@ pub(in crate::command::admin) struct SettingsTable {
     /// Grows while `entries` is locked.
     generation: watch::Sender<u64>,
     pub(in crate::command::admin) applied: watch::Sender<Applied>,
+    settled: watch::Sender<Settled>,
     directory: OnceLock<Arc<dyn SmallFiles>>,
     /// The generation that the file has. Locked while the file is written.
     saved: Mutex<u64>,
@@ -77,7 +96,9 @@ impl SettingsTable {
             self.merge(json).map_err(io::Error::other)
         };
         read().map_err(|reason| SettingsFileError { path: directory.path().join(FILE), reason })?;
-        *self.saved.lock() = *self.generation.borrow();
+        let (generation, entries) = self.snapshot();
+        *self.saved.lock() = generation;
+        self.settle(generation, entries);
         self.directory.get_or_init(|| directory);
         Ok(())
     }
@@ -125,9 +146,9 @@ impl SettingsTable {
         self.entries.lock().get(key)?.value.clone()
     }
 
-    /// Whether a key was ever set or reset.
-    pub(in crate::command::admin) fn has_entry(&self, key: &str) -> bool {
-        self.entries.lock().contains_key(key)
+    /// When a key was last set or reset, if it ever was.
+    pub(in crate::command::admin) fn changed_at(&self, key: &str) -> Option<u64> {
+        Some(self.entries.lock().get(key)?.changed_at)
     }
 
     /// The generation and its entries.
@@ -143,9 +164,39 @@ impl SettingsTable {
         applied.wait_for(|applied| applied.generation >= generation).await.expect("the table has the sender");
     }
 
+    /// Lets the node save and confirm the entries of this generation.
+    pub(in crate::command::admin) fn settle(&self, generation: u64, entries: Entries) {
+        self.settled.send_replace(Settled { generation, entries, obstacle: None });
+    }
+
+    pub(in crate::command::admin) fn settled_entries(&self) -> Entries {
+        self.settled.borrow().entries.clone()
+    }
+
+    /// Notes why the next generation is not settled yet.
+    pub(in crate::command::admin) fn note_obstacle(&self, obstacle: Obstacle) {
+        self.settled.send_modify(|settled| settled.obstacle = Some(obstacle));
+    }
+
+    /// Returns once `generation` is settled. Fails with `WouldBlock` if an obstacle outlasts its patience.
+    async fn until_settled(&self, generation: u64) -> io::Result<()> {
+        let mut settled = self.settled.subscribe();
+        let is_settled = |settled: &Settled| settled.generation >= generation;
+        let is_decided = |settled: &Settled| is_settled(settled) || settled.obstacle.is_some();
+        let obstacle = settled.wait_for(is_decided).await.expect("the table has the sender").obstacle.clone();
+        let Some(Obstacle { reason, patience }) = obstacle else { return Ok(()) };
+        match timeout(patience, settled.wait_for(is_settled)).await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(io::Error::new(io::ErrorKind::WouldBlock, reason)),
+        }
+    }
+
     fn save(&self, directory: &dyn SmallFiles) -> io::Result<()> {
         let mut saved = self.saved.lock();
-        let (generation, entries) = self.snapshot();
+        let (generation, entries) = {
+            let settled = self.settled.borrow();
+            (settled.generation, settled.entries.clone())
+        };
         if *saved != generation {
             directory.replace_file(FILE, &checksum::prepend(LABEL, &encode(&entries)))?;
             *saved = generation;
@@ -169,10 +220,11 @@ impl SharedTable for Arc<SettingsTable> {
 
     fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
         let table = Arc::clone(self);
-        let is_used = *self.generation.borrow() > 0;
+        let generation = *self.generation.borrow();
         task::boxed(async move {
+            table.until_settled(generation).await?;
             match table.directory.get().cloned() {
-                Some(directory) if is_used => task::spawn_blocking(move || table.save(&*directory)).await?,
+                Some(directory) if generation > 0 => task::spawn_blocking(move || table.save(&*directory)).await?,
                 _ => Ok(()),
             }
         })
@@ -243,6 +295,8 @@ mod tests {
         let files = Arc::new(directory.path().to_owned());
         let [saved, loaded] = <[SettingsTable; 2]>::default();
         assign(&saved, ["timeout", "2"], 1, 1000);
+        let (generation, entries) = saved.snapshot();
+        saved.settle(generation, entries);
         saved.save(&*files).unwrap();
         loaded.load(files.clone()).unwrap();
         assert_eq!(loaded.snapshot(), saved.snapshot());

@@ -104,6 +104,7 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::WaitQueue(request) => blocking::serve_peer(server, peer, request)?,
         ServerRequest::Barrier(request) => server.barriers.serve_peer(&server.coordinator, peer, request),
         ServerRequest::Follow(request) => scripting::subscribers::serve_peer(&server.coordinator, peer, request),
+        ServerRequest::Events { changed_at: 0, .. } => return Ok(notifications::show_to_peer(context)),
         ServerRequest::Events { changed_at, classes } => notifications::merge(&server.node, changed_at, classes),
         ServerRequest::Clients(request) => return client::commands::serve_peer(context, request),
         ServerRequest::Tracking(request) => return Ok(client::remote_tracking::serve_peer(context, peer, request)),

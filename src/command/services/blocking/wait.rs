@@ -33,6 +33,8 @@ use super::precedence::{Untried, await_own_queues, has_to_join, is_empty_here, l
 use super::queues::WaiterId;
 use super::{divided, entries};
 
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
 /// The pause after a client was woken and found nothing, so that a replica that is behind does not keep it busy.
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -137,6 +139,10 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 () = holding::wait(server, Some(hold)) => {}
             }
         }
+        // A restore may have ended the other waits while this one was in no queue.
+        if server.runtime_config.restore_lock.is_held() {
+            return Some(reply::encoded_error(UNBLOCKED).into());
+        }
         requalify(&server.replica.topology.tagging.rules, command.spec, &mut command.words);
     }
 }
@@ -229,7 +235,7 @@ async fn wait<F: Future<Output = ()>>(
     }
     Some(ControlFlow::Break(match how {
         Unblock::Timeout => nil(command.protocol),
-        Unblock::Error => reply::encoded_error("UNBLOCKED client unblocked via CLIENT UNBLOCK").into(),
+        Unblock::Error => reply::encoded_error(UNBLOCKED).into(),
     }))
 }
 

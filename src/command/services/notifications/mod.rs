@@ -20,7 +20,7 @@ use crate::command::request::context::{Context, Flow};
 use crate::command::request::updates::{self, Motive, WriteWay, write_way};
 
 pub(crate) use setting::start_notifications;
-pub(in crate::command) use setting::{merge, set_classes};
+pub(in crate::command) use setting::{ask_for_classes, merge, set_classes, show_to_peer};
 
 impl Context<'_> {
     /// Whether this is a plain write that has events to publish.

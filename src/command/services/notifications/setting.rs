@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::command::request::context::Context;
+use crate::command::request::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::config::EventClasses;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::Node;
 use crate::node::shared_table::{SharedTable, Sharing};
-use crate::peer::{PeerMessage, ServerRequest};
+use crate::peer::{PeerMessage, PeerReply, Release, ServerRequest};
 use crate::pubsub::EventSetting;
+use crate::replica::FanOut;
 
 impl SharedTable for EventSetting {
     fn name(&self) -> &'static str {
@@ -46,6 +47,33 @@ pub(in crate::command) fn set_classes(
     async move {
         sharing(&coordinator).publish(0).await;
     }
+}
+
+/// RNOTIFY with the time 0, which no change has: replies with the time and the classes of the latest change.
+pub(in crate::command) fn show_to_peer(context: &mut Context<'_>) -> Flow {
+    let (changed_at, classes) = context.server.node.subscriptions.events.latest();
+    context.bulk(format!("{changed_at} {classes}"))
+}
+
+/// Learns the latest change from the peers, up to the first one that has been running.
+pub(in crate::command) async fn ask_for_classes(Server { node, replica, coordinator, .. }: &Server) {
+    let peers = coordinator.linked_nodes().filter(|&peer| replica.peer_has(peer, Release::V0_6));
+    let question = ServerRequest::Events { changed_at: 0, classes: EventClasses::default() };
+    let mut asked = FanOut::to_all(&*coordinator.peers, peers, &question.into());
+    while let Some((peer, mut response)) = asked.next(coordinator.until_suspect()).await {
+        if let Some((changed_at @ 1.., classes)) = response.replies.pop().and_then(parse_change) {
+            merge(node, changed_at, classes);
+        }
+        if response.fault.is_none() && !replica.is_peer_syncing(peer) {
+            return;
+        }
+    }
+}
+
+fn parse_change(reply: PeerReply) -> Option<(u64, EventClasses)> {
+    let PeerReply::Text(text) = reply else { return None };
+    let (changed_at, classes) = str::from_utf8(&text).ok()?.split_once(' ')?;
+    Some((changed_at.parse().ok()?, classes.parse().ok()?))
 }
 
 /// Applies the configured classes. The future passes changes on and publishes expiries, until it is dropped.

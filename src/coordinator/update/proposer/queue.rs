@@ -182,6 +182,12 @@ impl KeyQueues {
         }
     }
 
+    /// Whether no update waits or has its keys.
+    pub(in crate::coordinator::update) fn is_empty(&self) -> bool {
+        let state = self.0.lock();
+        state.incoming.is_empty() && state.keys.is_empty() && state.unqueued.is_empty()
+    }
+
     /// How often updates were added since the last groups.
     pub(in crate::coordinator::update) fn submitted(&self) -> usize {
         self.0.lock().incoming.len()
