@@ -247,3 +247,86 @@ fn a_whole_backup_brings_users_and_settings_and_locks_nobody_out() {
     }
     assert_eq!(run(port, &["GET k", "AUTH admin new", "AUTH app sesame", "GET k"])[3].text(), "v");
 }
+
+/// Harms the store of a running backup, which has to notice that and make its newest moment restorable again.
+fn takes_a_whole_backup_after(harm: fn(&Path), is_remote: bool, complaint: &str) {
+    let (store, cluster) = (tempfile::tempdir().unwrap(), Cluster::start(&Layout::of(1)));
+    let (path, port) = (store.path().display(), cluster.ports[0]);
+    let place = |flag: &str| if is_remote { format!("--remote :local:{path}") } else { format!("{flag} {path}") };
+    ask(port, "SET a 1");
+    let mut backup = begin(&place("--to"), port);
+    next_moment(store.path());
+    harm(store.path());
+    backup.wait_for(&format!("{complaint}; a whole backup comes next"));
+    wait_until("a further base is stored", || backup.text().matches("Wrote and checked").count() == 2);
+    ask(port, "SET b 2");
+    backup.interrupt();
+    backup.expect(0, "Stored the last moment");
+    assert_eq!(cluster.node(0).info("last_backup_status").as_deref(), Some("ok"));
+    Transfer::start(&format!("restore {} --flush-target", place("--from")), port).expect(0, "with 2 keys");
+}
+
+fn base_in(store: &Path) -> PathBuf {
+    files_below(store).into_iter().find(|file| file.ends_with("dump.rdb")).unwrap()
+}
+
+fn cut_short(file: &Path) {
+    let bytes = fs::read(file).unwrap();
+    fs::write(file, &bytes[..bytes.len() - 1]).unwrap();
+}
+
+fn notices_lost_files(is_remote: bool) {
+    let harms: [(fn(&Path), &str); 5] = [
+        (|store| fs::remove_file(base_in(store)).unwrap(), "dump.rdb is gone"),
+        (|store| cut_short(&base_in(store)), "bytes"),
+        (|store| fs::remove_file(&increments(store)[1].1).unwrap(), ".changes is gone"),
+        (|store| cut_short(&increments(store)[0].1), "bytes"),
+        (|store| fs::rename(base_in(store).parent().unwrap(), store.join("other")).unwrap(), "dump.rdb is gone"),
+    ];
+    std::thread::scope(|scope| {
+        for (harm, complaint) in harms {
+            scope.spawn(move || takes_a_whole_backup_after(harm, is_remote, complaint));
+        }
+    });
+}
+
+#[test]
+fn a_backup_notices_that_its_directory_has_lost_a_file() {
+    notices_lost_files(false);
+}
+
+#[test]
+fn a_backup_notices_that_its_remote_has_lost_a_file() {
+    require!(Rclone);
+    notices_lost_files(true);
+}
+
+#[test]
+fn the_last_moment_is_restorable_and_each_base_keeps_the_interval_known() {
+    let (store, cluster) = (tempfile::tempdir().unwrap(), Cluster::start(&Layout::of(1)));
+    let (path, port) = (store.path().display(), cluster.ports[0]);
+    ask(port, "SET a 1");
+    let mut backup = Transfer::start(&format!("backup --to {path} --keep 1 --every 999"), port);
+    backup.wait_for("Stored the moment");
+    cut_short(&base_in(store.path()));
+    backup.interrupt();
+    backup.expect(0, "Stored the last moment");
+    assert_eq!(cluster.node(0).info("backup_interval_seconds").as_deref(), Some("999"));
+    Transfer::start(&format!("restore --from {path} --flush-target"), port).expect(0, "with 1 key");
+}
+
+#[test]
+fn a_backup_that_was_cut_short_displaces_no_good_one() {
+    let (store, cluster) = (tempfile::tempdir().unwrap(), Cluster::start(&Layout::of(1)));
+    let back_up = || Transfer::start(&format!("backup --to {} --keep 2", store.path().display()), cluster.ports[0]);
+    ask(cluster.ports[0], "SET a 1");
+    back_up().expect(0, "with 1 key");
+    let good = base_in(store.path());
+    back_up().expect(0, "with 1 key");
+    let cut = files_below(store.path()).into_iter().find(|file| file.ends_with("dump.rdb") && *file != good).unwrap();
+    cut_short(&cut);
+    back_up().expect(0, "cannot be restored");
+    assert!(good.exists());
+    back_up().expect(0, "Deleted");
+    assert!(!good.exists() && !cut.exists());
+}

@@ -28,6 +28,8 @@ pub(super) struct Stored {
     /// Releases up to 0.4.0 have not noted these, and have not looked for a drop.
     pub(super) keys: Option<KeyCounts>,
     pub(super) is_held: bool,
+    /// Whether its file has another size than it was stored with. Then it takes the place of no other backup.
+    pub(super) is_damaged: bool,
 }
 
 impl Stored {
@@ -68,7 +70,8 @@ pub(super) fn total(counts: &KeyCounts) -> u64 {
 /// The first backup of a cluster is compared with those of former ones, whose data it may have lost.
 pub(super) fn to_hold(earlier: &[Stored], own: Series, new: &Stored) -> Option<usize> {
     let is_first = !earlier.iter().any(|stored| stored.is_good() && stored.name.series == own);
-    let is_compared = |stored: &Stored| stored.is_good() && (is_first || stored.name.series == own);
+    let is_compared =
+        |stored: &Stored| stored.is_good() && !stored.is_damaged && (is_first || stored.name.series == own);
     let position = earlier.iter().rposition(|stored| is_compared(stored) && stored.drops_to(new))?;
     let (last, since) = earlier[position..].split_first()?;
     // A drop is found only once, so that an operator can release its backup.
@@ -91,6 +94,9 @@ pub(super) fn displaced<'a>(earlier: &'a [Stored], new: &Name, keep: NonZeroUsiz
         if !stored.is_whole() {
             return true;
         }
+        if stored.is_damaged {
+            return room == 0 && !stored.is_held;
+        }
         let stays_held =
             stored.is_held && later_held.iter().filter(|later| !stored.drops_to(later)).count() < SIMILAR_HELD_MAX;
         later_held.extend(stays_held.then_some(stored));
@@ -104,7 +110,8 @@ pub(super) fn displaced<'a>(earlier: &'a [Stored], new: &Name, keep: NonZeroUsiz
 /// How many backups of the series of `new` have to stay, so that each moment of the last `days` can be restored.
 pub(super) fn count_for_days(earlier: &[Stored], new: &Name, days: NonZeroUsize) -> NonZeroUsize {
     let since = new.time.0.saturating_sub((days.get() as u64).saturating_mul(DAY_MS));
-    let own = earlier.iter().filter(|stored| stored.is_whole() && stored.name.series == new.series);
+    let own =
+        earlier.iter().filter(|stored| stored.is_whole() && !stored.is_damaged && stored.name.series == new.series);
     // The first moments of that time belong to the last backup before it.
     NonZeroUsize::MIN.saturating_add(own.filter(|stored| stored.name.time.0 > since).count() + 1)
 }
@@ -116,8 +123,13 @@ mod tests {
     #[test]
     fn many_new_chains_displace_no_day_of_history() {
         let at = |hour: u64| Name { time: crate::time::UnixMs(hour * DAY_MS / 24), series: Series::Cluster(1) };
-        let earlier =
-            [0, 24, 48, 58, 59].map(|hour| Stored { name: at(hour), bytes: Some(1), keys: None, is_held: false });
+        let earlier = [0, 24, 48, 58, 59].map(|hour| Stored {
+            name: at(hour),
+            bytes: Some(1),
+            keys: None,
+            is_held: false,
+            is_damaged: false,
+        });
         let keep = count_for_days(&earlier, &at(60), NonZeroUsize::MIN);
         assert_eq!(displaced(&earlier, &at(60), keep), [&earlier[0]]);
     }
@@ -131,6 +143,7 @@ mod tests {
             bytes: is_whole.then_some(100),
             keys: None,
             is_held: false,
+            is_damaged: false,
         }
     }
 

@@ -21,14 +21,16 @@ pub(super) fn run(
     arguments: &BackupArguments,
 ) -> Result<(), Failure> {
     let outcome = add(cluster, store, keep, arguments);
-    report_outcome(cluster, outcome.as_ref().map(Option::as_ref));
+    report_backup(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]);
+    if let Ok(held) = &outcome {
+        report_held(cluster, held.as_ref());
+    }
     outcome.map(drop)
 }
 
 /// Tells the cluster what [`keep_staged`] has returned.
-pub(super) fn report_outcome(cluster: &mut Client, outcome: Result<Option<&Name>, &Failure>) {
-    report_backup(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]);
-    if let Ok(Some(held)) = outcome {
+pub(super) fn report_held(cluster: &mut Client, held: Option<&Name>) {
+    if let Some(held) = held {
         report_backup(cluster, &[b"SHRUNK", held.to_string().as_bytes()]);
     }
 }
@@ -69,14 +71,25 @@ pub(super) fn keep_staged(
     keep: NonZeroUsize,
 ) -> Result<Option<Name>, Failure> {
     let bytes = stage.path().join(file::NAME).metadata().map_err(file::unwritable(stage.path()))?.len();
-    let new = Stored { name, bytes: Some(bytes), keys: Some(written.keys_by_database.clone()), is_held: false };
+    let new = Stored {
+        name,
+        bytes: Some(bytes),
+        keys: Some(written.keys_by_database.clone()),
+        is_held: false,
+        is_damaged: false,
+    };
     // This comes first, since later runs take a stored backup as proof that its drop was found.
     if let Some(position) = to_hold(&earlier, own, &new) {
         store.hold(&earlier[position].name)?;
         earlier[position].is_held = true;
     }
-    store.add(stage, &new.name, &written.keys_by_database)?;
+    store.add(stage, &new.name, &written.keys_by_database, bytes)?;
     print(&format!("Wrote and checked {} with {}", store.locate(&new.name, file::NAME), written.summary))?;
+    for Stored { name, .. } in earlier.iter().filter(|stored| stored.is_damaged) {
+        Warnings::last(format!(
+            "{name} cannot be restored, since its file has changed its size; it does not count for --keep"
+        ));
+    }
     let gone: Vec<Name> = displaced(&earlier, &new.name, keep).into_iter().map(|stored| stored.name.clone()).collect();
     for name in &gone {
         store.remove(name)?;

@@ -3,14 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use super::Options;
+use super::inventory::Inventory;
 use super::recorder::Recorder;
 use super::source::{Moment, Source};
 use crate::cli::Failure;
 use crate::cli::transfer::backup::increment::FileId;
 use crate::cli::transfer::backup::names::{Name, Series};
 use crate::cli::transfer::backup::retention::count_for_days;
-use crate::cli::transfer::backup::{file, scheduled};
-use crate::cli::transfer::client::Backoff;
+use crate::cli::transfer::backup::{file, report, report_backup, scheduled};
+use crate::cli::transfer::client::{Backoff, Client};
 use crate::cli::transfer::export::{self, Target, Written, write_items};
 use crate::cli::transfer::progress::Warnings;
 use crate::cli::transfer::scan::Scan;
@@ -38,13 +39,26 @@ fn store_base(options: &Options<'_>) -> Result<Recorder, Failure> {
     let series = Series::Cluster(source.id);
     let name = Name::new(moment.time, series).ok_or_else(|| failure("the clock of the cluster is wrong"))?;
     let keep = count_for_days(&earlier, &name, *days);
-    let (id, held) = source.poll_during(|| {
+    let (id, inventory, held) = source.poll_during(|| {
         file::complete(stage.path(), moment.definitions.setup.as_ref(), &written)?;
         let id = FileId::of(&stage.path().join(file::NAME), name.time)?;
-        scheduled::keep_staged(store, stage, earlier, (name.clone(), series), &written, keep).map(|held| (id, held))
+        let inventory = Inventory::of_base(stage.path())?;
+        scheduled::keep_staged(store, stage, earlier, (name.clone(), series), &written, keep)
+            .map(|held| (id, inventory, held))
     })?;
-    scheduled::report_outcome(&mut source.cluster, Ok(held.as_ref()));
-    Ok(Recorder::new(source, name, id))
+    report_base(&mut source.cluster, options);
+    scheduled::report_held(&mut source.cluster, held.as_ref());
+    Ok(Recorder::new(source, name, id, inventory))
+}
+
+/// The report names the interval, without which no alert would notice that the backup stops.
+fn report_base(cluster: &mut Client, options: &Options<'_>) {
+    let seconds = options.every.as_secs().to_string();
+    if report(cluster, &[b"GOOD", seconds.as_bytes(), b"WHOLE"]).is_err() {
+        // A node of 0.5.0 needs two reports for that.
+        report_backup(cluster, &[b"GOOD"]);
+        report_backup(cluster, &[b"GOOD", seconds.as_bytes()]);
+    }
 }
 
 fn mark(source: &mut Source, options: &Options<'_>) -> Result<Moment, Failure> {

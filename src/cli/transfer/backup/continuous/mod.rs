@@ -4,6 +4,7 @@
 
 mod base;
 pub mod chain;
+mod inventory;
 mod recorder;
 mod source;
 

@@ -5,17 +5,23 @@ use std::time::{Duration, Instant};
 
 use super::Options;
 use super::chain::Step;
+use super::inventory::Inventory;
 use super::source::{Moment, Source};
 use crate::cli::Failure;
 use crate::cli::transfer::backup::file;
 use crate::cli::transfer::backup::increment::{self, Definitions, FileId};
 use crate::cli::transfer::backup::names::{IncrementName, Name};
+use crate::cli::transfer::backup::report_backup;
 use crate::cli::transfer::backup::store::Store;
 use crate::cli::transfer::capture::CaptureError;
 use crate::cli::transfer::export::unwritable;
 use crate::cli::transfer::{describe_key, failure};
 use crate::rdb::{Decoded, Entry, Item};
 use crate::time::UnixMs;
+
+/// The store is listed after so many intervals, or after this time if that is less. Each listing has all files of the chain.
+const CHECK_INTERVALS: u32 = 10;
+const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// What a round has stored.
 pub(super) struct Stored {
@@ -29,6 +35,9 @@ pub(super) struct Stored {
 pub(super) struct Recorder {
     pub(super) source: Source,
     base: Name,
+    inventory: Inventory,
+    /// When the store was last found to have those files.
+    checked_at: Instant,
     /// The files of this chain that the next increment fits.
     follows: Vec<FileId>,
     /// Those of the last increment, if it is known to be stored.
@@ -38,8 +47,16 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(source: Source, base: Name, id: FileId) -> Self {
-        Self { source, base, follows: vec![id], definitions: None, predecessor: None }
+    pub(super) fn new(source: Source, base: Name, id: FileId, inventory: Inventory) -> Self {
+        Self {
+            source,
+            base,
+            inventory,
+            checked_at: Instant::now(),
+            follows: vec![id],
+            definitions: None,
+            predecessor: None,
+        }
     }
 
     pub(super) fn after(self, mut predecessor: Self) -> Self {
@@ -56,10 +73,10 @@ impl Recorder {
 
     fn try_round(&mut self, options: &Options<'_>) -> Result<Stored, CaptureError> {
         let (path, _stage) = options.store.stage_increment(&self.base)?;
-        if matches!(options.store, Store::Directory(_))
-            && matches!(path.with_file_name(file::NAME).try_exists(), Ok(false))
-        {
-            return Err(CaptureError::Lost(format!("the backup {} was deleted", self.base)));
+        let lacks_base = matches!(options.store, Store::Directory(_)) && !path.with_file_name(file::NAME).exists();
+        let is_due = self.checked_at.elapsed() >= (options.every * CHECK_INTERVALS).min(CHECK_TIME_MAX);
+        if is_due || lacks_base || options.is_stopping() {
+            self.check_store(options.store)?;
         }
         self.take_names()?;
         let mut moment = self.source.mark(options)?;
@@ -73,11 +90,25 @@ impl Recorder {
         // The store may keep the file even if it reports an error.
         self.follows.push(id);
         self.definitions = None;
+        self.inventory.begin(stored.name.to_string(), &path)?;
         self.source.poll_during(|| options.store.add_increment(&path, &self.base, stored.name))?;
+        self.inventory.confirm();
         self.follows = vec![id];
         self.definitions = Some(moment.definitions);
         self.predecessor = None;
         Ok(stored)
+    }
+
+    /// Ends the chain if the store no longer has all its files. The cluster is told at once, since the next base may take long.
+    fn check_store(&mut self, store: &Store) -> Result<(), CaptureError> {
+        let began = Instant::now();
+        let found = self.source.poll_during(|| store.sizes(&self.base))?;
+        if let Some((path, damage)) = self.inventory.first_damage(&found) {
+            report_backup(&mut self.source.cluster, &[b"FAILED"]);
+            return Err(CaptureError::Lost(format!("{} {damage}", store.locate(&self.base, path))));
+        }
+        self.checked_at = began;
+        Ok(())
     }
 
     fn all_follows(&self) -> Vec<FileId> {

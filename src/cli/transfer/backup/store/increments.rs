@@ -1,5 +1,6 @@
 //! The increments of a backup in a store. Each hour has a directory, so that finding the newest ones takes short listings.
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
@@ -20,6 +21,9 @@ use crate::util::sort;
 const PARTIAL: &str = "partial.changes";
 /// Makes rclone choose all increments of a backup.
 pub(super) const FILTER: &str = "--include=*.changes";
+
+/// The files of a backup by their paths below it, each with its size unless the store does not tell.
+pub(in crate::cli::transfer::backup) type Sizes = HashMap<String, Option<u64>>;
 
 impl Store {
     /// Where the next increment of a backup is written, and what has to be kept until it is added.
@@ -93,6 +97,23 @@ impl Store {
         Ok(None)
     }
 
+    /// All files of a backup, which may be gone. At S3, that takes one request for each 1,000 of them.
+    pub(in crate::cli::transfer::backup) fn sizes(&self, base: &Name) -> Result<Sizes, Failure> {
+        if let Self::Directory(directory) = self {
+            return sizes_in(&directory.join(base.to_string())).map_err(unreadable(directory));
+        }
+        let words = ["lsf", "--recursive", "--fast-list", "--files-only", "--format=sp", "--separator=;"];
+        match output_of(&words, &self.locate(base, "")) {
+            Ok(text) => {
+                let files = text.lines().filter_map(|line| line.split_once(';'));
+                Ok(files.map(|(bytes, path)| (path.to_owned(), bytes.parse().ok())).collect())
+            }
+            // Some remotes cannot list a directory that is gone.
+            Err(_) if self.list()?.iter().all(|stored| stored.name != *base) => Ok(Sizes::new()),
+            Err(failure) => Err(failure),
+        }
+    }
+
     fn hours(&self, base: &Name, times: &RangeInclusive<UnixMs>) -> Result<Vec<String>, Failure> {
         let wanted = hour_of(*times.start())..=hour_of(*times.end());
         let mut hours = self.entries(base, "")?;
@@ -122,6 +143,20 @@ impl Store {
         sort::ascending(&mut names);
         Ok(names)
     }
+}
+
+fn sizes_in(backup: &Path) -> io::Result<Sizes> {
+    let mut sizes = Sizes::new();
+    for entry in names_in(backup)? {
+        let below = names_in(&backup.join(&entry))?.into_iter().map(|file| format!("{entry}/{file}"));
+        for path in below.chain([entry.clone()]) {
+            match backup.join(&path).metadata() {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                metadata => _ = sizes.insert(path, Some(metadata?.len())),
+            }
+        }
+    }
+    Ok(sizes)
 }
 
 /// Removes the increments in the directory of a backup, and no other files.

@@ -24,6 +24,8 @@ use crate::cli::transfer::progress::Warnings;
 use crate::util::fsync::sync_directory;
 use crate::util::sort;
 
+pub(super) use increments::Sizes;
+
 /// Where a backup lies in a directory until it has its name.
 const STAGE: &str = "partial";
 /// So many increments are fetched without a line of progress.
@@ -42,10 +44,12 @@ const FILES: [&str; 5] = [file::NAME, file::PARTIAL_NAME, KEYS, HELD, setup::FIL
 struct Counted {
     backup: String,
     keys_by_database: KeyCounts,
+    /// The size of its file. Releases up to 0.5.0 have not noted it.
+    bytes: Option<u64>,
 }
 
-/// A file of a backup, with its size.
-type Listed = (Name, &'static str, u64);
+/// A file of a backup, with its size unless the store does not tell.
+type Listed = (Name, &'static str, Option<u64>);
 
 pub(super) enum Store {
     Directory(PathBuf),
@@ -115,18 +119,21 @@ impl Store {
         let backups = files.chunk_by(|one, other| one.0 == other.0).map(|files| {
             let size_of = |wanted| files.iter().find(|(_, file, _)| *file == wanted).map(|&(.., bytes)| bytes);
             let name = files[0].0.clone();
+            let (counted, size) = (counts.remove(&name.to_string()), size_of(file::NAME));
+            let noted_size = counted.as_ref().and_then(|counted| counted.bytes);
             Stored {
-                keys: counts.remove(&name.to_string()),
+                keys: counted.map(|counted| counted.keys_by_database),
                 name,
-                bytes: size_of(file::NAME),
+                bytes: size.map(Option::unwrap_or_default),
+                is_damaged: size.flatten().zip(noted_size).is_some_and(|(size, noted)| size != noted),
                 is_held: size_of(HELD).is_some(),
             }
         });
         Ok(backups.collect())
     }
 
-    /// The numbers of keys, by the names of the backups. A damaged note counts as none.
-    fn read_counts(&self, files: &[Listed]) -> Result<HashMap<String, KeyCounts>, Failure> {
+    /// The notes with the numbers of keys, by the names of the backups. A damaged note counts as none.
+    fn read_counts(&self, files: &[Listed]) -> Result<HashMap<String, Counted>, Failure> {
         let mut names = files.iter().filter(|(_, file, _)| *file == KEYS).map(|(name, ..)| name);
         let text = match self {
             Self::Directory(directory) => {
@@ -138,7 +145,7 @@ impl Store {
             Self::Remote(remote) => output_of(&["cat", "--max-depth=2", &format!("--include=/*/{KEYS}")], remote)?,
         };
         let notes = text.lines().filter_map(|line| serde_json::from_str::<Counted>(line).ok());
-        Ok(notes.map(|note| (note.backup, note.keys_by_database)).collect())
+        Ok(notes.map(|note| (note.backup.clone(), note)).collect())
     }
 
     /// An empty directory for a new backup.
@@ -149,9 +156,9 @@ impl Store {
         Ok(Stage::InStore { path, lock })
     }
 
-    /// Gives the backup in `stage`, which has so many `keys`, its name. A remote's copy is read back first.
-    pub(super) fn add(&self, stage: &Stage, name: &Name, keys: &KeyCounts) -> Result<(), Failure> {
-        let counted = Counted { backup: name.to_string(), keys_by_database: keys.clone() };
+    /// Gives the backup in `stage`, which has so many `keys` and `bytes`, its name. A remote's copy is read back first.
+    pub(super) fn add(&self, stage: &Stage, name: &Name, keys: &KeyCounts, bytes: u64) -> Result<(), Failure> {
+        let counted = Counted { backup: name.to_string(), keys_by_database: keys.clone(), bytes: Some(bytes) };
         let note = serde_json::to_string(&counted).map_err(failure)? + "\n";
         if let Stage::InStore { path, lock } = stage {
             write_note(path, KEYS, &note)?;
@@ -264,7 +271,7 @@ fn listed_in(line: &str) -> Option<Listed> {
     let (bytes, path) = line.split_once(';')?;
     let (name, file) = path.split_once('/')?;
     // A remote that does not know a size gives -1.
-    Some((Name::parse(name)?, FILES.into_iter().find(|own| *own == file)?, bytes.parse().unwrap_or(0)))
+    Some((Name::parse(name)?, FILES.into_iter().find(|own| *own == file)?, bytes.parse().ok()))
 }
 
 fn list_directory(directory: &Path) -> io::Result<Vec<Listed>> {
@@ -275,7 +282,7 @@ fn list_directory(directory: &Path) -> io::Result<Vec<Listed>> {
         for file in FILES {
             match entry.path().join(file).metadata() {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
-                metadata => files.push((name.clone(), file, metadata?.len())),
+                metadata => files.push((name.clone(), file, Some(metadata?.len()))),
             }
         }
     }
