@@ -15,6 +15,11 @@
 //! WAIT can compare its slots only by their digests (`coordinator/cluster/holders.rs`).
 //! It finds the node of a cursor only in a long id (`command/services/search/cursor_ids.rs`).
 //!
+//! It moves a value to its new key in one step, which a power cut can split. So no change of rules begins beside it
+//! (`node/membership/tags/requests.rs`), and one that has begun ends in its way (`command/services/tags/steps.rs`).
+//!
+//! It does not save its data when a restore asks for that, so its log is synced by a request (`command/admin/standby.rs`).
+//!
 //! # What 0.5.0 may still send
 //!
 //! A node of 0.5.0 keeps to the forms of 0.4.0 while it remembers a member of that release, even one that is down. So this release reads two
