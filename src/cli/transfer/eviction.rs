@@ -1,33 +1,35 @@
 //! Tells whether the cluster has evicted keys during an import. Only the node that evicts a key counts it, so all are asked.
 
-use std::time::Duration;
-
 use super::client::Target;
 use super::failure;
+use super::nodes::NodeInfo;
 use super::progress::Warnings;
 use super::summary::keys;
 use crate::cli::Failure;
-use crate::cli::connection::{Request, send_request};
-use crate::cli::status::survey;
 use crate::util::vec_map::VecMap;
 
-/// How long a node may take to reply.
-const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How many keys each node has evicted, by its address. `None` for a node that does not tell.
+/// How many keys each node has evicted, by its name. `None` for a node that does not tell.
 pub(super) struct EvictionCounts(VecMap<String, Option<u64>>);
 
 impl EvictionCounts {
     pub(super) fn of(target: &Target) -> Result<Self, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failure)?;
-        Ok(runtime.block_on(async {
-            let survey = survey(&target.addresses, &target.access, TIMEOUT).await;
-            let mut counts: VecMap<_, _> = survey.errors.into_keys().map(|address| (address, None)).collect();
-            for address in survey.reports.into_keys() {
-                counts.insert(address.clone(), evicted_keys(&address, target).await);
-            }
-            Self(counts)
-        }))
+        let target = target.with_members()?;
+        let nodes = NodeInfo::of_all(&target)?;
+        Ok(if nodes.is_empty() {
+            Self(target.addresses.into_iter().map(|it| (it, None)).collect())
+        } else {
+            Self::at(&nodes)
+        })
+    }
+
+    /// Those of these nodes and of their peers.
+    pub(super) fn at(nodes: &[NodeInfo]) -> Self {
+        let names = nodes.iter().flat_map(|node| node.report.names());
+        let mut counts: VecMap<_, _> = names.map(|name| (name.to_owned(), None)).collect();
+        for node in nodes {
+            counts.insert(node.report.id.clone(), node.field("evicted_keys"));
+        }
+        Self(counts)
     }
 
     /// Fails if a node has evicted keys since these counts were taken, and warns of nodes that do not tell.
@@ -49,24 +51,18 @@ impl EvictionCounts {
     }
 
     /// The number of keys that were evicted after `before`, and the nodes of which that is unknown.
-    fn since(self, before: &Self) -> (u64, Vec<String>) {
+    pub(super) fn since(&self, before: &Self) -> (u64, Vec<String>) {
         let (mut evicted, mut unknown) = (0_u64, Vec::new());
-        for (address, count) in self.0 {
-            match (count, before.0.get(&address).copied().flatten()) {
+        for (name, &count) in self.0.iter() {
+            match (count, before.0.get(name).copied().flatten()) {
                 // A restart begins at 0 again.
                 (Some(now), Some(before)) => evicted = evicted.saturating_add(now.checked_sub(before).unwrap_or(now)),
                 (Some(0), None) => {}
-                (_, _) => unknown.push(address),
+                (_, _) => unknown.push(name.clone()),
             }
         }
         (evicted, unknown)
     }
-}
-
-async fn evicted_keys(address: &str, target: &Target) -> Option<u64> {
-    let request = Request::new(&[b"INFO", b"stats"]);
-    let reply = tokio::time::timeout(TIMEOUT, send_request(address, &target.access, request)).await.ok()?.ok()?;
-    reply.info_field("evicted_keys")?.parse().ok()
 }
 
 #[cfg(test)]

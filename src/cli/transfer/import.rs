@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use super::client::Target;
+use super::durability::Durability;
 use super::eviction::EvictionCounts;
 use super::files::Files;
 use super::loader::Loader;
-use super::progress::{Progress, Warnings, bar};
+use super::progress::{self, Progress, Warnings, bar};
 use super::summary::{Omissions, keys};
 use super::{ImportArguments, dry_run, servers, with_advice};
 use crate::cli::{Failure, print};
@@ -35,11 +36,9 @@ fn from_files(files: &Files<'_>, arguments: &ImportArguments, target: &Target) -
         )));
     }
     let evictions = EvictionCounts::of(target)?;
-    let outcome = load(files, &mut loader, skipped, total).map_err(|failure| {
-        with_advice(
-            failure,
-            &format!("To continue, repeat the command with --resume-after {}", skipped + loader.done()),
-        )
+    let mut durability = Durability::watch(target)?;
+    let outcome = load_durably(files, &mut loader, &mut durability, (skipped, total)).map_err(|(failure, done)| {
+        with_advice(failure, &format!("To continue, repeat the command with --resume-after {done}"))
     });
     outcome.and(print(&loader.report())).and_then(|()| evictions.check(target))
 }
@@ -54,6 +53,31 @@ fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u
         Ok(())
     })?;
     omissions.check(skips_unsupported).map(|()| count)
+}
+
+/// Writes the keys behind the `skipped` ones, and returns when they are on the disks. A failure comes with the number of the first
+/// keys that are.
+pub(super) fn load_durably(
+    files: &Files<'_>,
+    loader: &mut Loader,
+    durability: &mut Durability,
+    (skipped, total): (u64, u64),
+) -> Result<(), (Failure, u64)> {
+    loop {
+        let outcome = load(files, loader, skipped, total);
+        if outcome.is_err() {
+            durability.stop_waiting();
+        }
+        match (outcome, durability.sync()) {
+            (Ok(()), Ok(true)) => return Ok(()),
+            (Ok(()), Ok(false)) => {
+                progress::note("Nodes have restarted, and may have lost the last writes; reading the files again");
+                loader.begin_again();
+            }
+            (Err(failure), Ok(true)) => return Err((failure, skipped + loader.done())),
+            (Err(failure), _) | (Ok(()), Err(failure)) => return Err((failure, skipped)),
+        }
+    }
 }
 
 pub(super) fn load(files: &Files<'_>, loader: &mut Loader, skipped: u64, total: u64) -> Result<(), Failure> {

@@ -36,7 +36,7 @@ pub(super) enum Mode {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) databases: u64,
-    value_bytes_max: usize,
+    pub(super) value_bytes_max: usize,
 }
 
 impl Default for Limits {
@@ -82,7 +82,7 @@ pub(super) struct Loader {
     pub(super) in_doubt: BTreeMap<u64, BTreeSet<Vec<u8>>>,
     pub(super) limits: Limits,
     pub(super) omissions: Omissions,
-    mode: Mode,
+    pub(super) mode: Mode,
     skips_unsupported: bool,
     /// By database, since the keys of a backup change between the databases all the time.
     batches: BTreeMap<u64, Batch>,
@@ -111,6 +111,14 @@ impl Loader {
     /// How many of the first entries need no more work.
     pub(super) fn done(&self) -> u64 {
         self.done
+    }
+
+    /// Forgets the counts, since all items are going to be added once more.
+    pub(super) fn begin_again(&mut self) {
+        self.summary = Summary::default();
+        self.omissions = Omissions::default();
+        self.added = 0;
+        self.done = 0;
     }
 
     /// Adds an item to the batches, which are sent when they are full.

@@ -6,11 +6,12 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use super::client::{Client, Target};
+use super::durability::{Durability, Writes};
 use super::eviction::EvictionCounts;
 use super::live::{self, Link, Position};
 use super::loader::{Loader, Mode};
@@ -23,6 +24,10 @@ use crate::cli::{Failure, print};
 
 /// How often the threads are looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the nodes are looked at, to tell a rolling restart from one of several nodes at once.
+const RESTART_INTERVAL: Duration = Duration::from_secs(1);
+const WRITES_MAY_BE_LOST: &str = "nodes of the cluster have restarted together, and may have lost writes that the source does not send again; \
+    empty the cluster, and repeat the command";
 
 pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Warnings) -> Result<(), Failure> {
     let Sources { mut servers, lacks_shards } = Sources::find(arguments, target.retry_period, warnings)?;
@@ -36,6 +41,7 @@ pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Wa
         omissions.check(false).map_err(|failure| with_advice(failure, "Nothing was imported."))?;
     }
     let evictions = EvictionCounts::of(target)?;
+    let mut durability = Durability::watch(target)?;
     let job = Job {
         target: target.clone(),
         mode,
@@ -48,14 +54,18 @@ pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Wa
     let mut workers =
         servers.into_iter().map(|source| Worker::spawn(job.clone(), source)).collect::<Result<Vec<_>, _>>()?;
 
-    let copied = wait(&mut workers, Stage::Copied, copy_progress)?;
+    let copied = wait(&mut workers, &mut durability, Stage::Copied, copy_progress)?;
+    if copied.followed == 0 {
+        require_durable(&mut durability)?;
+    }
     print(&format!("Imported {}{}", copied.summary, copied.omissions.report()))?;
     if copied.followed > 0 {
         watch_signals(job.is_stopping, "Importing").map_err(failure)?;
         progress::note("Following the source. To switch over, stop its writers and press Ctrl-C.");
     }
-    let ended = wait(&mut workers, Stage::Ended, follow_progress)?;
+    let ended = wait(&mut workers, &mut durability, Stage::Ended, follow_progress)?;
     if ended.followed > 0 {
+        require_durable(&mut durability)?;
         let Position { offset, replayed, copied, .. } = ended.position;
         let place = if count == 1 { format!(" at offset {offset},") } else { String::new() };
         let omissions = ended.omissions.report();
@@ -77,6 +87,10 @@ pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Wa
     }
 }
 
+fn require_durable(durability: &mut Durability) -> Result<(), Failure> {
+    if durability.sync()? { Ok(()) } else { Err(failure(WRITES_MAY_BE_LOST)) }
+}
+
 fn require_empty(cluster: &mut Client) -> Result<(), Failure> {
     match scan::databases(cluster)?.iter().map(|(_, size)| size).sum() {
         0 => Ok(()),
@@ -88,8 +102,14 @@ fn require_empty(cluster: &mut Client) -> Result<(), Failure> {
 }
 
 /// Returns the sum of the workers' states when all have reached `stage`, and shows their progress until then.
-fn wait(workers: &mut [Worker], stage: Stage, line: fn(&State) -> String) -> Result<State, Failure> {
+fn wait(
+    workers: &mut [Worker],
+    durability: &mut Durability,
+    stage: Stage,
+    line: fn(&State) -> String,
+) -> Result<State, Failure> {
     let mut progress = Progress::new();
+    let mut looked_at = Instant::now();
     loop {
         workers.iter_mut().try_for_each(Worker::check)?;
         let mut sum = State { stage, ..State::default() };
@@ -98,6 +118,12 @@ fn wait(workers: &mut [Worker], stage: Stage, line: fn(&State) -> String) -> Res
         }
         if sum.stage == stage {
             return Ok(sum);
+        }
+        if looked_at.elapsed() >= RESTART_INTERVAL {
+            if durability.look()? == Writes::MayBeLost {
+                return Err(failure(WRITES_MAY_BE_LOST));
+            }
+            looked_at = Instant::now();
         }
         progress.show(|| line(&sum));
         thread::sleep(POLL_INTERVAL);
