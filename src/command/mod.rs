@@ -65,7 +65,7 @@ pub(crate) use admin::client::tracked_commands::settle_own_writes;
 pub(crate) use admin::cluster::{hex_node_id, is_wildcard, split_address};
 pub(crate) use admin::config::cluster_settings::{load_settings, replicate_settings, storage_settings};
 pub(crate) use admin::config::eviction_policy::ClusterPolicy;
-pub(crate) use admin::config::live_settings::{apply_settings, on_log_level};
+pub(crate) use admin::config::live_settings::{apply_settings, on_log_level, use_encodings};
 pub(crate) use admin::metrics::OpsPerSecond;
 pub(crate) use admin::metrics::Pressure;
 pub(crate) use admin::metrics::error_code;

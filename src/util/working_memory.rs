@@ -66,6 +66,11 @@ impl Room {
     }
 }
 
+/// The least capacity in which a large request can have so many bytes.
+pub(crate) fn capacity_for_request(bytes: u64) -> u64 {
+    bytes + bytes / (MINOR_DIVISOR as u64 - 1)
+}
+
 /// What a request needs in all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Need {

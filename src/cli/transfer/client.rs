@@ -91,6 +91,8 @@ pub(super) struct Client {
     leased_at: Option<Instant>,
     /// A connection on which no reply is outstanding, and the database that it has selected.
     idle: Option<(Connection, u64)>,
+    /// Whether `OOM` is an error that passes. It is for writes that are known to fit.
+    pub(super) waits_for_memory: bool,
     /// How often requests had to be sent again.
     pub(super) retries: u64,
     /// The last `TRYAGAIN` that the latest requests got. A node that says so is there and has its quorums.
@@ -111,6 +113,7 @@ impl Client {
                         restore_token: None,
                         leased_at: None,
                         idle: Some((connection, 0)),
+                        waits_for_memory: false,
                         retries: 0,
                         obstacle: None,
                     });
@@ -157,6 +160,10 @@ impl Client {
     /// Lets all further requests pass the lock of the restore with this token.
     pub(super) fn use_restore_token(&mut self, token: Vec<u8>) {
         self.restore_token = Some(token);
+    }
+
+    pub(super) fn has_restore_token(&self) -> bool {
+        self.restore_token.is_some()
     }
 
     /// Sends a command once. After a fault, the next one goes to another node.
@@ -253,7 +260,8 @@ impl Client {
     fn passing_error<'r>(&self, reply: &'r Reply) -> Option<&'r str> {
         let is_failing_over =
             self.endpoint().role == Role::Destination && matches!(reply.error_code(), Some("READONLY" | "NOREPLICAS"));
-        if is_failing_over { reply.error() } else { reply.transient_error() }
+        let lacks_memory = self.waits_for_memory && reply.error_code() == Some("OOM");
+        if is_failing_over || lacks_memory { reply.error() } else { reply.transient_error() }
     }
 
     /// Sends requests that must not be repeated. Where the replies are `None`, the outcome is unknown.

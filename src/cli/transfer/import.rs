@@ -80,7 +80,7 @@ pub(super) fn load_durably(
     }
 }
 
-pub(super) fn load(files: &Files<'_>, loader: &mut Loader, skipped: u64, total: u64) -> Result<(), Failure> {
+fn load(files: &Files<'_>, loader: &mut Loader, skipped: u64, total: u64) -> Result<(), Failure> {
     let (mut progress, mut to_skip) = (Progress::new(), skipped);
     files.for_each_item(&mut |item| {
         let done = skipped + loader.done();

@@ -175,6 +175,17 @@ impl Memory {
         limit - Self::process_share(limit)
     }
 
+    /// How much the keys and the working memory may take together under a `maxmemory`.
+    pub(crate) fn with_allowance(limit: u64) -> u64 {
+        let keys = Self::key_share(limit);
+        keys.saturating_add(allowance(keys, ALLOWANCE_BYTES_MIN)) as u64
+    }
+
+    /// How much the ledger may take from the keys, for which so many bytes are left.
+    pub(crate) fn ledger_share(key_limit: usize) -> usize {
+        key_limit / LEDGER_DIVISOR
+    }
+
     /// The limit by which a change of the members judges a node with these settings; 0 is no limit.
     pub(crate) fn capacity(maxmemory: u64, cold_bytes_max: u64) -> u64 {
         if maxmemory == 0 { 0 } else { maxmemory.saturating_add(cold_bytes_max) }
@@ -374,7 +385,7 @@ impl Memory {
     fn bytes_beside_keys(&self) -> usize {
         self.indexes.bytes()
             + self.counted_tombstone_bytes()
-            + self.replica.store.ledger.bytes().min(self.key_limit() / LEDGER_DIVISOR)
+            + self.replica.store.ledger.bytes().min(Self::ledger_share(self.key_limit()))
     }
 
     /// How much memory the ledger may take at present.
@@ -391,7 +402,7 @@ impl Memory {
     pub(crate) fn ledger_excess(&self) -> usize {
         match self.key_limit() {
             0 => 0,
-            limit => self.replica.store.ledger.bytes().saturating_sub(limit / LEDGER_DIVISOR),
+            limit => self.replica.store.ledger.bytes().saturating_sub(Self::ledger_share(limit)),
         }
     }
 

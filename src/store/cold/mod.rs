@@ -17,6 +17,10 @@ use super::removal::eviction::KeyMemory;
 use crate::util::file::File;
 use file::{ColdFile, Reads};
 
+/// The log and the next snapshot matter more. So many bytes stay free for them, and this fraction of the cold bytes.
+const FREE_BYTES_MIN: u64 = 128 << 20;
+const FREE_DIVISOR: u64 = 2;
+
 /// The cold values of one store, and the room for more.
 #[derive(Default)]
 pub struct ColdValues {
@@ -116,6 +120,11 @@ impl ColdValues {
 
     fn room(&self) -> usize {
         self.bytes_max().saturating_sub(self.bytes())
+    }
+
+    /// The room that has to be free on a disk with so many cold bytes for more values to move.
+    pub(crate) fn disk_reserve(cold_bytes: u64) -> u64 {
+        FREE_BYTES_MIN + cold_bytes / FREE_DIVISOR
     }
 
     /// A file at which stubs may point.

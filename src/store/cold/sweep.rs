@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::ColdValues;
 use super::file::{ColdFile, Location};
 use super::stub::{Checksum, Stub};
 use crate::mutation::{Mutation, is_on};
@@ -24,9 +25,6 @@ const YOUNG_MS: u64 = 1000;
 const STEP_BYTES_MAX: usize = 16 << 20;
 /// They are written in pieces of this size.
 const PIECE_BYTES: usize = 256 << 10;
-/// The log and the next snapshot matter more. So many bytes stay free for them, and this fraction of the cold bytes.
-const FREE_BYTES_MIN: usize = 128 << 20;
-const FREE_DIVISOR: usize = 2;
 
 /// Which values a round takes. After one that has found little, the next takes more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -190,7 +188,7 @@ impl Sweep {
 /// Writes the values of these records to the spill file, and puts stubs in their places.
 fn move_values(store: &LocalKvStore, spill: &Arc<ColdFile>, records: Vec<(Slot, StoredRecord)>) -> io::Result<()> {
     let (cold, file) = (store.cold(), &spill.file);
-    let reserve = (FREE_BYTES_MIN + cold.bytes() / FREE_DIVISOR) as u64;
+    let reserve = ColdValues::disk_reserve(cold.bytes() as u64);
     if file.free_bytes()? < reserve {
         return Err(io::Error::other(format!(
             "less than {} MiB are free, which the log and the snapshots need",

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::field_times;
+use super::memory::{movable_bytes, used_bytes};
 use super::record::{StoredRecord, arriving};
 use super::slot_table::SlotTable;
 use crate::codec::LARGE_BULK_BYTES;
@@ -74,6 +75,12 @@ impl StoredRecord {
     /// A record of a live value that is in no store.
     pub(crate) fn detached(record: NewRecord<'_>, version: Version) -> Self {
         build_record(record, UnixMs(0), |content| Self::committed(content, version))
+    }
+
+    /// The memory that it takes in a store, and how much of that is freed if its value moves to the disk.
+    pub(crate) fn memory(&self) -> (usize, usize) {
+        let used = used_bytes(self);
+        (used, movable_bytes(self, used))
     }
 }
 

@@ -14,6 +14,7 @@ mod lock;
 mod moment;
 mod older_tools;
 mod omissions;
+mod restoring;
 mod scheduled;
 mod setup;
 mod shards;

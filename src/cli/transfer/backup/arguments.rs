@@ -65,10 +65,13 @@ pub struct RestoreArguments {
     /// Keep running, and make the cluster a standby. It serves no keys until a restore without this flag has run
     #[arg(long, conflicts_with_all = ["at", "name", "if_new", "flush_target"])]
     pub(super) follow: bool,
-    /// Delete the keys that the cluster has, once the files are checked
+    /// Delete the keys that the cluster has, once it is checked that the cluster can take the backup
     #[arg(long, conflicts_with = "if_new")]
     pub(super) flush_target: bool,
-    /// Leave the users and settings of the cluster as they are
+    /// Even if the backup does not seem to fit into the memory or the disks of the nodes
+    #[arg(long, conflicts_with = "list")]
+    pub(super) anyway: bool,
+    /// Leave the users, the settings and the rules for hash tags of the cluster as they are
     #[arg(long)]
     pub(super) only_data: bool,
     /// For jobs: do nothing and exit with 0 if the cluster has keys, or was restored before

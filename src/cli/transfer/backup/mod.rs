@@ -12,6 +12,7 @@ mod restore;
 mod retention;
 mod scheduled;
 mod setup;
+mod state;
 mod store;
 mod survivors;
 

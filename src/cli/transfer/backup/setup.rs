@@ -1,4 +1,4 @@
-//! The users and settings of a cluster, as a backup has them. It has the hashes of passwords, but not `requirepass` or the secret.
+//! The users, settings and rules for hash tags of a cluster, as a backup has them. It has the hashes of passwords, but no password itself.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,8 @@ use crate::cli::Failure;
 use crate::cli::transfer::client::Client;
 use crate::cli::transfer::failure;
 use crate::cli::transfer::progress::Warnings;
-use crate::health::node_report::sanitize;
+use crate::hash_tags::HashTags;
+use crate::health::node_report::{NodeReport, sanitize};
 use crate::health::settings::VALUE_PREFIX;
 use crate::util::checksum;
 
@@ -26,6 +27,9 @@ pub(super) struct Setup {
     pub(super) users: Vec<Line>,
     /// The values in force, by their keys, without those that belong to a machine.
     pub(super) settings: BTreeMap<String, String>,
+    /// `None` in the backups of 0.5.0, which do not tell whether there were rules.
+    #[serde(default)]
+    pub(super) hash_tags: Option<HashTags>,
 }
 
 /// Names and patterns need not be UTF-8.
@@ -45,14 +49,17 @@ impl Setup {
             info.text().unwrap_or_default().lines().filter_map(|line| line.strip_prefix(VALUE_PREFIX)?.split_once(':'));
         let settings: BTreeMap<_, _> = fields.map(|(key, value)| (sanitize(key), sanitize(value))).collect();
         let line = |bytes| String::from_utf8(bytes).map_or_else(|error| Line::Binary(error.into_bytes()), Line::Text);
-        Ok((!settings.is_empty()).then(|| Self { users: users.into_iter().map(line).collect(), settings }))
+        if settings.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Self { users: users.into_iter().map(line).collect(), settings, hash_tags: Some(rules_of(cluster)?) }))
     }
 
     /// A backup without users and settings is better than none.
     pub(super) fn read_or_warn(cluster: &mut Client, warnings: &Warnings) -> Result<Option<Self>, Failure> {
         let setup = Self::read(cluster)?;
         if setup.is_none() {
-            warnings.add(format!("the backup has no users and settings; for these, its user needs {PERMISSIONS}"));
+            warnings.add(format!("the backup has no users and settings, and no rules for hash tags; for these, its user needs {PERMISSIONS}"));
         }
         Ok(setup)
     }
@@ -88,4 +95,12 @@ impl Setup {
         });
         users.collect()
     }
+}
+
+/// The rules for hash tags that are in force in a cluster.
+pub(super) fn rules_of(cluster: &mut Client) -> Result<HashTags, Failure> {
+    let reply = cluster.call(0, &[b"INFO", b"ring"])?;
+    let report = reply.text().and_then(|text| NodeReport::parse(text).ok());
+    let report = report.ok_or_else(|| cluster.unexpected("INFO", &reply))?;
+    Ok(report.placement.map(|placement| placement.hash_tags).unwrap_or_default())
 }

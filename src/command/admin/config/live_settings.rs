@@ -39,6 +39,13 @@ pub(crate) fn apply_settings(server: &Server) {
     hand_out(server, ServerConfig::default(), server.settings.clone());
 }
 
+/// Makes a process that is no node encode values as a node with these settings does.
+pub(crate) fn use_encodings(mut settings: ServerConfig) {
+    for (limit, field) in ENCODINGS {
+        limit.set(*field(&mut settings));
+    }
+}
+
 /// Hands the `new` settings to the parts that only have to store them.
 pub(in crate::command::admin) fn hand_out(
     Server { replica, metrics, clients, .. }: &Server,

@@ -1,19 +1,23 @@
-//! `ringkv restore --follow`: applies each increment that appears in a store. It waits while the store is away or has a bad file.
+//! `ringkv restore --follow`: applies each increment that appears in a store. It waits while the store is away or has a bad file,
+//! and while the cluster cannot take the next moment.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::check::{Check, Way};
 use super::points::{Backups, END_OF_TIME, Point};
+use super::position::Position;
 use super::route::Route;
-use super::standby::{Position, Standby};
+use super::standby::Standby;
+use crate::cli::transfer::backup::RestoreArguments;
 use crate::cli::transfer::backup::names::show_time;
 use crate::cli::transfer::backup::store::Store;
-use crate::cli::transfer::client::Target;
+use crate::cli::transfer::client::{Client, Target};
 use crate::cli::transfer::progress::{self, Progress, Warnings};
 use crate::cli::transfer::signals::watch_signals;
-use crate::cli::transfer::{failure, reason_of};
+use crate::cli::transfer::{failure, reason_of, with_advice};
 use crate::cli::{Failure, print};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -21,19 +25,45 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_FACTOR: u32 = 4;
 /// Other backups are looked for after so many looks at the present one that have found nothing.
 const LOOKS_BEFORE_SEARCH: u32 = 8;
+/// A route that the cluster cannot take is checked again for so many times as long as it took to fetch. Then a later one is looked for.
+const REFUSAL_FACTOR: u32 = 100;
 
-pub(super) fn run(target: &Target, store: &Store, with_setup: bool) -> Result<(), Failure> {
+/// A route that is not applied yet.
+struct Fetched {
+    route: Route,
+    /// When it is given up if the cluster cannot take it.
+    until: Instant,
+}
+
+struct Follower<'a> {
+    store: &'a Store,
+    with_setup: bool,
+    warnings: &'a Warnings,
+    check: Check<'a>,
+    next: Option<Fetched>,
+}
+
+pub(super) fn run(
+    target: &Target,
+    store: &Store,
+    arguments: &RestoreArguments,
+    is_locked: bool,
+) -> Result<(), Failure> {
     // A wrong store shows before the cluster is locked.
     store.list()?;
+    let (warnings, with_setup) = (Warnings::default(), !arguments.only_data);
+    let check = Check::new(target, arguments, &warnings)?;
+    let mut follower = Follower { store, with_setup, warnings: &warnings, check, next: None };
+    let mut first = if is_locked { None } else { follower.first_route(&mut target.connect()?)? };
     let is_stopping = Arc::new(AtomicBool::new(false));
     watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
     let mut standby = Standby::lock(target, None, with_setup)?;
-    let (warnings, mut progress) = (Warnings::default(), Progress::new());
+    let mut progress = Progress::new();
     let (mut idle_looks, mut last_obstacle) = (0, String::new());
     while !is_stopping.load(Ordering::Relaxed) {
         let began = Instant::now();
         let searches = idle_looks % LOOKS_BEFORE_SEARCH == LOOKS_BEFORE_SEARCH - 1;
-        match next_route(store, &standby.position, searches, with_setup, &warnings) {
+        match first.take().map_or_else(|| follower.checked_route(&mut standby, searches), |route| Ok(Some(route))) {
             Ok(Some(route)) => {
                 if route.base.is_some() {
                     progress::note(format!("Loading {}", route.backup));
@@ -49,6 +79,7 @@ pub(super) fn run(target: &Target, store: &Store, with_setup: bool) -> Result<()
                 continue;
             }
             Err(failure) if failure.message != last_obstacle => {
+                standby.check_lock()?;
                 Warnings::last(format!("the standby waits: {}", reason_of(&failure)));
                 last_obstacle = failure.message;
             }
@@ -63,6 +94,34 @@ pub(super) fn run(target: &Target, store: &Store, with_setup: bool) -> Result<()
     }
     drop(progress);
     print("The cluster stays a standby. To make it serve, repeat the command without --follow\n")
+}
+
+impl Follower<'_> {
+    /// The route for a cluster that is no standby yet. It fails only if the cluster cannot take it.
+    fn first_route(&mut self, cluster: &mut Client) -> Result<Option<Route>, Failure> {
+        let position = Position::default();
+        // The store may not have a sound backup yet. The standby meets that obstacle again, reports it, and waits.
+        let Ok(Some(route)) = next_route(self.store, &position, true, self.with_setup, self.warnings) else {
+            return Ok(None);
+        };
+        let checked = self.check.run(cluster, &route, &position, Way::Locked);
+        checked.map(|()| Some(route)).map_err(|failure| with_advice(failure, "The cluster was not made a standby."))
+    }
+
+    /// The next route, if there is one. It fails if the standby cannot take it, which then keeps the moment that it has.
+    fn checked_route(&mut self, standby: &mut Standby, searches: bool) -> Result<Option<Route>, Failure> {
+        let (cluster, position) = standby.parts();
+        let began = Instant::now();
+        if self.next.as_ref().is_none_or(|next| next.until <= began) {
+            self.next = None;
+            let route = next_route(self.store, position, searches, self.with_setup, self.warnings)?;
+            self.next = route.map(|route| Fetched { route, until: began + began.elapsed() * REFUSAL_FACTOR });
+        }
+        if let Some(Fetched { route, .. }) = &self.next {
+            self.check.run(cluster, route, position, Way::Locked)?;
+        }
+        Ok(self.next.take().map(|next| next.route))
+    }
 }
 
 /// The files that bring the standby to a later moment, if there are any.

@@ -1,11 +1,17 @@
 //! `ringkv restore`: fills a cluster from a backup. The cluster notes that, so the command may be repeated.
 //!
 //! A whole backup is added to an empty cluster as an import would add it, which nodes of any release can do. All else locks the cluster.
+//! Either way, `check/` first finds out whether the cluster can take the backup.
 
+mod check;
 mod follow;
+mod groups;
 mod list;
+mod members;
 mod points;
+mod position;
 mod route;
+mod rules;
 mod settings;
 mod standby;
 
@@ -13,9 +19,9 @@ use std::path::Path;
 
 use super::names::{Name, Series, show_time};
 use super::store::Store;
-use super::{RestoreArguments, file, info_field, report};
-use crate::cli::status::no_reply_reason;
-use crate::cli::transfer::client::{Backoff, Client, Target};
+use super::{RestoreArguments, file, info_field, report, state};
+use crate::cli::transfer::client::{Client, Target};
+use crate::cli::transfer::durability::Durability;
 use crate::cli::transfer::eviction::EvictionCounts;
 use crate::cli::transfer::files::Files;
 use crate::cli::transfer::loader::{Loader, Mode};
@@ -23,14 +29,17 @@ use crate::cli::transfer::progress::Warnings;
 use crate::cli::transfer::summary::keys;
 use crate::cli::transfer::{failure, import, scan, with_advice};
 use crate::cli::{Failure, print};
-use crate::health::node_report::NodeState;
-use crate::health::verdict::{Verdict, assess};
 use crate::time::UnixMs;
+use check::{Check, Way};
+use members::wait_for_members;
 use points::Backups;
+use position::Position;
 use route::Route;
-use standby::{Position, Standby};
+use settings::Settings;
+use standby::Standby;
 
 const REPEAT: &str = "To continue, repeat the command.";
+const UNCHANGED: &str = "Nothing was deleted or restored.";
 
 /// What the cluster has noted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,7 +84,7 @@ pub(in crate::cli) fn restore(arguments: &RestoreArguments, config: Option<&Path
     let has_keys = !is_locked && count_keys(&mut cluster)? > 0;
     if arguments.follow {
         check_may_follow(&mut cluster, &store, noted, is_locked, has_keys)?;
-        return follow::run(&target, &store, !arguments.only_data);
+        return follow::run(&target, &store, arguments, is_locked);
     }
     let restore = Restore { arguments, target: &target, store: &store, warnings: Warnings::default() };
     if is_locked || arguments.flush_target {
@@ -93,30 +102,6 @@ pub(in crate::cli) fn restore(arguments: &RestoreArguments, config: Option<&Path
         (Step::Refuse, _) => Err(failure(
             "the cluster has keys, so nothing is restored; to replace them, add --flush-target, and to add to them, use `ringkv import`",
         )),
-    }
-}
-
-/// Waits until the cluster has `count` members and its quorums. A backup may not fit into fewer nodes.
-fn wait_for_members(target: &Target, count: usize) -> Result<(), Failure> {
-    let mut backoff = Backoff::new(target.retry_period);
-    loop {
-        let found = target.survey()?;
-        let reason = match assess(&found) {
-            None if found.first_refusal().is_some() => return Err(failure(no_reply_reason(&found))),
-            None => no_reply_reason(&found),
-            Some(cluster) if cluster.rows.len() < count => {
-                format!("the cluster has {} of {count} members", cluster.rows.len())
-            }
-            Some(cluster)
-                if matches!(cluster.verdict, Verdict::Unavailable(_))
-                    || cluster.rows.iter().any(|row| row.state == NodeState::Syncing)
-                    || found.reports.values().any(|report| report.is_changing) =>
-            {
-                cluster.verdict.reason().to_owned()
-            }
-            Some(_) => return Ok(()),
-        };
-        backoff.pause(&reason)?;
     }
 }
 
@@ -159,28 +144,52 @@ struct Restore<'a> {
 impl Restore<'_> {
     fn run(&self, cluster: &mut Client, name: Option<&str>, is_locked: bool) -> Result<(), Failure> {
         let position = if is_locked { Position::of(cluster)? } else { Position::default() };
-        let mut route = self.route(name, &position)?;
+        let route = self.route(name, &position)?;
+        let needs_lock = is_locked || self.arguments.flush_target || !route.increments.is_empty();
+        let way = if needs_lock { Way::Locked } else { Way::Import };
+        let mut check = Check::new(self.target, self.arguments, &self.warnings)?;
+        check.run(cluster, &route, &position, way).map_err(|failure| with_advice(failure, UNCHANGED))?;
         let evictions = EvictionCounts::of(self.target)?;
-        if is_locked || self.arguments.flush_target || !route.increments.is_empty() {
-            let mut standby = Standby::lock(self.target, Some(&route.backup), !self.arguments.only_data)?;
-            // A follower has gone on until now.
-            if route.base.is_none() && standby.position != position {
-                route = self.route(name, &standby.position)?;
-            }
-            print(&format!("Restoring the moment {} of {}\n", show_time(route.time()), route.backup))?;
-            standby
-                .apply(&route, &self.warnings)
-                .and_then(|()| standby.release())
-                .map_err(|failure| with_advice(failure, REPEAT))?;
-            print(&format!(
-                "The cluster serves, with {}\n",
-                keys(count_keys(&mut self.target.with_members()?.connect()?)?)
-            ))?;
-        } else {
-            self.import(cluster, &route)?;
+        let has_evicted = match way {
+            Way::Locked => self.replace(name, (route, &position), &mut check)?,
+            Way::Import => self.import(cluster, &route).map(|()| false)?,
+        };
+        if !self.arguments.only_data {
+            print(&state::left_out())?;
         }
         self.warnings.repeat();
-        evictions.check(self.target)
+        evictions.check(self.target)?;
+        if has_evicted {
+            return Err(failure(
+                "the cluster lacks keys that it has evicted as a standby. To have all, raise maxmemory and restore with --flush-target.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Writes a route under the lock, and lets the cluster serve. Returns whether it has evicted keys since it has loaded a base.
+    fn replace(
+        &self,
+        name: Option<&str>,
+        (mut route, position): (Route, &Position),
+        check: &mut Check<'_>,
+    ) -> Result<bool, Failure> {
+        let mut standby = Standby::lock(self.target, Some(&route.backup), !self.arguments.only_data)?;
+        if route.base.is_none() {
+            // A follower has gone on until now.
+            if standby.position != *position {
+                route = self.route(name, &standby.position)?;
+            }
+            // Only the holder of the lock can ask what the keys take that the route replaces.
+            let (cluster, position) = standby.parts();
+            check.run(cluster, &route, position, Way::Locked).map_err(|failure| with_advice(failure, UNCHANGED))?;
+        }
+        print(&format!("Restoring the moment {} of {}\n", show_time(route.time()), route.backup))?;
+        standby.apply(&route, &self.warnings).map_err(|failure| with_advice(failure, REPEAT))?;
+        let has_evicted = standby.position.has_evicted;
+        standby.release(&self.warnings).map_err(|failure| with_advice(failure, REPEAT))?;
+        let count = count_keys(&mut self.target.with_members()?.connect()?)?;
+        print(&format!("The cluster serves, with {}\n", keys(count))).map(|()| has_evicted)
     }
 
     fn route(&self, name: Option<&str>, position: &Position) -> Result<Route, Failure> {
@@ -210,15 +219,23 @@ impl Restore<'_> {
         let (base, definitions) =
             route.base.as_ref().zip(route.definitions.as_ref()).expect("the cluster has no position");
         print(&format!("Restoring {}\n", route.backup))?;
-        if !self.arguments.only_data {
-            let own = settings::own_of(cluster)?;
-            settings::apply(cluster, definitions.setup.as_ref(), own.as_ref(), &self.warnings)?;
-        }
-        let (files, mut loader) =
-            (Files::find(&base.path, &self.warnings)?, Loader::new(self.target.connect()?, Mode::Keep, false)?);
-        route.require_databases(loader.limits.databases)?;
+        let mut durability = Durability::watch(self.target)?;
         report(cluster, &[b"RESTORING", route.backup.to_string().as_bytes()])?;
-        import::load(&files, &mut loader, 0, base.keys).map_err(|failure| with_advice(failure, REPEAT))?;
+        let mut due_settings = Settings::new();
+        if !self.arguments.only_data {
+            let (setup, own) = (definitions.setup.as_ref(), settings::own_of(cluster)?);
+            due_settings = settings::apply(cluster, setup, own.as_ref(), &self.warnings)?;
+            if let Some(wanted) = setup.and_then(|setup| setup.hash_tags.as_ref()) {
+                rules::apply((self.target, cluster), wanted, &mut None, &self.warnings)?;
+            }
+        }
+        let files = Files::find(&base.path, &self.warnings)?;
+        let mut loader = Loader::new(self.target.connect()?, Mode::Keep, false)?;
+        // Nodes take a moment to move values to their disks.
+        loader.cluster.waits_for_memory = true;
+        import::load_durably(&files, &mut loader, &mut durability, (0, base.keys))
+            .map_err(|(failure, _)| with_advice(failure, REPEAT))?;
+        settings::finish(cluster, &due_settings, &self.warnings)?;
         // A repetition would only evict other keys.
         report(cluster, &[b"RESTORED"])?;
         print(&loader.report())

@@ -20,7 +20,6 @@ use crate::time::UnixMs;
 #[derive(Default)]
 struct Contents {
     keys: u64,
-    databases: u64,
     definitions: Definitions,
     omissions: Omissions,
 }
@@ -29,10 +28,7 @@ impl Contents {
     fn add(&mut self, item: Item) -> Result<(), Failure> {
         self.omissions.inspect(&item, u64::MAX);
         match item {
-            Item::Entry(entry) => {
-                self.keys += 1;
-                self.databases = self.databases.max(entry.database.saturating_add(1));
-            }
+            Item::Entry(_) => self.keys += 1,
             Item::Library(source) => self.definitions.libraries.push(source),
             Item::Index(index) => self.definitions.indexes.push(index),
             Item::Unsupported(_) => {}
@@ -59,24 +55,13 @@ pub(super) struct Route {
     pub(super) backup: Name,
     /// Why it ends early, if it does.
     pub(super) obstacle: Option<String>,
-    /// How many databases its keys need.
-    databases: u64,
     stages: Vec<Stage>,
 }
 
 impl Route {
     /// A route without files, for a cluster that has the moment of `end`.
     pub(super) fn at(backup: Name, end: FileId) -> Self {
-        Self {
-            base: None,
-            increments: Vec::new(),
-            definitions: None,
-            end,
-            backup,
-            obstacle: None,
-            databases: 0,
-            stages: Vec::new(),
-        }
+        Self { base: None, increments: Vec::new(), definitions: None, end, backup, obstacle: None, stages: Vec::new() }
     }
 
     /// The route from an empty cluster to `point`.
@@ -99,14 +84,9 @@ impl Route {
             progress.show(|| format!("Checking: {}", keys(contents.keys)));
             contents.add(item)
         })?;
-        let Contents { keys, databases, definitions, .. } = contents;
+        let Contents { keys, definitions, .. } = contents;
         let end = FileId::of(&path, name.time)?;
-        Ok(Self {
-            base: Some(Checked { path, keys }),
-            databases,
-            definitions: Some(definitions),
-            ..Self::at(name, end)
-        })
+        Ok(Self { base: Some(Checked { path, keys }), definitions: Some(definitions), ..Self::at(name, end) })
     }
 
     pub(super) fn time(&self) -> UnixMs {
@@ -138,7 +118,7 @@ impl Route {
     fn add(&mut self, path: PathBuf, time: UnixMs) -> Result<(), Failure> {
         let mut contents = Contents::default();
         let header = increment::read_file(&path, &mut |item| contents.add(item))?;
-        let Contents { keys, databases, definitions, .. } = contents;
+        let Contents { keys, definitions, .. } = contents;
         if header.time != time.0 {
             return Err(failure("it is of another time than its name says"));
         } else if !header.follows.contains(&self.end) {
@@ -148,20 +128,8 @@ impl Route {
         if header.has_definitions {
             self.definitions = Some(Definitions { setup: header.setup, ..definitions });
         }
-        self.databases = self.databases.max(databases);
         self.increments.push(Checked { path, keys });
         Ok(())
-    }
-
-    /// Fails unless its keys fit into a cluster with so many databases.
-    pub(super) fn require_databases(&self, count: u64) -> Result<(), Failure> {
-        match self.databases {
-            needed if needed > count => Err(failure(format!(
-                "the backup has keys in database {}; run `ringkv set databases={needed}` first",
-                needed - 1
-            ))),
-            _ => Ok(()),
-        }
     }
 
     /// Fails unless it ends at `point`, and no later file up to `at` is known to be missing.

@@ -1,120 +1,42 @@
-//! A cluster that is locked for a restore, and how far it has come. The cluster keeps that, so any process can go on.
+//! Writes routes to a cluster that is locked for a restore.
 
-use std::collections::BTreeSet;
 use std::thread;
 
-use serde::{Deserialize, Serialize};
-
-use super::points::{Backups, Point};
-use super::route::{Checked, Route};
-use super::settings::{self, Own};
+use super::groups::Group;
+use super::position::{Position, call};
+use super::route::Route;
+use super::{rules, settings};
 use crate::cli::Failure;
-use crate::cli::connection::Reply;
-use crate::cli::transfer::backup::increment::{self, Definitions, FileId};
-use crate::cli::transfer::backup::names::{Name, Series};
+use crate::cli::transfer::backup::increment::Definitions;
+use crate::cli::transfer::backup::names::Name;
 use crate::cli::transfer::backup::report;
-use crate::cli::transfer::client::{Client, Target};
-use crate::cli::transfer::files::Files;
+use crate::cli::transfer::client::{Backoff, Client, Target};
+use crate::cli::transfer::durability::Durability;
+use crate::cli::transfer::eviction::EvictionCounts;
 use crate::cli::transfer::loader::{Limits, Loader, Mode};
+use crate::cli::transfer::nodes::NodeInfo;
 use crate::cli::transfer::progress::{self, Progress, Warnings, bar};
-use crate::cli::transfer::seen::Seen;
 use crate::cli::transfer::summary::keys;
-use crate::cli::transfer::{failure, indexes, libraries};
-use crate::health::Survey;
+use crate::cli::transfer::{failure, indexes, libraries, reason_of};
 use crate::health::node_report::NodeState;
 use crate::health::verdict::assess;
-use crate::rdb::{self, Item};
+use crate::rdb::{self, Entry, Item};
 use crate::timeouts::RESTORE_LEASE;
-
-/// Increments are applied in groups of about so many keys, each of which takes some 40 bytes of memory.
-const GROUP_KEYS: u64 = 4_000_000;
-
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Position {
-    /// The name of the backup that `applied` belongs to, or that is being loaded.
-    backup: String,
-    /// The last file that the cluster has whole.
-    applied: Option<FileId>,
-    /// The time of the last file of which it may have parts.
-    begun: u64,
-    own: Option<Own>,
-}
-
-impl Position {
-    /// That of the last restore that has locked the cluster.
-    pub(super) fn of(cluster: &mut Client) -> Result<Self, Failure> {
-        match &call(cluster, &[b"POSITION"])?[..] {
-            [] => Ok(Self::default()),
-            json => serde_json::from_slice(json)
-                .map_err(|_| failure("a later release has begun this restore; go on with that")),
-        }
-    }
-
-    pub(super) fn series(&self) -> Option<Series> {
-        Name::parse(&self.backup).map(|name| name.series)
-    }
-
-    /// A route that begins here.
-    pub(super) fn start(&self) -> Option<Route> {
-        Some(Route::at(Name::parse(&self.backup)?, self.applied?))
-    }
-
-    /// Whether the cluster has one moment after this route, and no parts of later ones.
-    pub(super) fn is_completed_by(&self, route: &Route) -> bool {
-        route.base.is_some() || route.end.time >= self.begun
-    }
-
-    /// The route to `point`: from here if there is one, and otherwise from its base.
-    pub(super) fn route_to(&self, backups: &Backups<'_>, point: &Point, with_setup: bool) -> Result<Route, Failure> {
-        if let Some(mut route) =
-            self.start().filter(|_| self.series() == Some(point.base.series) && self.begun <= point.time().0)
-        {
-            let names = route.backup.clone()..=point.base.clone();
-            for stored in backups.of(self.series()).into_iter().filter(|stored| names.contains(&stored.name)) {
-                route.extend(backups.store, &stored.name, point.time())?;
-            }
-            if route.backup == point.base && self.is_completed_by(&route) {
-                return Ok(route);
-            }
-        }
-        Route::from_base(backups.store, point, with_setup)
-    }
-}
-
-fn call(cluster: &mut Client, words: &[&[u8]]) -> Result<Vec<u8>, Failure> {
-    match cluster.call(0, &[&[&b"CAPTURE"[..], b"RESTORE"], words].concat())? {
-        Reply::Bulk(text) => Ok(text),
-        other if other.error() == Some("ERR syntax error") => {
-            Err(failure("this restore needs ringkv 0.5.0 or later at all nodes"))
-        }
-        other => Err(cluster.unexpected("CAPTURE RESTORE", &other)),
-    }
-}
-
-fn require(cluster: &mut Client, name: &str, words: &[&[u8]]) -> Result<(), Failure> {
-    let reply = cluster.call(0, words)?;
-    reply.error().map_or(Ok(()), |_| Err(cluster.unexpected(name, &reply)))
-}
-
-type Processes = BTreeSet<(String, Option<u64>)>;
-
-fn processes_in(survey: &Survey) -> Processes {
-    survey.reports.values().map(|report| (report.id.clone(), report.incarnation)).collect()
-}
 
 pub(super) struct Standby {
     pub(super) position: Position,
     loader: Loader,
     with_setup: bool,
-    target: Target,
-    /// The nodes that have answered the last survey, with their incarnations.
-    processes: Processes,
+    durability: Durability,
+    /// As they were at the end of the last route.
+    evictions: EvictionCounts,
 }
 
 impl Standby {
     /// Takes the lock, also from another restore. The `name` of a backup says that this one runs to its end.
     pub(super) fn lock(target: &Target, name: Option<&Name>, with_setup: bool) -> Result<Self, Failure> {
-        let target = target.with_members()?;
+        let durability = Durability::watch(target)?;
+        let target = durability.target();
         let mut cluster = target.connect()?;
         let token = call(&mut cluster, &[b"LOCK"])?;
         cluster.use_restore_token(token);
@@ -133,13 +55,13 @@ impl Standby {
         if position.own.is_none() && with_setup {
             position.own = settings::own_of(&mut cluster)?;
         }
-        Ok(Self {
-            position,
-            loader: Loader::new(cluster, Mode::Mirror, false)?,
-            with_setup,
-            target,
-            processes: processes_in(&survey),
-        })
+        let evictions = EvictionCounts::at(&NodeInfo::of_all(target)?);
+        Ok(Self { position, loader: Loader::new(cluster, Mode::Mirror, false)?, with_setup, durability, evictions })
+    }
+
+    /// Its connection, which passes the lock, and its position.
+    pub(super) fn parts(&mut self) -> (&mut Client, &Position) {
+        (&mut self.loader.cluster, &self.position)
     }
 
     /// Fails if another restore has taken the lock.
@@ -147,64 +69,60 @@ impl Standby {
         self.loader.cluster.call(0, &[b"PING"]).map(drop)
     }
 
+    /// Returns when the moment at the end of the route is on the disks, and the cluster has noted that.
     pub(super) fn apply(&mut self, route: &Route, warnings: &Warnings) -> Result<(), Failure> {
         loop {
-            let (before, retries) = (self.position.clone(), self.loader.cluster.retries);
-            self.apply_once(route, warnings)?;
-            if self.loader.cluster.retries == retries || !self.may_have_lost_writes()? {
+            self.write(route, warnings)?;
+            // Nodes of 0.5.0 sync their logs before they note a position, but write no snapshot.
+            let nodes = self.durability.save_snapshots()?;
+            self.note_evictions(&nodes, warnings);
+            if self.note_end(route)? {
                 return Ok(());
             }
             progress::note("Nodes have restarted, and may have lost the last writes; applying the files again");
-            self.position = before;
         }
     }
 
-    /// Whether a write quorum of nodes has stopped, as in a power cut.
-    fn may_have_lost_writes(&mut self) -> Result<bool, Failure> {
-        let survey = self.target.survey()?;
-        let quorum = survey.reports.values().map(|report| report.write_quorum).min().unwrap_or(0);
-        let before = std::mem::replace(&mut self.processes, processes_in(&survey));
-        Ok(before.difference(&self.processes).count() >= quorum.into())
-    }
-
-    fn apply_once(&mut self, route: &Route, warnings: &Warnings) -> Result<(), Failure> {
+    fn write(&mut self, route: &Route, warnings: &Warnings) -> Result<(), Failure> {
         self.position.begun = route.end.time;
         if route.base.is_some() {
             self.position.applied = None;
             self.position.backup = route.backup.to_string();
+            self.position.has_evicted = false;
         }
-        self.note_position()?;
+        let note = note_of(&self.position)?;
+        call(&mut self.loader.cluster, &note.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
         if route.base.is_some() {
             require(&mut self.loader.cluster, "FLUSHALL", &[b"FLUSHALL"])?;
         }
-        if let Some(definitions) = &route.definitions {
-            self.define(definitions, warnings)?;
+        if let Some(definitions) = route.definitions.as_ref().filter(|_| self.with_setup) {
+            let (cluster, setup) = (&mut self.loader.cluster, definitions.setup.as_ref());
+            self.position.due_settings = settings::apply(cluster, setup, self.position.own.as_ref(), warnings)?;
+            self.position.due_rules = setup.and_then(|setup| setup.hash_tags.clone());
         }
-        route.require_databases(self.loader.limits.databases)?;
-        self.write_keys(route)?;
-        self.position.applied = Some(route.end);
-        self.position.backup = route.backup.to_string();
-        self.note_position()
+        self.apply_due_rules(warnings)?;
+        self.loader.limits = Limits::of(&mut self.loader.cluster)?;
+        // Nodes take a moment to learn that their peers are no longer full, and to move values to their disks.
+        self.loader.cluster.waits_for_memory = true;
+        let outcome = route.definitions.iter().try_for_each(|it| self.define(it)).and_then(|()| self.write_keys(route));
+        self.loader.cluster.waits_for_memory = false;
+        outcome
     }
 
-    /// Lets the cluster serve.
-    pub(super) fn release(mut self) -> Result<(), Failure> {
-        report(&mut self.loader.cluster, &[b"RESTORED"])
+    /// Rules that the cluster refuses, as it does while a node is down, are tried again with each route.
+    fn apply_due_rules(&mut self, warnings: &Warnings) -> Result<(), Failure> {
+        let Position { due_rules, own_tags, .. } = &mut self.position;
+        if self.with_setup
+            && let Some(rules) = due_rules
+            && rules::apply((self.durability.target(), &mut self.loader.cluster), rules, own_tags, warnings)?
+        {
+            *due_rules = None;
+        }
+        Ok(())
     }
 
-    fn note_position(&mut self) -> Result<(), Failure> {
-        let json = serde_json::to_vec(&self.position).map_err(failure)?;
-        let time = self.position.applied.map(|applied| applied.time.to_string());
-        let words: Vec<&[u8]> = [&b"NOTE"[..], &json].into_iter().chain(time.as_deref().map(str::as_bytes)).collect();
-        call(&mut self.loader.cluster, &words).map(drop)
-    }
-
-    fn define(&mut self, wanted: &Definitions, warnings: &Warnings) -> Result<(), Failure> {
+    fn define(&mut self, wanted: &Definitions) -> Result<(), Failure> {
         let cluster = &mut self.loader.cluster;
-        if self.with_setup {
-            settings::apply(cluster, wanted.setup.as_ref(), self.position.own.as_ref(), warnings)?;
-            self.loader.limits = Limits::of(cluster)?;
-        }
         if libraries::require(cluster)? != wanted.libraries {
             let payload = rdb::dump_libraries(wanted.libraries.iter().map(Vec::as_slice));
             require(cluster, "FUNCTION RESTORE", &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"])?;
@@ -215,24 +133,19 @@ impl Standby {
     }
 
     fn write_keys(&mut self, route: &Route) -> Result<(), Failure> {
-        let total = route.base.iter().chain(&route.increments).map(|file| file.keys).sum();
-        let (mut progress, mut done) = (Progress::new(), 0);
-        let (mut base, mut left) = (route.base.as_ref(), &route.increments[..]);
-        while base.is_some() || !left.is_empty() {
-            let mut sum = 0;
-            let last = left.iter().position(|file| {
-                sum += file.keys;
-                sum >= GROUP_KEYS
-            });
-            let group;
-            (group, left) = left.split_at(last.map_or(left.len(), |last| last + 1));
+        let whole = Group::whole(route);
+        let (mut progress, mut done, total) = (Progress::new(), 0, whole.keys());
+        for group in whole.split() {
+            // After FLUSHALL, an expired key has no value to delete.
+            self.loader.mode = if group.base.is_some() { Mode::Replace } else { Mode::Mirror };
             // Deletions come first, since the cluster may have no room for the old keys and the new ones.
-            if base.is_none() {
-                self.write_newest(None, group, true, &mut || {
+            if group.base.is_none() {
+                let databases = self.loader.limits.databases;
+                self.write_newest(group, &|entry| is_deleted(entry) && entry.database < databases, &mut || {
                     progress.show(|| format!("Restoring {} deleting keys", bar(done, total)));
                 })?;
             }
-            self.write_newest(base.take(), group, false, &mut || {
+            self.write_newest(group, &|entry| !is_deleted(entry), &mut || {
                 done += 1;
                 progress.show(|| format!("Restoring {} {} read", bar(done, total), keys(done)));
             })?;
@@ -240,38 +153,79 @@ impl Standby {
         Ok(())
     }
 
-    /// Writes each key once, as the newest of these files has it: those that are `deleted` there, or the others.
+    /// Writes the keys whose newest entry `is_due`. It calls `tick` for each entry that it reads.
     fn write_newest(
         &mut self,
-        base: Option<&Checked>,
-        increments: &[Checked],
-        deleted: bool,
+        group: Group<'_>,
+        is_due: &dyn Fn(&Entry) -> bool,
         tick: &mut dyn FnMut(),
     ) -> Result<(), Failure> {
-        let mut seen = Seen::default();
-        let mut visit = |item: Item, is_of_base: bool| {
-            let Item::Entry(entry) = &item else { return Ok(()) };
+        let mut take_all = |_: &Entry| {
             tick();
-            let is_newest = if is_of_base {
-                !seen.has(entry.database, &entry.key)
-            } else {
-                seen.is_new(entry.database, &entry.key)
-            };
-            if is_newest && (entry.content == rdb::Decoded::default()) == deleted {
-                self.loader.add(item)
-            } else {
-                Ok(())
-            }
+            true
         };
-        for file in increments.iter().rev() {
-            increment::read_file(&file.path, &mut |item| visit(item, false))?;
-        }
-        if let Some(file) = base {
-            Files::find(&file.path, &Warnings::default())?.for_each_item(&mut |item| visit(item, true))?;
-        }
+        let mut write = |entry: Entry| if is_due(&entry) { self.loader.add(Item::Entry(entry)) } else { Ok(()) };
+        group.for_each_newest(&mut take_all, &mut write)?;
         self.loader.flush()?;
         // The lease keeps such writes from taking effect later.
         self.loader.in_doubt.clear();
         Ok(())
     }
+
+    fn note_evictions(&mut self, nodes: &[NodeInfo], warnings: &Warnings) {
+        let before = std::mem::replace(&mut self.evictions, EvictionCounts::at(nodes));
+        if self.evictions.since(&before).0 > 0 {
+            self.position.has_evicted = true;
+            warnings.add("the cluster has reached its maxmemory, and evicts keys that the backup has");
+        }
+    }
+
+    /// Notes that the cluster has the whole route, for which the nodes sync their logs. False if they may have lost a part of it.
+    fn note_end(&mut self, route: &Route) -> Result<bool, Failure> {
+        let end = Position { applied: Some(route.end), backup: route.backup.to_string(), ..self.position.clone() };
+        let note = note_of(&end)?;
+        let words: Vec<&[u8]> =
+            [&b"CAPTURE"[..], b"RESTORE"].into_iter().chain(note.iter().map(Vec::as_slice)).collect();
+        let mut backoff = Backoff::new(self.loader.cluster.retry_period());
+        loop {
+            self.check_lock()?;
+            if self.durability.may_have_lost_writes()? {
+                return Ok(false);
+            }
+            // It is sent once, since a failure may be a power cut.
+            match self.loader.cluster.attempt(&words) {
+                Ok(reply) if reply.error().is_some() => {
+                    return Err(self.loader.cluster.unexpected("CAPTURE RESTORE", &reply));
+                }
+                Ok(_) => break,
+                Err(failure) => backoff.pause(reason_of(&failure))?,
+            }
+        }
+        self.position = end;
+        Ok(true)
+    }
+
+    /// Lets the cluster serve.
+    pub(super) fn release(mut self, warnings: &Warnings) -> Result<(), Failure> {
+        if self.with_setup {
+            settings::finish(&mut self.loader.cluster, &self.position.due_settings, warnings)?;
+        }
+        report(&mut self.loader.cluster, &[b"RESTORED"])
+    }
+}
+
+fn is_deleted(entry: &Entry) -> bool {
+    entry.content == rdb::Decoded::default()
+}
+
+/// The words behind CAPTURE RESTORE that have the cluster note a position.
+fn note_of(position: &Position) -> Result<Vec<Vec<u8>>, Failure> {
+    let json = serde_json::to_vec(position).map_err(failure)?;
+    let time = position.applied.map(|applied| applied.time.to_string().into_bytes());
+    Ok([b"NOTE".to_vec(), json].into_iter().chain(time).collect())
+}
+
+fn require(cluster: &mut Client, name: &str, words: &[&[u8]]) -> Result<(), Failure> {
+    let reply = cluster.call(0, words)?;
+    reply.error().map_or(Ok(()), |_| Err(cluster.unexpected(name, &reply)))
 }
