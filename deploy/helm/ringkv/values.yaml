@@ -90,6 +90,8 @@ restore:
   at: ""
   # Keeps the cluster a standby, which writes no backups. It takes over when this is switched off.
   follow: false
+  # Restores also a backup that does not seem to fit, as into a cache that may evict the rest.
+  anyway: false
 
 zones:
   # Pods are spread over machines where that is possible. With `enabled` they have to be spread over the zones, and so

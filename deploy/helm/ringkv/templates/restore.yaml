@@ -12,6 +12,9 @@
 {{- $words = append $words (printf "--%s=%s" $key $value) }}
 {{- end }}
 {{- end }}
+{{- if $restore.anyway }}
+{{- $words = append $words "--anyway" }}
+{{- end }}
 {{- if $restore.follow }}
 {{ include "ringkv.jobDeployment" (list . "-standby" (append $words "--follow")) }}
 {{- else }}
