@@ -19,6 +19,7 @@
 //! (`node/membership/tags/requests.rs`), and one that has begun ends in its way (`command/services/tags/steps.rs`).
 //!
 //! It does not save its data when a restore asks for that, so its log is synced by a request (`command/admin/standby.rs`).
+//! It cannot be asked for its setting of keyspace events (`command/services/notifications/setting.rs`).
 //!
 //! # What 0.5.0 may still send
 //!
