@@ -28,7 +28,7 @@ const QUESTIONS: [(&[&str], &str, &str); 13] = [
 async fn ask_each(fault: impl AsyncFn(&Arc<TestCluster>), check: impl Fn(&str, [&str; 2], Duration) -> bool) {
     for nodes in [3, 5] {
         let cluster = Setup::new(nodes, (3, 2, 2)).without_anti_entropy().start().await;
-        cluster.call_all(0, &Vec::from_iter((0..20).map(|key| format!("SET key:{key} v")))).await;
+        cluster.call_all(0, &(0..20).map(|key| format!("SET key:{key} v")).collect::<Vec<_>>()).await;
         let mut subscriber = cluster.connect(LAST);
         subscriber.pipeline(&[SCRIPT, "SUBSCRIBE lock", "SSUBSCRIBE shard", "PSUBSCRIBE other*"]).await;
         for (commands, complete, without) in QUESTIONS {

@@ -253,7 +253,7 @@ async fn a_replica_of_a_busy_slot_does_not_count_while_it_lacks_the_write() {
         cluster.until_linked().await;
         cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), 2));
         beside_writers(&cluster, &[1], async {
-            assert_eq!(client.last_reply(&["WAIT 2 300"]).await, ":1", "{missed}")
+            assert_eq!(client.last_reply(&["WAIT 2 300"]).await, ":1", "{missed}");
         })
         .await;
     }

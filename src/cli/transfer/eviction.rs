@@ -53,7 +53,7 @@ impl EvictionCounts {
     /// The number of keys that were evicted after `before`, and the nodes of which that is unknown.
     pub(super) fn since(&self, before: &Self) -> (u64, Vec<String>) {
         let (mut evicted, mut unknown) = (0_u64, Vec::new());
-        for (name, &count) in self.0.iter() {
+        for (name, &count) in &self.0 {
             match (count, before.0.get(name).copied().flatten()) {
                 // A restart begins at 0 again.
                 (Some(now), Some(before)) => evicted = evicted.saturating_add(now.checked_sub(before).unwrap_or(now)),

@@ -75,7 +75,9 @@ async fn end_requests(server: &Server) {
         sleep(POLL_INTERVAL).await;
         busy.retain(|client| interrupt(server, client));
         if began.elapsed() > timeout * DEADLINE_TIMEOUTS {
-            busy.iter().for_each(|client| client.kill_token.kill());
+            for client in &busy {
+                client.kill_token.kill();
+            }
         }
         // An update may outlive its client, and the node that has forwarded it.
         is_proposing = !server.updates.is_idle() && began.elapsed() < timeout * EXTENDED_TIMEOUTS_MAX;

@@ -241,7 +241,7 @@ async fn store(server: &Server, values: Values, needed: Needed) -> Result<(), St
             None if is_enough => return Ok(()),
             None => return Err(TOO_FEW.to_owned()),
             Some(_) if began.elapsed() < RESTORE_LEASE / STEP_DIVISOR => {
-                sleep(began.elapsed().min(patience(server)).max(POLL_INTERVAL)).await
+                sleep(began.elapsed().min(patience(server)).max(POLL_INTERVAL)).await;
             }
             Some(_) if is_enough && needed != Needed::AllLinked => return Ok(()),
             Some(error) => return Err(error.replacen("ERR", "TRYAGAIN", 1)),

@@ -159,7 +159,9 @@ async fn run(
             write_strings(changes.keys.iter().map(|key| naming.show(key)), out);
         }
         Action::Read(mut keys) => {
-            keys.iter_mut().for_each(|key| naming.resolve(key, tagging));
+            for key in &mut keys {
+                naming.resolve(key, tagging);
+            }
             let entries = values::read(cluster, &keys, chain.as_mut()).await?;
             begin_with_cursor(chain, out);
             write_entries(&entries, naming, out);

@@ -60,7 +60,7 @@ pub enum ServerRequest<'a> {
     Search(&'a [u8]),
     /// The settings of the cluster, as in `command/admin/config/settings_table.rs`: `RSETTINGS json`. The reply is `OK` once they are saved.
     Settings(&'a [u8]),
-    /// Asks a node of 0.5.0 or later for that JSON: `RSETTINGS GET`.
+    /// Asks for that JSON: `RSETTINGS GET`.
     GetSettings,
     /// A change of `notify-keyspace-events`: `RNOTIFY time classes`.
     Events {

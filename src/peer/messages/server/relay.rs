@@ -11,7 +11,7 @@ use crate::version::Version;
 const NAME: &str = "RRELAY";
 
 /// A step of a question that goes through a third node.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RelayRequest<'a> {
     /// `RRELAY ASK id node request`. The reply is `OK` if an answer will follow, and null if the node is down.
     Ask {
