@@ -39,7 +39,7 @@ pub(crate) use memory::{IndexCharge, IndexStage, Loaded, LongWrite, Unloaded, me
 use pace::Pace;
 use password_change::PasswordChange;
 pub use password_change::SecretFileError;
-pub(crate) use persistence::{DISK_UNWELL, Departure, LogReports};
+pub(crate) use persistence::{DISK_UNWELL, LogReports};
 pub use persistence::{DiskThread, Persistence};
 pub(crate) use removals::Removals;
 use repair::large_values::LargeValues;

@@ -20,7 +20,6 @@ use tokio::time::Instant;
 use super::all_nodes::{AllNodes, Attempt, NoAnswer, Relayed, encode_message};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
-use crate::node::Departure;
 use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, ServerRequest};
 use crate::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
 use crate::replica::FanOut;
@@ -180,8 +179,7 @@ impl ConsistentHashingKvStore {
 
     /// Ends when no message so far waits for this node's disk.
     pub(crate) async fn departure_of_messages(&self) {
-        let departure: Option<Departure> = self.node.persistence.outbox.departure();
-        if let Some(departure) = departure {
+        if let Some(departure) = self.node.persistence.outbox.departure() {
             let _is_stopping = departure.await.is_err();
         }
     }

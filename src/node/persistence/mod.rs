@@ -24,7 +24,6 @@ use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::version::{Hlc, LogPosition, Version};
 
 pub use disk_thread::DiskThread;
-pub(crate) use outbox::Departure;
 use outbox::Outbox;
 pub(crate) use reports::LogReports;
 pub(super) use reports::serve;

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use crate::peer::{Exchange, LinkFault, NodeCommunicator, PeerMessage, PeerResponse, ReplyHold};
 use crate::replica::Replica;
@@ -19,12 +18,12 @@ const BYTES_MAX: usize = 256 << 20;
 /// About the memory that a message takes beside its bytes.
 const ENTRY_BYTES: usize = 512;
 
-/// Gets the time at which some messages have left the outbox. It fails only if the node stops.
-pub(crate) type Departure = oneshot::Receiver<Instant>;
+/// Ends when some messages have left the outbox. It fails only if the node stops.
+pub(crate) type Departure = oneshot::Receiver<()>;
 
 enum Entry {
     Message { hold: Option<ReplyHold>, to: NodeNumber, message: PeerMessage, response: oneshot::Sender<PeerResponse> },
-    Departure(oneshot::Sender<Instant>),
+    Departure(oneshot::Sender<()>),
 }
 
 /// The messages that wait, and those who wait for them.
@@ -89,7 +88,7 @@ impl Outbox {
             let entries = std::mem::take(&mut *self.entries.lock());
             for entry in entries {
                 match entry {
-                    Entry::Departure(sender) => _ = sender.send(Instant::now()),
+                    Entry::Departure(sender) => _ = sender.send(()),
                     Entry::Message { hold, to, message, response } => {
                         let (bytes, is_large) = (memory_of(&message), message.has_large());
                         // If this disk has failed, the writes stay as long as another replica was in their quorums.
