@@ -271,6 +271,14 @@ pub enum Mutation {
     ScanIgnoresNewRules,
     /// A replica takes for granted that the first one moves their keys.
     OnlyFirstReplicaMoves,
+    /// The former key of a value that moves is deleted before the new one is on the disks.
+    FormerKeyGoesBeforeSync,
+    /// A node says that it has moved its keys while its disk still has the former ones.
+    MovesEndBeforeSync,
+    /// A script that comes to a moving name deletes the former key at once.
+    ScriptDeletesFormerKey,
+    /// Replicas take over the moves of a node that is slow, but gets on.
+    SlowMoverIsOvertaken,
     /// Work on other keys extends the deadline of a request that may be stuck.
     AnyProgressExtendsDeadline,
     /// Long replies stay in their entries, so that a full ledger drops the entries of others for them.
@@ -393,10 +401,14 @@ pub enum Mutation {
     DamagedCopyOutdatesPeers,
     /// A directory is used although a peer remembers a later one.
     OldDirectoryIsBelieved,
+    /// The snapshot of a node without a log is outdated by any peer that has heard of it since, even one that lacks its keys.
+    LaggingPeerOutdatesSnapshot,
     /// Older files are removed when a snapshot begins.
     LogRemovedTooEarly,
     /// The topology is switched before the last writes are copied.
     SwitchBeforeLastWrites,
+    /// It is switched before the copies are on the disks.
+    SwitchBeforeSync,
     /// The last writes are copied while operations are in flight.
     SwitchWithoutDraining,
     /// The last writes are copied only if they are known to be committed.
@@ -604,6 +616,10 @@ impl Mutation {
         Self::WaiterKeepsFormerKeys,
         Self::ScanIgnoresNewRules,
         Self::OnlyFirstReplicaMoves,
+        Self::FormerKeyGoesBeforeSync,
+        Self::MovesEndBeforeSync,
+        Self::ScriptDeletesFormerKey,
+        Self::SlowMoverIsOvertaken,
         Self::AnyProgressExtendsDeadline,
         Self::RepliesPushOutEntries,
         Self::PipelineIsDistributedTransaction,
@@ -665,8 +681,10 @@ impl Mutation {
         Self::SyncingLogsPosition,
         Self::DamagedCopyOutdatesPeers,
         Self::OldDirectoryIsBelieved,
+        Self::LaggingPeerOutdatesSnapshot,
         Self::LogRemovedTooEarly,
         Self::SwitchBeforeLastWrites,
+        Self::SwitchBeforeSync,
         Self::SwitchWithoutDraining,
         Self::UncommittedStaysBehind,
         Self::OnlyNewReplicasCopy,

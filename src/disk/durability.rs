@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use super::Disk;
 use super::state::Shared;
+use super::{Disk, Health};
 
 /// While it lives, a node that [keeps data](Disk::keeps_data) has a log, whatever `appendonly` says.
 #[must_use]
@@ -23,6 +23,10 @@ impl Shared {
         self.config.persists() || self.is_data_saved
     }
 
+    fn is_failing(&self) -> bool {
+        self.status.health != Health::Well || !self.has_log && self.status.snapshot_error.is_some()
+    }
+
     /// Whether the settings or maintenance ask for a log.
     pub(super) fn wants_log(&self) -> bool {
         self.config.appendonly || self.log_keepers > 0 && self.keeps_data()
@@ -33,6 +37,11 @@ impl Disk {
     /// Whether the settings ask for a log or for snapshots, or SAVE has stored data all the same.
     pub fn keeps_data(&self) -> bool {
         self.read(Shared::keeps_data)
+    }
+
+    /// Whether the files cannot follow the store at present. Unlike [`Self::is_well`], this also holds where no setting asks for files.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.read(Shared::is_failing)
     }
 
     /// Notes that this node takes over data which other nodes keep on their disks.
@@ -49,6 +58,12 @@ impl Disk {
     pub fn keep_log(self: &Arc<Self>) -> KeptLog {
         self.request(|shared| shared.log_keepers += 1);
         KeptLog(Arc::clone(self))
+    }
+
+    /// Waits until the node has the log that it wants, if any, or its disk fails.
+    pub(crate) async fn until_log_has_begun(&self) {
+        let is_awaited = |shared: &Shared| shared.wants_log() && !shared.has_log && !shared.is_failing();
+        self.until(|shared| (!is_awaited(shared)).then_some(())).await;
     }
 
     /// Waits until all changes so far are on the disk, unless the node keeps no data. It waits for as long as the disk hangs.

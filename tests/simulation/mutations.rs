@@ -183,6 +183,12 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::WaiterKeepsFormerKeys
         | Mutation::ScanIgnoresNewRules
         | Mutation::OnlyFirstReplicaMoves
+        | Mutation::SlowMoverIsOvertaken
+        | Mutation::FormerKeyGoesBeforeSync
+        | Mutation::MovesEndBeforeSync
+        | Mutation::ScriptDeletesFormerKey
+        | Mutation::SwitchBeforeSync
+        | Mutation::LaggingPeerOutdatesSnapshot
         | Mutation::AnyProgressExtendsDeadline
         | Mutation::RepliesPushOutEntries
         | Mutation::PipelineIsDistributedTransaction

@@ -19,6 +19,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
             Some(what_connections_have_begun_goes_on)
         }
         Mutation::OnlyFirstReplicaMoves => Some(keys_move_although_their_first_replica_hangs),
+        Mutation::SlowMoverIsOvertaken => Some(each_key_is_moved_once_although_the_moves_are_slow),
         _ => None,
     }
 }
@@ -145,6 +146,23 @@ async fn keys_move_although_their_first_replica_hangs() {
     assert!(ask(&mut cluster.connect(4), "GET a:1").await.starts_with("-NOQUORUM"));
 }
 
+/// Replicas that moved the same keys would abort each other's transactions.
+#[tokio::test(start_paused = true)]
+async fn each_key_is_moved_once_although_the_moves_are_slow() {
+    let cluster = filled(Setup::new(5, (3, 2, 2)).with(|config| config.hash_tags = "x=a:".parse().unwrap())).await;
+    cluster.call(0, "CLUSTER SET transaction_keys_max 9").await;
+    cluster.request(0, &tags(&cluster, "")).await.unwrap();
+    cluster.node(0).local().membership.until(|state| state.former_tags.is_some()).await;
+    let timeout_ms = cluster.config.request_timeout_ms;
+    cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), timeout_ms / 10));
+    let began_ms = cluster.elapsed_ms();
+    cluster.until_stable().await;
+    let taken_ms = cluster.elapsed_ms() - began_ms;
+    // One node needs 13 rounds for them, each of a little more than a timeout.
+    assert!(taken_ms < 18 * timeout_ms, "{taken_ms} ms");
+    assert_all_exist(&cluster, 0).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_change_goes_on_after_all_nodes_have_lost_their_power() {
     for after_ms in (0..100).step_by(14) {
@@ -198,6 +216,7 @@ async fn a_change_that_cannot_work_is_refused() {
         let reply = ask(&mut cluster.connect(0), "CLUSTER TAGS ADD x=a:").await;
         assert!(reply.starts_with('-') && reply.contains(expected) && cluster.state().epoch == 0, "{reply}");
     };
+    refusal(&*filled(Setup::new(3, (3, 2, 1)).old_release(&[2])).await, "upgrade all nodes").await;
     refusal(&*filled(Setup::new(3, (3, 1, 1))).await, "more than half").await;
     let cluster = filled(Setup::new(5, (3, 2, 1))).await;
     cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(1000));

@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::capacity;
 use super::driver::POLL_INTERVAL;
 use super::feeds::{Pull, awaits_transactions};
 use super::messages::Request;
 use super::speed::{Meter, bytes_of};
 use super::stage::Stage;
+use super::{Proposer, capacity};
 use crate::mutation::{Mutation, is_on};
+use crate::node::Node;
 use crate::node::repair::fetch::{Fetcher, Purpose};
 use crate::node::repair::tombstone_gc::{grace_ms, in_flight_ms};
-use crate::node::{LogReports, Node};
 use crate::peer::{Exchange, ListedRecord, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
 use crate::replica::{Replica, whole_slot};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::GcPolicy;
-use crate::topology::ClusterState;
+use crate::topology::{ClusterState, MemberState};
 use crate::util::rate_limiter::RateLimiter;
 use crate::util::vec_map::VecMap;
 use crate::version::{DigestKind, Incarnation, Version};
@@ -110,7 +110,15 @@ pub(super) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, stat
         local.membership.change_view(|view| view.prepared_for = Some(change.began));
     }
     let fetcher = Fetcher::new(Arc::clone(&local), Arc::clone(&peers), Purpose::Move);
-    let (sources, now) = (sources(replica, &state), Instant::now());
+    let sources = sources(replica, &state);
+    if !sources.is_empty() || state.changes_tags() {
+        keep_data_like_others(Proposer { node: &local, peers: &*peers }, &state).await;
+    }
+    // Otherwise the clients of moving keys would wait for the snapshot with which a log begins.
+    if let Some(disk) = local.persistence.disk().filter(|_| state.changes_tags()) {
+        disk.until_log_has_begun().await;
+    }
+    let now = Instant::now();
     let copier = Copier {
         local: &local,
         replica,
@@ -125,6 +133,22 @@ pub(super) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, stat
         listed_at: None,
     };
     copier.run(sources).await;
+}
+
+/// Has this node keep data on its disk if any member does, whatever its own settings are. It may get keys that SAVE has stored.
+async fn keep_data_like_others(proposer: Proposer<'_>, state: &ClusterState) {
+    let Some(disk) = proposer.node.persistence.disk().filter(|disk| !disk.keeps_data()) else { return };
+    let registered = || state.members.iter().filter(|member| member.process.is_some()).map(MemberState::number);
+    loop {
+        let statuses = proposer.survey(&proposer.node.membership.state()).await;
+        if statuses.values().any(|status| status.keeps_data) {
+            return disk.begin_keeping_data();
+        }
+        if registered().all(|node| statuses.contains_key(&node)) {
+            return;
+        }
+        sleep(proposer.tick()).await;
+    }
 }
 
 fn slots_left(sources: &[Source]) -> usize {
@@ -159,6 +183,7 @@ impl Copier<'_> {
     async fn run(mut self, mut sources: Vec<Source>) {
         let (membership, request_timeout) = (&self.local.membership, self.replica.config.request_timeout());
         let (slots, mut is_synced) = (slots_left(&sources), false);
+        let mut log = None;
         loop {
             if !sources.is_empty() && !is_synced && !self.is_forced && self.local.memory.is_full() {
                 self.local.membership.change_view(|view| view.stage = Stage::Full);
@@ -173,12 +198,15 @@ impl Copier<'_> {
                 sources.iter().all(|source| source.slots_left.is_none())
                     || self.doublings() >= DOUBLINGS_BEFORE_SWITCH && !self.was_delayed
             };
+            if is_near && log.is_none() && !sources.is_empty() {
+                log = self.local.persistence.keep_log();
+            }
             // The bulk goes to the disk before the pause.
-            is_synced = is_synced || is_near && self.sync_log(&sources).await;
+            is_synced = is_synced || is_near && self.are_durable(&sources).await;
             let is_finished = finishing.is_some()
                 && sources.iter().all(|source| source.finished_in == finishing)
                 && !awaits_transactions(self.local)
-                && self.sync_log(&sources).await;
+                && self.are_durable(&sources).await;
             self.local.membership.change_view(|view| {
                 view.speed = Some(self.meter.speed(left, Instant::now()));
                 view.stage = match is_synced {
@@ -330,13 +358,12 @@ impl Copier<'_> {
         (listed_at.elapsed().as_millis() / period.as_millis()).try_into().unwrap_or(u32::MAX)
     }
 
-    /// Makes the copies durable if this node has a log, because their sources may drop them. Returns whether they are.
-    async fn sync_log(&self, sources: &[Source]) -> bool {
-        let (replica, deadline) = (self.replica, Instant::now() + self.replica.config.request_timeout());
-        let has_log = self.local.persistence.disk().is_some_and(|disk| disk.status().is_logging);
-        sources.is_empty()
-            || !has_log
-            || !LogReports { node: self.local, peers: self.peers }.sync(&[replica.number], deadline).await.is_empty()
+    /// Makes the copies durable, because their sources may drop them. Returns whether they are by now. The disk's thread logs its errors.
+    async fn are_durable(&self, sources: &[Source]) -> bool {
+        if sources.is_empty() || is_on(Mutation::SwitchBeforeSync) {
+            return true;
+        }
+        timeout(self.replica.config.request_timeout(), self.local.persistence.make_durable()).await == Ok(Ok(()))
     }
 }
 

@@ -13,6 +13,7 @@ use super::progress::aims;
 use super::stage::Stage;
 use super::{Exclusions, Proposer, copying, feeds};
 use crate::config::ClusterConfig;
+use crate::disk::KeptLog;
 use crate::node::Node;
 use crate::node::repair::exclusion::{absence, discard};
 use crate::node::repair::tombstone_gc::in_flight_ms;
@@ -42,6 +43,7 @@ pub async fn run(
         directory,
         repairs: JoinSet::new(),
         copying: JoinSet::new(),
+        log: None,
     };
     let forecasts = local.membership.tags.forecasts.run(&local.replica);
     tokio::join!(installer.run(), proposer.drive(), proposer.gossip(), proposer.end_moves(), forecasts);
@@ -57,6 +59,8 @@ struct Installer<'a> {
     repairs: JoinSet<()>,
     /// It begins anew when the change gets another aim, or other processes.
     copying: JoinSet<()>,
+    /// It lasts through all epochs of a change of the rules for hash tags, whose moves each wait for a sync.
+    log: Option<KeptLog>,
 }
 
 impl Installer<'_> {
@@ -89,6 +93,8 @@ impl Installer<'_> {
     }
 
     fn start_copying(&mut self, state: Arc<ClusterState>) {
+        let moves_keys = state.changes_tags() || state.former_tags.is_some();
+        self.log = if moves_keys { self.local.persistence.keep_log() } else { None };
         self.copying.spawn(task::boxed(copying::run(Arc::clone(self.local), Arc::clone(self.peers), state)));
     }
 

@@ -12,6 +12,7 @@ use super::stage::Stage;
 use super::state::to_json;
 use super::tags::forecast::{MoveForecast, Question};
 use super::tags::state::KeyUsers;
+use super::tags::turns::MoveProgress;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Memory;
 use crate::node::Node;
@@ -75,6 +76,15 @@ pub(super) struct Status {
     /// While keys move to other hash tags: whether it has moved all of its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_moved: bool,
+    /// Meanwhile: how far it has come. A node of 0.5.0 reports neither this nor what follows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) move_progress: Option<MoveProgress>,
+    /// Whether it keeps data on its disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) keeps_data: bool,
+    /// Whether it cannot write to that disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_disk_unwell: bool,
 }
 
 impl Request {
@@ -117,6 +127,9 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
     let moves = if let Step::ForecastMoves(question) = step { tags.forecasts.ask(question) } else { None };
     let longest_use =
         tags.key_users().filter(|_| local.membership.state().changes_tags()).and_then(KeyUsers::longest_use);
+    let disk = local.persistence.disk();
+    let keeps_data = disk.is_some_and(|disk| disk.keeps_data());
+    let is_disk_unwell = disk.is_some_and(|disk| disk.is_failing());
     let view = local.membership.view.lock();
     let is_drained = local.replica.topology.is_drained() || is_on(Mutation::SwitchWithoutDraining);
     let stage = match view.stage {
@@ -131,6 +144,9 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
         incarnation: local.replica.incarnation().get(),
         moves,
         has_moved: state.former_tags.is_some() && tags.has_moved(state.switched_at),
+        move_progress: state.former_tags.is_some().then(|| tags.progress(state.switched_at)),
+        keeps_data,
+        is_disk_unwell,
         state,
         vote,
         stage,

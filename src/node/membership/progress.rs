@@ -29,6 +29,9 @@ pub(super) fn laggards(
                 reached if reached >= stage => return None,
                 Stage::Syncing => "has not caught up".to_owned(),
                 Stage::Full => "has reached its maxmemory".to_owned(),
+                Stage::Copying(_) | Stage::Copied | Stage::Drained if status.is_disk_unwell => {
+                    "cannot write its copies to its disk".to_owned()
+                }
                 Stage::Copying(percent) => {
                     format!("has copied {percent} %{}", status.speed.map(speed).unwrap_or_default())
                 }

@@ -20,6 +20,6 @@ pub(super) enum Stage {
     Held,
     /// It is paused, and its operations have ended.
     Drained,
-    /// It has copied the last writes, durably if it has a log.
+    /// It has copied the last writes, durably if it keeps data on a disk.
     Finished,
 }

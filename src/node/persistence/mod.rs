@@ -4,6 +4,10 @@
 //! old copy, one that a run without it has passed, or one with a gap. It may hold values whose tombstones are gone, so
 //! the node drops what it has loaded of the slots that such a peer keeps, too. A peer knows of a later position only if
 //! its own state is later and its files are whole, so the latest whole copy of each slot always stays.
+//!
+//! A node without a log is nearly always ahead of its files, so each crash would make them outdated. Its position is therefore
+//! remembered only where that is needed: when tombstones are dropped, and by a peer that has just caught up and may have forgotten
+//! such a drop. At both moments the peer has what these files have. At others it may be behind, or have nothing at all.
 
 mod disk_thread;
 mod outbox;
@@ -18,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::disk::{Disk, KeptLog};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Exchange, Horizons, NodeCommunicator, PeerMessage, ReplyHold};
+use crate::peer::{DiskReport, Exchange, Horizons, LogState, NodeCommunicator, PeerMessage, ReplyHold};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::version::{Hlc, LogPosition, Version};
@@ -53,8 +57,10 @@ pub struct Persistence {
 
 #[derive(Default)]
 struct PeerLog {
-    /// How far the peer's log has come, by its own reports.
+    /// The position below which the peer's directory is outdated.
     position: Mutex<LogPosition>,
+    /// The latest position that the peer has reported to this process, since that has caught up.
+    reported: Mutex<LogPosition>,
     /// Whether the peer has said how far it remembers this node's log to have come.
     has_checked_directory: AtomicBool,
     /// Whether the peer has last reported, on the present link, that its log does not work.
@@ -191,6 +197,19 @@ impl Persistence {
         !self.replica.syncing.is_loaded() || self.peers[peer.as_usize()].has_checked_directory.load(Ordering::Acquire)
     }
 
+    /// Learns from a peer's report how far it has come.
+    pub(super) fn note_report(&self, peer: NodeNumber, report: &DiskReport) {
+        let mut is_needed = report.log != LogState::Off || is_on(Mutation::LaggingPeerOutdatesSnapshot);
+        if self.replica.syncing.count() == 0 {
+            let mut reported = self.peers[peer.as_usize()].reported.lock();
+            is_needed |= *reported == LogPosition::default();
+            *reported = report.durable.max(*reported);
+        }
+        if is_needed {
+            self.note_log_position(peer, report.durable);
+        }
+    }
+
     /// Remembers how far a peer has come.
     pub(super) fn note_log_position(&self, peer: NodeNumber, position: LogPosition) {
         let mut known = self.peers[peer.as_usize()].position.lock();
@@ -203,9 +222,12 @@ impl Persistence {
     /// Logs the positions of all peers, because tombstones were dropped on their strength. Logging every position would
     /// keep idle nodes writing, since that moves this node's own.
     pub(super) fn log_peer_positions(&self) {
-        let Some(disk) = &self.disk else { return };
         for peer in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
-            disk.log_position(peer, *self.peers[peer.as_usize()].position.lock());
+            let reported = *self.peers[peer.as_usize()].reported.lock();
+            self.note_log_position(peer, reported);
+            if let Some(disk) = &self.disk {
+                disk.log_position(peer, self.log_position(peer));
+            }
         }
     }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use crate::disk::Health;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
@@ -102,6 +101,18 @@ impl LogReports<'_> {
     /// Has `nodes`, among which this one may be, sync their logs. Returns those that have made durable all that they
     /// held when they were asked, by `deadline`, each with its incarnation.
     pub(crate) async fn sync(self, nodes: &[NodeNumber], deadline: Instant) -> Vec<(NodeNumber, Incarnation)> {
+        let synced = self.sync_until(nodes, deadline, |_| false).await;
+        let with_log = synced.into_iter().filter(|(_, report)| report.log == LogState::On);
+        with_log.map(|(node, report)| (node, report.current.incarnation)).collect()
+    }
+
+    /// The same until these nodes are enough. Those that have no log are among them, since they have nothing to sync.
+    pub(crate) async fn sync_until(
+        self,
+        nodes: &[NodeNumber],
+        deadline: Instant,
+        is_enough: impl Fn(&[(NodeNumber, DiskReport)]) -> bool,
+    ) -> Vec<(NodeNumber, DiskReport)> {
         let first = self.gather(nodes, DiskRequest::Sync).await;
         let (mut reports, mut synced, mut pause) = (first.clone(), Vec::new(), POLL_FIRST);
         loop {
@@ -111,14 +122,14 @@ impl LogReports<'_> {
                 let is_same = |wanted: &LogPosition| wanted.incarnation == report.current.incarnation;
                 match wanted
                     .filter(is_same)
-                    .filter(|&wanted| wanted != LogPosition::default() && report.log == LogState::On)
+                    .filter(|&wanted| wanted != LogPosition::default() && report.log != LogState::Unwell)
                 {
-                    Some(wanted) if report.durable >= wanted => synced.push((node, wanted.incarnation)),
+                    Some(wanted) if report.durable >= wanted => synced.push((node, report)),
                     Some(_) => waiting.push(node),
                     None => {}
                 }
             }
-            if waiting.is_empty() || Instant::now() + pause >= deadline {
+            if waiting.is_empty() || is_enough(&synced) || Instant::now() + pause >= deadline {
                 return synced;
             }
             sleep(pause).await;
@@ -135,7 +146,7 @@ impl LogReports<'_> {
     ) -> Vec<(NodeNumber, DiskReport)> {
         let reports = self.ask(nodes, request).await;
         for (node, report) in reports.iter().filter(|(node, _)| *node != self.node.replica.number) {
-            self.node.persistence.note_log_position(*node, report.durable);
+            self.node.persistence.note_report(*node, report);
         }
         reports
     }
@@ -176,9 +187,9 @@ fn report(local: &Node, to: NodeNumber) -> DiskReport {
     let yours = local.persistence.log_position(to);
     let sequence = local.persistence.disk().map_or(0, |disk| disk.appended());
     let current = LogPosition { incarnation: replica.incarnation(), sequence };
-    let (log, durable) = match local.persistence.disk().map(|disk| (disk.status(), disk.position_of(replica.number))) {
-        Some((status, durable)) if status.health != Health::Well => (LogState::Unwell, durable),
-        Some((status, durable)) if status.is_logging => (LogState::On, durable),
+    let (log, durable) = match local.persistence.disk() {
+        Some(disk) if !disk.is_well() => (LogState::Unwell, disk.position_of(replica.number)),
+        Some(disk) if disk.wants_log() => (LogState::On, disk.position_of(replica.number)),
         _ => (LogState::Off, current),
     };
     let cluster_id = local.history.cluster_id();

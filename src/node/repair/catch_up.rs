@@ -63,6 +63,12 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
     tracing::info!(seconds = began.elapsed().as_secs_f64(), records = replica.store.counts().records, "caught up");
     replica.cluster_changed.notify_waiters();
     notify_peers(replica, peers.as_ref()).await;
+    // These copies may replace those of a disk that was lost, and without a log the next snapshot may be an hour away.
+    if local.repairs.sync_progress().records_fetched > 0
+        && let Err(error) = local.persistence.make_durable().await
+    {
+        tracing::warn!(error, "the records that were fetched are not on the disk yet");
+    }
 }
 
 /// Tells the peers at once that this node is in sync. Any request does, since the watermark ahead of it says so.

@@ -1,5 +1,6 @@
 //! What the update engine calls: the keys and the run of a command, a transaction or a script.
 
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::Weak;
 
@@ -204,12 +205,19 @@ fn key_at<'a>(position: usize, update: &'a UpdateContext<'_>, scope: &RunScope<'
 #[inline(never)]
 fn check_placement(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> Result<(), CommandError> {
     let tagging = &scope.replica.topology.tagging;
-    let mut written = update.changes.iter().filter(|(_, change)| matches!(change, Change::Put { .. }));
-    if tagging.changes > 0 && written.any(|(position, _)| tagging.rules.is_misplaced(key_at(*position, update, scope)))
-    {
-        return Err(CommandError::text("TRYAGAIN the rules for hash tags have changed"));
+    let written = update.changes.iter().filter(|(_, change)| matches!(change, Change::Put { .. }));
+    let written = written.map(|(position, _)| key_at(*position, update, scope));
+    let mut misplaced = written.clone().filter(|key| tagging.rules.is_misplaced(key)).peekable();
+    if tagging.changes == 0 || misplaced.peek().is_none() {
+        return Ok(());
     }
-    Ok(())
+    // A script that comes to a moving name writes both of its keys.
+    let placed = written.filter(|key| !tagging.rules.is_misplaced(key));
+    let allowed: BTreeSet<Bytes> = placed.filter_map(|key| tagging.former_key(key)).collect();
+    if misplaced.all(|key| allowed.contains(key)) {
+        return Ok(());
+    }
+    Err(CommandError::text("TRYAGAIN the rules for hash tags have changed"))
 }
 
 /// Fails if another node has no room for its share of what an update adds.

@@ -2,6 +2,8 @@
 
 pub(crate) mod holding;
 mod moving;
+mod pace;
+mod steps;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,31 +1,30 @@
 //! Moves the values of this node's *misplaced* keys to the keys that the rules in force give their names.
 //!
-//! Each move is a transaction, so a name has one value at any time, and any replica may make or repeat it. A node begins with the
-//! slots of which it is the first replica, and takes over those of others that make no progress.
+//! This file finds the keys, and decides when it is this node's turn; `steps.rs` moves them. A node begins with the slots of which it is
+//! the first replica. Then it goes through the others, and moves what the replicas before it have left.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::holding;
-use crate::codec::Protocol;
+use super::pace::Pace;
+use super::{holding, steps};
 use crate::command::admin::client::progress::Progress;
-use crate::command::request::updates::{self, parse_update};
 use crate::command::server::Server;
 use crate::hash_tags::HashTags;
 use crate::mutation::{Mutation, is_on};
-use crate::node::membership::{Hold, MOVE_BYTES_MAX, MOVE_KEYS_MAX, MOVES_AT_ONCE, OwnRecords};
-use crate::peer::UpdateResult;
+use crate::node::membership::{Hold, MOVE_BYTES_MAX, MOVE_KEYS_MAX, MOVES_AT_ONCE, MoveProgress, OwnRecords, Proposer};
 use crate::ring::Slot;
 use crate::store::RecordMeta;
 use crate::timeouts::EXTENDED_TIMEOUTS_MAX;
-use crate::util::task::{boxed, join_all};
 
 /// A node looks so often in each `request_timeout` whether the others have moved their keys.
 const LOOKS_PER_TIMEOUT: u32 = 100;
-/// It takes over after so many looks without progress.
+/// After so many looks in vain, it asks them whether they are still at work.
 const IDLE_LOOKS_MAX: u32 = 25;
+/// It takes over from nodes that are at work only if none of them has got on for so many `request_timeout`s.
+const STUCK_TIMEOUTS: u32 = 4;
 
 /// Goes through the store after each switch and start of a cluster whose rules have changed, until the future is dropped.
 pub(super) async fn run(server: &Server, progress: &Progress) {
@@ -35,8 +34,21 @@ pub(super) async fn run(server: &Server, progress: &Progress) {
         let state = membership.state();
         server.clients.blocked.signal_misplaced(&state.settings.hash_tags);
         let work = async {
-            let mut mover = Mover { server, progress, rules: &state.settings.hash_tags, keys_max: MOVE_KEYS_MAX };
+            let mut mover = Mover {
+                server,
+                progress,
+                rules: &state.settings.hash_tags,
+                switched_at: state.switched_at,
+                done: MoveProgress::default(),
+                pace: Pace::new(),
+            };
             mover.move_all().await;
+            // Once the change has ended, no request would wait for a former key that a power cut brings back.
+            // The disk's thread logs its errors, and pauses between its attempts.
+            while state.former_tags.is_some()
+                && !is_on(Mutation::MovesEndBeforeSync)
+                && server.node.persistence.make_durable().await.is_err()
+            {}
             membership.tags.note_moved(state.switched_at);
             // A write that its client was told to be indeterminate may take effect late.
             sleep(replica.config.request_timeout() * EXTENDED_TIMEOUTS_MAX).await;
@@ -55,31 +67,51 @@ struct Mover<'a> {
     server: &'a Server,
     progress: &'a Progress,
     rules: &'a HashTags,
-    /// The most keys of a transaction. It is halved after a failure, since the settings may allow fewer.
-    keys_max: usize,
+    switched_at: u64,
+    /// What the other nodes are told.
+    done: MoveProgress,
+    pace: Pace,
 }
 
 impl Mover<'_> {
     async fn move_all(&mut self) {
-        let Server { replica, coordinator, .. } = self.server;
+        let replica = &self.server.replica;
         while replica.syncing.count() > 0 {
             sleep(self.interval()).await;
         }
-        let is_first = |slot| coordinator.best_eligible(slot, &[]) == Some(replica.number);
-        let (own, others): (Vec<_>, Vec<_>) = OwnRecords::slots(replica).partition(|&slot| is_first(slot));
-        for (slots, patience) in [(own, 0), (others, IDLE_LOOKS_MAX)] {
-            let (mut records, mut found, mut looks_max) = (OwnRecords::of(replica, slots), Vec::new(), patience);
-            while let Some(page) = records.next(|key| self.rules.is_misplaced(key)).await {
-                found.extend(page.into_iter().filter(|record| self.is_left(record)));
-                if found.len() >= MOVES_AT_ONCE * MOVE_KEYS_MAX {
-                    self.finish(&mut found, &mut looks_max).await;
-                }
+        let passes = if is_on(Mutation::OnlyFirstReplicaMoves) { 1 } else { replica.topology.quorum.replicas.into() };
+        for pass in 0..passes {
+            self.move_in(pass).await;
+            self.done.passes = self.done.passes.max(pass + 1);
+            self.note_step();
+        }
+    }
+
+    /// Goes through the slots among whose replicas this node has this place.
+    async fn move_in(&mut self, pass: usize) {
+        let replica = &self.server.replica;
+        let is_own = |&slot: &Slot| replica.topology.replicas(slot).as_slice().get(pass) == Some(&replica.number);
+        let mut records = OwnRecords::of(replica, Slot::all().filter(is_own).collect());
+        let mut found = Vec::new();
+        let mut has_turn = pass == 0;
+        loop {
+            let page = records.next(|key| self.rules.is_misplaced(key)).await;
+            let is_last = page.is_none();
+            found.extend(page.into_iter().flatten().filter(|record| self.is_left(record)));
+            self.note_step();
+            if is_last || found.len() >= MOVES_AT_ONCE * MOVE_KEYS_MAX {
+                has_turn = has_turn || self.await_turn(&mut found, pass).await;
+                self.move_each(&mut found).await;
             }
-            self.finish(&mut found, &mut looks_max).await;
-            if is_on(Mutation::OnlyFirstReplicaMoves) {
+            if is_last {
                 return;
             }
         }
+    }
+
+    fn note_step(&mut self) {
+        self.done.steps += 1;
+        self.server.node.membership.tags.note_progress(self.switched_at, self.done);
     }
 
     fn interval(&self) -> Duration {
@@ -95,19 +127,50 @@ impl Mover<'_> {
             .unwrap_or(true)
     }
 
-    /// Moves these keys, unless others do so within so many looks. Once they have not, they are not waited for again.
-    async fn finish(&mut self, records: &mut Vec<RecordMeta>, looks_max: &mut u32) {
+    /// Takes the keys out of the list that other nodes move. Returns whether some are left, for which it is this node's turn.
+    async fn await_turn(&self, records: &mut Vec<RecordMeta>, pass: usize) -> bool {
+        let Server { node, coordinator, replica, .. } = self.server;
+        let proposer = Proposer { node, peers: &*coordinator.peers };
+        let mut most_steps = 0;
+        let mut progress_at = Instant::now();
+        loop {
+            self.follow_others(records).await;
+            if records.is_empty() {
+                return false;
+            }
+            match proposer.steps_before(pass).await {
+                _ if is_on(Mutation::SlowMoverIsOvertaken) => return true,
+                Some(steps) if steps > most_steps => {
+                    most_steps = steps;
+                    progress_at = Instant::now();
+                }
+                Some(_) if progress_at.elapsed() < replica.config.request_timeout() * STUCK_TIMEOUTS => {}
+                Some(_) | None => return true,
+            }
+        }
+    }
+
+    /// Takes keys out of the list for as long as others move them briskly.
+    async fn follow_others(&self, records: &mut Vec<RecordMeta>) {
         let mut idle_looks = 0;
-        while !records.is_empty() && idle_looks < *looks_max {
+        while !records.is_empty() && idle_looks < IDLE_LOOKS_MAX {
             sleep(self.interval()).await;
             let before = records.len();
             records.retain(|record| self.is_left(record));
             idle_looks = if records.len() < before { 0 } else { idle_looks + 1 };
         }
+    }
+
+    /// Moves all these keys, however many attempts that takes.
+    async fn move_each(&mut self, records: &mut Vec<RecordMeta>) {
         let mut warn_at = Instant::now() + self.server.replica.config.request_timeout();
         while !records.is_empty() {
-            *looks_max = 0;
-            let Err(error) = self.move_some(records).await else { continue };
+            let before = records.len();
+            let outcome = self.move_some(records).await;
+            if records.len() < before {
+                self.note_step();
+            }
+            let Err(error) = outcome else { continue };
             if warn_at <= Instant::now() {
                 tracing::warn!(error = %error.escape_ascii(), "keys cannot move to their new hash tags yet");
                 warn_at = Instant::now() + 10 * self.server.replica.config.request_timeout();
@@ -119,34 +182,42 @@ impl Mover<'_> {
 
     /// Moves the last of these keys by a few transactions, and takes those out of the list that have moved.
     async fn move_some(&mut self, records: &mut Vec<RecordMeta>) -> Result<(), Bytes> {
+        let parts = self.take_parts(records);
+        self.begin_using_keys().await;
+        let began = Instant::now();
+        let copies = steps::copy_parts(self.server, self.rules, parts).await;
+        match copies.error {
+            None => self.pace.note_success(began.elapsed(), self.server.replica.config.request_timeout()),
+            Some(_) => self.pace.note_failure(),
+        }
+        let outcome = steps::delete_former_keys(self.server, self.rules, &copies).await;
+        self.progress.end_using_keys();
+        records.extend(copies.failed);
+        if outcome.is_err() {
+            records.extend(copies.done);
+        }
+        copies.error.map_or(outcome, Err)
+    }
+
+    /// Takes the keys of the next transactions from the end of the list.
+    fn take_parts(&self, records: &mut Vec<RecordMeta>) -> Vec<Vec<RecordMeta>> {
         let mut parts = Vec::new();
         while parts.len() < MOVES_AT_ONCE && !records.is_empty() {
+            let mut keys = 0;
             let mut bytes = 0;
-            let fitting = records
-                .iter()
-                .rev()
-                .take(self.keys_max)
-                .take_while(|record| {
-                    bytes += record.key.len() + record.value_bytes;
-                    bytes <= MOVE_BYTES_MAX
-                })
-                .count();
+            let fits = |record: &&RecordMeta| {
+                keys += 2;
+                bytes += record.key.len() + record.value_bytes;
+                bytes <= MOVE_BYTES_MAX && self.server.coordinator.is_within_transaction_limits(keys, bytes)
+            };
+            let fitting = records.iter().rev().take(self.pace.keys()).take_while(fits).count();
             parts.push(records.split_off(records.len() - fitting.max(1)));
             // Only one larger value is on its way at a time.
             if fitting == 0 {
                 break;
             }
         }
-        self.begin_using_keys().await;
-        let outcomes = join_all(parts.iter().map(|part| boxed(self.move_together(part))).collect()).await;
-        self.progress.end_using_keys();
-        let mut outcome = Ok(());
-        for (part, failure) in parts.into_iter().zip(outcomes).filter(|(_, outcome)| outcome.is_err()) {
-            records.extend(part);
-            outcome = failure;
-        }
-        self.keys_max = if outcome.is_ok() { MOVE_KEYS_MAX.min(self.keys_max + 1) } else { self.keys_max.div_ceil(2) };
-        outcome
+        parts
     }
 
     /// Keeps the rules from changing again, as a request does.
@@ -159,39 +230,5 @@ impl Mover<'_> {
             self.progress.end_using_keys();
             holding::wait(self.server, Some(Hold::AllKeys)).await;
         }
-    }
-
-    async fn move_together(&self, records: &[RecordMeta]) -> Result<(), Bytes> {
-        let words = words_of(self.rules, records.iter().map(|record| &record.key));
-        let slots: Vec<_> = words[2..].iter().step_by(2).map(|key| Slot::of_key(key)).collect();
-        match updates::run(self.server, parse_update(words, Protocol::Resp2)?).await {
-            UpdateResult::Done { reply, .. } if !crate::codec::is_error(&reply) => {
-                // With R = 1, a replica that lacks the new key would say that it does not exist.
-                self.server.coordinator.wait_for_updates(slots).await;
-                Ok(())
-            }
-            failure => Err(failure.bytes().clone()),
-        }
-    }
-}
-
-/// The update that moves these keys.
-fn words_of<'k>(rules: &HashTags, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Bytes> {
-    let pair = |key: &Bytes| {
-        let mut pair = [key.clone(), key.clone()];
-        rules.place(&mut pair[1]);
-        pair
-    };
-    ["RRETAG".into()].into_iter().chain(keys.flat_map(pair)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::peer::messages::golden::forwarded_words;
-
-    #[test]
-    fn a_move_keeps_its_golden_bytes() {
-        assert_eq!(words_of(&"mail=k".parse().unwrap(), [&"k".into()].into_iter()), forwarded_words("retag"));
     }
 }

@@ -262,6 +262,9 @@ impl<'a> TransactionContext<'a> {
         if let Err(error) = self.check_limits() {
             return Err(self.fail(error, update));
         }
+        if self.tagging.former.is_some() {
+            self.keep_former_keys();
+        }
         let is_stopped = self.is_stopped();
         let Self { keys, given, missing, now, messages, interruption, .. } = self;
         let keys = keys.into_all();

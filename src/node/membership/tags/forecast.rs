@@ -19,11 +19,14 @@ use crate::ring::{NodeNumber, Slot};
 pub(crate) const MOVE_KEYS_MAX: usize = 256;
 pub(crate) const MOVE_BYTES_MAX: usize = 512 << 10;
 pub(crate) const MOVES_AT_ONCE: usize = 4;
+/// The keys of a node's first transactions, and by which factor that number grows at most from one to the next.
+pub(crate) const MOVE_KEYS_FIRST: usize = 8;
+pub(crate) const MOVE_GROWTH_MAX: usize = 4;
 
 /// What moves cost, as measured with five nodes on two cores.
 const NANOS_PER_KEY: u64 = 60_000;
 const NANOS_PER_BYTE: u64 = 30;
-const ROUND_TRIPS_PER_MOVE: u64 = 6;
+const ROUND_TRIPS_PER_MOVE: u64 = 9;
 /// The switch and the epoch that ends the hold take so long, and so many round trips.
 const FIXED_TIME: Duration = Duration::from_millis(100);
 const FIXED_ROUND_TRIPS: u64 = 20;
@@ -50,17 +53,30 @@ pub(super) fn pause<'a>(
     replicas: u16,
     round_trip: Duration,
 ) -> Duration {
-    let (mut nanos, mut moves, mut listing_time) = (0, 0, Duration::ZERO);
+    let (mut nanos, mut rounds, mut listing_time) = (0, 0, Duration::ZERO);
     for forecast in forecasts {
         nanos += forecast.keys * NANOS_PER_KEY + forecast.bytes * NANOS_PER_BYTE;
-        moves = moves.max(forecast.keys.div_ceil(MOVE_KEYS_MAX as u64)).max(forecast.bytes / MOVE_BYTES_MAX as u64);
+        rounds = rounds.max(rounds_for(forecast));
         listing_time = listing_time.max(forecast.listing_time);
     }
-    let round_trips = FIXED_ROUND_TRIPS + moves.div_ceil(MOVES_AT_ONCE as u64) * ROUND_TRIPS_PER_MOVE;
+    let round_trips = FIXED_ROUND_TRIPS + rounds * ROUND_TRIPS_PER_MOVE;
     FIXED_TIME
         + Duration::from_nanos(nanos)
         + listing_time * replicas.into()
         + round_trip * round_trips.try_into().unwrap_or(u32::MAX)
+}
+
+/// How many transactions a node runs one after the other, if they grow as fast as they may.
+fn rounds_for(forecast: &MoveForecast) -> u64 {
+    let mut keys_left = forecast.keys;
+    let mut keys = MOVE_KEYS_FIRST;
+    let mut rounds = 0;
+    while keys_left > 0 {
+        keys_left = keys_left.saturating_sub((MOVES_AT_ONCE * keys) as u64);
+        keys = MOVE_KEYS_MAX.min(keys * MOVE_GROWTH_MAX);
+        rounds += 1;
+    }
+    forecast.bytes.div_ceil((MOVES_AT_ONCE * MOVE_BYTES_MAX) as u64).max(rounds)
 }
 
 /// An id, and the rules.

@@ -4,3 +4,4 @@ pub(super) mod forecast;
 pub(super) mod records;
 pub(super) mod requests;
 pub(super) mod state;
+pub(super) mod turns;

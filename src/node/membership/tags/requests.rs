@@ -23,8 +23,9 @@ use crate::util::vec_map::VecMap;
 pub(crate) const PAUSE_DEFAULT: Duration = Duration::from_secs(3);
 /// How long the nodes may take to look at their keys.
 const FORECAST_TIME_MAX: Duration = Duration::from_secs(45);
-/// A value that moves is in memory so many further times for a moment: in messages, in the commit record and in the log.
-const COPIES_IN_TRANSIT: u64 = 4;
+/// A value that moves is in memory so many further times for a moment: under its former key, in messages, in the commit record
+/// and in the log.
+const COPIES_IN_TRANSIT: u64 = 5;
 /// So many pages of keys, about a million, are searched for those of libraries.
 const ADVICE_PAGES_MAX: usize = 256;
 
@@ -71,9 +72,10 @@ impl TagRequest {
         let Some(next) = next.map_err(|reason| format!("ERR {reason}"))? else {
             return Ok(vec!["the rules say so already".to_owned()]);
         };
-        if !replica.all_have(Release::V0_5) {
+        if !replica.all_have(Release::V0_6) {
             return Err(
-                "ERR a node runs release 0.4.0, which knows no rules for hash tags; upgrade all nodes first".to_owned()
+                "ERR a node runs release 0.5.0, which can lose keys in a power cut while they move; upgrade all nodes first"
+                    .to_owned(),
             );
         }
         let (rules, topology) = (&next.next_settings().hash_tags, &*replica.topology);

@@ -4,10 +4,12 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::forecast::Forecasts;
+use super::turns::MoveProgress;
 use crate::mutation::{Mutation, is_on};
 
 /// Which requests of clients have to wait.
@@ -35,8 +37,10 @@ pub(crate) struct TagState {
     has_hold: AtomicBool,
     hold: watch::Sender<Option<(Hold, Instant)>>,
     users: OnceLock<Box<dyn KeyUsers>>,
-    /// The last switch after which this node has moved its keys.
+    /// The last switch after which this node has moved its keys, durably.
     moved_after: AtomicU64,
+    /// The last one after which it has begun to, and how far it has come.
+    progress: Mutex<(u64, MoveProgress)>,
     pub(in crate::node::membership) forecasts: Forecasts,
 }
 
@@ -68,6 +72,15 @@ impl TagState {
 
     pub(in crate::node::membership) fn key_users(&self) -> Option<&dyn KeyUsers> {
         self.users.get().map(Box::as_ref).filter(|_| !is_on(Mutation::RulesChangeUnderRequests))
+    }
+
+    pub(crate) fn note_progress(&self, switched_at: u64, progress: MoveProgress) {
+        *self.progress.lock() = (switched_at, progress);
+    }
+
+    pub(in crate::node::membership) fn progress(&self, switched_at: u64) -> MoveProgress {
+        let (begun_after, progress) = *self.progress.lock();
+        if begun_after == switched_at { progress } else { MoveProgress::default() }
     }
 
     pub(crate) fn note_moved(&self, switched_at: u64) {

@@ -103,7 +103,8 @@ async fn cover(local: &Arc<Node>, peers: &Arc<dyn NodeCommunicator>, absent: &[N
         for source in sources.iter_mut().filter(|source| !source.slots.is_empty()) {
             source.merge(local, peers).await;
         }
-        if sources.iter().all(|source| source.slots.is_empty()) {
+        // The absent nodes will discard their copies, so this one has to be on the disk first.
+        if sources.iter().all(|source| source.slots.is_empty()) && local.persistence.make_durable().await.is_ok() {
             return true;
         }
     }

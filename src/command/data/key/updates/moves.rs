@@ -203,18 +203,27 @@ pub(crate) fn move_key(context: &mut UpdateContext<'_>) -> Result<(), CommandErr
     Ok(())
 }
 
-/// RRETAG former-key key [former-key key ...]: moves each value that still has its former key, unless its name has got a later one.
+/// RCOPYTAG former-key key [former-key key ...]: copies each value that still has its former key, unless its name has got a later one.
 /// Clients wait for it, so it is not refused for lack of memory. That was checked before the rules changed.
-pub(crate) fn retag(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn copy_to_tag(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     Work::Pass(context.current.iter().flatten().map(|current| current.value.byte_len()).sum()).announce(context)?;
-    for (pair, [former, present]) in context.current.as_chunks().0.iter().enumerate() {
-        let Some(former) = former else { continue };
-        context.delete(2 * pair);
-        if present.is_none() {
+    for (pair, keys) in context.current.as_chunks().0.iter().enumerate() {
+        if let [Some(former), None] = keys {
             context.put(2 * pair + 1, former.value.to_value(), former.expires_at);
         }
     }
     context.ok();
+    Ok(())
+}
+
+/// RRETAG former-key key [former-key key ...]: the same, and deletes the former keys. It serves only beside nodes of 0.5.0.
+pub(crate) fn retag(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    copy_to_tag(context)?;
+    for (position, former) in context.current.iter().enumerate().step_by(2) {
+        if former.is_some() {
+            context.delete(position);
+        }
+    }
     Ok(())
 }
 

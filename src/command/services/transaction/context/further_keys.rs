@@ -69,7 +69,8 @@ impl TransactionContext<'_> {
     /// Moves the value of a name whose hash tag has just changed. Requests that name it wait, but a script may compute it.
     #[cold]
     fn move_from_former_key(&mut self, position: usize) {
-        let Some(key) = self.tagging.former_key(self.keys[position].name()) else { return };
+        let name = self.keys[position].name();
+        let Some(key) = self.tagging.former_key(name).filter(|former| former != name) else { return };
         let Some(former) = self.keys.position_of(&key).or_else(|| self.peek(&key)) else {
             self.missing.insert(key);
             return;
@@ -81,6 +82,25 @@ impl TransactionContext<'_> {
                 self.apply(position, Change::Put { value: value.to_value(), expires_at });
             }
             self.apply(former, Change::Delete);
+        }
+    }
+
+    /// Gives each former key that the run has deleted the change of its new key instead. It may have the only durable copy, so it
+    /// stays until `tags/moving.rs` has synced the new key. Until then both are equal, so no old value can return from it.
+    #[cold]
+    pub(super) fn keep_former_keys(&mut self) {
+        if is_on(Mutation::ScriptDeletesFormerKey) {
+            return;
+        }
+        for position in 0..self.keys.all.len() {
+            let key = &self.keys[position];
+            let former = self.tagging.former_key(key.name()).and_then(|former| self.keys.position_of(&former));
+            if let Some(former) = former.filter(|&former| former != position)
+                && self.keys[former].change.is_some()
+                && key.exists(self.now)
+            {
+                self.keys[former].change = key.change.clone();
+            }
         }
     }
 }
