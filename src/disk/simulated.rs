@@ -22,6 +22,8 @@ struct State {
     /// Each name with the index of its file.
     names: BTreeMap<String, usize>,
     synced_names: BTreeMap<String, usize>,
+    /// How many changes have been tried.
+    changes: u64,
     /// How many more changes succeed; `None` if all do.
     changes_left: Option<usize>,
 }
@@ -46,7 +48,7 @@ impl SimulatedDirectory {
         let names: BTreeMap<_, _> = files.keys().cloned().zip(0..).collect();
         let contents =
             files.into_values().map(|bytes| Contents { synced: bytes.len(), bytes, given_up: 0..0 }).collect();
-        Self(Arc::new(Mutex::new(State { contents, synced_names: names.clone(), names, changes_left: None })))
+        Self(Arc::new(Mutex::new(State { contents, synced_names: names.clone(), names, ..State::default() })))
     }
 
     /// A copy of all files, by name.
@@ -54,6 +56,18 @@ impl SimulatedDirectory {
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = self.0.lock();
         state.names.iter().map(|(name, &index)| (name.clone(), state.contents[index].bytes.clone())).collect()
+    }
+
+    /// Another directory with the same files, of which as much is synced.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        Self(Arc::new(Mutex::new(self.0.lock().clone())))
+    }
+
+    /// A number that rises with each write, sync and change of a name.
+    #[must_use]
+    pub fn changes(&self) -> u64 {
+        self.0.lock().changes
     }
 
     /// Lets so many more writes, syncs and changes of names succeed, and all later ones fail; `None` ends that.
@@ -86,6 +100,7 @@ impl SimulatedDirectory {
 
     fn change<T>(&self, act: impl FnOnce(&mut State) -> Option<T>) -> io::Result<T> {
         let mut state = self.0.lock();
+        state.changes += 1;
         if let Some(left) = &mut state.changes_left {
             *left = left.checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
         }

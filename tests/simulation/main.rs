@@ -36,6 +36,7 @@ mod model;
 mod mutations;
 mod overlapping_intents;
 mod phases;
+mod power_cuts;
 mod quiet;
 mod quorum_scenarios;
 mod recorded_delta_scenarios;
@@ -190,6 +191,12 @@ fn rule_changes_hold_under_random_schedules() {
         share_of_seeds(SEEDS_PER_DISTANT_NODES_SEED),
         "rule_changes_hold_under_random_schedules",
     );
+}
+
+#[test]
+fn saved_values_hold_under_random_power_cuts() {
+    let divisor = SEEDS / power_cuts::SEEDS_OF_EACH_KIND;
+    search_or_replay(Search::PowerCuts, share_of_seeds(divisor), "saved_values_hold");
 }
 
 /// The first seed, and one seed for so many of those of the random faults, unless `RINGKV_SEARCH_SEEDS` gives their number.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringkv::config::{AppendFsync, SaveRules};
 use ringkv::disk::SimulatedDirectory;
 use ringkv::mutation::Mutation;
 use ringkv::peer::PeerRequest;
@@ -222,4 +223,24 @@ async fn competing_requests_count_once_while_settings_change() {
         count += clients.join_all().await.into_iter().sum::<usize>();
     }
     assert_eq!(cluster.get(0, "n").await, ClientReply::value(&count.to_string()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_waits_for_a_node_that_cannot_save_its_copies() {
+    for without_log in [None, Some(SaveRules(Vec::new()))] {
+        let cluster =
+            Setup { disks: Some(AppendFsync::EverySec), without_log, ..Setup::new(4, (3, 2, 2)) }.start().await;
+        set_all(&cluster, 0, Some("v")).await;
+        for node in cluster.indices() {
+            cluster.call(node, "SAVE").await;
+        }
+        cluster.directory(1).fail_after(Some(0));
+        cluster.request(0, &leave(3)).await.unwrap();
+        cluster.sleep_ms(20 * cluster.config.request_timeout_ms).await;
+        let progress = cluster.progress(0).await;
+        assert!(progress.contains("node-2 cannot write its copies to its disk"), "{progress}");
+        cluster.directory(1).fail_after(None);
+        cluster.until_stable().await;
+        assert_placed(&cluster, Some("v"));
+    }
 }

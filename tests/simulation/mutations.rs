@@ -19,6 +19,14 @@ const HARMS_TO_BYSTANDERS: [Mutation; 4] = [
     Mutation::AnyProgressExtendsDeadline,
 ];
 
+const LOSSES_IN_POWER_CUTS: [Mutation; 5] = [
+    Mutation::FormerKeyGoesBeforeSync,
+    Mutation::MovesEndBeforeSync,
+    Mutation::ScriptDeletesFormerKey,
+    Mutation::SwitchBeforeSync,
+    Mutation::LaggingPeerOutdatesSnapshot,
+];
+
 /// The themes that are about a rule, by words of their names.
 #[expect(clippy::too_many_lines, reason = "it is a table with a row for each mutation")]
 fn themes_of(mutation: Mutation) -> &'static [&'static str] {
@@ -257,7 +265,13 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
 
 /// The search that notices a mutation without a scenario.
 fn search_of(mutation: Mutation) -> Search {
-    if HARMS_TO_BYSTANDERS.contains(&mutation) { Search::HeavyNeighbours } else { Search::Faults }
+    if HARMS_TO_BYSTANDERS.contains(&mutation) {
+        Search::HeavyNeighbours
+    } else if LOSSES_IN_POWER_CUTS.contains(&mutation) {
+        Search::PowerCuts
+    } else {
+        Search::Faults
+    }
 }
 
 /// Breaks the rule that `RINGKV_MUTATION` names, if any, on this thread.
@@ -297,10 +311,18 @@ fn each_fixed_scenario_fails_under_its_mutation() {
 #[test]
 fn seeds_catch_the_mutations_of_faulty_links_and_of_bystanders() {
     use Mutation::{BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing};
-    for mutation in [BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing]
-        .into_iter()
-        .chain(HARMS_TO_BYSTANDERS)
-    {
+    assert_seeds_catch(&[BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing]);
+    assert_seeds_catch(&HARMS_TO_BYSTANDERS);
+}
+
+/// Nor has this one. `scripts/mutations.sh` tries the other rules of its search.
+#[test]
+fn power_cuts_catch_a_former_key_that_goes_too_early() {
+    assert_seeds_catch(&[Mutation::FormerKeyGoesBeforeSync]);
+}
+
+fn assert_seeds_catch(mutations: &[Mutation]) {
+    for &mutation in mutations {
         let failure = first_failure(search_of(mutation), 0, 100, || break_rule(mutation), |_| {});
         let failure = failure.unwrap_or_else(|| panic!("no seed notices {mutation:?}"));
         print(&format!("{mutation:?}: seed {}, {}", failure.seed, failure.failed_check()));

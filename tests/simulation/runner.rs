@@ -23,6 +23,8 @@ const SEEDS_PER_LINE: u64 = 500;
 const SEED_TIME_USUAL_MAX: Duration = Duration::from_mins(1);
 /// One that takes this much longer has failed. Its thread runs until the process ends.
 const SEED_TIME_MAX: Duration = Duration::from_mins(10);
+/// A seed of power cuts starts about a hundred clusters, so it gets so many times as long.
+const POWER_CUTS_TIME_FACTOR: u32 = 4;
 
 thread_local! {
     /// The panics of the seed that runs on this thread; `None` while none runs.
@@ -48,6 +50,8 @@ pub(crate) enum Search {
     RuleChanges,
     /// Very small histories amid such changes.
     SchedulesOfRuleChanges,
+    /// A power cut at every step of some maintenance.
+    PowerCuts,
 }
 
 /// The result of one seed.
@@ -85,6 +89,7 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
             Search::SchedulesOfRuleChanges => {
                 runtime.block_on(schedules::run_amid_rule_changes(seed, Arc::clone(history)))
             }
+            Search::PowerCuts => runtime.block_on(crate::power_cuts::run(seed, history)),
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }
     }));
@@ -112,10 +117,16 @@ pub(crate) fn run(search: Search, seed: u64) -> SeedResult {
         mutation::set(broken_rule);
         sender.send(run_here(search, seed, &growing))
     });
-    result.recv_timeout(SEED_TIME_USUAL_MAX).unwrap_or_else(|_| {
-        print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}:\n{}", history.render()));
+    let factor = if matches!(search, Search::PowerCuts) { POWER_CUTS_TIME_FACTOR } else { 1 };
+    let usual_max = SEED_TIME_USUAL_MAX * factor;
+    result.recv_timeout(usual_max).unwrap_or_else(|_| {
+        print(&format!("seed {seed} has been running for {usual_max:?}:\n{}", history.render()));
         let verdict = Err("it does not end".to_owned());
-        result.recv_timeout(SEED_TIME_MAX).unwrap_or_else(|_| SeedResult { seed, history: history.render(), verdict })
+        result.recv_timeout(SEED_TIME_MAX * factor).unwrap_or_else(|_| SeedResult {
+            seed,
+            history: history.render(),
+            verdict,
+        })
     })
 }
 

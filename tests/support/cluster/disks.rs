@@ -8,9 +8,10 @@ use std::time::Duration;
 use ringkv::config::{AppendFsync, DiskConfig, SaveRules};
 use ringkv::disk::{SimulatedDirectory, Writer};
 use ringkv::server::NodeDirectory;
+use ringkv::topology::{ClusterState, TopologyFile};
 use tokio::time::Instant;
 
-use super::{ClusterNode, TestCluster};
+use super::{ClusterNode, Setup, TestCluster};
 
 /// How long a step of a disk takes: so long that power cuts often meet unsynced writes and unfinished snapshots.
 const STEP: Duration = Duration::from_millis(25);
@@ -34,9 +35,9 @@ impl TestDisk {
     }
 
     /// The directory for a process that starts.
-    pub(super) fn open(&self, appendfsync: AppendFsync) -> Option<NodeDirectory> {
+    pub(super) fn open(&self, config: &DiskConfig) -> Option<NodeDirectory> {
         let directory = self.directory.lock().unwrap().clone()?;
-        let config = disk_config(appendfsync);
+        let config = config.clone();
         Some(NodeDirectory { data: Box::new(directory.clone()), small_files: Arc::new(directory), config })
     }
 
@@ -69,6 +70,51 @@ pub(crate) fn disk_config(appendfsync: AppendFsync) -> DiskConfig {
     DiskConfig { dir: PathBuf::new(), appendonly: true, appendfsync, save: Some(SaveRules(Vec::new())) }
 }
 
+/// Copies of the disks of all machines at one moment.
+pub(crate) struct DiskImages {
+    directories: Vec<SimulatedDirectory>,
+    elapsed_ms: u64,
+}
+
+impl DiskImages {
+    pub(crate) fn has_same_files(&self, other: &Self) -> bool {
+        let changes = SimulatedDirectory::changes;
+        self.directories.iter().map(changes).eq(other.directories.iter().map(changes))
+    }
+
+    /// The moment, and the epoch on each disk.
+    pub(crate) fn describe(&self) -> String {
+        let used = self.directories.iter().filter(|directory| directory.changes() > 0);
+        let epochs: Vec<_> = used.map(|directory| saved_state(directory).map_or(0, |state| state.epoch)).collect();
+        format!("after {} ms, in the epochs {epochs:?}", self.elapsed_ms)
+    }
+
+    /// A cluster with no node started, whose machines have lost their power with these disks.
+    pub(crate) fn after_power_cut(self, mut setup: Setup, seed: u64) -> Arc<TestCluster> {
+        setup.seed = seed;
+        let cluster = setup.build();
+        for (node, directory) in self.directories.into_iter().enumerate() {
+            directory.cut_power(seed.wrapping_add(node as u64));
+            cluster.saved_states.lock().unwrap().extend(saved_state(&directory).map(|state| (node, state)));
+            cluster.set_directory(node, Some(directory));
+            cluster.set_skew_ms(node, i64::try_from(self.elapsed_ms).unwrap() + 1);
+        }
+        cluster
+    }
+}
+
+fn saved_state(directory: &SimulatedDirectory) -> Option<Arc<ClusterState>> {
+    if is_of_former_member(directory) {
+        return None;
+    }
+    Some(Arc::new(TopologyFile::load(directory).unwrap()?.state))
+}
+
+/// No node starts with such a directory.
+fn is_of_former_member(directory: &SimulatedDirectory) -> bool {
+    TopologyFile::load(directory).is_err_and(|error| error.contains("has left its cluster"))
+}
+
 impl ClusterNode {
     /// Does `work` of the coordinator, and waits for the disk. `None` if the process or its disk fails first.
     pub(super) async fn serve<T>(&self, work: impl Future<Output = T>) -> Option<T> {
@@ -91,6 +137,16 @@ impl ClusterNode {
 impl TestCluster {
     pub(crate) fn directory(&self, node: usize) -> SimulatedDirectory {
         self.disks[node].directory.lock().unwrap().clone().expect("the node has a disk")
+    }
+
+    /// Starts all members from their disks.
+    pub(crate) fn start_all(&self) {
+        self.indices().filter(|&node| !is_of_former_member(&self.directory(node))).for_each(|node| self.start(node));
+    }
+
+    pub(crate) fn disk_images(&self) -> DiskImages {
+        let directories = (0..self.disks.len()).map(|node| self.directory(node).copy()).collect();
+        DiskImages { directories, elapsed_ms: self.elapsed_ms() }
     }
 
     /// Gives `node` another directory, or none, from its next start on.

@@ -69,7 +69,7 @@ impl TestCluster {
         if node < self.config.nodes.len() {
             return None;
         }
-        let directory = self.disks[node].open(self.appendfsync);
+        let directory = self.disks[node].open(&self.disk_config);
         let saved = directory.and_then(|directory| TopologyFile::load(&*directory.small_files).unwrap());
         saved.or_else(|| {
             let seeds = self.running().into_iter().map(|seed| self.node(seed));

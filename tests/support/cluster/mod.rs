@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv::command::{Commands, ServerOptions, reply_of, run_in_order};
-use ringkv::config::{AppendFsync, ClusterConfig, ServerConfig};
+use ringkv::config::{ClusterConfig, DiskConfig, ServerConfig};
 use ringkv::coordinator::{
     ConsistentHashingKvStore, Executor, Operation, OperationKind, QuorumError, Update, UpdateEngine,
 };
@@ -93,7 +93,7 @@ pub(crate) struct TestCluster {
     large_value_bytes: usize,
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
-    appendfsync: AppendFsync,
+    disk_config: DiskConfig,
     /// The last epoch of each ended process that had a disk.
     saved_states: Mutex<BTreeMap<usize, Arc<ClusterState>>>,
 }
@@ -158,7 +158,7 @@ impl TestCluster {
             fast_paths: self.fast_paths,
             executor: self.executor,
             joined: self.place_after_joining(node),
-            directory: self.disks[node].open(self.appendfsync),
+            directory: self.disks[node].open(&self.disk_config),
             server: ServerOptions {
                 node_config: members::config_of(node),
                 settings: self.settings.clone(),

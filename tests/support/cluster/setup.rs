@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringkv::command::Commands;
-use ringkv::config::{AppendFsync, ClusterConfig, ServerConfig};
+use ringkv::config::{AppendFsync, ClusterConfig, DiskConfig, SaveRules, ServerConfig};
 use ringkv::coordinator::Executor;
 use ringkv::peer::InMemoryNetwork;
 use ringkv::replica::FastPaths;
@@ -13,7 +13,7 @@ use ringkv::task::run_threads_in_lockstep;
 use ringkv::time::SimulatedClock;
 use tokio::time::Instant;
 
-use super::disks::TestDisk;
+use super::disks::{TestDisk, disk_config};
 use super::members::{SPARE_MACHINES, config_of};
 use super::{TestCluster, epoch};
 
@@ -38,6 +38,8 @@ pub(crate) struct Setup {
     pub(crate) refusing: Option<usize>,
     /// When the nodes sync their logs; `None` if they have no disks.
     pub(crate) disks: Option<AppendFsync>,
+    /// If the nodes with disks have no logs: when they write snapshots.
+    pub(crate) without_log: Option<SaveRules>,
     /// Above how many keys the transactions of each node are large; the list is repeated. 0 is as in a real cluster.
     pub(crate) part_keys: &'static [usize],
     /// From which size on a replica that is behind fetches a value by itself.
@@ -74,6 +76,7 @@ impl Setup {
             anti_entropy,
             refusing: None,
             disks: None,
+            without_log: None,
             part_keys: &[0],
             large_value_bytes: ringkv::codec::LARGE_BULK_BYTES,
         }
@@ -143,7 +146,11 @@ impl Setup {
             saved_states: Mutex::default(),
             quorum_errors: Arc::default(),
             disks: self.skews_ms.iter().map(|_| TestDisk::new(self.disks.is_some())).collect(),
-            appendfsync: self.disks.unwrap_or_default(),
+            disk_config: DiskConfig {
+                appendonly: self.without_log.is_none(),
+                save: Some(self.without_log.unwrap_or_default()),
+                ..disk_config(self.disks.unwrap_or_default())
+            },
             config: self.config,
             settings: ServerConfig {
                 hint_bytes_max: self.hint_bytes_max,
