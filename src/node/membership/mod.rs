@@ -33,5 +33,4 @@ pub(super) use state::other_epoch;
 pub(crate) use tags::forecast::{MOVE_BYTES_MAX, MOVE_GROWTH_MAX, MOVE_KEYS_FIRST, MOVE_KEYS_MAX, MOVES_AT_ONCE};
 pub(crate) use tags::records::OwnRecords;
 pub(crate) use tags::requests::{PAUSE_DEFAULT, TagRequest, describe_tags, tag_advice};
-pub(crate) use tags::state::{Hold, KeyUsers};
-pub(crate) use tags::turns::MoveProgress;
+pub(crate) use tags::state::{Hold, KeyUsers, MoveProgress};

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::forecast::Forecasts;
-use super::turns::MoveProgress;
 use crate::mutation::{Mutation, is_on};
 
 /// Which requests of clients have to wait.
@@ -29,6 +29,15 @@ pub(crate) trait KeyUsers: Send + Sync {
 
     /// Closes their connections.
     fn close_all(&self);
+}
+
+/// How far a node has come with moving its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct MoveProgress {
+    /// How many passes it has finished.
+    pub(crate) passes: usize,
+    /// A number that rises as long as it gets on.
+    pub(crate) steps: u64,
 }
 
 #[derive(Default)]

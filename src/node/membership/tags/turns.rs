@@ -4,22 +4,12 @@
 //! Replicas that move the same keys at once abort each other's transactions, and on a busy machine none of them might finish.
 //! So a node waits with a pass while others work on an earlier one, however slowly they do.
 
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::node::membership::messages::{Status, Step};
 use crate::node::membership::proposer::Proposer;
 use crate::node::membership::stage::Stage;
 use crate::topology::MemberState;
-
-/// How far a node has come with moving its keys.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct MoveProgress {
-    /// How many passes it has finished.
-    pub(crate) passes: usize,
-    /// A number that rises as long as it gets on.
-    pub(crate) steps: u64,
-}
 
 impl Proposer<'_> {
     /// The steps of all other nodes together, if one that can be reached has not come to this pass yet.
