@@ -3,7 +3,8 @@
 #
 # Usage: scripts/sim.sh [SEEDS] [FIRST_SEED]
 #
-# Runs 5000 seeds of each by default, from seed 0 on, and shows its progress. If a seed fails, prints the first such seed with its complete
+# Runs 5000 seeds of each by default, from seed 0 on, and shows its progress. The search of power cuts gets one seed for each 30,
+# since one of its seeds starts many clusters. If a seed fails, prints the first such seed with its complete
 # event log and the command that replays it, and exits with 1.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -24,7 +25,10 @@ cargo test --quiet --release --test simulation --no-run
 
 say "sim.sh: seeds $first to $((first + seeds - 1))"
 export RINGKV_SIM_FIRST=$first RINGKV_SIM_SEEDS=$seeds RINGKV_SEARCH_SEEDS=$seeds RINGKV_SCHEDULE_SEEDS=$seeds RUST_BACKTRACE=0
-if ! cargo test --quiet --release --test simulation -- --test-threads 1 _hold_under_random_ overlapping_intents; then
+if ! cargo test --quiet --release --test simulation -- --test-threads 1 _hold_under_random_ overlapping_intents --skip power_cuts; then
+    exit 1
+fi
+if ! RINGKV_SEARCH_SEEDS=$(((seeds + 29) / 30)) cargo test --quiet --release --test simulation _hold_under_random_power_cuts; then
     exit 1
 fi
 say "sim.sh: all $seeds seeds hold"
