@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv::config::AppendFsync;
+use ringkv::config::{AppendFsync, SaveRules};
 use ringkv::disk::SimulatedDirectory;
 use ringkv::mutation::Mutation;
 use ringkv::record::Record;
@@ -25,6 +25,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::ProofIgnoresDisk => Some(a_tombstone_stays_while_a_disk_has_the_value),
         Mutation::SyncingLogsPosition => Some(an_old_copy_is_set_aside_even_after_all_nodes_were_stopped),
         Mutation::DamagedCopyOutdatesPeers => Some(damage_on_all_replicas_loses_nothing_that_one_of_them_has),
+        Mutation::LaggingPeerOutdatesSnapshot => Some(a_peer_that_is_behind_outdates_no_snapshot),
         _ => None,
     }
 }
@@ -507,5 +508,29 @@ async fn messages_keep_their_order_and_their_counts_while_they_wait_for_a_sync()
                 assert!(listener.push().await.unwrap().trim_end().ends_with(payload), "{quorum:?} {commands:?}");
             }
         }
+    }
+}
+
+/// Node 2 hears how far the others have come before it has fetched what it has missed. Then they crash.
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_is_behind_outdates_no_snapshot() {
+    for after_ms in [500, 1_000, 1_500] {
+        let cluster = Setup { without_log: Some(SaveRules(Vec::new())), ..setup(AppendFsync::EverySec) }.start().await;
+        cluster.sleep_ms(2_000).await;
+        cluster.isolate(2);
+        cluster.until_unlinked(2).await;
+        set(&cluster, "saved", "v").await;
+        for node in [0, 1] {
+            cluster.call(node, "SAVE").await;
+        }
+        set(&cluster, "unsaved", "v").await;
+        cluster.network.heal_all();
+        cluster.dial_all();
+        cluster.sleep_ms(after_ms).await;
+        for node in [0, 1] {
+            cluster.start(node);
+        }
+        cluster.until_in_sync().await;
+        assert_eq!(cluster.get(0, "saved").await, ClientReply::value("v"), "after {after_ms} ms");
     }
 }

@@ -19,13 +19,8 @@ const HARMS_TO_BYSTANDERS: [Mutation; 4] = [
     Mutation::AnyProgressExtendsDeadline,
 ];
 
-const LOSSES_IN_POWER_CUTS: [Mutation; 5] = [
-    Mutation::FormerKeyGoesBeforeSync,
-    Mutation::MovesEndBeforeSync,
-    Mutation::ScriptDeletesFormerKey,
-    Mutation::SwitchBeforeSync,
-    Mutation::LaggingPeerOutdatesSnapshot,
-];
+const LOSSES_IN_POWER_CUTS: [Mutation; 3] =
+    [Mutation::FormerKeyGoesBeforeSync, Mutation::MovesEndBeforeSync, Mutation::SwitchBeforeSync];
 
 /// The themes that are about a rule, by words of their names.
 #[expect(clippy::too_many_lines, reason = "it is a table with a row for each mutation")]

@@ -20,6 +20,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         }
         Mutation::OnlyFirstReplicaMoves => Some(keys_move_although_their_first_replica_hangs),
         Mutation::SlowMoverIsOvertaken => Some(each_key_is_moved_once_although_the_moves_are_slow),
+        Mutation::ScriptDeletesFormerKey => Some(a_script_leaves_the_only_durable_copy_of_a_moving_key),
         _ => None,
     }
 }
@@ -176,6 +177,32 @@ async fn a_change_goes_on_after_all_nodes_have_lost_their_power() {
         assert_all_exist(&cluster, 0).await;
         assert_eq!(ask(&mut cluster.connect(0), "DBSIZE").await, format!(":{KEYS}"));
     }
+}
+
+/// The disks of the tag's replicas stall, and those of the other nodes go on.
+#[tokio::test(start_paused = true)]
+async fn a_script_leaves_the_only_durable_copy_of_a_moving_key() {
+    let cluster = filled(Setup { disks: Some(AppendFsync::EverySec), ..Setup::new(5, (3, 2, 2)) }).await;
+    cluster.sleep_ms(1_100).await;
+    let (stalled, others): (Vec<_>, Vec<_>) =
+        cluster.indices().partition(|node| cluster.replicas_of("x").contains(node));
+    let is_elsewhere = |name: &String| others.iter().all(|node| cluster.replicas_of(name).contains(node));
+    let name = (0..KEYS).map(|number| format!("a:{number}")).find(is_elsewhere).unwrap();
+    until_switch(&cluster).await;
+    for &node in &stalled {
+        cluster.set_disk_hangs(node, true);
+    }
+    let script = format!("EVAL return(redis.call('INCR','{name}')) 0");
+    assert_eq!(ask(&mut cluster.connect(0), &script).await, ":8");
+    cluster.sleep_ms(1_100).await;
+    for node in cluster.indices() {
+        cluster.cut_power(node, 1);
+        cluster.set_disk_hangs(node, false);
+    }
+    cluster.start_all();
+    cluster.until_stable().await;
+    cluster.until_in_sync().await;
+    assert_all_exist(&cluster, 0).await;
 }
 
 #[tokio::test(start_paused = true)]
