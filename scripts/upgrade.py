@@ -38,6 +38,9 @@ from upgrading.strings import StringClient, miscounted, wrong_values
 CLIENTS_PER_NODE = 2
 # Pause between two restarts, in which all nodes serve requests.
 CALM_SECONDS = 1.0
+# For so long, a node that restarts has to catch up under the full load. The earlier release is built without optimisation, so on a busy
+# machine it may never keep up with two nodes of the later one.
+FULL_LOAD_SECONDS = 10
 # How many errors are printed.
 SHOWN_MAX = 10
 # How many characters of each error are printed.
@@ -75,7 +78,8 @@ def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], 
         begin, served = time.monotonic(), served_by(clients)
         status.begin_restart(node)
         status.step = f"node-{node + 1} is replaced by the {release} release ({short_names([binary])}) among {short_names(running)}"
-        cluster.replace(node, binary)
+        with status.light_load(after_seconds=FULL_LOAD_SECONDS):
+            cluster.replace(node, binary)
         running[node] = binary
         status.step = f"all nodes serve with {short_names(running)}"
         status.restarting[node] = False

@@ -1,5 +1,6 @@
 """A client that moves to another node while its own restarts, and knows which requests may fail."""
 
+import math
 import re
 import socket
 import threading
@@ -91,16 +92,17 @@ class UpgradeStatus:
         self.restart_counts = [0] * len(ports)
         # The current step, for error messages.
         self.step = "all nodes serve"
-        self.is_load_light = False
+        # The time from which the clients are slowed down.
+        self.light_from = math.inf
 
     @contextmanager
-    def light_load(self) -> Iterator[None]:
+    def light_load(self, after_seconds: float = 0) -> Iterator[None]:
         """Slows the clients down, so that they leave processor time for the work that is awaited meanwhile."""
-        self.is_load_light = True
+        self.light_from = time.monotonic() + after_seconds
         try:
             yield
         finally:
-            self.is_load_light = False
+            self.light_from = math.inf
 
     def begin_restart(self, node: int) -> None:
         """Marks a node as restarting: from now on its clients' requests may fail."""
@@ -145,7 +147,7 @@ class Client(ABC):
     def request_all(self, commands: Sequence[Command]) -> Reply:
         """Sends commands to the chosen node and returns the last reply. If one fails, records whether that is allowed, and raises the
         error again."""
-        if self.status.is_load_light:
+        if time.monotonic() >= self.status.light_from:
             time.sleep(LIGHT_LOAD_PAUSE_SECONDS)
         node = self.choose_node()
         restart_counts, was_restarting, was_allowed = list(self.status.restart_counts), list(self.status.restarting), self.status.allowed
