@@ -276,7 +276,8 @@ fn cut_short(file: &Path) {
 }
 
 fn notices_lost_files(is_remote: bool) {
-    let harms: [(fn(&Path), &str); 5] = [
+    type Harm = fn(&Path);
+    let harms: [(Harm, &str); 5] = [
         (|store| fs::remove_file(base_in(store)).unwrap(), "dump.rdb is gone"),
         (|store| cut_short(&base_in(store)), "bytes"),
         (|store| fs::remove_file(&increments(store)[1].1).unwrap(), ".changes is gone"),
