@@ -26,6 +26,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::SeparateNodeIsMerged => Some(a_first_node_that_has_served_alone_with_a_new_disk_overwrites_nothing),
         Mutation::SwitchWithoutDraining => Some(writes_in_flight_at_the_pause_reach_the_next_replicas),
         Mutation::WriteKeepsFormerQuorum => Some(competing_requests_count_once_while_settings_change),
+        Mutation::SwitchBeforeSync => Some(a_change_waits_for_a_node_that_cannot_save_its_copies),
         _ => None,
     }
 }

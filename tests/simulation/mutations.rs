@@ -19,8 +19,7 @@ const HARMS_TO_BYSTANDERS: [Mutation; 4] = [
     Mutation::AnyProgressExtendsDeadline,
 ];
 
-const LOSSES_IN_POWER_CUTS: [Mutation; 3] =
-    [Mutation::FormerKeyGoesBeforeSync, Mutation::MovesEndBeforeSync, Mutation::SwitchBeforeSync];
+const LOSSES_IN_POWER_CUTS: [Mutation; 2] = [Mutation::FormerKeyGoesBeforeSync, Mutation::MovesEndBeforeSync];
 
 /// The themes that are about a rule, by words of their names.
 #[expect(clippy::too_many_lines, reason = "it is a table with a row for each mutation")]
@@ -310,7 +309,7 @@ fn seeds_catch_the_mutations_of_faulty_links_and_of_bystanders() {
     assert_seeds_catch(&HARMS_TO_BYSTANDERS);
 }
 
-/// Nor has this one. `scripts/mutations.sh` tries the other rules of its search.
+/// Nor has this one. `scripts/mutations.sh` tries the other rule of its search.
 #[test]
 fn power_cuts_catch_a_former_key_that_goes_too_early() {
     assert_seeds_catch(&[Mutation::FormerKeyGoesBeforeSync]);
