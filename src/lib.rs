@@ -29,7 +29,6 @@ pub use util::glob;
 
 mod activity;
 mod binary;
-mod deprecated;
 mod health;
 mod search;
 mod sentinel;

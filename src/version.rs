@@ -11,7 +11,9 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 
-pub use crate::deprecated::version::*;
+/// Deprecated: use [`Incarnation`].
+#[deprecated = "use `Incarnation`"]
+pub type StartNumber = Incarnation;
 
 /// Bits of a [`Hlc`] that count events within one millisecond.
 const COUNTER_BITS: u32 = 16;

@@ -3,7 +3,7 @@
 //! A command never sees a socket. It gets a request, and either appends its reply to the [`RequestBatch`] or queues
 //! operations from whose outcomes the reply is made; then it says how the session continues. A request is first
 //! resolved against the [`catalog::table`], which checks name, subcommand and number of arguments. Its arguments are parsed by
-//! [`integer`], [`data::key::expiry`] and [`crate::glob`]. Any mistake in it becomes a [`errors::CommandError`] with exactly the text of
+//! [`integer`], [`data::key::expiry`] and [`glob`](crate::util::glob). Any mistake in it becomes a [`errors::CommandError`] with exactly the text of
 //! Redis, since client libraries match on it. COMMAND and HELP are served from the same table by [`catalog::introspect`] and
 //! [`catalog::help`], so they cannot disagree with the commands that exist.
 //!
@@ -50,7 +50,6 @@ pub use self::{
     services::scripting::barrier::Barriers,
     services::scripting::functions::Libraries,
 };
-pub use crate::deprecated::command::*;
 
 pub(crate) use admin::acl::{confirm_peer, replicate_users};
 pub(crate) use admin::activity::advance_activity;
@@ -91,3 +90,15 @@ pub(crate) use services::pubsub::unsubscribe_from_all;
 pub(crate) use services::scripting::functions::replication::replicate_functions;
 pub(crate) use services::search::{load_indexes, maintain_indexes};
 pub(crate) use services::tags::{follow_rules, holding};
+
+/// Deprecated: use `ringkv::glob`.
+#[deprecated = "use `ringkv::glob`"]
+pub mod glob {
+    pub use crate::util::glob::*;
+}
+
+/// Deprecated: use [`crate::command::catalog::table`].
+#[deprecated = "use `ringkv::command::catalog::table`"]
+pub mod table {
+    pub use crate::command::catalog::table::*;
+}

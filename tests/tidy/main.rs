@@ -141,7 +141,7 @@ fn a_layer_imports_only_layers_below_it() {
 
 #[test]
 fn every_module_of_the_crate_has_its_layer() {
-    let free = ["lib", "main", "deprecated"];
+    let free = ["lib", "main"];
     let unknown = |source: &SourceFile| row(&source.layer()).is_none() && !free.contains(&source.layer().as_str());
     let offenders: Vec<_> = sources("src").iter().filter(|source| unknown(source)).map(SourceFile::layer).collect();
     assert_none(&offenders);

@@ -31,8 +31,9 @@ enum NoReport {
 pub(in crate::cli) async fn survey(seeds: &[String], access: &Access, timeout: Duration) -> Survey {
     let ask = |address| report_of(address, access.clone(), timeout);
     let mut survey = Survey::default();
-    survey.query(seeds.to_vec(), ask).await;
-    survey.query(survey.discovered(), ask).await;
+    query(&mut survey, seeds.to_vec(), ask).await;
+    let others = discovered(&survey);
+    query(&mut survey, others, ask).await;
     survey
 }
 
@@ -62,53 +63,51 @@ impl NoReport {
     }
 }
 
-impl Survey {
-    /// Addresses of nodes that only others know: at most [`NODES_MAX`], as no cluster has more.
-    fn discovered(&self) -> Vec<String> {
-        let mut known: Vec<&String> =
-            self.reports.values().flat_map(|report| report.peers.values()).map(|peer| &peer.address).collect();
-        sort::ascending(&mut known);
-        known.dedup();
-        let heard: Vec<&str> = self.reports.values().map(|report| report.id.as_str()).collect();
-        // A node may be reached by another address than the one that the others use.
-        let by_id = |address: &&String| {
-            let views = self.reports.values().flat_map(|report| &report.peers);
-            !views.into_iter().any(|(id, peer)| peer.address == **address && heard.contains(&id.as_str()))
-        };
-        let unasked = known.into_iter().filter(|address| !self.errors.contains_key(*address)).filter(by_id);
-        unasked.take(NODES_MAX).cloned().collect()
-    }
+/// Addresses of nodes that only others know: at most [`NODES_MAX`], as no cluster has more.
+fn discovered(survey: &Survey) -> Vec<String> {
+    let mut known: Vec<&String> =
+        survey.reports.values().flat_map(|report| report.peers.values()).map(|peer| &peer.address).collect();
+    sort::ascending(&mut known);
+    known.dedup();
+    let heard: Vec<&str> = survey.reports.values().map(|report| report.id.as_str()).collect();
+    // A node may be reached by another address than the one that the others use.
+    let by_id = |address: &&String| {
+        let views = survey.reports.values().flat_map(|report| &report.peers);
+        !views.into_iter().any(|(id, peer)| peer.address == **address && heard.contains(&id.as_str()))
+    };
+    let unasked = known.into_iter().filter(|address| !survey.errors.contains_key(*address)).filter(by_id);
+    unasked.take(NODES_MAX).cloned().collect()
+}
 
-    /// Notes a report or an error for each address.
-    async fn query<Answer>(&mut self, addresses: Vec<String>, ask: impl Fn(String) -> Answer)
-    where
-        Answer: Future<Output = Result<NodeReport, NoReport>> + Send + 'static,
-    {
-        let mut tasks = JoinSet::new();
-        let asked: HashMap<_, _> =
-            addresses.into_iter().map(|address| (tasks.spawn(ask(address.clone())).id(), address)).collect();
-        while let Some(joined) = tasks.join_next_with_id().await {
-            let (task, answer) = joined.unwrap_or_else(|error| {
-                (error.id(), Err(NoReport::Busy(format!("this program failed while it asked: {error}"))))
-            });
-            match answer {
-                // A node that was asked at two addresses counts once.
-                Ok(report) if self.reports.values().any(|known| known.id == report.id) => {}
-                Ok(report) => drop(self.reports.insert(asked[&task].clone(), report)),
-                Err(reason) => self.note(asked[&task].clone(), reason),
-            }
+/// Notes a report or an error for each address.
+async fn query<Answer>(survey: &mut Survey, addresses: Vec<String>, ask: impl Fn(String) -> Answer)
+where
+    Answer: Future<Output = Result<NodeReport, NoReport>> + Send + 'static,
+{
+    let mut tasks = JoinSet::new();
+    let asked: HashMap<_, _> =
+        addresses.into_iter().map(|address| (tasks.spawn(ask(address.clone())).id(), address)).collect();
+    while let Some(joined) = tasks.join_next_with_id().await {
+        let (task, answer) = joined.unwrap_or_else(|error| {
+            (error.id(), Err(NoReport::Busy(format!("this program failed while it asked: {error}"))))
+        });
+        match answer {
+            // A node that was asked at two addresses counts once.
+            Ok(report) if survey.reports.values().any(|known| known.id == report.id) => {}
+            Ok(report) => drop(survey.reports.insert(asked[&task].clone(), report)),
+            Err(reason) => note(survey, asked[&task].clone(), reason),
         }
     }
+}
 
-    fn note(&mut self, address: String, why: NoReport) {
-        match &why {
-            NoReport::Silent(_) => {}
-            NoReport::Loading(_) => drop(self.loading.insert(address.clone())),
-            NoReport::Refused(_) => drop(self.refused.insert(address.clone())),
-            NoReport::Busy(_) => drop(self.busy.insert(address.clone())),
-        }
-        self.errors.insert(address, why.into_reason());
+fn note(survey: &mut Survey, address: String, why: NoReport) {
+    match &why {
+        NoReport::Silent(_) => {}
+        NoReport::Loading(_) => drop(survey.loading.insert(address.clone())),
+        NoReport::Refused(_) => drop(survey.refused.insert(address.clone())),
+        NoReport::Busy(_) => drop(survey.busy.insert(address.clone())),
     }
+    survey.errors.insert(address, why.into_reason());
 }
 
 async fn report_of(address: String, access: Access, timeout: Duration) -> Result<NodeReport, NoReport> {
@@ -205,7 +204,7 @@ mod tests {
             Ok(NodeReport::parse("node_id:a").unwrap())
         };
         let mut survey = Survey::default();
-        survey.query(vec!["a:1".to_owned(), "b:1".to_owned()], ask).await;
+        query(&mut survey, vec!["a:1".to_owned(), "b:1".to_owned()], ask).await;
         assert!(survey.reports.contains_key("a:1"));
         assert!(survey.errors["b:1"].contains("a mistake"), "{survey:?}");
         // `--wait stoppable` must not take the node for dead.

@@ -107,7 +107,7 @@ fn note_obstacle(server: &Server, reason: String, patience: Duration) {
 /// Notes which peers have confirmed the lock, and which have fallen silent before that.
 async fn keep_informing(server: &Server) {
     let (table, lock) = (&server.runtime_config.of_cluster, &server.runtime_config.restore_lock);
-    let sharing = Sharing { table, replica: &server.replica, peers: &*server.coordinator.peers };
+    let sharing = Sharing { table: table.clone(), replica: &server.replica, peers: &*server.coordinator.peers };
     let mut applied = table.applied.subscribe();
     loop {
         applied.wait_for(|_| lock.is_held()).await.expect("the table has the sender");

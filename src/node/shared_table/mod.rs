@@ -10,6 +10,7 @@
 mod confirmations;
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -28,7 +29,7 @@ pub(crate) const OFFER_INTERVAL: Duration = Duration::from_millis(250);
 const SAVE_RETRY: Duration = Duration::from_secs(10);
 
 /// A node's copy of a table that all nodes share.
-pub(crate) trait SharedTable: Sync {
+pub(crate) trait SharedTable: Send + Sync {
     /// What the log calls it.
     fn name(&self) -> &'static str;
 
@@ -45,7 +46,7 @@ pub(crate) trait SharedTable: Sync {
 
     /// Ends once all changes so far are in the table's file, if it has one. `WouldBlock` says that it has waited for a while, and is to
     /// be called again.
-    fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
+    fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
         task::boxed(async { Ok(()) })
     }
 }
@@ -75,7 +76,7 @@ pub(crate) struct Published {
 
 /// A table, and the links over which it is shared.
 pub(crate) struct Sharing<'a> {
-    pub(crate) table: &'a dyn SharedTable,
+    pub(crate) table: Arc<dyn SharedTable>,
     pub(crate) replica: &'a Replica,
     pub(crate) peers: &'a dyn NodeCommunicator,
 }
@@ -89,7 +90,7 @@ impl Sharing<'_> {
     /// Saves the table, and waits for the linked peers to store its changes after the generation `since`.
     pub(crate) async fn publish(&self, since: u64) -> Published {
         let offers = self.linked().map(|node| (node, since)).collect();
-        let (saved, peers) = tokio::join!(self.table.persist(), self.offer(offers));
+        let (saved, peers) = tokio::join!(Arc::clone(&self.table).persist(), self.offer(offers));
         Published { saved, peers }
     }
 
@@ -124,7 +125,7 @@ impl Sharing<'_> {
     async fn keep_saving(&self) {
         let mut generations = self.table.generations();
         loop {
-            let saved = self.table.persist().await;
+            let saved = Arc::clone(&self.table).persist().await;
             let changed = async { generations.changed().await.expect("the table has the sender") };
             match saved {
                 Ok(()) => changed.await,

@@ -115,11 +115,11 @@ mod tests {
         ("keys", "Server.coordinator Server.replica"),
         ("function libraries", "Server.libraries Named:Library"),
         ("search indexes", "Server.indexes Named:Entry"),
-        ("users", "ClusterConfig.users RuntimeConfig.users SharedTable:Arc<Users>"),
+        ("users", "ClusterConfig.users RuntimeConfig.users SharedTable:Users"),
         ("rules for hash tags", "ClusterConfig.hash_tags Settings.hash_tags"),
         (
             "all other settings",
-            "Server.settings RuntimeConfig.settings RuntimeConfig.of_cluster SharedTable:Arc<SettingsTable> SharedTable:EventSetting",
+            "Server.settings RuntimeConfig.settings RuntimeConfig.of_cluster SharedTable:SettingsTable SharedTable:EventTable",
         ),
         ("quorums and timeouts", "Settings.times Settings.grows Settings.full_quorum"),
         (
@@ -133,7 +133,7 @@ mod tests {
             BOOKKEEPING,
             "ClusterConfig.waits_for_data ClusterState.epoch ClusterState.switched_at ClusterState.clock ClusterState.next_number \
              ClusterState.settings ClusterState.change ClusterState.leavers ClusterState.was_cancelled ClusterState.former_tags \
-             Settings.tag_changes RuntimeConfig.changing RuntimeConfig.restore_lock SharedTable:Arc<NamedTable<T>> Server.node \
+             Settings.tag_changes RuntimeConfig.changing RuntimeConfig.restore_lock SharedTable:NamedTable<T> Server.node \
              Server.updates Server.runtime_config Server.clients Server.pause Server.shutdown Server.rejected_peers Server.sentinel \
              Server.statistics Server.barriers Server.captures Server.free_disk_bytes Server.metrics Server.started_at Server.run_id",
         ),

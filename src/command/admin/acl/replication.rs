@@ -20,7 +20,7 @@ use crate::util::task::{self, BoxedFuture};
 
 use super::users::Users;
 
-impl SharedTable for Arc<Users> {
+impl SharedTable for Users {
     fn name(&self) -> &'static str {
         "users"
     }
@@ -33,13 +33,13 @@ impl SharedTable for Arc<Users> {
         ServerRequest::Users(&self.changes_since(since)).into()
     }
 
-    fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
-        task::boxed(self.save())
+    fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
+        task::boxed(async move { self.save().await })
     }
 }
 
 fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, users: &'a Arc<Users>) -> Sharing<'a> {
-    Sharing { table: users, replica: &coordinator.replica, peers: &*coordinator.peers }
+    Sharing { table: users.clone(), replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 
 /// Replies with `success` once this node and all linked ones have stored the changes after `generation`.

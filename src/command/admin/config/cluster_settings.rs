@@ -197,7 +197,7 @@ pub(in crate::command::admin) fn sharing<'a>(
     coordinator: &'a ConsistentHashingKvStore,
     table: &'a Arc<SettingsTable>,
 ) -> Sharing<'a> {
-    Sharing { table, replica: &coordinator.replica, peers: &*coordinator.peers }
+    Sharing { table: table.clone(), replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 
 /// Puts the entries in force that have changed since the last call. One that the node cannot use holds up no other.

@@ -205,7 +205,7 @@ impl SettingsTable {
     }
 }
 
-impl SharedTable for Arc<SettingsTable> {
+impl SharedTable for SettingsTable {
     fn name(&self) -> &'static str {
         "settings of the cluster"
     }
@@ -218,13 +218,12 @@ impl SharedTable for Arc<SettingsTable> {
         ServerRequest::Settings(&self.to_json()).into()
     }
 
-    fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
-        let table = Arc::clone(self);
+    fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
         let generation = *self.generation.borrow();
         task::boxed(async move {
-            table.until_settled(generation).await?;
-            match table.directory.get().cloned() {
-                Some(directory) if generation > 0 => task::spawn_blocking(move || table.save(&*directory)).await?,
+            self.until_settled(generation).await?;
+            match self.directory.get().cloned() {
+                Some(directory) if generation > 0 => task::spawn_blocking(move || self.save(&*directory)).await?,
                 _ => Ok(()),
             }
         })

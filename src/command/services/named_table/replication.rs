@@ -20,7 +20,7 @@ use crate::node::shared_table::{Published, SharedTable, Sharing, Unconfirmed};
 use crate::peer::{PeerMessage, PeerReply};
 use crate::util::task::{self, BoxedFuture};
 
-impl<T: Named> SharedTable for Arc<NamedTable<T>> {
+impl<T: Named> SharedTable for NamedTable<T> {
     fn name(&self) -> &'static str {
         T::PLURAL
     }
@@ -41,8 +41,8 @@ impl<T: Named> SharedTable for Arc<NamedTable<T>> {
         Ok(ours.has_entries().then(|| T::request(&ours.encode()).into()))
     }
 
-    fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
-        task::boxed(self.save())
+    fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
+        task::boxed(async move { self.save().await })
     }
 }
 
@@ -51,7 +51,7 @@ pub(in crate::command) fn sharing<'a, T: Named>(
     table: &'a Arc<NamedTable<T>>,
     coordinator: &'a ConsistentHashingKvStore,
 ) -> Sharing<'a> {
-    Sharing { table, replica: &coordinator.replica, peers: &*coordinator.peers }
+    Sharing { table: table.clone(), replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 
 /// Carries out the edit that `decide` makes, and returns once all nodes that can be reached have stored it. These have to be W at least.

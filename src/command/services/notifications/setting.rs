@@ -14,26 +14,29 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::Node;
 use crate::node::shared_table::{SharedTable, Sharing};
 use crate::peer::{PeerMessage, PeerReply, Release, ServerRequest};
-use crate::pubsub::EventSetting;
 use crate::replica::FanOut;
 
-impl SharedTable for EventSetting {
+/// The setting of this node, as a shared table.
+struct EventTable(Arc<Node>);
+
+impl SharedTable for EventTable {
     fn name(&self) -> &'static str {
         "setting of events"
     }
 
     fn generations(&self) -> watch::Receiver<u64> {
-        self.changes()
+        self.0.subscriptions.events.changes()
     }
 
     fn request(&self, _since: u64) -> PeerMessage {
-        let (changed_at, classes) = self.latest();
+        let (changed_at, classes) = self.0.subscriptions.events.latest();
         ServerRequest::Events { changed_at, classes }.into()
     }
 }
 
 fn sharing(coordinator: &ConsistentHashingKvStore) -> Sharing<'_> {
-    Sharing { table: &coordinator.node.subscriptions.events, replica: &coordinator.replica, peers: &*coordinator.peers }
+    let table = Arc::new(EventTable(Arc::clone(&coordinator.node)));
+    Sharing { table, replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 
 /// CONFIG SET: changes the classes. The future ends once the linked nodes have them.
