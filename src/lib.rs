@@ -56,6 +56,8 @@ pub mod http;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod ledger;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod log;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod mutation;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod node;

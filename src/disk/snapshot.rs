@@ -21,6 +21,7 @@ use super::block::{BlockWriter, HEAD_BYTES, LargeBlock};
 use super::header::{FileName, Header};
 use super::schedule::{PACE, SinceSnapshot, is_snapshot_due, retry_delay};
 use super::{NodeState, Writer};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Entry, EntryBuffer, Location, SnapshotCursor, StoredRecord, Stub};
@@ -290,9 +291,9 @@ impl Writer {
         self.publish();
         let removed = self.remove_files(|name| name.number() < number);
         if let Err(error) = removed.and(self.spill_files.remove_outdated_marker(&*self.directory, node.store.cold())) {
-            tracing::warn!(%error, "cannot remove the files before the snapshot");
+            log::warn!(%error, "cannot remove the files before the snapshot");
         }
-        tracing::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));
+        log::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));
         self.snapshots = Snapshots { part_bytes_min: self.snapshots.part_bytes_min, ..Snapshots::new(node.instant, 1) };
         // The log has gone on meanwhile.
         let log_bytes = self.log_end().unwrap_or_default().bytes;
@@ -329,7 +330,7 @@ impl Writer {
         self.disk.update(|shared| {
             let status = &mut shared.status;
             if status.snapshots_begun > status.snapshots_ended || !shared.config.appendonly {
-                tracing::error!(%error, "cannot write a snapshot");
+                log::error!(%error, "cannot write a snapshot");
                 (status.snapshots_ended, status.snapshot_error) = (status.snapshots_begun, Some(error.to_string()));
             }
         });
@@ -353,7 +354,7 @@ impl Writer {
             })
         });
         if let Err(error) = removed {
-            tracing::warn!(%error, "cannot remove unfinished files");
+            log::warn!(%error, "cannot remove unfinished files");
         }
     }
 }

@@ -19,6 +19,7 @@ use super::log::Log;
 use super::schedule::log_room;
 use super::write_waits::WriteWaits;
 use crate::config::{AppendFsync, DiskConfig};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReplyHold;
 use crate::ring::NodeNumber;
@@ -351,12 +352,12 @@ impl Disk {
             return;
         }
         match &health {
-            Health::Well => tracing::info!("the disk works again; this node counts toward write quorums"),
-            Health::Slow => tracing::error!(
-                "the disk does not respond; this node does not count toward write quorums until it does"
-            ),
+            Health::Well => log::info!("the disk works again; this node counts toward write quorums"),
+            Health::Slow => {
+                log::error!("the disk does not respond; this node does not count toward write quorums until it does")
+            }
             Health::Failed(error) => {
-                tracing::error!(%error, "cannot write to the disk; this node does not count toward write quorums until a snapshot succeeds");
+                log::error!(%error, "cannot write to the disk; this node does not count toward write quorums until a snapshot succeeds");
             }
         }
         // A revert checks the health after it has required a sync, so either it or this sees the other. A write checks

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Disk;
 use super::state::Shared;
+use crate::log;
 use crate::peer::ReplyHold;
 
 /// Threads beyond so many share queues.
@@ -114,7 +115,7 @@ impl Disk {
             shared.status.overdue_writes
         });
         if times.is_power_of_two() {
-            tracing::warn!(times, "a write of the log takes long; this node replies without waiting for it");
+            log::warn!(times, "a write of the log takes long; this node replies without waiting for it");
         }
     }
 }

@@ -21,6 +21,7 @@ use super::snapshot::Snapshots;
 use super::spill::{LoadLimit, SpillFiles};
 use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
 use crate::config::DiskConfig;
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::store::{DiskFormat, Entry, LocalKvStore, NotTaken};
 use crate::time::UnixMs;
@@ -89,7 +90,7 @@ impl Writer {
         }
         let disk = Arc::new(Disk::new(config, loaded, now));
         for damage in &disk.loaded.damage {
-            tracing::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
+            log::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
         }
         store.set_journal(Arc::clone(&disk.journal));
         let is_marked = |(_, marker): &(DiskFormat, FileName)| disk.loaded.markers.contains(marker);
@@ -266,7 +267,7 @@ impl Writer {
                 let mut marker = self.create_in_format(format, name, node.header())?;
                 self.complete(name, &mut marker)?;
                 self.format = format;
-                tracing::info!(reason = ?needed, "the directory has format {} now, which earlier releases refuse", format as u8);
+                log::info!(reason = ?needed, "the directory has format {} now, which earlier releases refuse", format as u8);
             }
         }
         Ok(())

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::config::{ClusterConfig, Secret};
+use crate::log;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::topology::ClusterState;
@@ -57,7 +58,7 @@ impl PasswordChange {
         if let Some((kept, configured)) = kept.as_ref().zip(self.configured(state))
             && kept != configured
         {
-            tracing::warn!(
+            log::warn!(
                 "the former password stays a secret of the cluster until all members have restarted with the new one"
             );
             self.put_in_force(kept);
@@ -99,12 +100,12 @@ impl PasswordChange {
             let (changed, state) = (self.replica.cluster_changed.notified(), state());
             if let Some(pending) = self.pending(&state).filter(|_| self.do_all_agree()) {
                 self.put_in_force(pending);
-                tracing::info!("all members have the new secret, so the former password is refused from now on");
+                log::info!("all members have the new secret, so the former password is refused from now on");
             }
             let due = self.secret_to_keep(&state, password.as_ref());
             if due != kept {
                 if let Err(error) = write(directory.clone(), due.clone()).await {
-                    tracing::error!(%error, "cannot save the secret in the node's directory; trying again");
+                    log::error!(%error, "cannot save the secret in the node's directory; trying again");
                     sleep(SAVE_RETRY).await;
                     continue;
                 }

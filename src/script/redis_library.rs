@@ -5,6 +5,7 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use crate::codec::Protocol;
+use crate::log;
 
 use super::arguments::{Arguments, to_number};
 use super::c_api::{ArgumentsError, CommandArguments};
@@ -199,9 +200,9 @@ fn log(lua: &Lua, run: &RunState, args: MultiValue) -> mlua::Result<()> {
     let text: Vec<u8> = bytes.skip(1).take(LOG_BYTES_MAX).collect();
     let text = text.escape_ascii();
     match integer(lua, args.get(1)) {
-        0 => tracing::debug!(%text, "script"),
-        1 | 2 => tracing::info!(%text, "script"),
-        3 => tracing::warn!(%text, "script"),
+        0 => log::debug!(%text, "script"),
+        1 | 2 => log::info!(%text, "script"),
+        3 => log::warn!(%text, "script"),
         _ => return Err(errors::reply("ERR Invalid debug level.")),
     }
     Ok(())

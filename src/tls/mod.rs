@@ -23,6 +23,7 @@ use tokio_rustls::rustls::{ConnectionCommon, ServerConfig};
 
 use crate::config::{TlsAuthClients, TlsConfig};
 use crate::health::warnings::certificate_warning;
+use crate::log;
 use crate::time::WallClock;
 use crate::util::task;
 use expiry::Expiry;
@@ -127,13 +128,13 @@ impl Tls {
         let mut warn_at = Instant::now();
         loop {
             if let Some(seconds) = self.expiry().soon(WallClock::System.now()).filter(|_| Instant::now() >= warn_at) {
-                tracing::warn!("{}", certificate_warning("this node", seconds));
+                log::warn!("{}", certificate_warning("this node", seconds));
                 warn_at = Instant::now() + EXPIRY_WARNING_INTERVAL;
             }
             tokio::time::sleep(RENEWAL_INTERVAL).await;
             let tls = Arc::clone(&self);
             if let Err(error) = task::spawn_blocking(move || tls.renew()).await {
-                tracing::error!(%error, "cannot check the TLS files for changes");
+                log::error!(%error, "cannot check the TLS files for changes");
             }
         }
     }
@@ -148,9 +149,9 @@ impl Tls {
         match Loaded::new(config) {
             Ok(loaded) => {
                 *self.current.lock() = loaded;
-                tracing::info!("loaded the changed TLS files");
+                log::info!("loaded the changed TLS files");
             }
-            Err(error) => tracing::warn!(%error, "the TLS files have changed, but the previous ones stay in use"),
+            Err(error) => log::warn!(%error, "the TLS files have changed, but the previous ones stay in use"),
         }
     }
 }

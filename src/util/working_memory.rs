@@ -2,6 +2,7 @@
 //!
 //! Work that can be refused reserves its memory before it allocates it (`job.rs`). Other work is only counted.
 
+use crate::log;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -185,7 +186,7 @@ impl WorkingMemory {
     pub(crate) fn release_all_freed(&self) {
         self.0.freed.store(0, Ordering::Relaxed);
         if let Err(error) = release_freed_memory() {
-            tracing::warn!(%error, "freed memory was not returned to the system, so the node may exceed its margin");
+            log::warn!(%error, "freed memory was not returned to the system, so the node may exceed its margin");
         }
     }
 

@@ -33,7 +33,7 @@ const LAYERS: &[&[&str]] = &[
     &["version", "value", "database", "record"],
     &["ring"],
     &["time", "timeouts", "util"],
-    &["mutation"],
+    &["log", "mutation"],
 ];
 
 /// Exceptions: a layer, and one of its own row or above that it may import.

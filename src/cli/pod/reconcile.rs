@@ -13,6 +13,7 @@ use crate::cli::membership::ask;
 use crate::cli::output::Failure;
 use crate::cli::output::failure;
 use crate::health::node_report::NodeReport;
+use crate::log;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// A node that has left ends by itself so much later than its hook would have it stopped.
@@ -41,8 +42,8 @@ pub(super) async fn run(pod: &Pod) {
         let problem = reconciler.round().await.err().map(|failure| failure.message);
         match &problem {
             _ if problem == logged => {}
-            Some(reason) => tracing::warn!(reason, "the members cannot follow the StatefulSet; trying again"),
-            None => tracing::info!("the members follow the StatefulSet again"),
+            Some(reason) => log::warn!(reason, "the members cannot follow the StatefulSet; trying again"),
+            None => log::info!("the members follow the StatefulSet again"),
         }
         logged = problem;
     }

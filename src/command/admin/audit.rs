@@ -8,6 +8,7 @@ use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::errors::SCRIPT_ENDED;
 use crate::command::server::Server;
 use crate::coordinator::KILLED;
+use crate::log;
 use crate::util::phases;
 
 /// So many words of a command are logged.
@@ -34,7 +35,7 @@ pub(in crate::command) fn log_command(client: &Client, spec: &CommandSpec, reque
     let words = (0..request.len().min(WORDS_MAX)).map(word).map(text::name);
     let (command, info) = (words.collect::<Vec<_>>().join(" "), client.info());
     let (user, db) = (text::name(info.user_name()), info.database.number());
-    tracing::info!(command, user, client = client.label(), db, "a client has sent an administrative command");
+    log::info!(command, user, client = client.label(), db, "a client has sent an administrative command");
 }
 
 /// Logs the error of an update if it says that a script was ended. The update may have run at another node, which sends only this text.
@@ -54,5 +55,5 @@ pub(in crate::command) fn log_script(server: &Server, client: Option<&Client>, e
     let waiting = phases::with_timer(|timer| timer.client).flatten().and_then(|id| server.clients.get(id));
     let client = client.or(waiting.as_deref());
     let user = client.map(|client| text::name(client.info().user_name()));
-    tracing::warn!(user, client = client.map(Client::label), "{event}");
+    log::warn!(user, client = client.map(Client::label), "{event}");
 }

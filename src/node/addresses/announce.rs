@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::log;
 use crate::node::Node;
 use crate::peer::{Announcement, LinkOptions, LinkState, LocalNode, NodeCommunicator, ask_at};
 use crate::ring::NodeNumber;
@@ -176,7 +177,7 @@ impl Announcer {
             Err(reason) if is_seed && self.has_moved() => {
                 self.warn(format!("no addresses from the seed {address}: {reason}"));
             }
-            Err(reason) => tracing::debug!(%address, %reason, "cannot announce this node's address"),
+            Err(reason) => log::debug!(%address, %reason, "cannot announce this node's address"),
         }
     }
 
@@ -213,7 +214,7 @@ impl Announcer {
     /// Logs each text once.
     fn warn(&mut self, text: String) {
         if !self.warnings.contains(&text) {
-            tracing::warn!("{text}");
+            log::warn!("{text}");
             self.warnings.insert(text);
         }
     }

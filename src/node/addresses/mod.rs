@@ -16,6 +16,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 
 use crate::clock::latest_possible;
+use crate::log;
 use crate::peer::{Announcement, HandshakeError, SignedAnnouncement};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
@@ -74,7 +75,7 @@ impl Addresses {
             let former = book.get(here).map(|known| known.address.as_str()).or(former);
             let former = former.filter(|former| former != announced);
             if let Some(former) = former {
-                tracing::info!(from = former, to = announced, "this node has moved, and tells the other members");
+                log::info!(from = former, to = announced, "this node has moved, and tells the other members");
             }
             let has_moved = former.is_some();
             let statement = self.statement(own, announced.clone(), own.address.tls_address.clone());
@@ -137,7 +138,7 @@ impl Addresses {
             } else if let Some(now) = book.moved(member)
                 && before.is_none_or(|before| !before.has_moved || before.is_elsewhere(now))
             {
-                tracing::info!(peer = now.name, address = now.address, "a member has moved");
+                log::info!(peer = now.name, address = now.address, "a member has moved");
                 moved.push(member);
             }
         }

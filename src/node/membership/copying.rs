@@ -12,6 +12,7 @@ use super::messages::Request;
 use super::speed::{Meter, bytes_of};
 use super::stage::Stage;
 use super::{Proposer, capacity};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::node::repair::fetch::{Fetcher, Purpose};
@@ -288,7 +289,7 @@ impl Copier<'_> {
                 (records, next, flush_markers)
             }
             replies => {
-                tracing::debug!(source = %source.node.0, ?replies, "a source has given no batch");
+                log::debug!(source = %source.node.0, ?replies, "a source has given no batch");
                 return false;
             }
         };

@@ -12,6 +12,7 @@ use super::Proposer;
 use super::messages::Step;
 use super::progress::{Statuses, have_moved, laggards, last_stage, obstacles};
 use super::stage::Stage;
+use crate::log;
 use crate::replica::Patience;
 use crate::topology::{ClusterState, MemberState, Role};
 
@@ -134,7 +135,7 @@ impl Proposer<'_> {
         let next = match finished.await {
             Ok(statuses) => state.switched(statuses.values().map(|status| status.clock).fold(state.clock, u64::max)),
             Err(reasons) => {
-                tracing::warn!(reason = reasons.join("; "), ?limit, "the switch to the new topology is put off");
+                log::warn!(reason = reasons.join("; "), ?limit, "the switch to the new topology is put off");
                 state.next()
             }
         };

@@ -14,6 +14,7 @@ use super::stage::Stage;
 use super::{Exclusions, Proposer, copying, feeds};
 use crate::config::ClusterConfig;
 use crate::disk::KeptLog;
+use crate::log;
 use crate::node::Node;
 use crate::node::repair::exclusion::{absence, discard};
 use crate::node::repair::tombstone_gc::in_flight_ms;
@@ -135,7 +136,7 @@ impl Installer<'_> {
             replica.topology.until_drained().await;
             // A write may have ended since the handshake, or the epoch may have come on a link that was up before.
             if let Err(error) = self.local.history.check_own(&before, self.local.history.cluster_id(), &next) {
-                tracing::error!(%error, "this node stops serving clients");
+                log::error!(%error, "this node stops serving clients");
                 return pending().await;
             }
         }
@@ -178,7 +179,7 @@ impl Installer<'_> {
         replica.cluster_changed.notify_waiters();
         let paused_ms = paused_at.map(|at| at.elapsed().as_millis());
         let (epoch, members, change) = (next.epoch, next.members.len(), aims(&next, &replica.topology).join("; "));
-        tracing::info!(epoch, members, change, paused_ms, "the cluster is in a new epoch");
+        log::info!(epoch, members, change, paused_ms, "the cluster is in a new epoch");
     }
 
     /// Waits for the requests whose keys follow the former rules for hash tags. Only a process that has missed the hold has any. It is
@@ -221,14 +222,14 @@ impl Installer<'_> {
             .with_secret(config.secret.clone());
         let saved = task::spawn_blocking(move || file.save(&*directory)).await;
         if let Err(error) = saved.unwrap_or_else(|panic| Err(panic.into())) {
-            tracing::error!(%error, "cannot save the topology; after a restart this node has to learn it from the others");
+            log::error!(%error, "cannot save the topology; after a restart this node has to learn it from the others");
         }
     }
 }
 
 fn report_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(%error, "background work has ended, which is a bug; restart this node");
+        log::error!(%error, "background work has ended, which is a bug; restart this node");
     }
 }
 
@@ -236,7 +237,7 @@ fn report_panic(ended: Result<(), JoinError>) {
 pub(in crate::node) fn restore_topology(replica: &Replica, TopologyFile { state, secret, .. }: &TopologyFile) {
     let mut config = replica.config.clone();
     if secret.is_some() && *secret != config.secret {
-        tracing::warn!(
+        log::warn!(
             "the secret from `ringkv set` overrides the configured one; configure it too, or the node cannot start without this directory"
         );
         config.secret.clone_from(secret);

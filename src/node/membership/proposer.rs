@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::messages::{Request, Status, Step, take_step};
 use super::progress::Statuses;
 use crate::config::REQUEST_TIMEOUT_MS;
+use crate::log;
 use crate::node::Node;
 use crate::peer::{LinkState, NodeCommunicator, PeerReply, PeerResponse};
 use crate::replica::{FanOut, Patience};
@@ -176,7 +177,7 @@ impl Proposer<'_> {
         let PeerReply::Text(json) = response.replies.pop()? else { return None };
         let status = serde_json::from_slice::<Status>(&json).map_err(|error| error.to_string());
         let status = status.and_then(|status| status.state.check().map(|()| status));
-        let status = status.inspect_err(|error| tracing::warn!(%error, "a peer has sent an invalid topology")).ok()?;
+        let status = status.inspect_err(|error| log::warn!(%error, "a peer has sent an invalid topology")).ok()?;
         // A former member of the same name may answer at that address.
         status.state.member(node)?;
         self.node.membership.learn(node, status.incarnation, &status.state);

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::Memory;
+use crate::log;
 use crate::util::task::spawn_blocking;
 use crate::util::working_memory::Room;
 
@@ -84,7 +85,7 @@ impl Memory {
         }
         if machine.has_warned && !before.has_warned {
             self.is_in_use.store(true, Ordering::Relaxed);
-            tracing::warn!(
+            log::warn!(
                 resident,
                 limit,
                 "this node is near the memory limit of its container or machine: give it more, or set maxmemory to 70 % of that limit, and 192 MiB below it at least"

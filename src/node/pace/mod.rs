@@ -17,6 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::log;
 use crate::peer::{PaceReport, PeerReply, SlowCause};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
@@ -143,9 +144,9 @@ impl Pace {
         self.replica.cluster_changed.notify_waiters();
         let node = self.replica.topology.name(node);
         if let Some(cause) = cause {
-            tracing::warn!(node, cause = cause.word(), "a node is slow; the others avoid waiting for it");
+            log::warn!(node, cause = cause.word(), "a node is slow; the others avoid waiting for it");
         } else {
-            tracing::info!(node, "a node no longer counts as slow");
+            log::info!(node, "a node no longer counts as slow");
         }
     }
 }

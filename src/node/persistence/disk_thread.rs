@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::disk::{Disk, Writer};
+use crate::log;
 use crate::node::Node;
 
 /// How long a change waits to be written, unless a reply waits for it.
@@ -82,7 +83,7 @@ impl Drop for LogThread {
         self.stop.cancel();
         self.disk.request_write();
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            tracing::error!("the thread of the log has panicked, which is a bug");
+            log::error!("the thread of the log has panicked, which is a bug");
         }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
@@ -49,7 +50,7 @@ impl LogReports<'_> {
                 let is_outdated = loaded < report.yours && report.yours.incarnation < replica.incarnation();
                 if is_outdated && !std::mem::replace(&mut has_warned, true) {
                     let peer = replica.topology.name(node);
-                    tracing::warn!(
+                    log::warn!(
                         peer,
                         "the directory is older than a peer remembers; it is used, as its keys have no other replica"
                     );
@@ -83,7 +84,7 @@ impl LogReports<'_> {
             }
             disk.note_discard();
             let (peer, kept_in) = (self.node.replica.topology.name(node), disk.set_aside());
-            tracing::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");
+            log::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");
             for slots in self.node.replica.shared_with(node).chunks(DISCARDED_AT_ONCE) {
                 for &slot in slots.iter().filter(|&&slot| self.node.replica.syncing.contains(slot)) {
                     drop(self.node.replica.store.discard(slot, up_to, self.node.replica.wall.now()));

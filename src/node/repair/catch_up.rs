@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::fetch::{FetchResult, Fetcher, Purpose};
+use crate::log;
 use crate::node::{LogReports, Node};
 use crate::peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest, SlotContent};
 use crate::replica::{FanOut, Patience, Replica, SourceState, SyncingSpan, is_in_sync};
@@ -41,7 +42,7 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
         awaits_data = awaits_data && state.has_no_data();
         if awaits_data && !is_reported && timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
             is_reported = true;
-            tracing::warn!(
+            log::warn!(
                 "no node that answers has data, so this one waits for the others, which may have them; start those, \
                  with empty volumes if theirs are lost"
             );
@@ -60,14 +61,14 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
         }
     }
     local.repairs.end_sync(replica.wall.now());
-    tracing::info!(seconds = began.elapsed().as_secs_f64(), records = replica.store.counts().records, "caught up");
+    log::info!(seconds = began.elapsed().as_secs_f64(), records = replica.store.counts().records, "caught up");
     replica.cluster_changed.notify_waiters();
     notify_peers(replica, peers.as_ref()).await;
     // These copies may replace those of a disk that was lost, and without a log the next snapshot may be an hour away.
     if local.repairs.sync_progress().records_fetched > 0
         && let Err(error) = local.persistence.make_durable().await
     {
-        tracing::warn!(error, "the records that were fetched are not on the disk yet");
+        log::warn!(error, "the records that were fetched are not on the disk yet");
     }
 }
 
@@ -270,7 +271,7 @@ impl CatchUpState {
     /// Marks all slots as in sync: too few nodes were reachable for too long.
     fn give_up_waiting(&self) {
         let slots: Vec<Slot> = self.replica.syncing.iter().collect();
-        tracing::warn!(
+        log::warn!(
             slots = slots.len(),
             "not all replicas could be reached within sync_timeout_ms; writes that only they hold will be missed until they return"
         );

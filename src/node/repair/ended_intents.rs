@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{LinkState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::replica::Replica;
@@ -45,7 +46,7 @@ impl LeftIntents {
     pub(crate) async fn drop_ended(mut self) {
         let time = self.replica.config.request_timeout() / TIME_DIVISOR;
         if timeout(time, self.keep_asking()).await.is_err() {
-            tracing::debug!(count = self.ballots.len(), "intents are left to be settled");
+            log::debug!(count = self.ballots.len(), "intents are left to be settled");
         }
     }
 

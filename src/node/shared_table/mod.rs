@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::log;
 use crate::peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
@@ -131,7 +132,7 @@ impl Sharing<'_> {
                 Ok(()) => changed.await,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => {
-                    tracing::error!(%error, "cannot save the {} in the node's directory; trying again", self.table.name());
+                    log::error!(%error, "cannot save the {} in the node's directory; trying again", self.table.name());
                     let _is_changed = timeout(SAVE_RETRY, changed).await.is_ok();
                 }
             }
@@ -151,7 +152,7 @@ impl Sharing<'_> {
                     Ok(()) => confirmations.confirm(node, generation),
                     Err(error) => {
                         let peer = self.replica.topology.name(node);
-                        tracing::debug!(%peer, %error, "a peer has not confirmed the {}; trying again", self.table.name());
+                        log::debug!(%peer, %error, "a peer has not confirmed the {}; trying again", self.table.name());
                     }
                 }
             }

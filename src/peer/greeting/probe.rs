@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use super::hello_reply::is_unknown_step;
 use super::secret_proof::encode;
 use crate::config::ClusterConfig;
+use crate::log;
 use crate::peer::{HELLO_COMMAND, HandshakeError, LinkOptions, ask_at};
 use crate::ring::{NodeId, NodeNumber};
 use crate::time::WallClock;
@@ -57,7 +58,7 @@ async fn probe(member: NodeId, address: String, options: LinkOptions) -> Result<
     match ask_at(&address, &options, options.request_timeout, &request).await {
         Ok(reply) if is_unknown_step(&reply) => return Err(HandshakeError::UnsupportedRelease(member)),
         Ok(_) => {}
-        Err(reason) => tracing::debug!(%member, %reason, "cannot ask a member for its release"),
+        Err(reason) => log::debug!(%member, %reason, "cannot ask a member for its release"),
     }
     Ok(())
 }

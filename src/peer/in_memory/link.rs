@@ -9,11 +9,11 @@ use std::future::pending;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use crate::log::trace;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::trace;
 
 use super::connection::{OutboundMessage, SimConnection};
 use super::messages::{MessagesInTransit, Payload, SimMessage};

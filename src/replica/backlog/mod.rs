@@ -15,6 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::VersionDelta;
 use crate::ring::Slot;
@@ -156,7 +157,7 @@ impl Backlog {
         let mut latest = start;
         let mut base = None;
         for delta in &deltas {
-            let next = latest.after(delta).inspect_err(|error| tracing::warn!(%error, "a delta does not fit its base"));
+            let next = latest.after(delta).inspect_err(|error| log::warn!(%error, "a delta does not fit its base"));
             base = Some(std::mem::replace(&mut latest, next.ok()?));
         }
         if base.is_some() {

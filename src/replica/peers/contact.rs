@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::peer_capabilities::{HandshakeMessage, PeerCapabilities};
 use crate::clock::latest_possible;
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{HandshakeError, Hello, HelloReply, Horizons, SyncState, Watermark};
 use crate::replica::Replica;
@@ -119,7 +120,7 @@ impl Replica {
         peer_info.latest_incarnation.fetch_max(hello_reply.incarnation.get(), Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::HelloReply, hello_reply.incarnation, hello_reply.capabilities);
         if let Err(drift) = self.clock.observe(hello_reply.clock, now) {
-            tracing::warn!(peer = %hello_reply.node, %drift, "the peer's clock is too far ahead; its writes are refused");
+            log::warn!(peer = %hello_reply.node, %drift, "the peer's clock is too far ahead; its writes are refused");
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::peer_capabilities::HandshakeMessage;
+use crate::log;
 use crate::peer::{Capabilities, HandshakeError, Release};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
@@ -158,8 +159,8 @@ impl Replica {
         let was_earlier = before.is_some_and(|before| before < ours.release);
         let node = self.topology.name(peer);
         match (was_earlier, now < ours.release) {
-            (false, true) => tracing::info!("{node} runs an earlier release: the two do together what both know"),
-            (true, false) => tracing::info!("{node} runs the same release as this node now"),
+            (false, true) => log::info!("{node} runs an earlier release: the two do together what both know"),
+            (true, false) => log::info!("{node} runs the same release as this node now"),
             (false, false) | (true, true) => {}
         }
     }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::log;
 use crate::replica::{Replica, whole_slot};
 
 use crate::clock::ClockDrift;
@@ -97,7 +98,7 @@ impl Replica {
             .try_for_each(|marker| self.apply_committed_flush(marker, now))
             .and_then(|()| started.try_for_each(|marker| self.apply_started_flush(marker, now).map(drop)));
         if let Err(drift) = result {
-            tracing::warn!(%drift, "cannot catch up on a flush");
+            log::warn!(%drift, "cannot catch up on a flush");
         }
     }
 

@@ -10,6 +10,7 @@ use slab::Slab;
 use tokio::time::Instant;
 
 use super::Counts;
+use crate::log;
 use crate::util::exit::exit_with_failure;
 use crate::util::file::File;
 
@@ -62,7 +63,7 @@ impl Location {
     pub(super) fn stop_node(&self, reason: &dyn Display) -> ! {
         let message = format!("cannot read the value at byte {} of {}: {reason}", self.offset, self.file.name);
         assert!(self.file.counts.reads.ends_process.load(Relaxed), "{message}");
-        tracing::error!(
+        log::error!(
             "{message}; this node stops. Check its disk and start it again: it then fetches what is damaged from the other replicas"
         );
         exit_with_failure()

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 use super::removal::eviction::KeyMemory;
+use crate::log;
 use crate::util::file::File;
 use file::{ColdFile, Reads};
 
@@ -106,9 +107,9 @@ impl ColdValues {
     pub(crate) fn note_attempt(&self, error: Option<&std::io::Error>) {
         match (self.has_failed.swap(error.is_some(), Relaxed), error) {
             (false, Some(error)) => {
-                tracing::error!(%error, "cannot move values to the disk; they stay in memory, and maxmemory_policy applies");
+                log::error!(%error, "cannot move values to the disk; they stay in memory, and maxmemory_policy applies");
             }
-            (true, None) => tracing::info!("values move to the disk again"),
+            (true, None) => log::info!("values move to the disk again"),
             (false, None) | (true, Some(_)) => {}
         }
     }

@@ -14,6 +14,7 @@ use crate::command::errors::CommandError;
 use crate::command::request::context::Flow;
 use crate::command::server::Server;
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::log;
 use crate::node::shared_table::{SharedTable, Sharing};
 use crate::peer::{PeerMessage, ServerRequest, UserDirectory};
 use crate::util::task::{self, BoxedFuture};
@@ -80,12 +81,10 @@ pub(crate) async fn replicate_users(server: Arc<Server>) {
     let (users, config) = (server.users(), &server.replica.config);
     users.loaded().await;
     for user in config.users.iter().filter(|user| users.was_changed(user.name.as_bytes())) {
-        tracing::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
+        log::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
     }
     if server.settings.requirepass.is_some() && !users.default_account().user.uses_requirepass {
-        tracing::warn!(
-            "requirepass does not apply to clients, because rules have set the passwords of the user default"
-        );
+        log::warn!("requirepass does not apply to clients, because rules have set the passwords of the user default");
     }
     tokio::join!(disconnect_deleted_users(&server), sharing(&server.coordinator, users).run());
 }

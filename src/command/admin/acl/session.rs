@@ -14,6 +14,7 @@ use crate::command::errors::CommandError;
 use crate::command::request::context::Context;
 use crate::command::server::Server;
 use crate::database::name_of;
+use crate::log;
 
 use super::log::DenialReason;
 use super::login::{Authentication, BEFORE_LOADING, Login};
@@ -71,7 +72,7 @@ pub(in crate::command) fn authenticate(
     // It is hashed first, so that the time taken hardly reveals whether the user exists.
     let (users, hash) = (context.server.users(), hash(password));
     let Some(account) = users.get(name).filter(|account| account.user.accepts(&hash)) else {
-        tracing::debug!(client = context.client.id, address = %context.client.address, "wrong password");
+        log::debug!(client = context.client.id, address = %context.client.address, "wrong password");
         log_denial(context, DenialReason::Auth, context.request.arg(0), name);
         return Err(CommandError::WrongPassword);
     };

@@ -19,6 +19,7 @@ use super::user::{Passwords, User};
 use super::{DEFAULT_USER, file};
 use crate::command::errors::CommandError;
 use crate::config::{AclPubsubDefault, ClusterConfig, Secret};
+use crate::log;
 use crate::peer::UserDirectory;
 use crate::time::UnixMs;
 use crate::util::fsync::SmallFiles;
@@ -151,7 +152,7 @@ impl Users {
         has_peers: bool,
     ) -> Result<(), UsersError> {
         for warning in self.declare(cluster)? {
-            tracing::warn!("{warning}");
+            log::warn!("{warning}");
         }
         if let Some(directory) = directory {
             let unusable = |why: String| {

@@ -13,6 +13,7 @@ use crate::command::request::deferred::{DeferredContext, infallible};
 use crate::command::services::blocking::Unblock;
 use crate::command::services::pubsub::output::write_messages;
 use crate::config::QuorumErrors;
+use crate::log;
 use crate::peer::ClientsRequest;
 use crate::topology::Quorum;
 
@@ -119,7 +120,7 @@ pub(crate) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> 
             disk.save_at_stop(has_option(b"save"));
         }
     }
-    tracing::info!(client = context.client.id, address = %context.client.address, "SHUTDOWN");
+    log::info!(client = context.client.id, address = %context.client.address, "SHUTDOWN");
     context.server.shutdown.cancel();
     Ok(Flow::Close)
 }

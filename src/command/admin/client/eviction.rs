@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use super::registry::Client;
 use crate::command::admin::metrics::Statistics;
 use crate::command::server::Server;
+use crate::log;
 use crate::util::working_memory::STALL_TIME;
 
 /// Closes clients whenever they exceed their limit, until it is dropped.
@@ -40,7 +41,7 @@ fn evict_beyond(server: &Server, clients: &[Arc<Client>], limit: usize, reason: 
     for position in largest_beyond(&sizes, limit) {
         Statistics::add(&server.statistics.evicted_clients, 1);
         let client = &clients[position];
-        tracing::warn!(client = client.id, address = %client.address, bytes = sizes[position], "closed the largest client: {reason} ({limit} bytes)");
+        log::warn!(client = client.id, address = %client.address, bytes = sizes[position], "closed the largest client: {reason} ({limit} bytes)");
         evict(client);
     }
 }

@@ -17,6 +17,7 @@ use crate::command::services::blocking::BlockedClients;
 use crate::command::services::pubsub::subscriber::SubscriptionCounts;
 use crate::config::OutputLimit;
 use crate::database::Database;
+use crate::log;
 use crate::pubsub::{Inbox, MessageFeed};
 use crate::replica::WorkingMemory;
 use crate::ring::NodeNumber;
@@ -371,7 +372,7 @@ impl Clients {
     /// Ends the sessions of clients that have been idle for longer than `timeout`.
     pub fn close_idle(&self, timeout: Duration, now: UnixMs, last_clock_step: &LastClockStep) {
         for client in self.all().iter().filter(|client| client.is_idle(timeout, now, last_clock_step)) {
-            tracing::debug!(client = client.id, address = %client.address, "closing an idle client");
+            log::debug!(client = client.id, address = %client.address, "closing an idle client");
             client.kill_token.kill();
         }
     }

@@ -21,6 +21,7 @@ use crate::command::services::notifications;
 use crate::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerConfig, Setting, Source};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, SAFEGUARDS_FIELD, VALUE_PREFIX};
+use crate::log;
 use crate::node::shared_table::{SharedTable, Sharing};
 use crate::peer::{PeerReply, ServerRequest};
 use crate::replica::FanOut;
@@ -108,7 +109,7 @@ async fn ask_for_settings(server: &Server) -> usize {
             match table.merge(&json) {
                 Ok(()) => heard += 1,
                 Err(error) => {
-                    tracing::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer");
+                    log::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer");
                 }
             }
         }
@@ -165,7 +166,7 @@ pub(crate) async fn replicate_settings(server: Arc<Server>) {
             if let Some(memory) = apply_new_entries(&server, server.started_at.0)
                 && !memory.run_aside().await
             {
-                tracing::error!("the memory settings were not changed; restart this node");
+                log::error!("the memory settings were not changed; restart this node");
             }
             generations.changed().await.expect("the table has the sender");
         }
@@ -215,7 +216,7 @@ fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
             server.settings.ignores_cluster_value(setting) && entry.value.is_some() && entry.changed_at <= earlier_ms
         });
     for (Setting { key, .. }, _) in ignored {
-        tracing::warn!(key, reason = IGNORED, "this node ignores a setting of the cluster");
+        log::warn!(key, reason = IGNORED, "this node ignores a setting of the cluster");
         refusals.insert((*key).to_owned(), IGNORED.to_owned());
     }
     let (of_tls, others): (Vec<_>, Vec<_>) = used.into_iter().partition(|(setting, _)| setting.effect == Effect::Tls);
@@ -224,9 +225,9 @@ fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
         memory = apply_group(server, group, &mut refusals).or(memory);
         for (Setting { key, .. }, Entry { value, .. }) in group {
             match (refusals.get(*key), value) {
-                (Some(reason), _) => tracing::warn!(key, reason, "this node cannot use a setting of the cluster"),
+                (Some(reason), _) => log::warn!(key, reason, "this node cannot use a setting of the cluster"),
                 (None, Some(value)) => {
-                    tracing::info!(
+                    log::info!(
                         key,
                         value,
                         "a setting of the cluster overrides the configured one, unless the node starts with --ignore-cluster-settings"

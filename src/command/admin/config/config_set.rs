@@ -12,6 +12,7 @@ use crate::command::request::deferred::{DeferredContext, infallible};
 use crate::command::server::Server;
 use crate::command::services::notifications;
 use crate::config::{ClientView, Effect, Setting};
+use crate::log;
 
 use super::settings_change::{SettingsChange, obstacle};
 use super::{config_get, eviction_policy, live_settings, settings_loss};
@@ -41,7 +42,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     })?;
     // Redis takes such a value, and its CONFIG SET has no option that could confirm one.
     if let Some(loss) = loss {
-        tracing::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
+        log::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
     }
     let events_sent = classes.map(|classes| notifications::set_classes(context, classes));
     let password_sent = password.map(|password| acl::commands::share_password(context, password.as_ref()));

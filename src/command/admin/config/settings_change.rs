@@ -8,6 +8,7 @@ use parking_lot::MutexGuard;
 
 use crate::command::server::Server;
 use crate::config::{ClientView, Effect, LoadedConfig, MaxmemoryPolicy, ServerConfig, Setting, Source, TlsConfig};
+use crate::log;
 use crate::node::{Memory, Node};
 use crate::tls::Tls;
 use crate::util::task;
@@ -77,7 +78,7 @@ impl<'a> SettingsChange<'a> {
         let mut next = self.new.clone();
         setting.copy(&LoadedConfig { cluster: replica.config.first().clone(), server: settings.clone() }, &mut next);
         if let Err(reason) = self.check_cold_values(&next.server) {
-            tracing::error!(reason, "{} keeps its value at this node", setting.key);
+            log::error!(reason, "{} keeps its value at this node", setting.key);
             return;
         }
         self.new = next;

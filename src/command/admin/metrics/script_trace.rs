@@ -20,6 +20,7 @@ use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::integer::parse_i64;
 use crate::database::Database;
+use crate::log;
 use crate::time::WallClock;
 
 use super::statistics::Calls;
@@ -137,7 +138,7 @@ impl ScriptTrace {
         match record_calls(trace, metrics, on_flush) {
             Some([]) => {}
             Some(lines) => show_lines(lines, metrics, wall.now_micros()),
-            None => tracing::warn!("another node has sent a malformed trace of a script"),
+            None => log::warn!("another node has sent a malformed trace of a script"),
         }
         reply.len() - rest.len()
     }

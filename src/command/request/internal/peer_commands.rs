@@ -17,6 +17,7 @@ use crate::command::request::cold_admission;
 use crate::command::request::context::{Context, Flow};
 use crate::command::services::{blocking, capture, notifications, scripting, search};
 use crate::coordinator::{AllNodes, serve_claim, serve_ledger};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Unanswered;
 use crate::node::addresses::Trust;
@@ -176,12 +177,12 @@ fn handshake(context: &mut Context<'_>) -> Flow {
         Ok(None) => {}
         Ok(Some(peer)) => {
             rejected_peers.remove(address);
-            tracing::debug!(peer = %replica.topology.name(*peer), %address, "accepted a peer's handshake");
+            log::debug!(peer = %replica.topology.name(*peer), %address, "accepted a peer's handshake");
         }
         Err(error) if rejected_peers.insert(address, error) => {
-            tracing::warn!(%address, %error, "refused a peer's handshake");
+            log::warn!(%address, %error, "refused a peer's handshake");
         }
-        Err(error) => tracing::debug!(%address, %error, "refused a peer's handshake again"),
+        Err(error) => log::debug!(%address, %error, "refused a peer's handshake again"),
     }
     let peer = result.ok().flatten();
     context.state.peer = peer;
@@ -208,7 +209,7 @@ fn serve_announcement(context: &mut Context<'_>, announcement: SignedAnnouncemen
         Err(error) => {
             reply::error(&mut context.batch.out, &format!("NOPERM {error}"));
             if server.rejected_peers.insert(address, &error.to_string()) {
-                tracing::warn!(%address, %error, "refused a peer's announcement");
+                log::warn!(%address, %error, "refused a peer's announcement");
             }
         }
     }

@@ -20,6 +20,7 @@ use crate::command::request::updates;
 use crate::command::server::Server;
 use crate::command::services::tags::holding;
 use crate::coordinator::{Operation, OperationKind, Outcome, StrictReads, Update};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 use crate::topology::Quorum;
@@ -213,7 +214,7 @@ async fn wait<F: Future<Output = ()>>(
                 | Attempt::NotDone(EncodedReply { bytes: error, .. })
                 | Attempt::Unknown(EncodedReply { bytes: error, .. }) = attempt(server, quorum, command, words).await
             {
-                tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
+                log::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
             }
             return None;
         }

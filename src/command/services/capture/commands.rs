@@ -20,6 +20,7 @@ use crate::command::integer::parse_i64;
 use crate::command::request::context::{Context, Flow};
 use crate::command::request::deferred::{DeferredContext, infallible};
 use crate::command::server::Server;
+use crate::log;
 use crate::rdb::IndexDefinition;
 use crate::store::Position;
 use crate::version::Version;
@@ -114,7 +115,7 @@ async fn run(
     match action {
         Action::Snapshot(pause_max) => {
             let Moment { libraries, pause, nodes, .. } = moment::begin(cluster, pause_max).await?;
-            tracing::info!(?pause, nodes, "began a snapshot of the cluster");
+            log::info!(?pause, nodes, "began a snapshot of the cluster");
             reply::array(out, 2);
             reply::bulk(out, &id);
             write_strings(libraries.iter(), out);
@@ -123,7 +124,7 @@ async fn run(
             require_whole(cluster).await?;
             let Moment { time, libraries, pause, nodes } = moment::begin(cluster, pause_max).await?;
             require_whole(cluster).await?;
-            tracing::debug!(?pause, nodes, "began a snapshot of the cluster");
+            log::debug!(?pause, nodes, "began a snapshot of the cluster");
             reply::array(out, 3);
             reply::bulk(out, &id);
             reply::count(out, time.0);

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{BarrierRequest, PeerMessage, PeerRequest, ServerRequest};
 use crate::replica::FanOut;
@@ -86,7 +87,7 @@ impl Barriers {
         };
         let patience = coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR;
         if timeout(patience, all).await.is_err() {
-            tracing::debug!("a script lists keys without waiting any longer for writes in flight");
+            log::debug!("a script lists keys without waiting any longer for writes in flight");
         }
     }
 

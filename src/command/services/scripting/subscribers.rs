@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::coordinator::{AllNodes, ConsistentHashingKvStore};
+use crate::log;
 use crate::peer::{FollowRequest, PeerReply, ServerRequest};
 use crate::pubsub::{Follower, Message, Outdated, PeerCounts};
 use crate::ring::NodeNumber;
@@ -77,7 +78,7 @@ pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
         }
     };
     if timeout(patience(coordinator), reported).await.is_err() {
-        tracing::debug!("a node has not reported its subscribers in time");
+        log::debug!("a node has not reported its subscribers in time");
     }
 }
 

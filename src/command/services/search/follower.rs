@@ -19,6 +19,7 @@ use super::room::{IndexRoom, refusal};
 use super::sources::{Progress, Sources};
 use super::wire::Wire;
 use crate::coordinator::QuorumError;
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::IndexStage;
 use crate::peer::{PeerReply, PeerResponse};
@@ -90,7 +91,7 @@ async fn follow(indexes: Arc<Indexes>, followed: Arc<Followed>) {
         let bytes = follower.run().await;
         let state = State { has_failed: true, is_out_of_memory: true, ..State::default() };
         if !std::mem::replace(&mut *followed.state.lock(), state).is_out_of_memory {
-            tracing::warn!(
+            log::warn!(
                 bytes,
                 "dropped a search index that does not fit into memory; it is built again once there is room"
             );

@@ -13,6 +13,7 @@ use super::{holding, steps};
 use crate::command::admin::client::progress::Progress;
 use crate::command::server::Server;
 use crate::hash_tags::HashTags;
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::membership::{Hold, MOVE_BYTES_MAX, MOVE_KEYS_MAX, MOVES_AT_ONCE, MoveProgress, OwnRecords, Proposer};
 use crate::ring::Slot;
@@ -172,7 +173,7 @@ impl Mover<'_> {
             }
             let Err(error) = outcome else { continue };
             if warn_at <= Instant::now() {
-                tracing::warn!(error = %error.escape_ascii(), "keys cannot move to their new hash tags yet");
+                log::warn!(error = %error.escape_ascii(), "keys cannot move to their new hash tags yet");
                 warn_at = Instant::now() + 10 * self.server.replica.config.request_timeout();
             }
             sleep(IDLE_LOOKS_MAX * self.interval()).await;

@@ -21,6 +21,7 @@ use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::{Action, Traits, Update, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, Interruption};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Unloaded;
 use crate::peer::ChangedSlots;
@@ -461,7 +462,7 @@ fn release_memory(keys: usize) {
     if keys >= RELEASING_KEYS_MIN
         && let Err(error) = release_freed_memory()
     {
-        tracing::warn!(%error, "freed memory was not returned to the system, so a large transaction takes more");
+        log::warn!(%error, "freed memory was not returned to the system, so a large transaction takes more");
     }
 }
 

@@ -7,6 +7,7 @@ use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::update::UpdateEngine;
 use crate::coordinator::update::two_rounds::driver;
 use crate::coordinator::update::two_rounds::proposal::{Proposal, Step};
+use crate::log;
 use crate::util::phases::Phase;
 
 /// Claims and waits for as long as the proposal asks for that. This time does not count toward its time limit.
@@ -19,7 +20,7 @@ pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
         let finishing_is_queued = engine.queues.finishing_is_queued();
         let Some((step, age)) = driver::step(engine, |context| proposal.next_step(context)) else { break };
         if step == Step::Claim {
-            tracing::debug!(keys = proposal.key_count(), "an update claims its keys");
+            log::debug!(keys = proposal.key_count(), "an update claims its keys");
             let renewed = proposal.claim.take().unwrap_or_else(|| RenewedClaim::new(coordinator, age));
             renewed.claim.set_keys(&mut proposal.key_names());
             // A write that arrives late would cost a slow update a whole run.

@@ -11,6 +11,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::coordinator::deadline::Deadline;
 use crate::coordinator::update::forwarding::Target;
 use crate::coordinator::update::{Update, UpdateEngine};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::util::task;
 
@@ -40,5 +41,5 @@ impl Refreshes {
 async fn refresh(engine: Arc<UpdateEngine>, key: Bytes) {
     let target = is_on(Mutation::ReplicaProposesItsRefresh).then_some(Target::Proposer(engine.replica.number));
     let results = engine.forward(&[Update::refresh(key)], vec![target], &mut Deadline::default()).await;
-    tracing::debug!(?results, "asked for the refresh of a key");
+    log::debug!(?results, "asked for the refresh of a key");
 }

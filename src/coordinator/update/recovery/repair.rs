@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crate::coordinator::deadline::Deadline;
 use crate::coordinator::update::forwarding::Target;
 use crate::coordinator::update::{Update, UpdateEngine};
+use crate::log;
 use crate::replica::Repair;
 use crate::ring::Slot;
 
@@ -35,6 +36,6 @@ pub(in crate::coordinator::update) async fn request(
     }
     let target = (proposer != replica.number).then_some(Target::Proposer(proposer));
     let reply = engine.forward(&[Update::repair(key.clone())], vec![target], &mut Deadline::default()).await;
-    tracing::debug!(?reply, "asked for a value whose delta could not be applied");
+    log::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);
 }

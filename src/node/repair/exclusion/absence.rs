@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::node::membership::{AbsenceStage, Exclusions};
@@ -53,7 +54,7 @@ pub(in crate::node) fn exclude(local: &Node, nodes: &[NodeNumber], horizon: Hlc,
         local.persistence.log_horizons(exclusions.applied());
         for node in new {
             let peer = local.replica.topology.name(node);
-            tracing::warn!(peer, "tombstones no longer wait for an absent node; it will have to copy its keys anew");
+            log::warn!(peer, "tombstones no longer wait for an absent node; it will have to copy its keys anew");
         }
         PeerReply::Ok
     })

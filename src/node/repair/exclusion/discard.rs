@@ -3,6 +3,7 @@
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{Horizons, LinkState, NodeCommunicator};
@@ -54,7 +55,7 @@ async fn start_anew(replica: &Replica, up_to: Version) {
     }
     let records = discard_syncing_slots(replica, up_to).await;
     if records > 0 {
-        tracing::warn!(records, "the other nodes have dropped tombstones without this one; its keys are fetched anew");
+        log::warn!(records, "the other nodes have dropped tombstones without this one; its keys are fetched anew");
     }
 }
 

@@ -9,6 +9,7 @@ use super::sizes::value_bytes;
 use super::{Fetcher, Purpose};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::ledger::LedgerQuery;
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::node::repair::large_values::DeltaQuery;
@@ -92,14 +93,14 @@ impl Fetcher {
                     true
                 }
                 refusal => {
-                    tracing::debug!(?refusal, "cannot take a record of another replica");
+                    log::debug!(?refusal, "cannot take a record of another replica");
                     false
                 }
             },
             // Reverted in the meantime, or a tombstone that was dropped.
             PeerReply::Missing => true,
             refusal => {
-                tracing::debug!(?refusal, "another replica does not show a record");
+                log::debug!(?refusal, "another replica does not show a record");
                 false
             }
         }

@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::download::{Download, TransferError, receive, send};
+use crate::log;
 use crate::peer::{BacklogRequest, NodeCommunicator, RecordAccess, ValueChanges};
 use crate::replica::{Derivation, LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -63,7 +64,7 @@ impl Transfer<'_> {
         let replicas = self.replica.topology.replicas(Slot::of_key(self.key)).as_slice().to_vec();
         for other in self.peers.linked(replicas.into_iter(), self.replica.number).filter(|&node| node != source) {
             if let Err(error) = self.fetch_deltas(other).await {
-                tracing::debug!(%error, "a further replica has shown no deltas");
+                log::debug!(%error, "a further replica has shown no deltas");
             }
         }
         if let Some(version) = self.fetch_deltas(source).await? {
@@ -165,6 +166,6 @@ impl DeltaQuery {
         }
         // Not one of the threads for slow updates, for which a record that was read could wait too long.
         let applied = task::spawn_blocking(move || replica.backlog.apply(&key, derivation)).await;
-        applied.inspect_err(|error| tracing::warn!(%error, "deltas were not applied")).ok()?
+        applied.inspect_err(|error| log::warn!(%error, "deltas were not applied")).ok()?
     }
 }

@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use super::log::KeyLog;
 use super::prefixes::{PrefixMap, Prefixes};
 use crate::database::Database;
+use crate::log;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
 use crate::store::changes::change::{Cause, Change};
@@ -173,7 +174,7 @@ impl Notes {
         if bytes <= *room && self.bytes <= NOTED_BYTES_MAX {
             *room -= bytes;
         } else {
-            tracing::warn!(bytes, "too many changes wait for a backup, an export or an index; this node drops them");
+            log::warn!(bytes, "too many changes wait for a backup, an export or an index; this node drops them");
             self.is_lost = true;
         }
     }

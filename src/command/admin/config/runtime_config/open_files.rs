@@ -10,6 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::RuntimeConfig;
 use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, SENTINEL_CONNECTIONS_MAX};
+use crate::log;
 
 /// Files besides served connections: standard streams, what the runtime and the listening sockets need, name look-ups,
 /// what INFO reads below /proc, and connections that are about to be rejected. Redis reserves as many.
@@ -40,7 +41,7 @@ impl RuntimeConfig {
         }
         if granted < wanted {
             self.set_max_clients(granted);
-            tracing::warn!(
+            log::warn!(
                 open_files = limit,
                 needed,
                 configured = wanted,

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::coordinator::update::cluster_view::{ClusterView, PART_KEYS_MAX};
 use crate::coordinator::update::proposer::renewals::report_progress;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, QuorumError};
+use crate::log;
 use crate::peer::{ReadRecord, ReadValue};
 use crate::record::Record;
 use crate::ring::Slot;
@@ -193,7 +194,7 @@ impl<'a> Guesses<'a> {
                     state.known.insert(key.clone(), record);
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "a key of a script could not be read before its prepare");
+                    log::debug!(%error, "a key of a script could not be read before its prepare");
                     state.has_failed = true;
                 }
             }

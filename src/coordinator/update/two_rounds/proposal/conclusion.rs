@@ -15,6 +15,7 @@ use crate::coordinator::update::forwarding::assigner::ASSIGNED_KEYS_MAX;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::request::Action;
 use crate::coordinator::update::request::result::{CONTENDED, failed, fenced};
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Reason, UpdateResult};
 use crate::pubsub::OwnedMessage;
@@ -188,7 +189,7 @@ impl Proposal {
 
     /// Ends with an error for each update, unless they may succeed one by one.
     fn fail(&mut self, context: &mut StepContext<'_>, error: &QuorumError, reason: Reason) -> Next {
-        tracing::debug!(%error, keys = self.keys.len(), "an update has failed");
+        log::debug!(%error, keys = self.keys.len(), "an update has failed");
         let has_no_effect = !matches!(error, QuorumError::Indeterminate { .. });
         // Some of its keys may have the quorum that others lack.
         if self.kind.uses_commit_record()

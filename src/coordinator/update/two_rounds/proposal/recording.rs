@@ -17,6 +17,7 @@ use crate::coordinator::update::compute::content::KeyContent;
 use crate::coordinator::update::transaction::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::two_rounds::key_write::delta_of;
 use crate::coordinator::update::two_rounds::prepare::PreparedKey;
+use crate::log;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Payload, ReadRecord, ReadValue};
 use crate::time::UnixMs;
@@ -43,7 +44,7 @@ impl Settlement {
         self.remainders.clear();
         for (name, record) in &records {
             let Some(recorded) = commit_record::decode(record) else {
-                tracing::error!("a commit record is damaged, so its transaction may take effect in part");
+                log::error!("a commit record is damaged, so its transaction may take effect in part");
                 continue;
             };
             let is_left_out =
@@ -87,9 +88,7 @@ impl ProposalKey {
                 }
                 let prepared = Arc::make_mut(prepared);
                 let Some(found) = prepared.wanted.take() else {
-                    tracing::error!(
-                        "no replica has the value that a transaction has changed, so it takes effect in part"
-                    );
+                    log::error!("no replica has the value that a transaction has changed, so it takes effect in part");
                     return true;
                 };
                 // Nothing rests on the newer write, so no replica gets it, or a delta of it.
@@ -100,9 +99,7 @@ impl ProposalKey {
             Some(base) if shown < base => {
                 // Without a value, the key was flushed or evicted.
                 if content.value().is_some() {
-                    tracing::error!(
-                        "no replica has the value that a transaction has changed, so it takes effect in part"
-                    );
+                    log::error!("no replica has the value that a transaction has changed, so it takes effect in part");
                 }
                 return true;
             }
@@ -115,7 +112,7 @@ impl ProposalKey {
                 self.is_changed = true;
             }
             Err(error) => {
-                tracing::error!(%error, "a commit record is damaged, so its transaction may take effect in part");
+                log::error!(%error, "a commit record is damaged, so its transaction may take effect in part");
             }
         }
         true
