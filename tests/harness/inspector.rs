@@ -1,13 +1,11 @@
 //! What each node holds itself, read as another node would.
 
 use ringkv::config::ClusterConfig;
-use ringkv::peer::{Hello, LocalNode, SyncState};
-use ringkv::replica::Replica;
+use ringkv::peer::{Hello, SyncState};
 use ringkv::ring::NodeNumber;
-use ringkv::time::WallClock;
 use ringkv::version::Incarnation;
 
-use super::{Cluster, RawClient, Reply, command};
+use super::{Cluster, RawClient, Reply, command, hello_of};
 
 /// How many requests are sent at once.
 const BATCH_REQUESTS: usize = 512;
@@ -18,11 +16,8 @@ fn connect_as_peer(cluster: &Cluster, index: usize) -> RawClient {
     let config = ClusterConfig::load(&cluster.config).expect("the nodes took it").cluster;
     let node = NodeNumber(u16::try_from(posed).expect("a small cluster"));
     let start = cluster.node(posed).info("start_number").expect("it answers").parse().expect("a number");
-    let hello = Hello {
-        incarnation: Incarnation::new(start),
-        sync_state: SyncState::InSync,
-        ..ringkv::node::Node::new(Replica::new(config, node, WallClock::System)).hello()
-    };
+    let hello =
+        Hello { incarnation: Incarnation::new(start), sync_state: SyncState::InSync, ..hello_of(&config, node) };
     let mut client = cluster.node(index).client();
     let mut bytes = Vec::new();
     hello.encode(&mut bytes);

@@ -2,8 +2,10 @@
 //! with a deadline instead of sleeping.
 
 mod fake_peer;
+mod hello;
 mod inspector;
 mod links;
+pub(crate) mod machine;
 pub(crate) mod members;
 mod node;
 mod pipeline;
@@ -15,6 +17,7 @@ mod requirement;
 mod wait;
 
 pub(crate) use fake_peer::FakePeer;
+pub(crate) use hello::hello_of;
 pub(crate) use inspector::{UnequalKey, unequal_keys};
 pub(crate) use links::LinkProxies;
 pub(crate) use node::{Cluster, Layout, NodeProcess, Signal, ringkv_command};

@@ -7,9 +7,9 @@
 #[allow(dead_code, unused_imports, reason = "each test binary uses its own share")]
 #[path = "../harness/mod.rs"]
 mod harness;
-#[allow(unused_imports, reason = "each test binary uses its own share")]
-#[path = "../support/mod.rs"]
-mod support;
+#[allow(dead_code, reason = "each test binary uses its own share")]
+#[path = "../support/rng.rs"]
+mod rng;
 
 mod admission;
 mod clients;

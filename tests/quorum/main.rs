@@ -21,6 +21,7 @@ mod large_values;
 mod members;
 mod one_round;
 mod overload;
+mod persistence;
 mod probed_engine;
 mod proposers;
 mod read_repair;

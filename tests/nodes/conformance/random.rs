@@ -9,7 +9,7 @@ use super::case::{self, TestCase};
 use super::reference::Mode;
 use super::runner::Comparison;
 use crate::harness::Requirement;
-use crate::support::rng::SeededRng;
+use crate::rng::SeededRng;
 
 /// How many seeds run if none is named.
 const SEEDS: u64 = 300;

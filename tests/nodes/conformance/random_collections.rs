@@ -5,7 +5,7 @@
 //! which their representation changes.
 
 use super::random::Theme;
-use crate::support::rng::SeededRng;
+use crate::rng::SeededRng;
 
 pub(crate) const THEMES: &[Theme] = &[
     Theme { setup: &[HASH, HASH, "HSET K !for 511 # v#"], commands: &[HASHES], substitute },

@@ -1,7 +1,7 @@
 //! The commands and arguments of random sequences on strings, bitmaps and expiry.
 
 use super::random::Theme;
-use crate::support::rng::SeededRng;
+use crate::rng::SeededRng;
 
 pub(crate) const THEMES: &[Theme] = &[Theme { setup: &[], commands: &[COMMANDS], substitute }];
 

@@ -3,7 +3,7 @@
 use super::reference::{Mode, Reference};
 use super::reference_server::ReferenceServer;
 use crate::harness::{Cluster, Layout, RawClient, Reply, Requirement, command};
-use crate::support::rng::SeededRng;
+use crate::rng::SeededRng;
 
 /// A node and a Redis that get the same commands for the stream `s`.
 struct Pair {

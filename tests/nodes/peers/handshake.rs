@@ -2,10 +2,8 @@
 
 use std::sync::mpsc::sync_channel;
 
-use ringkv::peer::LocalNode;
-use ringkv::replica::Replica;
-
 use super::*;
+use crate::harness::hello_of;
 
 /// The commands of nodes, as a client could forge them.
 fn forgeries() -> Vec<Vec<&'static str>> {
@@ -50,7 +48,7 @@ fn hello_of_node_3(cluster: &Cluster) -> Hello {
 fn configured_hello_of_node_3(cluster: &Cluster) -> Hello {
     let config = ringkv::config::ClusterConfig::load(&cluster.config).unwrap().cluster;
     let node = config.node("node-3").unwrap();
-    ringkv::node::Node::new(Replica::new(config, node, ringkv::time::WallClock::System)).hello()
+    hello_of(&config, node)
 }
 
 fn handshake(client: &mut RawClient, hello: &Hello) -> Reply {

@@ -9,7 +9,7 @@ use ringkv::peer::Announcement;
 use ringkv::ring::NodeNumber;
 use ringkv::topology::{AddressBook, AddressFile, MemberAddress};
 
-use super::machine::{Machine, Process};
+use crate::harness::machine::{Machine, Process};
 use crate::harness::members::run;
 use crate::harness::{Layout, RawClient, Reply, TIMEOUT, command, poll, poll_for, wait_until};
 

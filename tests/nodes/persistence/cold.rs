@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 
-use super::machine::Machine;
+use crate::harness::machine::Machine;
 use crate::harness::members::run;
 use crate::harness::{RawClient, Reply, command, wait_until};
 

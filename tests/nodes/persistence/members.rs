@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::machine::Machine;
+use crate::harness::machine::Machine;
 use crate::harness::members::run;
 use crate::harness::{Reply, TIMEOUT, poll, wait_until};
 

@@ -1,21 +1,19 @@
 //! Without a secret that clients do not know, only members are let in as nodes once the user `default` is restricted.
 
 use ringkv::config::{ClusterConfig, Secret};
-use ringkv::peer::{Hello, LocalNode};
-use ringkv::replica::Replica;
+use ringkv::peer::Hello;
 use ringkv::ring::NodeNumber;
-use ringkv::time::WallClock;
 use ringkv::version::Incarnation;
 
 use super::secret::EARLIER_REPLY;
-use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, poll, wait_until};
+use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, hello_of, poll, wait_until};
 
 /// A client of the first node that has sent the handshake of the second, and the reply.
 fn handshake(cluster: &Cluster, secret: Option<&str>) -> (RawClient, Reply) {
     let secret = secret.map(|secret| Secret::new(secret.to_owned()));
     let config = ClusterConfig { secret, ..ClusterConfig::load(&cluster.config).unwrap().cluster };
-    let (hello, mut bytes) =
-        (ringkv::node::Node::new(Replica::new(config, NodeNumber(1), WallClock::System)).hello(), Vec::new());
+    let hello = hello_of(&config, NodeNumber(1));
+    let mut bytes = Vec::new();
     Hello { incarnation: Incarnation::FIRST, ..hello }.encode(&mut bytes);
     let mut client = RawClient::connect(cluster.ports[0]);
     client.send(bytes);

@@ -5,8 +5,8 @@ use std::process::{Child, Stdio};
 
 use tempfile::TempDir;
 
-use crate::harness::members::run;
-use crate::harness::{Ports, RawClient, Reply, TIMEOUT, command, poll, poll_for, ringkv_command, wait_until};
+use super::members::run;
+use super::{Ports, RawClient, Reply, TIMEOUT, command, poll, poll_for, ringkv_command, wait_until};
 
 /// A working directory, and two ports for each of four nodes.
 pub(crate) struct Machine {

@@ -49,7 +49,7 @@ async fn flushed_databases_stay_flushed_after_a_power_cut() {
 /// The sample was made by [`fill`], and never changes.
 #[tokio::test(start_paused = true)]
 async fn the_sample_of_format_3_is_loaded_whole() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/format-3");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/quorum/persistence/format-3");
     let read = |file: fs::DirEntry| (file.file_name().into_string().unwrap(), fs::read(file.path()).unwrap());
     let files = fs::read_dir(sample).unwrap().map(|file| read(file.unwrap())).collect();
     let cluster = setup().start().await;

@@ -1,4 +1,12 @@
 //! The files beside the logs and snapshots. `without-checksums/` has them in the form of 0.2.0.
+//!
+//! These tests need both a real node and the server's own readers of the files, which `tests/nodes` cannot import.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[allow(dead_code, unused_imports, unused_macros, reason = "each test binary uses its own share")]
+#[path = "../harness/mod.rs"]
+mod harness;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,14 +18,13 @@ use ringkv::peer::UserDirectory;
 use ringkv::ring::NodeNumber;
 use ringkv::topology::{AddressFile, TopologyFile};
 
-use super::machine::Machine;
+use crate::harness::machine::Machine;
 use crate::harness::{Reply, wait_until};
 
 const SAMPLES: [&str; 3] = ["users", "topology.json", "addresses.json"];
 
 fn sample(name: &str) -> Vec<u8> {
-    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/without-checksums").join(name))
-        .unwrap()
+    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/small_files/without-checksums").join(name)).unwrap()
 }
 
 /// Runs a node on the samples until it has written them again, and returns its directory.

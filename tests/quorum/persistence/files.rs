@@ -457,7 +457,7 @@ async fn a_reply_that_is_sent_outlives_its_process_wherever_the_disk_fails() {
 /// The sample never changes. The first part of its snapshot is replaced by that of an unfinished one.
 #[test]
 fn the_sample_of_format_2_is_loaded_whole() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/format-2");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/quorum/persistence/format-2");
     let read = |file: fs::DirEntry| (file.file_name().into_string().unwrap(), fs::read(file.path()).unwrap());
     let files = fs::read_dir(sample).unwrap().map(|file| read(file.unwrap())).collect();
     let node = TestNode::open(&SimulatedDirectory::with_files(files)).unwrap();

@@ -118,7 +118,7 @@ async fn a_damaged_marker_is_written_again() {
 /// The sample was made by [`fill`], and never changes.
 #[tokio::test(start_paused = true)]
 async fn the_sample_of_format_4_is_loaded_whole() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/format-4");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/quorum/persistence/format-4");
     let read = |file: fs::DirEntry| (file.file_name().into_string().unwrap(), fs::read(file.path()).unwrap());
     let files = fs::read_dir(sample).unwrap().map(|file| read(file.unwrap())).collect();
     let cluster = setup().start().await;

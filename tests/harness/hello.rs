@@ -1,0 +1,30 @@
+//! The handshake with which a test poses as a node.
+
+use ringkv::config::ClusterConfig;
+use ringkv::flush::FlushMarkers;
+use ringkv::peer::{BASE_PROTOCOL, Capabilities, Hello, History, Horizons, Release, SyncState};
+use ringkv::ring::NodeNumber;
+use ringkv::time::WallClock;
+use ringkv::topology::Topology;
+use ringkv::version::Incarnation;
+
+/// The `Hello` of a node of `config` that has just started without data.
+pub(crate) fn hello_of(config: &ClusterConfig, node: NodeNumber) -> Hello {
+    let now = WallClock::System.now();
+    Hello {
+        cluster: config.name.clone(),
+        cluster_id: None,
+        history: Some(History { began: now, ..History::default() }),
+        horizons: Horizons::default(),
+        node: config.nodes[usize::from(node.0)].id.clone(),
+        protocol_version: BASE_PROTOCOL,
+        capabilities: Capabilities::of(Release::CURRENT),
+        fingerprint: Topology::from_config(config).ring.fingerprint().0,
+        topology: None,
+        settings: config.peer_settings().into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        incarnation: Incarnation::new(now.0),
+        sync_state: SyncState::Empty,
+        flush_markers: FlushMarkers::default(),
+        secret: config.secret.as_ref().map(|secret| secret.reveal().as_bytes().to_vec()),
+    }
+}
