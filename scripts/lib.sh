@@ -257,7 +257,7 @@ find_or_build_binary() {
     [[ -x $BIN ]] || die "the build left no binary at $BIN"
 }
 
-# build_example NAME: builds the example NAME of Cargo.toml in release mode and sets EXAMPLE to the program's path. If
+# build_example NAME: builds the load generator NAME in release mode and sets EXAMPLE to the program's path. If
 # RINGKV_GENERATORS names a directory, takes the program from there and builds nothing.
 build_example() {
     if [[ -n ${RINGKV_GENERATORS:-} ]]; then
@@ -266,7 +266,8 @@ build_example() {
         return
     fi
     require_to_build
-    run_interruptible env -C "$ROOT" cargo build --release --locked --example "$1" || die "the build failed, see above"
+    run_interruptible env -C "$ROOT" cargo build --release --locked --package ringkv-generators --example "$1" \
+        || die "the build failed, see above"
     EXAMPLE=$(dirname "$(release_binary)")/examples/$1
     [[ -x $EXAMPLE ]] || die "the build left no program at $EXAMPLE"
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the tests of src/util/prefetch.rs, and of some modules that use it, under Miri, which detects undefined behaviour. The only other
-# `unsafe` code, src/util/allocator.rs and src/script/c_api/, calls C, which Miri cannot run; in test builds Lua checks each of its calls.
+# Runs the tests of crates/base/src/util/prefetch.rs, and of some modules that use it, under Miri, which detects undefined behaviour. The only other
+# `unsafe` code, crates/base/src/util/allocator.rs and crates/lua/src/c_api/, calls C, which Miri cannot run; in test builds Lua checks each of its calls.
 #
 # Usage: scripts/miri.sh
 #
@@ -9,7 +9,7 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-MODULES=(util::prefetch session::prefetch store::records::table store::records::prefetch)
+MODULES=(util::prefetch session::prefetch records::table records::prefetch)
 
 read_options -- "$@"
 command -v rustup >/dev/null || die "needs rustup to install Miri; see https://rustup.rs"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Mutation test of the simulation: breaks the rules of src/mutation.rs one at a time, and shows which seed of the simulation detects
+# Mutation test of the simulation: breaks the rules of crates/base/src/mutation.rs one at a time, and shows which seed of the simulation detects
 # each mutation, and by which check.
 #
 # Usage: scripts/mutations.sh [SEEDS]

@@ -204,7 +204,7 @@ main() {
     # dpkg-deb refuses directories that only their owner can read.
     umask 022
     [[ $(uname -sm) == 'Linux x86_64' ]] || die "run this script on Linux for x86-64, not on $(uname -sm)"
-    VERSION=$(sed -n '/^\[package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
+    VERSION=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
     [[ -z $TAG || $TAG == "v$VERSION" ]] || die "the tag is $TAG, but Cargo.toml has version $VERSION: change that, or tag v$VERSION"
     clean_up_at_exit
     require_tools

@@ -5,7 +5,7 @@
 #
 #   --seeds COUNT  how many seeds to run, each of which has 200 trials (default: 4000, or 20 for each mutation)
 #   --first SEED   the first seed (default: 0)
-#   --mutations    break each rule of src/mutation.rs in turn, and show which ones the search catches. RINGKV_MUTATION=Name picks one.
+#   --mutations    break each rule of crates/base/src/mutation.rs in turn, and show which ones the search catches. RINGKV_MUTATION=Name picks one.
 #
 # If a seed fails, prints the steps of its trial and the command that replays it, and exits with an error.
 set -euo pipefail

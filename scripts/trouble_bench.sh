@@ -24,7 +24,7 @@ read_options --size=SIZE --nodes=NODES --trials=TRIALS --types=TYPES --faults=FA
 require_number --nodes "$NODES" 3 9
 prepare_to_measure
 require_cargo
-# Cargo would build the library again for an example, with the features that the tests need.
+# Cargo would first build the dependencies of the other generators, and the proxy needs none.
 env -C "$ROOT" rustc --edition 2024 -O -o "$TEMP/delay_proxy" bench/generators/delay_proxy.rs
 run_interruptible python3 "$ROOT/bench/drivers/trouble_bench.py" --directory "$TEMP" --proxy "$TEMP/delay_proxy" --size "$SIZE" \
     --nodes "$NODES" ${TRIALS:+--trials "$TRIALS"} ${TYPES:+--types "$TYPES"} ${FAULTS:+--faults "$FAULTS"}

@@ -20,72 +20,32 @@
 //! binary, tests and benchmarks, and any release may change or remove them.
 //! This documentation leaves their modules out, unless it is built with `RUSTDOCFLAGS='--cfg internal_docs'`.
 
-pub mod codec;
-pub mod command;
-pub mod config;
-pub mod ring;
-pub mod version;
-pub use util::glob;
-
-mod activity;
-mod binary;
-mod health;
-mod search;
-mod sentinel;
-mod timeouts;
-mod util;
-
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod cli;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod clock;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod coordinator;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod database;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod disk;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod flush;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod handler;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod hash_tags;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod http;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod ledger;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod log;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod mutation;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod node;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod peer;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod pubsub;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod rdb;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod record;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod replica;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod script;
+mod sentinel;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod server;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod session;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod store;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod time;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod tls;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod topology;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod value;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub use util::{fsync, task, vec_map};
+
+#[doc(inline)]
+pub use ringkv_base::{codec, config, ring, util::glob, version};
+
+/// The table of commands, and the integers in their arguments.
+pub mod command {
+    #[doc(hidden)]
+    pub use ringkv_command::*;
+    #[doc(inline)]
+    pub use ringkv_command::{catalog, integer};
+}
+
+#[doc(hidden)]
+pub use {
+    ringkv_base::util::{fsync, task, vec_map},
+    ringkv_base::{
+        clock, database, flush, hash_tags, ledger, mutation, pubsub, rdb, record, time, tls, topology, value,
+    },
+    ringkv_cli as cli,
+    ringkv_cluster::{coordinator, disk, handler, node, replica},
+    ringkv_lua as script, ringkv_peer as peer, ringkv_store as store,
+};

@@ -80,20 +80,17 @@ ANTI_ENTROPY_MS = 3_600_000
 START_TRIES = 5
 
 # The functions of periodic work, which is not counted, as a slower machine does more of it per operation.
-BACKGROUND = tuple(
-    f"ringkv::{task}"
-    for task in (
-        "coordinator::ledger::floors::run",
-        "node::janitor::run",
-        "node::pace::probe::run",
-        "node::repair::anti_entropy::run",
-        "replica::hints::delivery::run",
-        "node::repair::catch_up::run",
-        "server::accept::close_idle",
-        "server::rates::sample",
-    )
+BACKGROUND = (
+    "ringkv_cluster::coordinator::ledger::floors::run",
+    "ringkv_cluster::node::janitor::run",
+    "ringkv_cluster::node::pace::probe::run",
+    "ringkv_cluster::node::repair::anti_entropy::run",
+    "ringkv_cluster::replica::hints::delivery::run",
+    "ringkv_cluster::node::repair::catch_up::run",
+    "ringkv::server::accept::close_idle",
+    "ringkv::server::rates::sample",
 )
-DECODER = "ringkv::codec::request_decoder::RequestDecoder::decode_up_to"
+DECODER = "ringkv_base::codec::request_decoder::RequestDecoder::decode_up_to"
 UPDATE_NAMES = ("incr", "hset", "exec", "script", "series", "group")
 # The profile of each measure, and the function whose instructions count (`None`: the whole profile).
 SOURCES = {

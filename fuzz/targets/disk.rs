@@ -1,4 +1,4 @@
-//! The target of `src/disk.rs`.
+//! The target of `crates/cluster/src/disk.rs`.
 
 #![no_main]
 

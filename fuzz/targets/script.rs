@@ -1,4 +1,4 @@
-//! The target of `src/script.rs`.
+//! The target of `crates/lua/src.rs`.
 
 #![no_main]
 

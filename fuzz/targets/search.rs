@@ -1,4 +1,4 @@
-//! The target of `src/search.rs`.
+//! The target of `crates/search/src.rs`.
 
 #![no_main]
 

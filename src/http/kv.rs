@@ -4,12 +4,12 @@ use std::num::NonZeroU64;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::StatusCode;
+use ringkv_base::codec::ReplyFrame;
+use ringkv_base::util::byte_order_mark;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::response::HttpError;
-use crate::codec::ReplyFrame;
-use crate::util::byte_order_mark;
 
 /// The longest time to live, a thousand years.
 const TTL_MS_MAX: u64 = 1000 * 365 * 24 * 3600 * 1000;

@@ -5,6 +5,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use ringkv_base::codec::{DecodeLimits, ProtocolError, ReplyDecoder, ReplyFrame, reply};
+use ringkv_base::util::task;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;
@@ -13,9 +15,7 @@ use tokio_util::codec::Decoder;
 
 use super::response::HttpError;
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service};
-use crate::codec::{DecodeLimits, ProtocolError, ReplyDecoder, ReplyFrame, reply};
 use crate::session;
-use crate::util::task;
 
 /// The client's end of a session, which ends when this is dropped.
 pub(super) struct LocalClient {

@@ -25,16 +25,15 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ringkv_base::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX};
+use ringkv_base::util::task;
+use ringkv_command::{KillToken, Server};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-
-use crate::command::{KillToken, Server};
-use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX};
-use crate::util::task;
 
 /// The bytes after which a request whose headers have not ended is refused.
 const HEAD_BYTES_MAX: usize = 32 << 10;

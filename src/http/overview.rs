@@ -7,24 +7,23 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::activity::View;
+use ringkv_base::activity::report::{ACTIVITY, HISTORY, Point, Report, decode};
+use ringkv_base::health::Survey;
+use ringkv_base::health::loading::is_loading;
+use ringkv_base::health::node_report::{NodeReport, NodeState};
+use ringkv_base::health::settings::VALUE_PREFIX;
+use ringkv_base::health::verdict::{Assessment, Row, assess};
+use ringkv_base::util::task;
+use ringkv_base::util::vec_map::VecMap;
+use ringkv_cluster::node::membership::Proposer;
+use ringkv_cluster::replica::{FanOut, Patience};
+use ringkv_command::Server;
+use ringkv_command::catalog::table;
+use ringkv_peer::{PeerMessage, PeerReply, ServerRequest};
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-
-use crate::activity::View;
-use crate::activity::report::{ACTIVITY, HISTORY, Point, Report, decode};
-use crate::command::Server;
-use crate::command::catalog::table;
-use crate::health::Survey;
-use crate::health::loading::is_loading;
-use crate::health::node_report::{NodeReport, NodeState};
-use crate::health::settings::VALUE_PREFIX;
-use crate::health::verdict::{Assessment, Row, assess};
-use crate::node::membership::Proposer;
-use crate::peer::{PeerMessage, PeerReply, ServerRequest};
-use crate::replica::{FanOut, Patience};
-use crate::util::task;
-use crate::util::vec_map::VecMap;
 
 use super::Service;
 use super::info::Fields;

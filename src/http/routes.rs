@@ -4,6 +4,9 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper::header::{ALLOW, AUTHORIZATION, HeaderValue};
 use hyper::{HeaderMap, Request, StatusCode};
+use ringkv_base::config::TlsAuthClients;
+use ringkv_base::util::url::percent_decode;
+use ringkv_command::{Server, is_restored, not_preferred_reason, not_ready_reason};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
@@ -12,9 +15,6 @@ use super::kv::{KeyRequest, Operation};
 use super::local_client::LocalClient;
 use super::response::{HttpError, Response, with_body, with_json};
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service, guards, metrics, overview};
-use crate::command::{Server, is_restored, not_preferred_reason, not_ready_reason};
-use crate::config::TlsAuthClients;
-use crate::util::url::percent_decode;
 
 /// Up to this size a body that is too large is still received, because many clients read no response before they have
 /// sent everything.

@@ -6,9 +6,8 @@
 
 use std::cmp::Reverse;
 
+use ringkv_base::ring::NodeNumber;
 use serde::{Deserialize, Serialize};
-
-use crate::ring::NodeNumber;
 
 /// A node that was made the master.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use ringkv_base::codec::{DecodeLimits, RequestDecoder, reply};
+use ringkv_base::config::SECRET_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -18,8 +20,6 @@ use super::guards::Guards;
 use super::monitor::Monitor;
 use super::session::Session;
 use super::view::Endpoint;
-use crate::codec::{DecodeLimits, RequestDecoder, reply};
-use crate::config::SECRET_BYTES_MAX;
 use crate::session::ignore_disconnect;
 
 /// The longest request: a password, or all channels of Redis Sentinel, with ample room.

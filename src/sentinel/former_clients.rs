@@ -5,8 +5,9 @@
 
 use std::net::IpAddr;
 
+use ringkv_base::ring::{NodeNumber, Slot};
+
 use super::names::{Name, spread_rank};
-use crate::ring::{NodeNumber, Slot};
 
 /// What is known of a client.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 //! Clients send a Sentinel no password unless they are told to. So the password of the data port does not apply here, but
 //! it ends protected mode here, too: such a node is meant for other machines.
 
-use crate::command::{RuntimeConfig, Server};
+use ringkv_command::{RuntimeConfig, Server};
 
 const PROTECTED_MODE: &str = "DENIED Redis is running in protected mode because protected mode is enabled and no password \
     is set. In this mode connections are only accepted from the loopback interface. To serve other machines, give this node \
@@ -79,9 +79,10 @@ impl Guards {
 
 #[cfg(test)]
 mod tests {
+    use ringkv_base::config::ClusterConfig;
+
     use super::DataAccess::{Closed, Open, Password};
     use super::*;
-    use crate::config::ClusterConfig;
 
     #[test]
     fn a_data_port_is_open_only_if_its_default_user_may_do_everything() {

@@ -9,6 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::topology::{Member, Role};
+use ringkv_base::util::vec_map::VecMap;
+use ringkv_base::version::Incarnation;
+use ringkv_command::{Client, ReportExchange, Server, not_ready_reason};
+use ringkv_peer::{PeerReply, PeerResponse};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -18,12 +24,6 @@ use super::former_clients::{ClientUse, LostNames};
 use super::names::{Name, Views};
 use super::report::{PeerReports, Report};
 use super::view::{OtherSentinel, View};
-use crate::command::{Client, ReportExchange, Server, not_ready_reason};
-use crate::peer::{PeerReply, PeerResponse};
-use crate::ring::{NodeNumber, Slot};
-use crate::topology::{Member, Role};
-use crate::util::vec_map::VecMap;
-use crate::version::Incarnation;
 
 /// How often in each `request_timeout` the peers are asked for their reports.
 const POLLS_PER_TIMEOUT: u32 = 4;

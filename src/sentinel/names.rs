@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ringkv_base::hash_tags::TAG_BYTES_MAX;
+use ringkv_base::ring::{NodeNumber, ScanPosition};
+
 use super::view::{Endpoint, Event, View};
-use crate::hash_tags::TAG_BYTES_MAX;
-use crate::ring::{NodeNumber, ScanPosition};
 
 const SPREAD: &str = "spread";
 /// The spelling of a tag for libraries that put the name into a URL.

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use ringkv_base::codec::{Protocol, reply};
+use ringkv_base::ring::NodeNumber;
+use ringkv_command::{REDIS_VERSION, Server};
+use ringkv_peer::LinkStatus;
+
 use super::view::{Address, Endpoint, OtherSentinel, QUORUM, View};
-use crate::codec::{Protocol, reply};
-use crate::command::{REDIS_VERSION, Server};
-use crate::peer::LinkStatus;
-use crate::ring::NodeNumber;
 
 /// The names and values that describe a master or a Sentinel.
 pub(super) struct Fields(Vec<(&'static str, String)>);

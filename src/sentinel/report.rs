@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::util::vec_map::VecMap;
+use ringkv_peer::{PeerMessage, ServerRequest};
 use serde::{Deserialize, Serialize};
 
 use super::choice::Opinion;
-use crate::peer::{PeerMessage, ServerRequest};
-use crate::ring::NodeNumber;
-use crate::util::vec_map::VecMap;
 
 /// One node's report. Fields that later releases add are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

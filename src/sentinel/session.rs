@@ -3,15 +3,16 @@
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
+use ringkv_base::codec::{Protocol, reply};
+use ringkv_command::errors::CommandError;
+use ringkv_command::{REDIS_VERSION, hex_node_id, parse_protocol, printable, write_pong};
+
 use super::guards::{Guards, Origin};
 use super::monitor::Monitor;
 use super::names::{Name, Views};
 use super::replies::{self, Fields};
 use super::subscriptions::{Kind, Subscriptions};
 use super::view::{Address, Endpoint, View};
-use crate::codec::{Protocol, reply};
-use crate::command::errors::CommandError;
-use crate::command::{REDIS_VERSION, hex_node_id, parse_protocol, printable, write_pong};
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 const NO_MASTER: &str = "MASTERDOWN this node knows of no node that is ready; ask another Sentinel";

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use ringkv_base::codec::{Protocol, reply};
+use ringkv_base::util::glob::{Case, matches};
+use ringkv_command::errors::CommandError;
+
 use super::view::Event;
-use crate::codec::{Protocol, reply};
-use crate::command::errors::CommandError;
-use crate::util::glob::{Case, matches};
 
 /// How many channels, and how many patterns, a connection may have. Redis Sentinel has about 50 channels.
 const NAMES_MAX: usize = 128;

@@ -7,9 +7,9 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crate::command::{hex_node_id, is_wildcard, split_address};
-use crate::ring::NodeNumber;
-use crate::topology::Member;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::topology::Member;
+use ringkv_command::{hex_node_id, is_wildcard, split_address};
 
 /// How many Sentinels have to agree that the master is down. Any node decides that alone.
 pub(super) const QUORUM: usize = 1;
@@ -131,8 +131,9 @@ impl fmt::Display for Address {
 
 #[cfg(test)]
 mod tests {
+    use ringkv_base::config::NodeConfig;
+
     use super::*;
-    use crate::config::NodeConfig;
 
     fn member(number: u16, addr: &str) -> Member {
         let node = NodeConfig { id: format!("n{number}").as_str().into(), addr: addr.to_owned(), announce: None };

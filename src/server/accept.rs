@@ -13,6 +13,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::util::task;
+use ringkv_command::{KillToken, RuntimeConfig, Server, Statistics};
 use rustix::io::Errno;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
@@ -20,9 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 use tokio_util::task::TaskTracker;
 
-use crate::command::{KillToken, RuntimeConfig, Server, Statistics};
 use crate::session::{self, Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
-use crate::util::task;
 
 use incident::Incident;
 use peer_candidates::{NewConnection, PeerCandidates};

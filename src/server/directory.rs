@@ -3,17 +3,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ringkv_base::config::{ClusterConfig, DiskConfig, ServerConfig};
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::topology::TopologyFile;
+use ringkv_base::util::fsync::SmallFiles;
+use ringkv_cluster::disk::{Directory, LockedDirectory, OpenError, Writer};
+use ringkv_cluster::node::Node;
+use ringkv_cluster::replica::Replica;
+use ringkv_command::storage_settings;
 use tokio::time::Instant;
 
 use super::error::ServeError;
-use crate::command::storage_settings;
-use crate::config::{ClusterConfig, DiskConfig, ServerConfig};
-use crate::disk::{Directory, LockedDirectory, OpenError, Writer};
-use crate::node::Node;
-use crate::replica::Replica;
-use crate::ring::NodeNumber;
-use crate::topology::TopologyFile;
-use crate::util::fsync::SmallFiles;
 
 /// A directory that no other node uses meanwhile.
 pub struct NodeDirectory {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::Server;
-use crate::util::task;
+use ringkv_base::util::task;
+use ringkv_command::Server;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use crate::command::{SettingsFileError, TableFileError, UsersError};
-use crate::disk::OpenError;
-use crate::node::SecretFileError;
-use crate::peer::HandshakeError;
-use crate::tls::TlsError;
+use ringkv_base::tls::TlsError;
+use ringkv_cluster::disk::OpenError;
+use ringkv_cluster::node::SecretFileError;
+use ringkv_command::{SettingsFileError, TableFileError, UsersError};
+use ringkv_peer::HandshakeError;
 
 /// Why the node could not start or had to stop.
 #[derive(Debug, thiserror::Error)]

@@ -5,31 +5,31 @@
 
 use std::sync::{Arc, Weak};
 
+use ringkv_base::config::{ClusterConfig, Secret};
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::time::WallClock;
+use ringkv_base::topology::TopologyFile;
+use ringkv_base::util::fsync::SmallFiles;
+use ringkv_base::util::task;
+use ringkv_cluster::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
+use ringkv_cluster::disk::Writer;
+use ringkv_cluster::node::history::cluster_id;
+use ringkv_cluster::node::repair::LeftIntents;
+use ringkv_cluster::node::{Node, janitor, membership, pace, run_cooling};
+use ringkv_cluster::replica::{FastPaths, Replica};
+use ringkv_command::{
+    ClusterPolicy, Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, evict_clients,
+    expire_captures, follow_rules, load_indexes, load_settings, maintain_indexes, replicate_functions,
+    replicate_settings, replicate_users, start_notifications, track_remote_keys, wake_clients,
+};
+use ringkv_peer::{LinkOptions, MemorySocket, NodeCommunicator, Release};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::accept;
 use super::directory::{NodeDirectory, restore};
 use super::error::ServeError;
-use crate::command::{
-    ClusterPolicy, Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, evict_clients,
-    expire_captures, follow_rules, load_indexes, load_settings, maintain_indexes, replicate_functions,
-    replicate_settings, replicate_users, start_notifications, track_remote_keys, wake_clients,
-};
-use crate::config::{ClusterConfig, Secret};
-use crate::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
-use crate::disk::Writer;
-use crate::node::history::cluster_id;
-use crate::node::repair::LeftIntents;
-use crate::node::{Node, janitor, membership, pace, run_cooling};
-use crate::peer::{LinkOptions, MemorySocket, NodeCommunicator, Release};
-use crate::replica::{FastPaths, Replica};
-use crate::ring::NodeNumber;
 use crate::session;
-use crate::time::WallClock;
-use crate::topology::TopologyFile;
-use crate::util::fsync::SmallFiles;
-use crate::util::task;
 
 /// What an [`Instance`] is made of, beside its communicator.
 pub struct InstanceOptions {

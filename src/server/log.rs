@@ -12,15 +12,15 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::panic::{self, PanicHookInfo};
 
+use ringkv_base::config::{LogLevel, is_foreign_log_filter};
+use ringkv_base::util::exit::flush_log_by;
+use ringkv_command::on_log_level;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::ServeError;
-use crate::command::on_log_level;
-use crate::config::{LogLevel, is_foreign_log_filter};
-use crate::util::exit::flush_log_by;
 
 use output::Output;
 

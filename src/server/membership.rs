@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_command::Server;
 use tokio::time::{Instant, sleep};
-
-use crate::command::Server;
 
 /// For how many seconds a node that keeps no slots any more goes on serving its clients, unless `--drain` says otherwise.
 const DRAIN_SECONDS: u32 = 10;

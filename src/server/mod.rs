@@ -21,22 +21,22 @@ mod workers;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ringkv_base::config::ServerConfig;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::time::WallClock;
+use ringkv_base::tls::Tls;
+use ringkv_base::util::task;
+use ringkv_cli::ServeOptions;
+use ringkv_cluster::disk::warn_of_redis_files;
+use ringkv_cluster::node::addresses::announce::Announcer;
+use ringkv_cluster::node::{DiskThread, Node};
+use ringkv_cluster::replica::FastPaths;
+use ringkv_command::{KillToken, Server, ServerOptions};
+use ringkv_peer::{LinkOptions, LocalNode, Release, RespCommunicator, check_members};
 use tokio::net::TcpListener;
 
-use crate::cli::ServeOptions;
-use crate::command::{KillToken, Server, ServerOptions};
-use crate::config::ServerConfig;
-use crate::disk::warn_of_redis_files;
 use crate::http;
-use crate::node::addresses::announce::Announcer;
-use crate::node::{DiskThread, Node};
-use crate::peer::{LinkOptions, LocalNode, Release, RespCommunicator, check_members};
-use crate::replica::FastPaths;
-use crate::ring::NodeNumber;
 use crate::sentinel::Monitor;
-use crate::time::WallClock;
-use crate::tls::Tls;
-use crate::util::task;
 
 use accept::{Listeners, SentinelPort};
 pub use directory::NodeDirectory;

@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
+use ringkv_base::config::{NodeConfig, ServerConfig, check_announced};
+use ringkv_base::topology::AddressFile;
+use ringkv_cli::network::{host_toward, local_ip};
+use ringkv_cluster::node::Node;
+use ringkv_cluster::node::addresses::OwnAddress;
+
 use super::ServeError;
-use crate::cli::network::{host_toward, local_ip};
-use crate::config::{NodeConfig, ServerConfig, check_announced};
-use crate::node::Node;
-use crate::node::addresses::OwnAddress;
-use crate::topology::AddressFile;
 
 /// Tells the node, which listens on `bound`, where it is and what its directory knows of addresses.
 pub(super) fn start(

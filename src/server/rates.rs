@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use ringkv_cluster::node::memory_limit_of_machine;
+use ringkv_command::{OpsPerSecond, Server, advance_activity};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::workers::Workers;
-use crate::command::{OpsPerSecond, Server, advance_activity};
-use crate::node::memory_limit_of_machine;
 
 /// The limit of a container can change while it runs. It is read again after so many measurements.
 const TICKS_PER_LIMIT: u32 = 50;

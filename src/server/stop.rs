@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ringkv_command::ClientInfo;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use super::Instance;
-use crate::command::ClientInfo;
 use crate::sentinel::Monitor;
 
 /// How long a step may take that waits for running commands or tasks.

@@ -9,8 +9,8 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use crate::command::{Server, not_ready_reason};
-use crate::config::Supervised;
+use ringkv_base::config::Supervised;
+use ringkv_command::{Server, not_ready_reason};
 
 /// How often the status is sent, which also resets the watchdog.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);

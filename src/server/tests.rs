@@ -1,10 +1,10 @@
 //! Tests of a whole node in one process: what it keeps of clients, however their sessions end.
 
+use ringkv_base::config::{ClusterConfig, ServerConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::config::{ClusterConfig, ServerConfig};
 use crate::session::{self, Admission};
 
 /// One node on a free port.

@@ -8,13 +8,13 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use ringkv_base::util::threads::{Thread, Threads};
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::rebalance::{Load, Migration, Rebalancer, sharing_threads};
 use crate::session::{IncomingSessions, Worker, note_idle};
-use crate::util::threads::{Thread, Threads};
 
 /// For tests: with this variable, any work counts as a full load, so that a small machine uses all its `worker_threads`.
 const ALL_THREADS_VARIABLE: &str = "RINGKV_TEST_ALL_THREADS";

@@ -1,8 +1,8 @@
 //! Connection admission and request size limits.
 
-use crate::codec::DecodeLimits;
-use crate::command::{Server, SessionState};
-use crate::config::{NAME_BYTES_MAX, NODES_MAX, SECRET_BYTES_MAX};
+use ringkv_base::codec::DecodeLimits;
+use ringkv_base::config::{NAME_BYTES_MAX, NODES_MAX, SECRET_BYTES_MAX};
+use ringkv_command::{Server, SessionState};
 
 use super::buffers::READ_BYTES_MAX;
 
@@ -67,16 +67,16 @@ fn preauth_limits() -> DecodeLimits {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use ringkv_base::codec::RequestDecoder;
+    use ringkv_base::config::{ClusterConfig, HINT_TTL_MS, MAX_CLOCK_DRIFT_MS, NodeConfig, REQUEST_TIMEOUT_MS, Secret};
+    use ringkv_base::ring::{NodeId, NodeNumber};
+    use ringkv_base::time::WallClock;
+    use ringkv_cluster::node::Node;
+    use ringkv_cluster::replica::Replica;
+    use ringkv_peer::LocalNode;
     use tokio_util::codec::Decoder;
 
     use super::*;
-    use crate::codec::RequestDecoder;
-    use crate::config::{ClusterConfig, HINT_TTL_MS, MAX_CLOCK_DRIFT_MS, NodeConfig, REQUEST_TIMEOUT_MS, Secret};
-    use crate::node::Node;
-    use crate::peer::LocalNode;
-    use crate::replica::Replica;
-    use crate::ring::{NodeId, NodeNumber};
-    use crate::time::WallClock;
 
     /// The `RHELLO` of the first node in the largest cluster, with all names and numbers as long as they may be.
     fn longest_hello() -> BytesMut {

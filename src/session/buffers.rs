@@ -4,8 +4,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-
-use crate::codec::{LARGE_BULK_BYTES, Requests};
+use ringkv_base::codec::{LARGE_BULK_BYTES, Requests};
 
 /// The initial size of a session's input buffer.
 const INPUT_BYTES: usize = 64 << 10;

@@ -10,9 +10,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use ringkv_command::{ClientCharge, KillToken, RuntimeConfig};
 use tokio::time::{Instant, timeout};
-
-use crate::command::{ClientCharge, KillToken, RuntimeConfig};
 
 use super::buffers::{self, READ_BYTES_MAX};
 use super::disconnect::ignore_disconnect;
@@ -72,7 +71,7 @@ impl Connection {
     pub(super) fn reregister(&mut self) {
         self.kill_waker_registered = false;
         if let Some(socket) = self.transport.socket_mut() {
-            crate::util::threads::watch_here(socket);
+            ringkv_base::util::threads::watch_here(socket);
         }
     }
 

@@ -7,12 +7,11 @@ use std::collections::VecDeque;
 use std::io;
 use std::task::{Context, Poll};
 
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::util::phases::{Phase, PhaseTimer};
+use ringkv_command::LargeValue;
+use ringkv_peer::ReplyHold;
 use tokio::time::Instant;
-
-use crate::command::LargeValue;
-use crate::mutation::{Mutation, is_on};
-use crate::peer::ReplyHold;
-use crate::util::phases::{Phase, PhaseTimer};
 
 /// A session serves nothing more while it holds so many bytes. The disk's backlog does not bound them, since reads add nothing to it.
 pub(super) const HELD_BYTES_MAX: usize = 8 << 20;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use ringkv_base::ring::NodeNumber;
+use ringkv_command::{KillToken, Server};
+use ringkv_peer::{MemorySocket, PeerRequest};
+
 use super::{Admission, Session, Transport};
-use crate::command::{KillToken, Server};
-use crate::peer::{MemorySocket, PeerRequest};
-use crate::ring::NodeNumber;
 
 /// What CLIENT LIST shows for both ends.
 const ADDRESS: &str = "in-memory:0";

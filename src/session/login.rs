@@ -1,9 +1,10 @@
 //! Brings a session's user up to date between its batches.
 
+use ringkv_command::{KillToken, confirm_peer};
+use ringkv_peer::HELLO_COMMAND;
+
 use super::Session;
 use super::admission::{decode_limits, is_unauthenticated};
-use crate::command::{KillToken, confirm_peer};
-use crate::peer::HELLO_COMMAND;
 
 impl Session {
     /// Takes over changes of the users. False if the connection has to be closed.

@@ -1,13 +1,13 @@
 //! Decodes requests ahead, so that the store can prefetch what many of them need at once.
 
 use bytes::BytesMut;
+use ringkv_base::codec::{DecodeLimits, ProtocolError, Request, RequestDecoder, Requests};
+use ringkv_base::database;
+use ringkv_base::ring::Slot;
+use ringkv_command::LONG_RUN;
+use ringkv_store::{LocalKvStore, PREFETCH_KEYS_MAX};
 
 use super::buffers;
-use crate::codec::{DecodeLimits, ProtocolError, Request, RequestDecoder, Requests};
-use crate::command::LONG_RUN;
-use crate::database;
-use crate::ring::Slot;
-use crate::store::{LocalKvStore, PREFETCH_KEYS_MAX};
 
 /// Requests that are decoded at a time, and answered together unless that takes long: some hundred microseconds of
 /// work.

@@ -31,22 +31,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::codec::{ProtocolError, Request, reply};
+use ringkv_base::config::QuorumErrors;
+use ringkv_base::time::UnixMs;
+use ringkv_base::util::job::NO_ROOM;
+use ringkv_base::util::phases::PhaseTimer;
+use ringkv_cluster::coordinator::SpeculativeRetry;
+use ringkv_command::Purpose;
+use ringkv_command::{
+    BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
+    RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
+};
+use ringkv_peer::HELLO_COMMAND;
 use smallvec::SmallVec;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
-
-use crate::codec::{ProtocolError, Request, reply};
-use crate::command::Purpose;
-use crate::command::{
-    self, BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
-    RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
-};
-use crate::config::QuorumErrors;
-use crate::coordinator::SpeculativeRetry;
-use crate::peer::HELLO_COMMAND;
-use crate::time::UnixMs;
-use crate::util::job::NO_ROOM;
-use crate::util::phases::PhaseTimer;
 
 use admission::{decode_limits, is_unauthenticated};
 use buffers::READ_BYTES_MAX;
@@ -103,8 +102,8 @@ struct Session {
 /// Also runs if the session panics: the client gets no more messages and MONITOR output, and its place is free.
 impl Drop for Session {
     fn drop(&mut self) {
-        command::stop_monitoring(&self.server, &self.client, &mut self.state);
-        command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
+        ringkv_command::stop_monitoring(&self.server, &self.client, &mut self.state);
+        ringkv_command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
         if let Some(peer) = self.state.peer {
             self.server.replica.note_disconnection(peer);
             self.server.coordinator.claims.end_all_of(peer);
@@ -484,7 +483,7 @@ impl Session {
         tracing::debug!(client = self.client.id, address = %self.client.address, "closing for lack of a quorum");
         self.batch.truncate(error_at);
         // The error may be an element of a long MGET, and a message must not take its place.
-        command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
+        ringkv_command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
         true
     }
 
@@ -532,7 +531,7 @@ impl Session {
     }
 
     /// Dispatches commands until none is left or the batch has to end. This is the hottest loop of all, so it is
-    /// compiled separately from the state machine around it, with [`command::dispatch`] inlined.
+    /// compiled separately from the state machine around it, with [`ringkv_command::dispatch`] inlined.
     #[inline(never)]
     fn dispatch_batch(&mut self, now: UnixMs) -> BatchEnd {
         self.state.begin_batch(|| self.requests.may_contain_prefix());
@@ -546,7 +545,7 @@ impl Session {
             let Some((request, slot)) = self.requests.current() else { break self.end_of_batch() };
             if self.batch.is_full()
                 && !self.batch.may_join(&request)
-                && !command::may_follow_blocking(&self.batch, &self.state, &request)
+                && !ringkv_command::may_follow_blocking(&self.batch, &self.state, &request)
             {
                 break BatchEnd::Continue;
             }
@@ -565,7 +564,7 @@ impl Session {
             }
             let (server, client, state) = (&*self.server, &self.client, &mut self.state);
             let identity = (state.peer, state.authenticated);
-            let flow = command::dispatch(
+            let flow = ringkv_command::dispatch(
                 server,
                 client,
                 state,

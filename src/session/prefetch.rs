@@ -10,21 +10,20 @@
 //! write with other replicas leaves together with those of other clients ([`ConsistentHashingKvStore::submit`]). It
 //! does not pay off while another session has long batches, all of which a request would wait for.
 //!
-//! [`LocalKvStore::prefetch`]: crate::store::LocalKvStore::prefetch
+//! [`LocalKvStore::prefetch`]: ringkv_store::LocalKvStore::prefetch
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::mem;
 use std::task::Poll;
 
+use ringkv_base::time::UnixMs;
+use ringkv_base::topology::Quorum;
+use ringkv_cluster::coordinator::{ConsistentHashingKvStore, Cost, Operation, StrictReads, pass_throttle};
+use ringkv_command::catalog::spec::Flags;
+use ringkv_store::PrefetchedKey;
 use smallvec::smallvec;
 use tokio::time::Instant;
-
-use crate::command::catalog::spec::Flags;
-use crate::coordinator::{ConsistentHashingKvStore, Cost, Operation, StrictReads, pass_throttle};
-use crate::store::PrefetchedKey;
-use crate::time::UnixMs;
-use crate::topology::Quorum;
 
 use super::Session;
 use super::lookahead::first_argument;

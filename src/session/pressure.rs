@@ -1,6 +1,6 @@
 //! What a session does while the memory of its node is short.
 
-use crate::command::{Client, Pressure, RequestBatch, Server, SessionState};
+use ringkv_command::{Client, Pressure, RequestBatch, Server, SessionState};
 
 /// A longer request, or queue of a transaction, takes turns with others while memory is short, and is refused if it does not fit.
 const LONG_INPUT_BYTES: usize = 128 << 10;

@@ -12,6 +12,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringkv_base::codec::Protocol;
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::pubsub::{Meter, OutputLimitExceeded};
+use ringkv_command::Purpose;
+use ringkv_command::{KillToken, Server, Statistics, Subscriber};
 use tokio::time::Instant;
 
 use super::connection::Received;
@@ -19,11 +24,6 @@ use super::disconnect::ignore_disconnect;
 use super::durability::disk_failure;
 use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
-use crate::codec::Protocol;
-use crate::command::Purpose;
-use crate::command::{self, KillToken, Server, Statistics, Subscriber};
-use crate::mutation::{Mutation, is_on};
-use crate::pubsub::{Meter, OutputLimitExceeded};
 
 impl Session {
     /// Whether the client may get something without a request. In RESP3, others may redirect their invalidations to it.
@@ -35,9 +35,9 @@ impl Session {
     /// for its own write before it acts on the reply.
     pub(super) async fn append_pushes(&mut self) -> io::Result<()> {
         let reply_bytes = self.batch.out.len();
-        command::settle_own_writes(&self.server, &self.client, &mut self.batch);
+        ringkv_command::settle_own_writes(&self.server, &self.client, &mut self.batch);
         if self.resume_at.is_none_or(|argument| argument == 0) {
-            command::append_messages(&self.client, &self.state, &mut self.batch).await;
+            ringkv_command::append_messages(&self.client, &self.state, &mut self.batch).await;
         }
         if self.batch.out.len() > reply_bytes {
             wait_for_disk(&self.server).await?;

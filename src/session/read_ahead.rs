@@ -8,12 +8,12 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, BytesMut};
+use ringkv_base::config::QUERY_BUFFER_BYTES_MIN;
+use ringkv_command::Purpose;
+use ringkv_command::{Client, ClientCharge, Server, SessionState, Statistics};
 
 use super::admission::is_unauthenticated;
 use super::buffers::READ_BYTES_MAX;
-use crate::command::Purpose;
-use crate::command::{Client, ClientCharge, Server, SessionState, Statistics};
-use crate::config::QUERY_BUFFER_BYTES_MIN;
 
 /// Bytes in the order of their arrival, in pieces that are freed one by one.
 #[derive(Default)]

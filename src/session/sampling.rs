@@ -1,12 +1,13 @@
 //! Counts the commands of a client, and names the keys and the client of those that are sampled or have failed.
 
+use ringkv_base::activity::{KEYS_MAX, text};
+use ringkv_base::database::Database;
+use ringkv_command::catalog::spec::CommandSpec;
+use ringkv_command::catalog::table;
+use ringkv_command::{Client, Server};
+
 use super::Session;
 use super::lookahead::Lookahead;
-use crate::activity::{KEYS_MAX, text};
-use crate::command::catalog::spec::CommandSpec;
-use crate::command::catalog::table;
-use crate::command::{Client, Server};
-use crate::database::Database;
 
 /// Counts the requests that were served from the position `first` on.
 #[inline]

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use ringkv_base::config::OutputLimit;
 use tokio::time::Instant;
-
-use crate::config::OutputLimit;
 
 /// How often the limits are checked again, since they may change while a client stalls.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);

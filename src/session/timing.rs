@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use ringkv_base::util::phases::{Phase, PhaseTimer};
+use ringkv_command::catalog::table;
+use ringkv_command::{Client, RequestBatch, Served, Server, SessionState};
 use tokio::time::Instant;
 
 use super::lookahead::Lookahead;
 use super::turns;
-use crate::command::catalog::table;
-use crate::command::{self, Client, RequestBatch, Served, Server, SessionState};
-use crate::util::phases::{Phase, PhaseTimer};
 
 /// Adds the batch to the node's statistics, and to the slow log if it was slow. A command that was alone in its
 /// batch took all the time; the commands of a pipeline share the time that none of them took alone.
@@ -54,7 +54,7 @@ pub(super) fn record_batch(
         {
             let (database, others) = (Some(state.database), commands - 1);
             let served = Served { spec, request, database, others, took, phases };
-            command::log_slow(server, client, state, served);
+            ringkv_command::log_slow(server, client, state, served);
         }
     }
     timer.reset_longest();

@@ -4,15 +4,15 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::tls::{Tls, channel_binding};
+use ringkv_command::{Client, KillToken, Server, Statistics};
+use ringkv_peer::HandshakeResponder;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::connection::{Connection, LINGER};
 use super::transport::Transport;
 use super::{Admission, Session};
-use crate::command::{Client, KillToken, Server, Statistics};
-use crate::peer::HandshakeResponder;
-use crate::tls::{Tls, channel_binding};
 
 /// How long a client may take for its handshake. Meanwhile it counts toward `maxclients`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

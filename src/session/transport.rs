@@ -5,12 +5,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
+use ringkv_base::tls::ServerStream;
+use ringkv_peer::MemorySocket;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
-
-use crate::peer::MemorySocket;
-use crate::tls::ServerStream;
 
 /// The socket of a session.
 pub(super) enum Transport {

@@ -8,11 +8,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::codec::Request;
+use ringkv_peer::HELLO_COMMAND;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-
-use crate::codec::Request;
-use crate::peer::HELLO_COMMAND;
 
 /// Shorter batches are not counted: one of each client that a node allows takes a fraction of the timeout.
 const LONG_BATCH: Duration = Duration::from_micros(25);

@@ -7,23 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringkv_base::codec::reply;
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::time::UnixMs;
+use ringkv_base::topology::Quorum;
+use ringkv_base::util::phases::{self, Phase, PhaseTimer};
+use ringkv_cluster::coordinator::{Cost, Outcomes, pass_throttle};
+use ringkv_command::{
+    BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, Statistics,
+    WaitRequest,
+};
+use ringkv_command::{Purpose, holding};
 use tokio::time::{Instant, sleep};
 
 use super::connection::{Connection, Received};
 use super::durability::{HELD_BYTES_MAX, await_disk};
 use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss, timing};
-use crate::codec::reply;
-use crate::command::{
-    self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, Statistics,
-    WaitRequest,
-};
-use crate::command::{Purpose, holding};
-use crate::coordinator::{Cost, Outcomes, pass_throttle};
-use crate::mutation::{Mutation, is_on};
-use crate::time::UnixMs;
-use crate::topology::Quorum;
-use crate::util::phases::{self, Phase, PhaseTimer};
 
 impl Session {
     /// Runs the operations and updates of the batch, and completes its replies. False if some of its commands were taken back.
@@ -38,7 +38,7 @@ impl Session {
         let (updates_wait, is_open, is_tentative) = (batch.order.waits, batch.order.is_open, batch.order.is_tentative);
         let (operations, (mut updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
         let (began, now) = if !updates.is_empty() && server.clients.blocked.are_any_in_cluster() {
-            Box::pin(command::let_blocked_clients_go_first(server, &updates, batch.is_strict)).await;
+            Box::pin(ringkv_command::let_blocked_clients_go_first(server, &updates, batch.is_strict)).await;
             phases::spent(Phase::Queue);
             (Instant::now(), coordinator.replica.wall.now())
         } else {
@@ -50,7 +50,8 @@ impl Session {
             None => Box::pin(pass_throttle(coordinator, cost)).await,
         };
         let is_strict = batch.is_strict;
-        let messages = if batch.has_messages() { command::messages_with_updates(server, batch, &updates) } else { 0 };
+        let messages =
+            if batch.has_messages() { ringkv_command::messages_with_updates(server, batch, &updates) } else { 0 };
         let chain = if messages > 0 || is_tentative { std::mem::take(&mut updates) } else { Vec::new() };
         let (strict_reads, pending) = match operations.first() {
             Some(first) if is_strict && first.is_read() => (Some(operations), None),
@@ -61,7 +62,7 @@ impl Session {
         speculative_retry.set_start(began);
         let operation_outcomes = async {
             if let Some(reads) = &strict_reads {
-                return Box::pin(command::read_strictly(server, batch, quorum, reads, now)).await;
+                return Box::pin(ringkv_command::read_strictly(server, batch, quorum, reads, now)).await;
             }
             let outcomes = match pending {
                 Some(pending) => pending.wait_with(speculative_retry).await,
@@ -85,18 +86,22 @@ impl Session {
         let (outcomes, mut updated) = match (updates.is_empty(), updates_wait) {
             (true, _) => (operation_outcomes.await, Vec::new()),
             (false, true) => {
-                Box::pin(async { (operation_outcomes.await, command::run_batch(server, updates, is_strict).await) })
-                    .await
+                Box::pin(async {
+                    (operation_outcomes.await, ringkv_command::run_batch(server, updates, is_strict).await)
+                })
+                .await
             }
             (false, false) => {
-                Box::pin(async { tokio::join!(operation_outcomes, command::run_batch(server, updates, is_strict)) })
-                    .await
+                Box::pin(async {
+                    tokio::join!(operation_outcomes, ringkv_command::run_batch(server, updates, is_strict))
+                })
+                .await
             }
         };
         if messages > 0 {
-            updated = Box::pin(command::run_with_messages(server, batch, chain, messages)).await;
+            updated = Box::pin(ringkv_command::run_with_messages(server, batch, chain, messages)).await;
         } else if is_tentative {
-            updated = Box::pin(command::run_chain(server, chain, false)).await;
+            updated = Box::pin(ringkv_command::run_chain(server, chain, false)).await;
         }
         let is_whole = !is_tentative || self.end_tentative(updated.len());
         let Self { server, batch, .. } = self;
@@ -105,7 +110,7 @@ impl Session {
             batch.record_results(coordinator, updated_slots, if is_open { &updated } else { &[] });
         }
         if batch.has_messages() {
-            Box::pin(command::publish_rest(server, batch)).await;
+            Box::pin(ringkv_command::publish_rest(server, batch)).await;
         }
         if batch.has_publishes() {
             Box::pin(batch.count_receivers(coordinator)).await;
@@ -125,8 +130,8 @@ impl Session {
             sleep(server.replica.config.request_timeout()).await;
             until_left(&connection, limits, &client.kill_token).await;
         };
-        command::serve_searches((server, client, state), batch, left).await;
-        command::serve_joined(server, client, state, batch).await;
+        ringkv_command::serve_searches((server, client, state), batch, left).await;
+        ringkv_command::serve_joined(server, client, state, batch).await;
     }
 
     /// Notes what the rules for hash tags mean for the next batch.
@@ -266,7 +271,7 @@ impl Session {
         let (quorum, spec, reply_at) = (self.read_quorum(), self.batch.timer.current(), self.batch.out.len());
         let Self { server, client, state, batch, requests, .. } = self;
         let (request, database) = (requests.current().map(|(request, _)| request), Some(state.database));
-        let key = request.as_ref().and_then(|request| command::first_key(state, (spec, request), database));
+        let key = request.as_ref().and_then(|request| ringkv_command::first_key(state, (spec, request), database));
         let mut phases = PhaseTimer::new(Instant::now(), Some(client.id));
         phases.times.add(Phase::Throttle, queued);
         client.progress.begin_request(phases.began, (spec.id, key.as_deref()));
@@ -278,7 +283,7 @@ impl Session {
         let took = phases.began.elapsed();
         server.metrics.add_deferred(spec.id, took, &batch.out[reply_at..]);
         if let Some(error) = batch.out[reply_at..].strip_prefix(b"-") {
-            batch.timer.pressure.note_error(Some(spec), crate::command::error_code(error));
+            batch.timer.pressure.note_error(Some(spec), ringkv_command::error_code(error));
         }
         let took = took + queued;
         if spec.is_of_applications() {
@@ -286,7 +291,7 @@ impl Session {
         }
         if let Some(request) = request.as_ref().filter(|_| server.metrics.slow_log.is_slow(took)) {
             let served = Served { spec, request, database, others: 0, took, phases: Some(&phases) };
-            command::log_slow(server, client, state, served);
+            ringkv_command::log_slow(server, client, state, served);
         }
         self.requests.advance(&self.server.replica.store);
         Ok(if self.closes_for_quorum_error() { BatchEnd::Close } else { BatchEnd::Continue })
@@ -313,7 +318,8 @@ impl Session {
         );
         let connection = Mutex::new(&mut self.connection);
         let left = || until_left(&connection, limits, killed);
-        let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {
+        let Some(reply) = ringkv_command::serve_blocking(&self.server, &self.client, quorum, command, left).await
+        else {
             return BatchEnd::Close;
         };
         let tagging = &self.server.replica.topology.tagging;
@@ -369,7 +375,7 @@ impl Session {
         };
         tokio::select! {
             biased;
-            () = command::wait(&self.server, request, &mut self.batch) => {
+            () = ringkv_command::wait(&self.server, request, &mut self.batch) => {
                 self.server.metrics.add_deferred(self.batch.timer.current().id, began.elapsed(), &[]);
                 BatchEnd::Continue
             }

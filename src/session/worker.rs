@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use ringkv_base::util::task;
+use ringkv_cluster::coordinator::SpeculativeRetry;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Session;
-use crate::coordinator::SpeculativeRetry;
-use crate::util::task;
 
 thread_local! {
     /// The worker of this thread, if sessions may leave it.

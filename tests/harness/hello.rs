@@ -1,12 +1,12 @@
 //! The handshake with which a test poses as a node.
 
-use ringkv::config::ClusterConfig;
-use ringkv::flush::FlushMarkers;
-use ringkv::peer::{BASE_PROTOCOL, Capabilities, Hello, History, Horizons, Release, SyncState};
-use ringkv::ring::NodeNumber;
-use ringkv::time::WallClock;
-use ringkv::topology::Topology;
-use ringkv::version::Incarnation;
+use ringkv_base::config::ClusterConfig;
+use ringkv_base::flush::FlushMarkers;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::time::WallClock;
+use ringkv_base::topology::Topology;
+use ringkv_base::version::Incarnation;
+use ringkv_peer::{BASE_PROTOCOL, Capabilities, Hello, History, Horizons, Release, SyncState};
 
 /// The `Hello` of a node of `config` that has just started without data.
 pub(crate) fn hello_of(config: &ClusterConfig, node: NodeNumber) -> Hello {

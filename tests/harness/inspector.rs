@@ -1,9 +1,9 @@
 //! What each node holds itself, read as another node would.
 
-use ringkv::config::ClusterConfig;
-use ringkv::peer::{Hello, SyncState};
-use ringkv::ring::NodeNumber;
-use ringkv::version::Incarnation;
+use ringkv_base::config::ClusterConfig;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::version::Incarnation;
+use ringkv_peer::{Hello, SyncState};
 
 use super::{Cluster, RawClient, Reply, command, hello_of};
 

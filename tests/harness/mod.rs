@@ -1,6 +1,7 @@
 //! What the tests of real processes share: nodes that are started and killed, sockets that speak raw RESP, and waiting
 //! with a deadline instead of sleeping.
 
+mod binary;
 mod fake_peer;
 mod hello;
 mod inspector;
@@ -16,6 +17,7 @@ mod raw;
 mod requirement;
 mod wait;
 
+pub(crate) use binary::ringkv_binary;
 pub(crate) use fake_peer::FakePeer;
 pub(crate) use hello::hello_of;
 pub(crate) use inspector::{UnequalKey, unequal_keys};

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use super::ringkv_binary;
 use super::{LinkProxies, Ports, RawClient, TIMEOUT, command, poll};
 
 /// The request timeout of nodes: so long that no node seems to hang on a busy machine. A restarted node also waits this long
@@ -126,7 +127,7 @@ impl Signal {
 
 /// The binary under test, with this limit of open files. The arguments are to be added.
 pub(crate) fn ringkv_command(open_files: Option<usize>) -> Command {
-    let binary = env!("CARGO_BIN_EXE_ringkv");
+    let binary = ringkv_binary();
     let Some(files) = open_files else { return Command::new(binary) };
     let mut shell = Command::new("sh");
     shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files.to_string(), binary]);

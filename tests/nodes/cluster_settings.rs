@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ringkv::config::ClusterConfig;
+use ringkv_base::config::ClusterConfig;
 use tempfile::TempDir;
 
 use crate::harness::members::{run, spawn, wait_until_stable};

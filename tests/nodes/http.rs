@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ringkv::config::HTTP_CONNECTIONS_MAX;
+use ringkv_base::config::HTTP_CONNECTIONS_MAX;
 use serde_json::{Value, json};
 
 use crate::harness::members::{run, spawn};

@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
-use ringkv::codec::Protocol;
-use ringkv::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
+use ringkv_base::codec::Protocol;
+use ringkv_lua::{CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 
 /// Replies to each command with the number of its words.
 struct CountingHost;
 
 impl CommandHost for CountingHost {
     fn call(&mut self, args: &[&[u8]], _: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
-        ringkv::codec::reply::integer(out, args.len().try_into().unwrap());
+        ringkv_base::codec::reply::integer(out, args.len().try_into().unwrap());
         Ok(())
     }
 
@@ -24,7 +24,8 @@ impl CommandHost for CountingHost {
 fn reply(source: &str) -> String {
     let mut out = Vec::new();
     let script = Script { source: source.as_bytes(), keys: &[b"key"], args: &[], random_seed: 0 };
-    let outcome = script::run(&script, Protocol::Resp2, TimeLimit(Duration::from_mins(1)), &mut CountingHost, &mut out);
+    let outcome =
+        ringkv_lua::run(&script, Protocol::Resp2, TimeLimit(Duration::from_mins(1)), &mut CountingHost, &mut out);
     assert_eq!(outcome, ScriptOutcome::Replied, "{source}");
     String::from_utf8_lossy(&out).into_owned()
 }

@@ -4,7 +4,9 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use crate::harness::members::{run, spawn, wait_until_stable};
-use crate::harness::{Cluster, Layout, Ports, Reply, Signal, TIMEOUT, poll, poll_for, ringkv_command, wait_until};
+use crate::harness::{
+    Cluster, Layout, Ports, Reply, Signal, TIMEOUT, poll, poll_for, ringkv_binary, ringkv_command, wait_until,
+};
 
 /// The timeout where every node answers or is down.
 const TIMEOUT_MS: &str = "20000";
@@ -37,7 +39,7 @@ fn status(arguments: &[&str]) -> StatusOutput {
 }
 
 fn status_command(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkv"));
+    let mut command = Command::new(ringkv_binary());
     command.arg("status").args(arguments).stdin(Stdio::null()).env_remove("RINGKV_CONFIG");
     if !arguments.contains(&"--timeout") {
         command.args(["--timeout", TIMEOUT_MS]);

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{assert_none, root, sources};
+use super::{assert_none, source_folders, sources};
 
 const CYCLE_FILES_MAX: usize = 4;
 
-/// The one layer with a longer cycle: its files are the parts of one data structure, under the same locks.
-const EXEMPT: &str = "store";
+/// The one crate with a longer cycle: its files are the parts of one data structure, under the same locks.
+const EXEMPT: &str = "crates/store/src";
 
 /// A module or an item, by its segments below the crate's root.
 type ItemPath = Vec<String>;
@@ -75,12 +75,11 @@ impl Imports {
         }
     }
 
-    /// The groups of modules of one layer that import each other.
+    /// The groups of modules that import each other.
     fn cycles(&self) -> BTreeSet<Vec<String>> {
         let imported = |(module, items): (&ItemPath, &Vec<ItemPath>)| {
             let origins = items.iter().filter_map(|item| self.origin(item));
-            let in_layer = origins.filter(|origin| origin.first() == module.first());
-            (module.join("::"), in_layer.map(|origin| origin.join("::")).collect())
+            (module.join("::"), origins.map(|origin| origin.join("::")).collect())
         };
         let graph: Graph = self.by_module.iter().map(imported).collect();
         let reach: BTreeMap<_, _> = graph.keys().map(|module| (module, reachable(&graph, module))).collect();
@@ -146,17 +145,19 @@ fn absolute(module: &ItemPath, path: &str) -> ItemPath {
 
 #[test]
 fn import_cycles_are_short() {
-    let mut imports = Imports::default();
-    for source in sources("src") {
-        let path = source.path.strip_prefix(root().join("src")).unwrap().with_extension("");
-        let module: ItemPath =
-            path.iter().filter(|name| *name != "mod").map(|name| name.display().to_string()).collect();
-        if !module.iter().any(|name| name.contains("test") || name == "suite") && source.layer() != EXEMPT {
-            imports.add(&module, &source.text);
+    let mut offenders = Vec::new();
+    for folder in source_folders().iter().filter(|folder| *folder != EXEMPT) {
+        let mut imports = Imports::default();
+        for source in sources(folder) {
+            let module = source.module();
+            if !module.iter().any(|name| name.contains("test") || name == "suite") {
+                imports.add(&module, &source.text);
+            }
         }
+        let too_long = imports.cycles().into_iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX);
+        offenders.extend(too_long.map(|cycle| format!("{folder}: {}", cycle.join(", "))));
     }
-    let too_long = imports.cycles().into_iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX);
-    assert_none(&too_long.map(|cycle| cycle.join(", ")).collect::<Vec<_>>());
+    assert_none(&offenders);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{assert_none, root, sources, word};
+use super::{assert_none, product_sources, root, word};
 
 /// The files with methods of one type, its own file included.
 const FILES_MAX: usize = 6;
@@ -47,7 +47,7 @@ fn extended_types(text: &str) -> Vec<String> {
 #[test]
 fn the_methods_of_a_type_are_in_few_files() {
     let mut other_files = BTreeMap::<String, Vec<String>>::new();
-    for source in sources("src") {
+    for source in product_sources() {
         let path = source.path.strip_prefix(root()).unwrap().display().to_string();
         for name in extended_types(&source.text).into_iter().filter(|_| !path.contains("test")) {
             other_files.entry(name).or_default().push(path.clone());

@@ -13,33 +13,24 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The layers: each may import those in later rows, none of the same row. A module in no row (the binary, the crate's root
-/// and the deprecated paths) may import anything.
-const LAYERS: &[&[&str]] = &[
-    &["server", "cli"],
-    &["http", "sentinel"],
-    &["session"],
-    &["command"],
-    &["script"],
-    &["coordinator"],
-    &["node"],
-    &["replica"],
-    &["disk", "handler", "search"],
-    &["store", "peer"],
-    &["pubsub", "tls", "rdb"],
-    &["topology", "health", "activity"],
-    &["config", "codec", "clock", "flush", "ledger"],
-    &["binary", "hash_tags"],
-    &["version", "value", "database", "record"],
-    &["ring"],
-    &["time", "timeouts", "util"],
-    &["log", "mutation"],
-];
-
-/// Exceptions: a layer, and one of its own row or above that it may import.
-const EXCEPTIONS: &[(&str, &str)] = &[
-    // The server is started with the parsed command line.
-    ("server", "cli"),
+/// The crates that have layers, by the folder of their sources. A module may import those in later rows, and none of
+/// its own row. Between crates, Cargo enforces the order.
+const LAYERS: &[(&str, &[&[&str]])] = &[
+    ("src", &[&["server"], &["http", "sentinel"], &["session"]]),
+    ("crates/cluster/src", &[&["coordinator"], &["node"], &["replica"], &["disk", "handler"]]),
+    (
+        "crates/base/src",
+        &[
+            &["pubsub", "tls", "rdb"],
+            &["topology", "health", "activity"],
+            &["config", "codec", "clock", "flush", "ledger"],
+            &["binary", "hash_tags"],
+            &["version", "value", "database", "record"],
+            &["ring"],
+            &["time", "timeouts", "util"],
+            &["log", "mutation"],
+        ],
+    ),
 ];
 
 struct SourceFile {
@@ -48,11 +39,11 @@ struct SourceFile {
 }
 
 impl SourceFile {
-    /// The layer: the first folder below src, or the file there.
-    fn layer(&self) -> String {
-        let path = self.path.strip_prefix(root().join("src")).expect("below src");
-        let first = path.iter().next().expect("a name").to_string_lossy().into_owned();
-        first.trim_end_matches(".rs").to_owned()
+    /// The path of its module within its crate, which is empty for the crate's root.
+    fn module(&self) -> Vec<String> {
+        let path = self.path.strip_prefix(root()).unwrap().with_extension("");
+        let below_src = path.iter().skip_while(|name| *name != "src").skip(1);
+        below_src.filter(|name| *name != "mod" && *name != "lib").map(|name| name.display().to_string()).collect()
     }
 
     /// The layers that it imports: every `crate::x` outside of comments, in whatever form.
@@ -112,8 +103,16 @@ fn sources(folder: &str) -> Vec<SourceFile> {
     sources
 }
 
-fn row(layer: &str) -> Option<usize> {
-    LAYERS.iter().position(|row| row.contains(&layer))
+/// The `src` folder of each crate of the product.
+fn source_folders() -> Vec<String> {
+    let crates = fs::read_dir(root().join("crates")).unwrap();
+    let folders = crates.map(|entry| format!("crates/{}/src", entry.unwrap().file_name().display()));
+    folders.chain(["src".to_owned()]).collect()
+}
+
+/// The Rust files of all crates of the product.
+fn product_sources() -> impl Iterator<Item = SourceFile> {
+    ["src", "crates"].into_iter().flat_map(sources)
 }
 
 /// Fails with one line per file that breaks a rule.
@@ -122,35 +121,44 @@ fn assert_none(offenders: &[String]) {
 }
 
 #[test]
-fn a_layer_imports_only_layers_below_it() {
+fn every_module_has_a_layer_and_imports_only_those_below_it() {
     let mut offenders = Vec::new();
-    for source in sources("src") {
-        let layer = source.layer();
-        let Some(from) = row(&layer) else { continue };
-        for import in source.imports() {
-            let allowed = import == layer
-                || row(&import).is_none_or(|to| to > from)
-                || EXCEPTIONS.contains(&(layer.as_str(), import.as_str()));
-            if !allowed {
-                offenders.push(format!("{} ({layer}) imports {import}", source.path.display()));
+    for (folder, rows) in LAYERS {
+        let row = |layer: &str| rows.iter().position(|row| row.contains(&layer));
+        for source in sources(folder) {
+            let module = source.module();
+            let Some(layer) = module.first().filter(|layer| *layer != "main") else { continue };
+            let from = row(layer).unwrap_or_else(|| panic!("give {folder}/{layer} a row in LAYERS"));
+            for import in source.imports() {
+                if import != *layer && row(&import).is_some_and(|to| to <= from) {
+                    offenders.push(format!("{} imports {import}", source.path.display()));
+                }
             }
         }
     }
     assert_none(&offenders);
 }
 
+/// The command line is not optimised for speed, so the modules that serve requests must not use it.
 #[test]
-fn every_module_of_the_crate_has_its_layer() {
-    let free = ["lib", "main"];
-    let unknown = |source: &SourceFile| row(&source.layer()).is_none() && !free.contains(&source.layer().as_str());
-    let offenders: Vec<_> = sources("src").iter().filter(|source| unknown(source)).map(SourceFile::layer).collect();
-    assert_none(&offenders);
+fn only_the_start_of_a_node_imports_the_command_line() {
+    let serving = ["src/session", "src/http", "src/sentinel"].into_iter().flat_map(sources);
+    let importing = serving.filter(|source| source.text.contains("ringkv_cli") || source.imports().contains("cli"));
+    assert_none(&importing.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
+}
+
+/// The macros of `tracing` would put the name of the crate into the target, which the documented filters do not match.
+#[test]
+fn the_crates_log_with_the_macros_of_the_base() {
+    let calls_tracing = |source: &SourceFile| source.module() != ["log"] && source.text.contains("tracing::");
+    let calling = sources("crates").into_iter().filter(calls_tracing);
+    assert_none(&calling.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
 #[test]
 fn every_file_says_first_what_it_is_for() {
     let silent = |source: &SourceFile| !source.text.starts_with("//!");
-    let all = sources("src").into_iter().chain(sources("tests"));
+    let all = product_sources().chain(sources("tests"));
     assert_none(&all.filter(silent).map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
@@ -158,6 +166,7 @@ fn every_file_says_first_what_it_is_for() {
 #[test]
 fn every_file_of_tests_is_in_a_test_binary() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let node_tests = fs::read_to_string(root().join("tests/Cargo.toml")).unwrap();
     let files = sources("tests");
     let is_named = |path: &Path| {
         let below_tests = path.strip_prefix(root().join("tests")).unwrap().display();
@@ -168,7 +177,9 @@ fn every_file_of_tests_is_in_a_test_binary() {
         let names_it = |file: &SourceFile| {
             file.text.contains(&as_shared) || (parents.contains(&file.path) && file.text.contains(&as_child))
         };
-        manifest.contains(&format!("path = \"tests/{below_tests}\"")) || files.iter().any(names_it)
+        manifest.contains(&format!("path = \"tests/{below_tests}\""))
+            || node_tests.contains(&format!("path = \"{below_tests}\""))
+            || files.iter().any(names_it)
     };
     let unnamed = files.iter().filter(|file| !is_named(&file.path));
     assert_none(&unnamed.map(|file| file.path.display().to_string()).collect::<Vec<_>>());
@@ -194,17 +205,18 @@ fn a_fuzz_target_only_calls_the_check_of_its_module() {
 fn miri_runs_modules_that_have_tests() {
     let script = fs::read_to_string(root().join("scripts/miri.sh")).unwrap();
     let modules = script.lines().find_map(|line| line.strip_prefix("MODULES=(")?.strip_suffix(')')).unwrap();
+    let tested = product_sources().filter(|source| source.text.contains("mod tests"));
+    let tested: Vec<_> = tested.map(|source| source.module().join("::")).collect();
     for module in modules.split(' ') {
-        let text = fs::read_to_string(root().join(format!("src/{}.rs", module.replace("::", "/"))));
-        assert!(text.is_ok_and(|text| text.contains("mod tests")), "{module}");
+        assert!(tested.iter().any(|path| path == module), "{module}");
     }
 }
 
 #[test]
 fn the_wall_clock_is_read_in_one_file() {
-    let time = root().join("src/time.rs");
+    let time = root().join("crates/base/src/time.rs");
     let call = concat!("SystemTime", "::now");
-    let all = sources("src").into_iter().chain(sources("tests"));
+    let all = product_sources().chain(sources("tests"));
     let elsewhere = all.filter(|source| source.path != time && source.text.contains(call));
     assert_none(&elsewhere.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
@@ -213,14 +225,14 @@ fn the_wall_clock_is_read_in_one_file() {
 #[test]
 fn the_feature_for_mutations_hides_no_code() {
     let hides_code = |source: &SourceFile| source.text.replace("cfg!(feature", "").contains("feature = \"mutations\"");
-    let all = ["src", "tests", "examples", "bench"].into_iter().flat_map(sources);
+    let all = ["src", "crates", "tests", "examples", "bench"].into_iter().flat_map(sources);
     assert_none(&all.filter(hides_code).map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
 #[test]
 fn nothing_is_left_for_later() {
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("todo", "!("), concat!("unimplemented", "!(")];
-    let all = sources("src").into_iter().chain(sources("tests"));
+    let all = product_sources().chain(sources("tests"));
     let unfinished = all.filter(|source| marks.iter().any(|mark| source.text.contains(mark)));
     assert_none(&unfinished.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringkv::ring::Slot;
+use ringkv_base::ring::Slot;
 
 use super::KEYS_PER_WRITER;
 use super::command::encode;

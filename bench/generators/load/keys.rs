@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use ringkv::ring::{SLOT_COUNT, Slot};
+use ringkv_base::ring::{SLOT_COUNT, Slot};
 
 /// Length of each key's name.
 pub(crate) const NAME_BYTES: usize = PREFIX.len() + DIGITS;

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use crate::util::vec_map::VecMap;
+use ringkv_base::util::vec_map::VecMap;
 
 /// Names and values of labels.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];

@@ -3,10 +3,10 @@
 mod exposition;
 mod names;
 
-use crate::command::catalog::table;
-use crate::command::{Server, not_ready_reason};
-use crate::peer::SlowCause;
-use crate::util::phases::Phase;
+use ringkv_base::util::phases::Phase;
+use ringkv_command::catalog::table;
+use ringkv_command::{Server, not_ready_reason};
+use ringkv_peer::SlowCause;
 
 use super::info::Fields;
 

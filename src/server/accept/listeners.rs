@@ -9,13 +9,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::task::Poll;
 
+use ringkv_base::config::{NodeConfig, ServerConfig};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
 use super::unix_socket::UnixSocket;
 use super::while_loading::{self, Waiting};
-use crate::config::{NodeConfig, ServerConfig};
 use crate::server::ServeError;
 
 /// How many new connections the system queues, as in Redis.

@@ -12,12 +12,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use ringkv_base::tls::{Tls, is_node_hello};
+use ringkv_peer::HELLO_COMMAND;
 use tokio::io::ReadBuf;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
-
-use crate::peer::HELLO_COMMAND;
-use crate::tls::{Tls, is_node_hello};
 
 /// How long a connection may send nothing.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
+use ringkv_base::util::task;
+use ringkv_command::{KillToken, RuntimeConfig, Server};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::incident::Incident;
 use super::{ACCEPT_PAUSE, Listeners, advice, is_connection_error, keep_alive, refuse};
-use crate::command::{KillToken, RuntimeConfig, Server};
 use crate::sentinel::{self, Monitor};
 use crate::server::ServeError;
 use crate::session::MAX_CLIENTS_REPLY;
-use crate::util::task;
 
 /// The Sentinel side of a node. One without the port has it too, since it may be the master.
 pub(in crate::server) struct SentinelPort {

@@ -12,10 +12,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::task::Poll;
 
+use ringkv_base::util::fsync::create_directories;
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{TcpStream, UnixListener};
-
-use crate::util::fsync::create_directories;
 
 /// The socket of a node, at one path or two.
 pub(super) struct UnixSocket(Vec<SocketFile>);

@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use crate::health::loading::{ANSWER, QUESTION};
+use ringkv_base::health::loading::{ANSWER, QUESTION};
 
 const INTERVAL: Duration = Duration::from_millis(50);
 /// As many as the system would queue. Beyond that the oldest is closed, which is mostly a check that was given up.

@@ -30,7 +30,7 @@ const CASES_MIN: usize = 1300;
 
 /// All cases, file by file. `RINGKV_CASES` limits them to those whose file name or text contains its value.
 fn cases() -> Vec<TestCase> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/conformance");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/conformance");
     let mut files: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "txt"));
     files.sort();

@@ -11,7 +11,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use ringkv::time::WallClock;
+use ringkv_base::time::WallClock;
 
 use super::case;
 use crate::harness::Requirement;
@@ -57,7 +57,7 @@ pub(crate) struct Reference<S> {
 impl<S> Reference<S> {
     /// Reads the recording `name`, or calls `start`, which may run `program`.
     pub(crate) fn open(name: &str, mode: Mode, program: Requirement, start: impl FnOnce() -> S) -> Self {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/nodes/recordings/{name}.txt"));
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("nodes/recordings/{name}.txt"));
         let (server, (age_seconds, cases)) = if mode == Mode::Replay {
             (None, read(&path))
         } else {

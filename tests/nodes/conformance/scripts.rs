@@ -9,8 +9,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use ringkv::codec::Protocol;
-use ringkv::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
+use ringkv_base::codec::Protocol;
+use ringkv_lua::{CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 
 use super::frame::RawConnection;
 use super::reference::{Mode, Reference};
@@ -31,7 +31,7 @@ struct Case {
 }
 
 fn cases() -> Vec<Case> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/conformance/scripts");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/conformance/scripts");
     let mut cases = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -132,11 +132,11 @@ impl Form {
         let limit = TimeLimit(Duration::from_secs(10));
         let call = Script { source: script.as_bytes(), keys: &KEYS, args: &ARGUMENTS, random_seed: 0 };
         match self {
-            Self::Script => script::run(&call, protocol, limit, host, reply),
-            Self::Function => match script::load_library(Self::library(script).as_bytes()) {
-                Ok(library) => script::run_function((&library, "f"), &call, protocol, limit, host, reply),
+            Self::Script => ringkv_lua::run(&call, protocol, limit, host, reply),
+            Self::Function => match ringkv_lua::load_library(Self::library(script).as_bytes()) {
+                Ok(library) => ringkv_lua::run_function((&library, "f"), &call, protocol, limit, host, reply),
                 Err(error) => {
-                    ringkv::codec::reply::error(reply, &error);
+                    ringkv_base::codec::reply::error(reply, &error);
                     ScriptOutcome::Replied
                 }
             },

@@ -46,7 +46,7 @@ fn hello_of_node_3(cluster: &Cluster) -> Hello {
 
 /// The same with the secret in it, which no node sends to a listener.
 fn configured_hello_of_node_3(cluster: &Cluster) -> Hello {
-    let config = ringkv::config::ClusterConfig::load(&cluster.config).unwrap().cluster;
+    let config = ringkv_base::config::ClusterConfig::load(&cluster.config).unwrap().cluster;
     let node = config.node("node-3").unwrap();
     hello_of(&config, node)
 }

@@ -4,9 +4,9 @@ use std::net::TcpStream;
 use std::sync::Mutex;
 use std::thread;
 
-use ringkv::flush::FlushMarkers;
-use ringkv::peer::{HelloReply, SyncState};
-use ringkv::time::WallClock;
+use ringkv_base::flush::FlushMarkers;
+use ringkv_base::time::WallClock;
+use ringkv_peer::{HelloReply, SyncState};
 
 use super::*;
 use crate::harness::members::run;
@@ -15,7 +15,7 @@ use crate::harness::members::run;
 fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
     HelloReply {
         cluster_id: None,
-        horizons: ringkv::peer::Horizons::default(),
+        horizons: ringkv_peer::Horizons::default(),
         node: NodeId::from(name),
         incarnation: caller.incarnation.next(),
         known_incarnation: Incarnation::default(),

@@ -8,10 +8,10 @@ mod unsupported;
 
 use std::time::Duration;
 
-use ringkv::peer::Hello;
-use ringkv::ring::{NodeId, NodeNumber};
-use ringkv::time::UnixMs;
-use ringkv::version::{Hlc, Incarnation, Version};
+use ringkv_base::ring::{NodeId, NodeNumber};
+use ringkv_base::time::UnixMs;
+use ringkv_base::version::{Hlc, Incarnation, Version};
+use ringkv_peer::Hello;
 
 use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, command, poll, wait_until};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use ring::signature::Ed25519KeyPair;
-use ringkv::config::ClusterConfig;
-use ringkv::peer::Announcement;
-use ringkv::ring::NodeNumber;
-use ringkv::topology::{AddressBook, AddressFile, MemberAddress};
+use ringkv_base::config::ClusterConfig;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::topology::{AddressBook, AddressFile, MemberAddress};
+use ringkv_peer::Announcement;
 
 use crate::harness::machine::{Machine, Process};
 use crate::harness::members::run;

@@ -76,7 +76,7 @@ fn the_sample_of_format_5_is_loaded_whole() {
     let (directory, layout) = with_directory(1, SETTING);
     let copy = directory.path().join("node-1");
     fs::create_dir(&copy).unwrap();
-    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/format-5/node-1")) {
+    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence/format-5/node-1")) {
         fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
     }
     let cluster = Cluster::start(&layout);

@@ -80,7 +80,7 @@ fn the_sample_of_format_6_is_loaded_whole() {
     let (directory, layout) = with_directory(1, "");
     let copy = directory.path().join("node-1");
     fs::create_dir(&copy).unwrap();
-    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/format-6/node-1")) {
+    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence/format-6/node-1")) {
         fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
     }
     assert_filled(Cluster::start(&layout).node(0).client());

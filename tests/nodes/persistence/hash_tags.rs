@@ -11,7 +11,7 @@ fn the_sample_with_rules_is_loaded_whole() {
     let (directory, layout) = with_directory(1, "");
     let copy = directory.path().join("node-1");
     fs::create_dir(&copy).unwrap();
-    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/hash-tags/node-1")) {
+    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence/hash-tags/node-1")) {
         fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
     }
     let cluster = Cluster::start(&Layout { request_timeout_ms: 1_000, ..layout });

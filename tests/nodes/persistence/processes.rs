@@ -8,7 +8,7 @@ use std::thread;
 
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, TIMEOUT, command, wait_until};
+use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, TIMEOUT, command, ringkv_binary, wait_until};
 
 /// What was sent to the first of two nodes to make `format-1/node-1`. Neither ever changes.
 const SAMPLE_COMMANDS: &str = include_str!("format-1/commands.txt");
@@ -32,7 +32,7 @@ pub(super) fn restart(cluster: &mut Cluster) {
 /// Starts the first node with a limit of about 100 KB for each file.
 fn spawn_with_small_files(cluster: &Cluster) -> NodeProcess {
     let mut limited = Command::new("sh");
-    limited.args(["-c", "ulimit -f 200 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_ringkv")]);
+    limited.args(["-c", "ulimit -f 200 && exec \"$@\"", "sh", ringkv_binary()]);
     NodeProcess::spawn_with(limited, &cluster.config, "node-1", cluster.ports[0])
 }
 
@@ -88,7 +88,7 @@ fn all_types_survive_a_restart_and_the_sample_of_format_1_holds_the_same() {
     let (directory, layout) = with_directory(2, "anti_entropy_interval_ms = 0");
     let copy = directory.path().join("node-1");
     fs::create_dir(&copy).unwrap();
-    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/persistence/format-1/node-1")) {
+    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence/format-1/node-1")) {
         fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
     }
     let cluster = Cluster::start(&layout);

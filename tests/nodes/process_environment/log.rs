@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::harness::{Ports, RawClient, Reply, Signal, TIMEOUT, poll, ringkv_command};
+use crate::harness::{Ports, RawClient, Reply, Signal, TIMEOUT, poll, ringkv_binary, ringkv_command};
 
 /// What a pipe holds at most if it is not read.
 const PIPE_BYTES: usize = 64 << 10;
@@ -75,7 +75,7 @@ fn a_full_disk_and_a_closed_standard_error_do_no_harm() {
     let mut full = ringkv_command(None);
     full.stderr(File::options().write(true).open("/dev/full").unwrap());
     let mut closed = Command::new("sh");
-    closed.args(["-c", "exec \"$0\" \"$@\" 2>&-", env!("CARGO_BIN_EXE_ringkv")]);
+    closed.args(["-c", "exec \"$0\" \"$@\" 2>&-", ringkv_binary()]);
     for command in [full, closed] {
         let mut node = LoggingNode::spawn(command);
         node.assert_serves(20);
@@ -108,7 +108,7 @@ fn a_node_that_cannot_start_exits_though_its_log_is_not_read() {
     // Given a full pipe
     let script = "head -c 1000000 /dev/zero >&2 & sleep 1; kill $!; exec \"$0\" --bind 192.0.2.1";
     let mut command = Command::new("sh");
-    let mut child = command.args(["-c", script, env!("CARGO_BIN_EXE_ringkv")]).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = command.args(["-c", script, ringkv_binary()]).stderr(Stdio::piped()).spawn().unwrap();
     let status = poll("its end", TIMEOUT + Duration::from_secs(1), || child.try_wait().unwrap());
     assert_eq!(status.code(), Some(1));
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use ringkv::config::{LoadedConfig, Section, Setting};
+use ringkv_base::config::{LoadedConfig, Section, Setting};
 use tempfile::TempDir;
 
 use super::command_line::setting as shown;

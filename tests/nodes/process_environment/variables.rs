@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::{Command, Output};
 
 use super::command_line::setting;
-use crate::harness::{Cluster, Layout, NodeProcess, Reply, TIMEOUT, poll, ringkv_command};
+use crate::harness::{Cluster, Layout, NodeProcess, Reply, TIMEOUT, poll, ringkv_binary, ringkv_command};
 
 /// What Kubernetes sets in every container beside a service that is called `ringkv`, and `docker --link`.
 const SERVICE: [(&str, &str); 5] = [
@@ -32,7 +32,7 @@ const OWN: [&str; 12] = [
 
 /// Runs ringkv in this environment. It must not serve.
 fn run(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_ringkv")).args(arguments).envs(variables.iter().copied()).output().unwrap()
+    Command::new(ringkv_binary()).args(arguments).envs(variables.iter().copied()).output().unwrap()
 }
 
 /// The exit code and the error of a node that does not start.

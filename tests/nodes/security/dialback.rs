@@ -1,9 +1,9 @@
 //! Without a secret that clients do not know, only members are let in as nodes once the user `default` is restricted.
 
-use ringkv::config::{ClusterConfig, Secret};
-use ringkv::peer::Hello;
-use ringkv::ring::NodeNumber;
-use ringkv::version::Incarnation;
+use ringkv_base::config::{ClusterConfig, Secret};
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::version::Incarnation;
+use ringkv_peer::Hello;
 
 use super::secret::EARLIER_REPLY;
 use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, hello_of, poll, wait_until};

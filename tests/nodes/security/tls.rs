@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ringkv::tls::{BlockingStream, ClientOptions, Connector};
+use ringkv_base::tls::{BlockingStream, ClientOptions, Connector};
 use tempfile::TempDir;
 
 use super::{edit_config, failed_start, layout};

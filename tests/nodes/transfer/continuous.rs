@@ -9,7 +9,7 @@ use super::setup::{Transfer, ask, run};
 use crate::harness::{Cluster, Layout, RawClient, Reply, require, wait_until};
 
 /// A chain of 0.5.0. Its four increments have `step` from 0 to 3.
-const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nodes/transfer/chain");
+const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nodes/transfer/chain");
 
 fn files_below(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(path) else { return vec![path.to_owned()] };

@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use ringkv::rdb::{Payload, StreamFormat};
+use ringkv_base::rdb::{Payload, StreamFormat};
 
 use super::files::import;
 use super::follow::{follow, switch_over};

@@ -1,6 +1,6 @@
 //! What CAPTURE hands to the tools of 0.3.0 and 0.4.0, which know the prefix of a database but no rules for hash tags.
 
-use ringkv::database::Database;
+use ringkv_base::database::Database;
 
 use super::setup::run;
 use crate::harness::{Cluster, Layout, RawClient, Reply};

@@ -277,7 +277,7 @@ fn a_standby_follows_the_rules_also_if_they_change_while_one_of_its_nodes_is_dow
 fn a_backup_without_rules_leaves_those_of_the_cluster_and_a_cluster_that_cannot_have_rules_gets_the_keys() {
     let site = Site::start(1, "");
     site.change_rules("add rq");
-    let earlier = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/transfer/chain");
+    let earlier = Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/transfer/chain");
     site.tool(&format!("restore --from {}", earlier.display())).expect(0, "The cluster serves");
     assert_eq!(site.rules(), ["rq=rq:"]);
     let in_memory = Cluster::start(&Layout { hash_tags: String::new(), ..Layout::of(1) });

@@ -6,8 +6,8 @@ use std::ops::Range;
 use redis::AsyncTypedCommands;
 use redis::cluster::ClusterClient;
 
-use ringkv::config::ClusterConfig;
-use ringkv::ring::{HashRing, NodeNumber, Slot};
+use ringkv_base::config::ClusterConfig;
+use ringkv_base::ring::{HashRing, NodeNumber, Slot};
 
 use super::*;
 

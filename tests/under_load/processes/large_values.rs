@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
-use ringkv::config::ClusterConfig;
-use ringkv::ring::{NodeNumber, Slot};
+use ringkv_base::config::ClusterConfig;
+use ringkv_base::ring::{NodeNumber, Slot};
 
 use super::*;
 

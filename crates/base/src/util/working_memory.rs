@@ -1,0 +1,412 @@
+//! The memory that a node holds for work in progress. Whoever holds much of it keeps a [`Charge`] for as long.
+//!
+//! Work that can be refused reserves its memory before it allocates it (`job.rs`). Other work is only counted.
+
+use crate::log;
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use super::allocator::release_freed_memory;
+
+/// A reply or a result of up to this size needs no reservation.
+pub const SMALL_BYTES: usize = 16 << 10;
+/// A client that makes no progress for so long has stalled, and may be closed for its memory.
+pub const STALL_TIME: Duration = Duration::from_secs(2);
+/// Memory that no running job holds is awaited for so long. By then replies are sent, keys evicted, and stalled clients closed.
+pub const PATIENCE: Duration = Duration::from_secs(3);
+/// The same right after another waiter has given up. The commands of a pipeline would otherwise each wait for its earlier replies.
+const SHORT_PATIENCE: Duration = Duration::from_millis(20);
+/// No wait for memory is longer, even while other jobs are served.
+const WAIT_MAX: Duration = Duration::from_mins(1);
+/// How often a waiter looks for room that no job has given back.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// This fraction of the capacity is kept for the needs that fit into it. They do not queue behind larger ones.
+const MINOR_DIVISOR: usize = 16;
+/// Work that cannot be refused leaves this fraction of the capacity to requests, however much it takes.
+const GUARANTEED_DIVISOR: usize = 4;
+/// Freed memory of up to this fraction of the capacity may stay with the allocator.
+const FREED_DIVISOR: usize = 4;
+
+/// What the limit and the keys of a node leave, at one moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Room {
+    /// The most working memory in all.
+    pub capacity: usize,
+    /// How much a request may add to the keys.
+    pub growth: usize,
+    /// The same once eviction has caught up.
+    pub growth_soon: usize,
+    /// Whether commands that add data are refused.
+    pub is_full: bool,
+    /// How many copies of a new value are made for other replicas and the log.
+    pub copies: usize,
+}
+
+impl Room {
+    pub const UNLIMITED: Self =
+        Self { capacity: usize::MAX, growth: usize::MAX, growth_soon: usize::MAX, is_full: false, copies: 0 };
+
+    fn minor_bytes(self) -> usize {
+        self.capacity / MINOR_DIVISOR
+    }
+
+    /// How much of the capacity is open to a request that needs so many bytes.
+    fn capacity_for(self, bytes: usize) -> usize {
+        if bytes <= self.minor_bytes() { self.capacity } else { self.capacity - self.minor_bytes() }
+    }
+
+    /// Whether a request would fit if it were alone.
+    pub(super) fn could_fit(self, need: Need) -> bool {
+        need.bytes <= self.capacity_for(need.bytes) && need.growth <= self.growth_soon
+    }
+}
+
+/// The least capacity in which a large request can have so many bytes.
+#[must_use]
+pub fn capacity_for_request(bytes: u64) -> u64 {
+    bytes + bytes / (MINOR_DIVISOR as u64 - 1)
+}
+
+/// What a request needs in all.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Need {
+    /// Its working memory.
+    pub bytes: usize,
+    /// What it adds to the keys.
+    pub growth: usize,
+}
+
+/// What a charge is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    /// A running job, whose time is bounded.
+    Job,
+    /// Requests and replies, which stay for as long as their clients take.
+    Buffer,
+    /// Work that cannot be refused.
+    Forced,
+    /// Large values on their way to clients. As a rule the store or another charge has them as well, so they are only shown.
+    Shared,
+}
+
+/// The sum of a node's charges.
+#[derive(Clone, Default)]
+pub struct WorkingMemory(Arc<Sums>);
+
+#[derive(Default)]
+struct Sums {
+    /// For each [`Kind`].
+    bytes: [AtomicUsize; 4],
+    /// What was given back since the allocator last returned its free memory to the system.
+    freed: AtomicUsize,
+    /// What was admitted to the keys since [`WorkingMemory::forget_growth`].
+    growth: AtomicUsize,
+    room: OnceLock<Box<dyn Fn() -> Room + Send + Sync>>,
+    /// Makes one step of a look at the room and the reservation that follows from it.
+    deciding: parking_lot::Mutex<()>,
+    /// The first waiter holds it, and the others get it in their order.
+    queue: tokio::sync::Mutex<()>,
+    /// When the last waiter has given up, if it has.
+    gave_up_at: parking_lot::Mutex<Option<Instant>>,
+    job_ended: Notify,
+}
+
+impl fmt::Debug for WorkingMemory {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "WorkingMemory({:?})", self.0.bytes)
+    }
+}
+
+impl WorkingMemory {
+    /// Says once where the room is looked up. Until then it has no limit.
+    pub fn limit_by(&self, room: impl Fn() -> Room + Send + Sync + 'static) {
+        self.0.room.get_or_init(|| Box::new(room));
+    }
+
+    #[must_use]
+    pub fn room(&self) -> Room {
+        self.0.room.get().map_or(Room::UNLIMITED, |room| room())
+    }
+
+    /// Counts `bytes` of work that cannot be refused, until the result is dropped.
+    #[must_use]
+    pub fn charge(&self, bytes: usize) -> Charge {
+        self.charge_as(Kind::Forced, bytes)
+    }
+
+    /// The same for requests and replies.
+    #[must_use]
+    pub fn charge_buffer(&self, bytes: usize) -> Charge {
+        self.charge_as(Kind::Buffer, bytes)
+    }
+
+    /// The same for a value that is sent without a copy.
+    #[must_use]
+    pub fn charge_shared(&self, bytes: usize) -> Charge {
+        self.charge_as(Kind::Shared, bytes)
+    }
+
+    /// A charge that grows by [`Charge::try_grow`] and [`Charge::wait_for`].
+    #[must_use]
+    pub fn empty_reservation(&self) -> Charge {
+        self.charge_as(Kind::Job, 0)
+    }
+
+    fn charge_as(&self, kind: Kind, bytes: usize) -> Charge {
+        let mut charge = Charge { memory: self.clone(), kind, bytes: 0 };
+        charge.resize(bytes);
+        charge
+    }
+
+    /// The same reply, which counts until its last clone is dropped, unless it is small.
+    #[inline]
+    #[must_use]
+    pub fn hold(&self, mut reply: Vec<u8>) -> Bytes {
+        if reply.len() > SMALL_BYTES {
+            reply.shrink_to_fit();
+        }
+        self.hold_bytes(reply.into())
+    }
+
+    /// As [`Self::hold`].
+    #[inline]
+    pub fn hold_bytes(&self, reply: Bytes) -> Bytes {
+        if reply.len() <= SMALL_BYTES { reply } else { self.charge_buffer(reply.len()).attach_to(reply) }
+    }
+
+    /// Has the allocator return its free memory to the system, if that is much beside the capacity. Each thread reuses only what it
+    /// has allocated itself, so for a second the memory of ended jobs would add to that of the next ones.
+    pub(super) fn release_freed(&self) {
+        if self.0.freed.load(Ordering::Relaxed) > self.room().capacity / FREED_DIVISOR {
+            self.release_all_freed();
+        }
+    }
+
+    /// The same, however little that is.
+    pub fn release_all_freed(&self) {
+        self.0.freed.store(0, Ordering::Relaxed);
+        if let Err(error) = release_freed_memory() {
+            log::warn!(%error, "freed memory was not returned to the system, so the node may exceed its margin");
+        }
+    }
+
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.of(Kind::Job) + self.of(Kind::Buffer) + self.of(Kind::Forced)
+    }
+
+    #[must_use]
+    pub fn bytes_with_shared(&self) -> usize {
+        self.bytes() + self.of(Kind::Shared)
+    }
+
+    #[must_use]
+    pub fn buffered_bytes(&self) -> usize {
+        self.of(Kind::Buffer)
+    }
+
+    fn of(&self, kind: Kind) -> usize {
+        self.0.bytes[kind as usize].load(Ordering::Relaxed)
+    }
+
+    /// How much of the capacity is not open to further requests.
+    #[must_use]
+    pub fn taken(&self, room: Room) -> usize {
+        let forced = self.of(Kind::Forced).min(room.capacity - room.capacity / GUARANTEED_DIVISOR);
+        self.of(Kind::Job) + self.of(Kind::Buffer) + forced
+    }
+
+    /// Whether this fits now. It is for quick work, of which each thread does only one piece at a time.
+    #[must_use]
+    pub fn admit_quick_work(&self, need: Need) -> bool {
+        let room = self.room();
+        let fits = need.growth <= room.growth && self.taken(room).saturating_add(need.bytes) <= room.capacity;
+        if fits && need.growth > 0 {
+            self.note_growth(need.growth);
+        }
+        fits
+    }
+
+    /// Notes an addition to the keys, for a node that does not count these.
+    pub fn note_growth(&self, bytes: usize) {
+        self.0.growth.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn recent_growth(&self) -> usize {
+        self.0.growth.load(Ordering::Relaxed)
+    }
+
+    pub fn forget_growth(&self) {
+        self.0.growth.store(0, Ordering::Relaxed);
+    }
+}
+
+/// Bytes that count as working memory.
+#[derive(Debug)]
+pub struct Charge {
+    memory: WorkingMemory,
+    kind: Kind,
+    bytes: usize,
+}
+
+impl Charge {
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    #[must_use]
+    pub fn memory(&self) -> &WorkingMemory {
+        &self.memory
+    }
+
+    /// Counts `bytes` in place of the present ones.
+    pub fn resize(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes != before {
+            self.memory.0.bytes[self.kind as usize].fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        }
+        if bytes < before {
+            self.memory.0.freed.fetch_add(before - bytes, Ordering::Relaxed);
+            if self.kind == Kind::Job {
+                self.memory.0.job_ended.notify_waiters();
+            }
+        }
+    }
+
+    /// Makes it last until the last clone of these bytes is dropped.
+    pub fn attach_to(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(ChargedBytes { bytes, _charge: self })
+    }
+
+    /// Grows to what is needed, and a little beyond, if that fits now. Unless it `has_waited`, it does not overtake those that wait.
+    pub fn try_grow(&mut self, need: Need, has_waited: bool) -> bool {
+        let room = self.memory.room();
+        let may_go_first = has_waited || need.bytes <= room.minor_bytes() || self.memory.0.queue.try_lock().is_ok();
+        (may_go_first || need.bytes <= self.bytes) && self.grow(room, need, need.bytes / 8)
+    }
+
+    /// Grows to what is needed, with as much of the `spare` bytes as fits.
+    fn grow(&mut self, room: Room, need: Need, spare: usize) -> bool {
+        let memory = self.memory.clone();
+        let _deciding = memory.0.deciding.lock();
+        let others = memory.taken(room).saturating_sub(self.bytes);
+        let most = room.capacity_for(need.bytes).saturating_sub(others).max(self.bytes);
+        let fits = need.bytes <= most && need.growth <= room.growth;
+        if fits {
+            // A buffer that grows frees its former copy.
+            memory.0.freed.fetch_add(
+                need.bytes.saturating_add(spare).saturating_sub(self.bytes).min(self.bytes),
+                Ordering::Relaxed,
+            );
+            self.resize(need.bytes.saturating_add(spare).clamp(self.bytes, most));
+        }
+        fits
+    }
+
+    /// Gives back what it has, and waits in turn for at least what is needed. False if that is not going to fit.
+    ///
+    /// Work finds out what it needs while it runs, and begins again after each wait. So it gets twice as much where that is possible,
+    /// and all its dropped runs together cost about as much as the last one.
+    pub async fn wait_for(&mut self, need: Need) -> bool {
+        self.resize(0);
+        let memory = self.memory.clone();
+        let began = Instant::now();
+        let is_minor = need.bytes <= memory.room().minor_bytes();
+        let _first = if is_minor { None } else { Some(memory.0.queue.lock().await) };
+        let is_stuck = memory.0.gave_up_at.lock().is_some_and(|gave_up_at| gave_up_at.elapsed() < 10 * SHORT_PATIENCE);
+        let mut deadline = if is_stuck { began + SHORT_PATIENCE } else { Instant::now() + PATIENCE };
+        let fits = loop {
+            let room = memory.room();
+            let running = memory.of(Kind::Job);
+            let settles_for_less = is_minor || running <= room.minor_bytes();
+            let bytes = if settles_for_less { need.bytes } else { need.bytes.saturating_mul(2) };
+            if self.grow(room, Need { bytes, ..need }, need.bytes.saturating_mul(2) - bytes) {
+                break true;
+            }
+            if running > room.minor_bytes() {
+                deadline = Instant::now() + PATIENCE;
+            }
+            if !room.could_fit(need) || Instant::now() >= deadline.min(began + WAIT_MAX) {
+                break false;
+            }
+            _ = timeout(POLL_INTERVAL, memory.0.job_ended.notified()).await;
+        };
+        *memory.0.gave_up_at.lock() = (!fits).then(Instant::now);
+        fits
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+struct ChargedBytes {
+    bytes: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub(in crate::util) fn with_capacity(capacity: usize) -> WorkingMemory {
+        let memory = WorkingMemory::default();
+        memory.limit_by(move || Room { capacity, ..Room::UNLIMITED });
+        memory
+    }
+
+    fn need(bytes: usize) -> Need {
+        Need { bytes, growth: 0 }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_minor_need_overtakes_one_that_waits() {
+        let memory = with_capacity(1600);
+        let [mut running, mut waiting, mut later] = [(); 3].map(|()| memory.empty_reservation());
+        assert!(running.try_grow(need(800), false));
+        let others = async {
+            tokio::time::sleep(10 * PATIENCE).await;
+            assert!(!later.try_grow(need(200), false));
+            assert!(later.try_grow(need(80), false));
+            drop(running);
+        };
+        assert!(tokio::join!(waiting.wait_for(need(1000)), others).0);
+        assert_eq!(memory.bytes(), 1500);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn those_that_wait_for_unread_replies_give_up_together() {
+        let memory = with_capacity(1 << 20);
+        let reply = memory.hold(vec![0; 900 << 10]);
+        let [mut one, mut other] = [(); 2].map(|()| memory.empty_reservation());
+        let began = Instant::now();
+        assert_eq!(tokio::join!(one.wait_for(need(200 << 10)), other.wait_for(need(200 << 10))), (false, false));
+        assert_eq!(began.elapsed(), PATIENCE);
+        drop(reply);
+        assert_eq!(memory.bytes(), 0);
+    }
+
+    #[test]
+    fn a_large_repair_leaves_room_for_requests() {
+        let memory = with_capacity(1600);
+        let _repair = memory.charge(5000);
+        assert!(memory.empty_reservation().try_grow(need(300), false));
+        assert!(!memory.empty_reservation().try_grow(need(301), false));
+    }
+}

@@ -1,0 +1,82 @@
+//! The check of a running cluster, which also shows what no file can: backups, clocks, and the limits of the machines.
+
+use ringkv_base::health::node_report::NodeReport;
+use ringkv_base::health::settings::Safeguard;
+use ringkv_base::health::verdict::{Assessment, Verdict, assess};
+use ringkv_base::health::warnings::{DAILY_BACKUP_SECONDS, NO_BACKUP};
+
+use super::Checked;
+use super::checklist::{self, Facts, is_weak};
+use crate::Failure;
+use crate::connection::Access;
+use crate::membership::{SURVEY_TIMEOUT, block_on};
+use crate::output::failure;
+use crate::status::{no_reply_reason, survey};
+
+/// The alert has the same limit.
+const CLOCK_OFFSET_MS_MAX: u64 = 1000;
+
+pub(super) fn check(addresses: &[String], access: &Access) -> Result<Checked, Failure> {
+    let found = block_on(async { Ok(survey(addresses, access, SURVEY_TIMEOUT).await) })?;
+    let Assessment { cluster, quorum, rows, backups, warnings, verdict } =
+        assess(&found).ok_or_else(|| failure(no_reply_reason(&found)))?;
+    let reports: Vec<&NodeReport> = found.reports.values().collect();
+    if let Some(report) = reports.iter().find(|report| report.settings.safeguards.is_none()) {
+        return Err(failure(format!(
+            "{} does not show its settings; it needs 0.5.0, and the user needs +config|get",
+            report.id
+        )));
+    }
+    let lacking =
+        |safeguard| reports.iter().filter(move |report| !report.settings.has(safeguard)).map(|report| &report.id);
+    let has = |safeguard| lacking(safeguard).next().is_none();
+    let is_set = |key, unset| reports.iter().all(|report| report.settings.value(key) != Some(unset));
+    let facts = Facts {
+        addresses: rows.iter().map(|row| row.address.clone()).collect(),
+        quorum,
+        has_log: has(Safeguard::Log),
+        limits_memory: is_set("maxmemory", "0"),
+        has_cold_values: is_set("cold_bytes_max", "0"),
+        limits_clients: is_set("maxmemory_clients", "0"),
+        needs_login: has(Safeguard::Login),
+        has_users: has(Safeguard::Users),
+        has_own_secret: has(Safeguard::OwnSecret),
+        weak: access
+            .password
+            .iter()
+            .filter(|password| is_weak(password.reveal()))
+            .map(|_| "the password of this login".to_owned())
+            .collect(),
+        has_only_tls: has(Safeguard::OnlyTls),
+        has_http: has(Safeguard::Http),
+        has_view: is_set("client_view", "mixed"),
+    };
+    let mut findings = facts.findings();
+    findings.extend(
+        lacking(Safeguard::OpenFiles)
+            .map(|id| format!("{id} has too few open files for `max_clients`; raise its hard limit (LimitNOFILE=)")),
+    );
+    findings.extend(
+        lacking(Safeguard::MemoryMargin)
+            .map(|id| format!("`maxmemory` and its margin exceed the memory of {id}; lower it with `ringkv set`")),
+    );
+    let astray =
+        rows.iter().filter(|row| row.clock_offset_ms.is_some_and(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX));
+    findings.extend(
+        astray.map(|row| format!("the clock of {} differs by over a second; run time synchronisation", row.id)),
+    );
+    if reports.iter().all(|report| report.seconds_without_backup.is_some()) {
+        findings.push(NO_BACKUP.to_owned());
+    } else if backups.and_then(|backups| backups.age_seconds) > Some(DAILY_BACKUP_SECONDS) {
+        findings.push("the last good backup is more than a day old; see whether its job still runs".to_owned());
+    }
+    if let Verdict::Degraded(reason) | Verdict::Unavailable(reason) = &verdict {
+        findings.push(format!("{reason}; see `ringkv status`"));
+    }
+    findings.extend(warnings.into_iter().filter(|warning| warning != NO_BACKUP));
+    let state = if findings.is_empty() { "ready for production" } else { "not ready for production" };
+    Ok(Checked {
+        text: format!("cluster {cluster}: {state}\n{}", checklist::lines(&findings)),
+        is_clean: findings.is_empty(),
+    })
+}

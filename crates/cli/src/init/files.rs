@@ -1,0 +1,141 @@
+//! The texts of the files that `ringkv init` writes.
+
+use super::plan::{Host, Plan};
+
+// Both are symbolic links into deploy/, so that `cargo package` takes the files along.
+const HAPROXY: &str = include_str!("haproxy.cfg");
+pub(super) const ALERTS: &str = include_str!("alerts.yml");
+
+/// What only the first run knows.
+pub(super) struct Founding<'a> {
+    pub(super) secret: String,
+    pub(super) admin_password: String,
+    pub(super) app_password: String,
+    pub(super) data_directory: &'a str,
+    pub(super) maxmemory: &'a str,
+}
+
+pub(super) fn cluster(plan: &Plan, founding: &Founding<'_>) -> String {
+    let Plan { port, http_port, balancer_password, monitor_password, .. } = plan;
+    let Founding { secret, admin_password, app_password, data_directory, maxmemory } = founding;
+    // A string of JSON is one of TOML, too.
+    let [directory, maxmemory] = [*data_directory, *maxmemory].map(serde_json::Value::from);
+    let head = format!(
+        r#"# The same file on every host. Hosts that are added later use it as it is.
+
+[cluster]
+secret = "{secret}"
+# Each read sees every acknowledged write.
+read_quorum = 2
+# A full node refuses writes. For a cache, write "allkeys-lru".
+maxmemory_policy = "noeviction"
+
+[server]
+dir = {directory}
+# At most 70 % of the memory of a host.
+maxmemory = {maxmemory}
+maxmemory_clients = "10%"
+# The password of the user `default`, who may do everything.
+requirepass = "{admin_password}"
+# To its clients, the cluster is one Redis behind a balancer.
+client_view = "single"
+# This is the nodes' own port, so there is no plain one.
+tls_port = {port}
+tls_replication = true
+tls_auth_clients = "no"
+tls_cert_file = "node.pem"
+tls_key_file = "node.pem"
+tls_ca_cert_file = "ca.crt"
+
+[[users]]
+name = "app"
+rules = "on >{app_password} ~* &* +@all -@admin -flushall -flushdb +client|list"
+
+[[users]]
+name = "balancer"
+rules = "on >{balancer_password} +ready"
+
+[[users]]
+name = "monitor"
+rules = "on >{monitor_password} +info"
+"#
+    );
+    let node = |(id, host): (String, &Host)| {
+        let bound = host.bound();
+        let announce = (host.name != bound).then(|| format!("announce = \"{}:{port}\"\n", host.name));
+        let more: String =
+            announce.into_iter().chain(host.zone.as_ref().map(|zone| format!("zone = \"{zone}\"\n"))).collect();
+        format!("\n[[nodes]]\nid = \"{id}\"\naddr = \"{bound}:{port}\"\nhttp = \"{bound}:{http_port}\"\n{more}")
+    };
+    head + &plan.nodes().map(node).collect::<String>()
+}
+
+/// The settings of the documented example, with this cluster's nodes, login and TLS.
+pub(super) fn haproxy(plan: &Plan) -> String {
+    let bound = if plan.balancers.is_empty() { "127.0.0.1" } else { "" };
+    let adapted = HAPROXY.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["#" | "server", ..] => None,
+        ["bind", _] => Some(format!("    bind {bound}:{}\n", plan.balancer_port())),
+        ["tcp-check", "send", _] => {
+            Some(format!("    tcp-check send AUTH\\ balancer\\ {}\\r\\nREADY\\r\\n\n", plan.balancer_password))
+        }
+        ["default-server", ..] => {
+            Some(format!("{line} check-ssl verify required ca-file ca.crt init-addr libc,none\n"))
+        }
+        _ => Some(format!("{line}\n")),
+    });
+    let servers = plan.nodes().map(|(id, host)| format!("    server {id} {}:{}\n", host.name, plan.port));
+    let head =
+        "# One address in front of all nodes. The TLS of clients passes through.\nglobal\n    default-path config\n";
+    head.to_owned() + &adapted.chain(servers).collect::<String>()
+}
+
+pub(super) fn prometheus(Plan { hosts, http_port, monitor_password, .. }: &Plan) -> String {
+    let targets: serde_json::Value = hosts.iter().map(|host| format!("{}:{http_port}", host.name)).collect();
+    format!(
+        r#"global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files: [alerts.yml]
+
+scrape_configs:
+  # The rules expect this name.
+  - job_name: ringkv
+    scheme: https
+    tls_config: {{ ca_file: ca.crt }}
+    basic_auth: {{ username: monitor, password: "{monitor_password}" }}
+    static_configs:
+      - targets: {targets}
+"#
+    )
+}
+
+pub(super) fn url(plan: &Plan, password: &str) -> String {
+    format!(
+        "rediss://app:{password}@{}:{}",
+        plan.balancers.first().map_or("127.0.0.1", String::as_str),
+        plan.balancer_port()
+    )
+}
+
+/// The arguments with which the last host joins, and restarts.
+pub(super) fn join_arguments(plan: &Plan, config: &str) -> String {
+    let Plan { port, http_port, hosts, .. } = plan;
+    let (id, host) = plan.nodes().last().expect("there are hosts");
+    let seeds: Vec<String> = hosts[..hosts.len() - 1].iter().map(|seed| format!("{}:{port}", seed.name)).collect();
+    let zone = host.zone.as_ref().map(|zone| format!(" --zone {zone}")).unwrap_or_default();
+    let (name, bound, ip) = (&host.name, host.bound(), host.bound().trim_matches(['[', ']']));
+    format!(
+        "join --config {config} --node {id}{zone} --bind {ip} --port {port} --announce {name}:{port} --http {bound}:{http_port} --seed {}",
+        seeds.join(",")
+    )
+}
+
+/// What makes the service of the package run these arguments.
+pub(super) fn join_unit(plan: &Plan) -> String {
+    format!(
+        "[Service]\nExecStart=\nExecStart=/usr/bin/ringkv {} --supervised systemd\n",
+        join_arguments(plan, "/etc/ringkv/cluster.toml")
+    )
+}

@@ -1,0 +1,159 @@
+//! `ringkv restore --follow`: applies each increment that appears in a store. It waits while the store is away or has a bad file,
+//! and while the cluster cannot take the next moment.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::check::{Check, Way};
+use super::points::{Backups, END_OF_TIME, Point};
+use super::position::Position;
+use super::route::Route;
+use super::standby::Standby;
+use crate::transfer::backup::RestoreArguments;
+use crate::transfer::backup::names::show_time;
+use crate::transfer::backup::store::Store;
+use crate::transfer::client::{Client, Target};
+use crate::transfer::progress::{self, Progress, Warnings};
+use crate::transfer::signals::watch_signals;
+use crate::transfer::{failure, reason_of, with_advice};
+use crate::{Failure, print};
+
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// Between two looks at the store, the pause is so many times as long as one that has found nothing.
+const PAUSE_FACTOR: u32 = 4;
+/// Other backups are looked for after so many looks at the present one that have found nothing.
+const LOOKS_BEFORE_SEARCH: u32 = 8;
+/// A route that the cluster cannot take is checked again for so many times as long as it took to fetch. Then a later one is looked for.
+const REFUSAL_FACTOR: u32 = 100;
+
+/// A route that is not applied yet.
+struct Fetched {
+    route: Route,
+    /// When it is given up if the cluster cannot take it.
+    until: Instant,
+}
+
+struct Follower<'a> {
+    store: &'a Store,
+    with_setup: bool,
+    warnings: &'a Warnings,
+    check: Check<'a>,
+    next: Option<Fetched>,
+}
+
+pub(super) fn run(
+    target: &Target,
+    store: &Store,
+    arguments: &RestoreArguments,
+    is_locked: bool,
+) -> Result<(), Failure> {
+    // A wrong store shows before the cluster is locked.
+    store.list()?;
+    let (warnings, with_setup) = (Warnings::default(), !arguments.only_data);
+    let check = Check::new(target, arguments, &warnings)?;
+    let mut follower = Follower { store, with_setup, warnings: &warnings, check, next: None };
+    let mut first = if is_locked { None } else { follower.first_route(&mut target.connect()?)? };
+    let is_stopping = Arc::new(AtomicBool::new(false));
+    watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
+    let mut standby = Standby::lock(target, None, with_setup)?;
+    let mut progress = Progress::new();
+    let (mut idle_looks, mut last_obstacle) = (0, String::new());
+    while !is_stopping.load(Ordering::Relaxed) {
+        let began = Instant::now();
+        let searches = idle_looks % LOOKS_BEFORE_SEARCH == LOOKS_BEFORE_SEARCH - 1;
+        match first.take().map_or_else(|| follower.checked_route(&mut standby, searches), |route| Ok(Some(route))) {
+            Ok(Some(route)) => {
+                if route.base.is_some() {
+                    progress::note(format!("Loading {}", route.backup));
+                }
+                standby.apply(&route, &warnings)?;
+                let line = format!("The standby has the moment {}", show_time(route.time()));
+                if route.base.is_some() {
+                    progress.show_now(line);
+                } else {
+                    progress.show(|| line);
+                }
+                (idle_looks, last_obstacle) = (0, String::new());
+                continue;
+            }
+            Err(failure) if failure.message != last_obstacle => {
+                standby.check_lock()?;
+                Warnings::last(format!("the standby waits: {}", reason_of(&failure)));
+                last_obstacle = failure.message;
+            }
+            Ok(None) | Err(_) => {}
+        }
+        idle_looks = idle_looks.wrapping_add(1);
+        let until = Instant::now() + (began.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
+        while Instant::now() < until && !is_stopping.load(Ordering::Relaxed) {
+            standby.check_lock()?;
+            thread::sleep(PAUSE_MIN);
+        }
+    }
+    drop(progress);
+    print("The cluster stays a standby. To make it serve, repeat the command without --follow\n")
+}
+
+impl Follower<'_> {
+    /// The route for a cluster that is no standby yet. It fails only if the cluster cannot take it.
+    fn first_route(&mut self, cluster: &mut Client) -> Result<Option<Route>, Failure> {
+        let position = Position::default();
+        // The store may not have a sound backup yet. The standby meets that obstacle again, reports it, and waits.
+        let Ok(Some(route)) = next_route(self.store, &position, true, self.with_setup, self.warnings) else {
+            return Ok(None);
+        };
+        let checked = self.check.run(cluster, &route, &position, Way::Locked);
+        checked.map(|()| Some(route)).map_err(|failure| with_advice(failure, "The cluster was not made a standby."))
+    }
+
+    /// The next route, if there is one. It fails if the standby cannot take it, which then keeps the moment that it has.
+    fn checked_route(&mut self, standby: &mut Standby, searches: bool) -> Result<Option<Route>, Failure> {
+        let (cluster, position) = standby.parts();
+        let began = Instant::now();
+        if self.next.as_ref().is_none_or(|next| next.until <= began) {
+            self.next = None;
+            let route = next_route(self.store, position, searches, self.with_setup, self.warnings)?;
+            self.next = route.map(|route| Fetched { route, until: began + began.elapsed() * REFUSAL_FACTOR });
+        }
+        if let Some(Fetched { route, .. }) = &self.next {
+            self.check.run(cluster, route, position, Way::Locked)?;
+        }
+        Ok(self.next.take().map(|next| next.route))
+    }
+}
+
+/// The files that bring the standby to a later moment, if there are any.
+fn next_route(
+    store: &Store,
+    position: &Position,
+    searches: bool,
+    with_setup: bool,
+    warnings: &Warnings,
+) -> Result<Option<Route>, Failure> {
+    let route = match position.start() {
+        Some(mut route) if !searches => {
+            route.extend(store, &route.backup.clone(), END_OF_TIME)?;
+            route
+        }
+        start => {
+            let backups = Backups::list(store)?;
+            let series = if let Some(series) = position.series() { Some(series) } else { backups.newest_series()? };
+            if backups.of(None).last().is_some_and(|newest| Some(newest.name.series) != series) {
+                warnings.add("the newest backups are of another cluster, or of one that has lost its data; the standby does not follow them");
+            }
+            // The first increment of a base may continue the chain before it, which saves loading the base.
+            let is_ahead = |point: &Point| {
+                start.as_ref().is_none_or(|start| point.increment.is_some() && point.time() > start.time())
+            };
+            let points = backups.last_points(&backups.of(series), END_OF_TIME)?;
+            let Some(point) = points.into_iter().filter(is_ahead).max_by_key(Point::time) else { return Ok(None) };
+            position.route_to(&backups, &point, with_setup)?
+        }
+    };
+    if (route.base.is_some() || !route.increments.is_empty()) && position.is_completed_by(&route) {
+        return Ok(Some(route));
+    }
+    route.obstacle.map_or(Ok(None), |obstacle| Err(failure(obstacle)))
+}

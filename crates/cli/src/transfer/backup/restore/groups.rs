@@ -1,0 +1,74 @@
+//! The keys of a route, each as the newest file has it. So a key that has changed a thousand times is checked and written once.
+
+use ringkv_base::rdb::{Entry, Item};
+
+use super::route::{Checked, Route};
+use crate::Failure;
+use crate::transfer::backup::increment;
+use crate::transfer::files::Files;
+use crate::transfer::progress::Warnings;
+use crate::transfer::seen::Seen;
+
+/// Increments are read in groups of about so many keys, each of which takes some 40 bytes of memory.
+pub(super) const GROUP_KEYS: u64 = 4_000_000;
+
+/// Files of a route that follow each other.
+#[derive(Clone, Copy)]
+pub(super) struct Group<'a> {
+    pub(super) base: Option<&'a Checked>,
+    increments: &'a [Checked],
+}
+
+impl<'a> Group<'a> {
+    /// All files of a route.
+    pub(super) fn whole(route: &'a Route) -> Self {
+        Self { base: route.base.as_ref(), increments: &route.increments }
+    }
+
+    /// Its files in groups of [`GROUP_KEYS`], the oldest first.
+    pub(super) fn split(mut self) -> Vec<Self> {
+        let mut groups = Vec::new();
+        while self.base.is_some() || !self.increments.is_empty() {
+            let mut sum = 0;
+            let last = self.increments.iter().position(|file| {
+                sum += file.keys;
+                sum >= GROUP_KEYS
+            });
+            let (increments, left) = self.increments.split_at(last.map_or(self.increments.len(), |last| last + 1));
+            groups.push(Self { base: self.base.take(), increments });
+            self.increments = left;
+        }
+        groups
+    }
+
+    /// How many keys its increments write or delete.
+    pub(super) fn changes(self) -> u64 {
+        self.increments.iter().map(|file| file.keys).sum()
+    }
+
+    /// The same with the keys of its base.
+    pub(super) fn keys(self) -> u64 {
+        self.base.map_or(0, |base| base.keys) + self.changes()
+    }
+
+    /// Visits the newest entry of each key, also of a deleted one. `is_wanted` is asked for every entry, and has to go by its key alone.
+    pub(super) fn for_each_newest(
+        self,
+        is_wanted: &mut dyn FnMut(&Entry) -> bool,
+        visit: &mut dyn FnMut(Entry) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut seen = Seen::default();
+        for file in self.increments.iter().rev() {
+            increment::read_file(&file.path, &mut |item| match item {
+                Item::Entry(entry) if is_wanted(&entry) && seen.is_new(entry.database, &entry.key) => visit(entry),
+                _ => Ok(()),
+            })?;
+        }
+        let Some(base) = self.base else { return Ok(()) };
+        let is_replaced = |entry: &Entry| !self.increments.is_empty() && seen.has(entry.database, &entry.key);
+        Files::find(&base.path, &Warnings::default())?.for_each_item(&mut |item| match item {
+            Item::Entry(entry) if is_wanted(&entry) && !is_replaced(&entry) => visit(entry),
+            _ => Ok(()),
+        })
+    }
+}

@@ -1,0 +1,266 @@
+//! `ringkv restore`: fills a cluster from a backup. The cluster notes that, so the command may be repeated.
+//!
+//! A whole backup is added to an empty cluster as an import would add it, which nodes of any release can do. All else locks the cluster.
+//! Either way, `check/` first finds out whether the cluster can take the backup.
+
+mod check;
+mod follow;
+mod groups;
+mod list;
+mod members;
+mod points;
+mod position;
+mod route;
+mod rules;
+mod settings;
+mod standby;
+
+use std::path::Path;
+
+use ringkv_base::time::UnixMs;
+
+use super::names::{Name, Series, show_time};
+use super::store::Store;
+use super::{RestoreArguments, file, info_field, report, state};
+use crate::transfer::client::{Client, Target};
+use crate::transfer::durability::Durability;
+use crate::transfer::eviction::EvictionCounts;
+use crate::transfer::files::Files;
+use crate::transfer::loader::{Loader, Mode};
+use crate::transfer::progress::Warnings;
+use crate::transfer::summary::keys;
+use crate::transfer::{failure, import, scan, with_advice};
+use crate::{Failure, print};
+use check::{Check, Way};
+use members::wait_for_members;
+use points::Backups;
+use position::Position;
+use route::Route;
+use settings::Settings;
+use standby::Standby;
+
+const REPEAT: &str = "To continue, repeat the command.";
+const UNCHANGED: &str = "Nothing was deleted or restored.";
+
+/// What the cluster has noted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Noted<'a> {
+    Nothing,
+    /// The restore of this backup has begun.
+    Running(&'a str),
+    Done,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step<'a> {
+    /// The backup with this name, or else the newest.
+    Restore(Option<&'a str>),
+    /// There is nothing to do, and the cluster may serve.
+    Skip,
+    Refuse,
+}
+
+fn next_step<'a>(noted: Noted<'a>, has_keys: bool, name: Option<&'a str>, if_new: bool) -> Step<'a> {
+    match noted {
+        Noted::Running(begun) if has_keys && name.is_none_or(|name| name == begun) => Step::Restore(Some(begun)),
+        Noted::Running(_) if has_keys => Step::Refuse,
+        _ if if_new && (has_keys || noted == Noted::Done) => Step::Skip,
+        _ if has_keys => Step::Refuse,
+        _ => Step::Restore(name),
+    }
+}
+
+pub(crate) fn restore(arguments: &RestoreArguments, config: Option<&Path>) -> Result<(), Failure> {
+    let store = Store::new(arguments.from.as_deref(), arguments.remote.as_deref())?;
+    if arguments.list {
+        return print(&list::text(&Backups::list(&store)?, arguments.name.as_deref(), arguments.at)?);
+    }
+    let target = arguments.cluster.target(config)?;
+    wait_for_members(&target, arguments.nodes)?;
+    let mut cluster = target.connect()?;
+    let state = info_field(&mut cluster, "persistence", "restore_state")?;
+    let begun = info_field(&mut cluster, "persistence", "restore_name")?;
+    let is_locked = info_field(&mut cluster, "persistence", "restore_locked")?.is_some();
+    let noted = begun.as_deref().map_or(if state.is_some() { Noted::Done } else { Noted::Nothing }, Noted::Running);
+    let has_keys = !is_locked && count_keys(&mut cluster)? > 0;
+    if arguments.follow {
+        check_may_follow(&mut cluster, &store, noted, is_locked, has_keys)?;
+        return follow::run(&target, &store, arguments, is_locked);
+    }
+    let restore = Restore { arguments, target: &target, store: &store, warnings: Warnings::default() };
+    if is_locked || arguments.flush_target {
+        return restore.run(&mut cluster, arguments.name.as_deref(), is_locked);
+    }
+    match (next_step(noted, has_keys, arguments.name.as_deref(), arguments.if_new), noted) {
+        (Step::Restore(name), _) => restore.run(&mut cluster, name, false),
+        (Step::Skip, _) => {
+            report(&mut cluster, &[b"RESTORED"])?;
+            print("Nothing is restored, since the cluster has keys or was restored before\n")
+        }
+        (Step::Refuse, Noted::Running(begun)) => Err(failure(format!(
+            "the cluster has a part of {begun}; go on with that backup, or begin again with empty nodes"
+        ))),
+        (Step::Refuse, _) => Err(failure(
+            "the cluster has keys, so nothing is restored; to replace them, add --flush-target, and to add to them, use `ringkv import`",
+        )),
+    }
+}
+
+fn count_keys(cluster: &mut Client) -> Result<u64, Failure> {
+    Ok(scan::databases(cluster)?.iter().map(|&(_, keys)| keys).sum())
+}
+
+/// A follower that was forgotten must not lock a cluster that has taken over, even if that is empty for a moment.
+fn check_may_follow(
+    cluster: &mut Client,
+    store: &Store,
+    noted: Noted<'_>,
+    is_locked: bool,
+    has_keys: bool,
+) -> Result<(), Failure> {
+    let former = Position::of(cluster)?.series().filter(|_| !is_locked);
+    let has_directory = info_field(cluster, "persistence", "disk_state")?.is_some_and(|state| state != "none");
+    let reason = match noted {
+        Noted::Running(_) => "a restore is under way, or was interrupted; let that finish",
+        _ if has_keys => "it has keys; begin with empty nodes",
+        _ if store.list()?.iter().any(|stored| Some(stored.name.series) == former) => {
+            "it has taken over from these backups; begin again with empty nodes"
+        }
+        _ if has_directory && info_field(cluster, "persistence", "aof_enabled")?.is_some_and(|flag| flag == "0") => {
+            "its nodes would lose increments in a crash; run `ringkv set appendonly=yes`"
+        }
+        _ => return Ok(()),
+    };
+    Err(failure(format!("the cluster cannot be a standby, since {reason}")))
+}
+
+/// A restore that runs to its end.
+struct Restore<'a> {
+    arguments: &'a RestoreArguments,
+    target: &'a Target,
+    store: &'a Store,
+    warnings: Warnings,
+}
+
+impl Restore<'_> {
+    fn run(&self, cluster: &mut Client, name: Option<&str>, is_locked: bool) -> Result<(), Failure> {
+        let position = if is_locked { Position::of(cluster)? } else { Position::default() };
+        let route = self.route(name, &position)?;
+        let needs_lock = is_locked || self.arguments.flush_target || !route.increments.is_empty();
+        let way = if needs_lock { Way::Locked } else { Way::Import };
+        let mut check = Check::new(self.target, self.arguments, &self.warnings)?;
+        check.run(cluster, &route, &position, way).map_err(|failure| with_advice(failure, UNCHANGED))?;
+        let evictions = EvictionCounts::of(self.target)?;
+        let has_evicted = match way {
+            Way::Locked => self.replace(name, (route, &position), &mut check)?,
+            Way::Import => self.import(cluster, &route).map(|()| false)?,
+        };
+        if !self.arguments.only_data {
+            print(&state::left_out())?;
+        }
+        self.warnings.repeat();
+        evictions.check(self.target)?;
+        if has_evicted {
+            return Err(failure(
+                "the cluster lacks keys that it has evicted as a standby. To have all, raise maxmemory and restore with --flush-target.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Writes a route under the lock, and lets the cluster serve. Returns whether it has evicted keys since it has loaded a base.
+    fn replace(
+        &self,
+        name: Option<&str>,
+        (mut route, position): (Route, &Position),
+        check: &mut Check<'_>,
+    ) -> Result<bool, Failure> {
+        let mut standby = Standby::lock(self.target, Some(&route.backup), !self.arguments.only_data)?;
+        if route.base.is_none() {
+            // A follower has gone on until now.
+            if standby.position != *position {
+                route = self.route(name, &standby.position)?;
+            }
+            // Only the holder of the lock can ask what the keys take that the route replaces.
+            let (cluster, position) = standby.parts();
+            check.run(cluster, &route, position, Way::Locked).map_err(|failure| with_advice(failure, UNCHANGED))?;
+        }
+        print(&format!("Restoring the moment {} of {}\n", show_time(route.time()), route.backup))?;
+        standby.apply(&route, &self.warnings).map_err(|failure| with_advice(failure, REPEAT))?;
+        let has_evicted = standby.position.has_evicted;
+        standby.release(&self.warnings).map_err(|failure| with_advice(failure, REPEAT))?;
+        let count = count_keys(&mut self.target.with_members()?.connect()?)?;
+        print(&format!("The cluster serves, with {}\n", keys(count))).map(|()| has_evicted)
+    }
+
+    fn route(&self, name: Option<&str>, position: &Position) -> Result<Route, Failure> {
+        let &RestoreArguments { at, only_data, .. } = self.arguments;
+        let unsound = |failure| with_advice(failure, "Nothing of it was restored. Choose another backup with --name.");
+        if let Some((directory, own_name)) = self.single_backup(name) {
+            return Route::of_directory(directory, own_name, !only_data);
+        }
+        let backups = Backups::list(self.store)?;
+        let point = backups.choose(name, at, position.series(), &self.warnings)?;
+        let route = position.route_to(&backups, &point, !only_data).map_err(unsound)?;
+        route.require(self.store, &point, at).map(|()| route)
+    }
+
+    /// The directory of a backup without `--keep`, if `--from` is one, and a name for it.
+    fn single_backup(&self, name: Option<&str>) -> Option<(&Path, Name)> {
+        let directory = self.arguments.from.as_deref().filter(|_| self.arguments.at.is_none())?;
+        let age =
+            directory.join(file::NAME).metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+        let own = Name::new(UnixMs(age.as_millis().try_into().ok()?), Series::Cluster(0))?;
+        let is_meant =
+            name.is_none_or(|name| name == own.to_string()) && self.store.list().is_ok_and(|all| all.is_empty());
+        is_meant.then_some((directory, own))
+    }
+
+    fn import(&self, cluster: &mut Client, route: &Route) -> Result<(), Failure> {
+        let (base, definitions) =
+            route.base.as_ref().zip(route.definitions.as_ref()).expect("the cluster has no position");
+        print(&format!("Restoring {}\n", route.backup))?;
+        let mut durability = Durability::watch(self.target)?;
+        report(cluster, &[b"RESTORING", route.backup.to_string().as_bytes()])?;
+        let mut due_settings = Settings::new();
+        if !self.arguments.only_data {
+            let (setup, own) = (definitions.setup.as_ref(), settings::own_of(cluster)?);
+            due_settings = settings::apply(cluster, setup, own.as_ref(), &self.warnings)?;
+            if let Some(wanted) = setup.and_then(|setup| setup.hash_tags.as_ref()) {
+                rules::apply((self.target, cluster), wanted, &mut None, &self.warnings)?;
+            }
+        }
+        let files = Files::find(&base.path, &self.warnings)?;
+        let mut loader = Loader::new(self.target.connect()?, Mode::Keep, false)?;
+        // Nodes take a moment to move values to their disks.
+        loader.cluster.waits_for_memory = true;
+        import::load_durably(&files, &mut loader, &mut durability, (0, base.keys))
+            .map_err(|(failure, _)| with_advice(failure, REPEAT))?;
+        settings::finish(cluster, &due_settings, &self.warnings)?;
+        // A repetition would only evict other keys.
+        report(cluster, &[b"RESTORED"])?;
+        print(&loader.report())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_empty_cluster_or_an_interrupted_restore_is_filled() {
+        for (noted, has_keys, name, if_new, step) in [
+            (Noted::Nothing, false, None, true, Step::Restore(None)),
+            (Noted::Nothing, true, None, true, Step::Skip),
+            (Noted::Nothing, true, Some("a"), false, Step::Refuse),
+            (Noted::Done, false, None, true, Step::Skip),
+            (Noted::Done, false, Some("a"), false, Step::Restore(Some("a"))),
+            (Noted::Done, true, None, false, Step::Refuse),
+            (Noted::Running("a"), true, None, true, Step::Restore(Some("a"))),
+            (Noted::Running("a"), true, Some("b"), true, Step::Refuse),
+            (Noted::Running("a"), false, Some("b"), true, Step::Restore(Some("b"))),
+        ] {
+            assert_eq!(next_step(noted, has_keys, name, if_new), step, "{noted:?} {has_keys} {name:?} {if_new}");
+        }
+    }
+}

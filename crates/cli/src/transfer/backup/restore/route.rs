@@ -1,0 +1,165 @@
+//! The files that lead to a moment. All are on this machine and checked before any is applied.
+
+use std::path::{Path, PathBuf};
+
+use ringkv_base::rdb::Item;
+use ringkv_base::time::UnixMs;
+
+use super::points::{GAP_MS, Point};
+use crate::Failure;
+use crate::transfer::backup::file;
+use crate::transfer::backup::increment::{self, Definitions, FileId};
+use crate::transfer::backup::names::{IncrementName, Name, show_time};
+use crate::transfer::backup::setup::{self, Setup};
+use crate::transfer::backup::store::{Stage, Store};
+use crate::transfer::files::Files;
+use crate::transfer::progress::{Progress, Warnings, bar};
+use crate::transfer::summary::{Omissions, keys};
+use crate::transfer::{failure, reason_of};
+
+/// What the items of a file add up to.
+#[derive(Default)]
+struct Contents {
+    keys: u64,
+    definitions: Definitions,
+    omissions: Omissions,
+}
+
+impl Contents {
+    fn add(&mut self, item: Item) -> Result<(), Failure> {
+        self.omissions.inspect(&item, u64::MAX);
+        match item {
+            Item::Entry(_) => self.keys += 1,
+            Item::Library(source) => self.definitions.libraries.push(source),
+            Item::Index(index) => self.definitions.indexes.push(index),
+            Item::Unsupported(_) => {}
+        }
+        self.omissions.check(false)
+    }
+}
+
+/// A file that is sound.
+pub(super) struct Checked {
+    pub(super) path: PathBuf,
+    /// How many keys it writes or deletes.
+    pub(super) keys: u64,
+}
+
+pub(super) struct Route {
+    /// With it, the route begins at an empty cluster.
+    pub(super) base: Option<Checked>,
+    pub(super) increments: Vec<Checked>,
+    /// Those at its end, unless they are the same as at its start.
+    pub(super) definitions: Option<Definitions>,
+    /// The last file, and the backup that it belongs to.
+    pub(super) end: FileId,
+    pub(super) backup: Name,
+    /// Why it ends early, if it does.
+    pub(super) obstacle: Option<String>,
+    stages: Vec<Stage>,
+}
+
+impl Route {
+    /// A route without files, for a cluster that has the moment of `end`.
+    pub(super) fn at(backup: Name, end: FileId) -> Self {
+        Self { base: None, increments: Vec::new(), definitions: None, end, backup, obstacle: None, stages: Vec::new() }
+    }
+
+    /// The route from an empty cluster to `point`.
+    pub(super) fn from_base(store: &Store, point: &Point, with_setup: bool) -> Result<Self, Failure> {
+        let (directory, stage) = store.fetch(&point.base, &[file::NAME, setup::FILE].map(String::from))?;
+        let mut route = Self::of_directory(&directory, point.base.clone(), with_setup)?;
+        route.stages.extend(stage);
+        if point.increment.is_some() {
+            route.extend(store, &point.base, point.time())?;
+        }
+        Ok(route)
+    }
+
+    /// The route that consists of the backup in a directory.
+    pub(super) fn of_directory(directory: &Path, name: Name, with_setup: bool) -> Result<Self, Failure> {
+        let path = directory.join(file::NAME);
+        let (mut progress, mut contents) = (Progress::new(), Contents::default());
+        contents.definitions.setup = if with_setup { Setup::load(directory)? } else { None };
+        Files::find(&path, &Warnings::default())?.for_each_item(&mut |item| {
+            progress.show(|| format!("Checking: {}", keys(contents.keys)));
+            contents.add(item)
+        })?;
+        let Contents { keys, definitions, .. } = contents;
+        let end = FileId::of(&path, name.time)?;
+        Ok(Self { base: Some(Checked { path, keys }), definitions: Some(definitions), ..Self::at(name, end) })
+    }
+
+    pub(super) fn time(&self) -> UnixMs {
+        UnixMs(self.end.time)
+    }
+
+    /// Adds the later increments of a backup up to a time, as far as they are sound and follow each other.
+    pub(super) fn extend(&mut self, store: &Store, backup: &Name, until: UnixMs) -> Result<(), Failure> {
+        let names = store.increments(backup, UnixMs(self.end.time + 1)..=until)?;
+        if names.is_empty() {
+            return Ok(());
+        }
+        let (directory, stage) =
+            store.fetch(backup, &names.iter().map(IncrementName::to_string).collect::<Vec<_>>())?;
+        self.stages.extend(stage);
+        let mut progress = Progress::new();
+        for (name, done) in names.iter().zip(0..) {
+            progress.show(|| format!("Checking {} {done} increments", bar(done, names.len() as u64)));
+            if let Err(failure) = self.add(directory.join(name.to_string()), name.time) {
+                self.obstacle = Some(format!("{}: {}", store.locate(backup, &name.to_string()), reason_of(&failure)));
+                break;
+            }
+            self.backup.clone_from(backup);
+            self.obstacle = None;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, path: PathBuf, time: UnixMs) -> Result<(), Failure> {
+        let mut contents = Contents::default();
+        let header = increment::read_file(&path, &mut |item| contents.add(item))?;
+        let Contents { keys, definitions, .. } = contents;
+        if header.time != time.0 {
+            return Err(failure("it is of another time than its name says"));
+        } else if !header.follows.contains(&self.end) {
+            return Err(failure("the file before it is missing, or was replaced"));
+        }
+        self.end = FileId::of(&path, time)?;
+        if header.has_definitions {
+            self.definitions = Some(Definitions { setup: header.setup, ..definitions });
+        }
+        self.increments.push(Checked { path, keys });
+        Ok(())
+    }
+
+    /// Fails unless it ends at `point`, and no later file up to `at` is known to be missing.
+    pub(super) fn require(&self, store: &Store, point: &Point, at: Option<UnixMs>) -> Result<(), Failure> {
+        let obstacle = match at {
+            _ if self.time() != point.time() => {
+                Some(self.obstacle.clone().unwrap_or_else(|| "files have just been deleted".to_owned()))
+            }
+            Some(at) => {
+                self.missing_time(store, at)?.map(|time| format!("the increment of {} is missing", show_time(time)))
+            }
+            None => None,
+        };
+        obstacle.map_or(Ok(()), |obstacle| {
+            Err(failure(format!(
+                "{obstacle}. The last time that can be reached before it is {}; give that to --at",
+                show_time(self.time())
+            )))
+        })
+    }
+
+    /// Only the first increment after `at` can tell of a file that is missing behind the end.
+    fn missing_time(&self, store: &Store, at: UnixMs) -> Result<Option<UnixMs>, Failure> {
+        let later = store.increments(&self.backup, UnixMs(at.0 + 1)..=UnixMs(at.0 + GAP_MS))?;
+        let Some(next) = later.first().map(IncrementName::to_string) else { return Ok(None) };
+        let (directory, _stage) = store.fetch(&self.backup, std::slice::from_ref(&next))?;
+        // A damaged file behind the wanted time is no reason to refuse.
+        let header = increment::read_file(&directory.join(next), &mut |_| Ok(())).ok();
+        let before = header.and_then(|header| header.follows.first().copied());
+        Ok(before.map(|id| UnixMs(id.time)).filter(|&time| self.time() < time && time <= at))
+    }
+}

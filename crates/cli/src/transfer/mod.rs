@@ -1,0 +1,60 @@
+//! `ringkv import`, `export`, `backup` and `restore`: data from Redis into a cluster, and from a cluster into an RDB file or a running Redis.
+//!
+//! These are ordinary clients, so every key is read and written with a quorum, and the size of the cluster does not
+//! matter. Each works through one pipelined batch at a time for each server, with blocking I/O, which also bounds its memory.
+
+mod arguments;
+mod backup;
+mod capture;
+mod client;
+mod dry_run;
+mod durability;
+mod endpoint;
+mod eviction;
+mod export;
+mod files;
+mod follow;
+mod import;
+mod indexes;
+mod libraries;
+mod live;
+mod loader;
+mod nodes;
+mod progress;
+mod scan;
+mod seen;
+mod servers;
+mod shards;
+mod signals;
+mod snapshot;
+mod source;
+mod summary;
+
+use super::Failure;
+use super::output::failure;
+
+pub(crate) use arguments::{ExportArguments, ImportArguments};
+pub use backup::chain;
+pub(crate) use backup::{BackupArguments, RestoreArguments};
+pub(super) use backup::{backup, restore};
+pub(super) use export::export;
+pub(super) use import::import;
+
+/// How much of a key is shown in a message.
+const SHOWN_KEY_BYTES_MAX: usize = 100;
+
+fn with_advice(mut failure: Failure, advice: &str) -> Failure {
+    failure.message.extend(["\n", advice]);
+    failure
+}
+
+/// Names a key in a message.
+fn describe_key(database: u64, key: &[u8]) -> String {
+    let (shown, rest) = key.split_at(key.len().min(SHOWN_KEY_BYTES_MAX));
+    format!("key '{}{}' of database {database}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+}
+
+/// What [`failure`] was given.
+fn reason_of(failure: &Failure) -> &str {
+    failure.message.strip_prefix("ringkv: ").unwrap_or(&failure.message)
+}

@@ -1,0 +1,293 @@
+//! Publishes messages to the subscribers of all nodes, and asks all nodes for their subscribers.
+//!
+//! A message goes to each node once, on the link that also carries the writes, so a node that keeps a key has every
+//! earlier write of this node when it delivers the message. Behind a broken link, a node gets it through a third one.
+//! A node that none can reach misses it: messages are not stored.
+//!
+//! The reply to PUBLISH is a count, and programs take 0 for proof that nobody listens. So it waits as all counts do (`all_nodes.rs`).
+//! Only the publisher waits: the message has left by then. A node that hangs costs it one timeout in all. A slow one would cost
+//! it something with each message, so that one reports its numbers of subscribers instead.
+
+mod removals;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringkv_base::codec::LARGE_BULK_BYTES;
+use ringkv_base::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
+use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, ServerRequest};
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use super::all_nodes::{AllNodes, Attempt, NoAnswer, Relayed, encode_message};
+use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
+use crate::replica::FanOut;
+
+/// How long a message waits for earlier updates to reach all replicas. Others may go on changing the same slots, so that
+/// they never become equal.
+const UPDATE_PATIENCE: Duration = Duration::from_millis(10);
+
+/// A message that has been sent to all nodes. Nothing has to be waited for, unless the number of subscribers is wanted.
+#[derive(Debug)]
+pub struct PendingPublish {
+    /// The subscribers of this node and of slow ones.
+    known: u64,
+    sent_at: Instant,
+    exchanges: SmallVec<[(NodeNumber, Exchange); 2]>,
+    /// For the nodes behind broken links.
+    relayed: Vec<Relayed>,
+}
+
+/// How the subscribers of slow nodes are found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SlowNodes {
+    /// They are asked as all others are. A lock may depend on the newest subscription.
+    Asked,
+    /// By their reports, as for PUBLISH.
+    Reported,
+}
+
+/// Why the subscriptions of a node are not known.
+pub enum Incomplete {
+    /// The node with this name has too many that match.
+    TooMany(String),
+    NoAnswer(NoAnswer),
+}
+
+impl PendingPublish {
+    /// How many subscribers have got the message, if no other node has to be waited for.
+    #[must_use]
+    pub fn known_count(&self) -> Option<u64> {
+        (self.exchanges.is_empty() && self.relayed.is_empty()).then_some(self.known)
+    }
+}
+
+impl ConsistentHashingKvStore {
+    /// Publishes a message. Returns how many subscribers have got it, on all nodes that are not down.
+    pub async fn publish(&self, message: Message<'_>) -> u64 {
+        self.count_receivers(self.start_publish(message)).await
+    }
+
+    /// Delivers a message here and sends it to all other nodes, once this node's disk has the earlier writes. Messages that are published one after
+    /// the other arrive in that order, also if nobody waits for the first.
+    #[must_use]
+    pub fn start_publish(&self, message: Message<'_>) -> PendingPublish {
+        self.start_publish_by(message, &|node, request| self.send_after_disk(node, request))
+    }
+
+    /// The same for a client whose earlier writes and messages have all passed that wait. It is sent before this returns.
+    pub fn start_publish_at_once(&self, message: Message<'_>) -> PendingPublish {
+        self.start_publish_by(message, &|node, request| self.peers.exchange(node, request))
+    }
+
+    /// Sends something that tells the clients of a peer of writes.
+    pub fn send_after_disk(&self, node: NodeNumber, message: PeerMessage) -> Exchange {
+        self.node.persistence.send_after_disk(&*self.peers, node, message)
+    }
+
+    /// Whether a message for `node` may have to wait behind a large one.
+    fn has_publish_backlog(&self, node: NodeNumber) -> bool {
+        self.node.persistence.outbox.has_large_message() || self.peers.has_publish_backlog(node)
+    }
+
+    fn start_publish_by(
+        &self,
+        message: Message<'_>,
+        send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange,
+    ) -> PendingPublish {
+        let sent_at = Instant::now();
+        let is_large = message.payload.len() >= LARGE_BULK_BYTES;
+        let mut pending = PendingPublish { known: 0, sent_at, exchanges: SmallVec::new(), relayed: Vec::new() };
+        let mut encoded = None;
+        for node in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
+            if self.peers.link_state(node) == LinkState::Down {
+                pending.relayed.extend(self.relay(node, message, send));
+                continue;
+            }
+            if self.idle_nodes.contains(node, sent_at) {
+                continue;
+            }
+            let request = encoded.get_or_insert_with(|| encode_message(message, PeerRequest::Publish));
+            let exchange = send(node, request.clone());
+            if !is_large && let Some(there) = self.reported_by_slow_node(node, |counts| Some(counts.receivers(message)))
+            {
+                pending.known += there as u64;
+            } else {
+                pending.exchanges.push((node, exchange));
+            }
+        }
+        pending.known += self.node.subscriptions.deliver(message);
+        pending
+    }
+
+    /// Has a third node pass a message on to `node`, if the link to that is broken. One of 0.5.0 does not count the subscribers.
+    #[cold]
+    fn relay(
+        &self,
+        node: NodeNumber,
+        message: Message<'_>,
+        send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange,
+    ) -> Option<Relayed> {
+        let nodes = AllNodes(self);
+        if !nodes.is_behind_broken_link(node) {
+            return None;
+        }
+        if let Some(relay) = nodes.relay_to(node) {
+            return Some(nodes.send_through(relay, node, &PeerRequest::Publish(message), |ask| send(relay, ask)));
+        }
+        let relay = self.linked_nodes().find(|&relay| !self.replica.broken_links.contains(relay, node))?;
+        drop(send(relay, encode_message(message, |message| PeerRequest::Server(ServerRequest::Relay(node, message)))));
+        None
+    }
+
+    /// RRELAY. As any message, it is lost if the link is down.
+    pub fn pass_on(&self, node: NodeNumber, message: Message<'_>) {
+        drop(self.peers.exchange(node, encode_message(message, PeerRequest::Publish)));
+    }
+
+    /// Reads the numbers of subscribers at `node`, if it is slow and has reported them.
+    fn reported_by_slow_node<T>(&self, node: NodeNumber, read: impl FnOnce(&PeerCounts) -> Option<T>) -> Option<T> {
+        if !self.replica.slow_nodes.contains(node) {
+            return None;
+        }
+        let all = self.node.subscriptions.peer_counts.read();
+        all.get(&node)
+            .filter(|counts| counts.is_complete && counts.incarnation == self.peers.incarnation(node))
+            .and_then(read)
+    }
+
+    /// Publishes the messages of an update that this node has carried out. They follow its writes on the same links.
+    #[inline]
+    pub(in crate::coordinator) fn publish_all(&self, messages: &[OwnedMessage]) {
+        if !messages.is_empty() {
+            self.publish_after_removals(messages);
+        }
+    }
+
+    /// Publishes the messages of a transaction without keys that its session carries out at once. Only a single copy can have been
+    /// written earlier in its batch. Otherwise they must not wait for the disk, or a later PUBLISH would overtake them.
+    pub(in crate::coordinator) fn publish_without_keys(&self, messages: &[OwnedMessage]) {
+        if self.quorum().replicas == 1 {
+            return self.publish_all(messages);
+        }
+        for message in messages {
+            drop(self.start_publish_at_once(message.as_message()));
+        }
+    }
+
+    /// Ends when no message so far waits for this node's disk.
+    pub async fn departure_of_messages(&self) {
+        if let Some(departure) = self.node.persistence.outbox.departure() {
+            let _is_stopping = departure.await.is_err();
+        }
+    }
+
+    /// Whether these messages of an update would take longer to other nodes than its reply. Then the reply has to wait for
+    /// [`Self::arrival_of_messages`], since the client's next message may leave from another node.
+    #[inline]
+    pub(in crate::coordinator) fn would_arrive_late(&self, messages: &[OwnedMessage]) -> bool {
+        !messages.is_empty() && self.linked_nodes().any(|node| are_large(messages) || self.has_publish_backlog(node))
+    }
+
+    /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before the call.
+    pub fn arrival_of_messages(&self) -> impl Future<Output = ()> {
+        let mut marker = PeerMessage::from(PeerRequest::Heartbeat);
+        marker.keep_publish_order();
+        let mut asked = FanOut::default();
+        for node in self.linked_nodes() {
+            asked.add(node, self.send_after_disk(node, marker.clone()));
+        }
+        async move { drop(asked.replies(self.until_suspect()).await) }
+    }
+
+    /// Publishes the events of expired and evicted keys, and then `messages`, which may tell of new values of these.
+    fn publish_after_removals(&self, messages: &[OwnedMessage]) {
+        self.publish_certain_removals();
+        for message in messages {
+            drop(self.start_publish(message.as_message()));
+        }
+    }
+
+    /// Waits until the replicas that can be reached and are not slow have what updates have written to `slots`, but not for long. An
+    /// update is carried out by its proposer, on whose links it may be later than a message on those of this node.
+    pub async fn wait_for_updates(&self, slots: impl IntoIterator<Item = Slot>) {
+        let mut updated = WrittenSlots::default();
+        let nodes = self.in_sync_nodes(&self.replica.slow_nodes.all());
+        let mut holders = nodes.len();
+        for slot in slots {
+            updated.insert(slot);
+            holders = holders.min(self.replicas_among(slot, &nodes).count());
+        }
+        let others = holders.saturating_sub(1);
+        if others > 0 && !updated.is_empty() {
+            self.wait_for_equal_digests(&mut updated, others as u64, Instant::now() + UPDATE_PATIENCE).await;
+        }
+    }
+
+    /// Waits until each other node has counted the subscribers that got a message, or is down.
+    pub async fn count_receivers(&self, pending: PendingPublish) -> u64 {
+        let PendingPublish { known: mut count, sent_at, exchanges, relayed } = pending;
+        for (node, exchange) in exchanges {
+            match exchange.await.replies.pop() {
+                Some(PeerReply::Integer(there)) => count += there,
+                Some(PeerReply::Missing) => self.idle_nodes.insert(node, sent_at),
+                // The message may be lost with the connection. It is not sent again, since it must not arrive twice.
+                Some(_) | None => {}
+            }
+        }
+        for question in relayed {
+            if let Attempt::Answered(PeerReply::Integer(there)) = Box::pin(AllNodes(self).answer_to(question)).await {
+                count += there;
+            }
+        }
+        count
+    }
+
+    /// The names that `query` selects, with their numbers of subscribers on all nodes that are not down.
+    ///
+    /// # Errors
+    /// A node has too many of them, or runs and does not answer.
+    pub async fn subscriptions_of_all(
+        &self,
+        query: SubscriptionQuery<'_>,
+        slow_nodes: SlowNodes,
+    ) -> Result<BTreeMap<Bytes, u64>, Incomplete> {
+        let too_many = |node| Incomplete::TooMany(self.name(node).to_owned());
+        let mut found = BTreeMap::new();
+        let mut add = |names: Vec<SubscriberCount>| {
+            for (name, count) in names {
+                *found.entry(name).or_default() += count;
+            }
+        };
+        add(self.node.subscriptions.find(&query).ok_or_else(|| too_many(self.replica.number))?);
+        let mut asked = Vec::new();
+        for node in AllNodes(self).others().filter(|&node| !self.idle_nodes.contains(node, Instant::now())) {
+            if slow_nodes == SlowNodes::Reported
+                && let Some(names) = self.reported_by_slow_node(node, |counts| counts.find(&query))
+            {
+                add(names);
+            } else {
+                asked.push(node);
+            }
+        }
+        let request = PeerRequest::Subscriptions(query);
+        for (node, reply) in AllNodes(self).ask_some(asked, &request).await.map_err(Incomplete::NoAnswer)? {
+            let PeerReply::Subscribers(names) = reply else { return Err(too_many(node)) };
+            add(names);
+        }
+        Ok(found)
+    }
+
+    /// The other nodes that can be reached.
+    pub fn linked_nodes(&self) -> impl Iterator<Item = NodeNumber> {
+        self.peers.linked(self.replica.topology.numbers(), self.replica.number)
+    }
+}
+
+/// Whether these messages together take as long to send as a large one.
+pub(in crate::coordinator) fn are_large(messages: &[OwnedMessage]) -> bool {
+    let bytes = |message: Message<'_>| size_of::<OwnedMessage>() + message.channel.len() + message.payload.len();
+    messages.iter().map(OwnedMessage::as_message).map(bytes).sum::<usize>() >= LARGE_BULK_BYTES
+}

@@ -1,0 +1,157 @@
+//! Walks through the keys of the whole cluster: SCAN and KEYS.
+//!
+//! All keys have one order that every node knows ([`ScanPosition`]), so a cursor is a position in it. No node remembers
+//! a scan, any node can continue it, and a key that stays is returned however many others come and go. One request to
+//! each node goes as far as its share of the keys (`replica/requests/scan.rs`), and the replies are merged as far as all nodes
+//! have come (`scan_pages.rs`). A node that does not reply is left out of the next attempt.
+
+use ringkv_base::ring::{NodeNumber, ScanPosition, Slot};
+use ringkv_peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest};
+
+use super::listing_attempts::ListingAttempts;
+use super::scan_pages::{ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::replica::{FanOut, Patience};
+
+/// The most pages of a SCAN call that has made progress: where most records are tombstones, it returns few keys or
+/// none.
+const PAGES_MAX: usize = 16;
+/// Keys that [`ConsistentHashingKvStore::walk`] requests at once.
+const WALK_KEYS: usize = 4096;
+
+impl ConsistentHashingKvStore {
+    /// About `count` keys of a range, in order: those that existed all the time, and perhaps some that came or went. It
+    /// ends where a client's cursor can stand ([`ScanRange::stop_before`]), further than it began: keys of one such
+    /// position are returned together, however many.
+    ///
+    /// # Errors
+    /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of the first slot can be reached.
+    pub async fn scan(&self, mut range: ScanRange, count: usize) -> Result<ScannedKeys, QuorumError> {
+        let (began_at, mut pages) = (range.from, 0);
+        let mut scanned = ScannedKeys { keys: Vec::new(), next: Some(range.from) };
+        let has_moved = |next: Option<ScanPosition>| next.is_none_or(|next| ScanRange::stop_before(next) > began_at);
+        let mut records_min = 0;
+        loop {
+            let missing = count.saturating_sub(scanned.keys.len());
+            let records = missing.max(records_min);
+            match self.scan_page(range, records).await.map(ScannedKeys::from) {
+                Ok(page) => {
+                    // Pages grow while they have almost only tombstones, so that these add few calls.
+                    let is_sparse = page.keys.len() * 4 < missing;
+                    records_min = if is_sparse { records.saturating_mul(2).min(WALK_KEYS) } else { 0 };
+                    scanned.keys.extend(page.keys);
+                    scanned.next = page.next;
+                }
+                // Return what was found. The next call gets the error.
+                Err(_) if !scanned.keys.is_empty() && has_moved(scanned.next) => break,
+                Err(error) => return Err(error),
+            }
+            pages += 1;
+            let may_stop = pages >= PAGES_MAX || is_enough(scanned.keys.len(), count);
+            match scanned.next {
+                Some(next) if !may_stop || !has_moved(scanned.next) => range = range.from(next),
+                Some(_) | None => break,
+            }
+        }
+        scanned.truncate_to_cursor();
+        Ok(scanned)
+    }
+
+    /// Passes every key of a range to `visit`, in order, until that returns false. Others are served between the pages.
+    ///
+    /// # Errors
+    /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of some slot can be reached.
+    pub async fn walk(&self, mut range: ScanRange, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), QuorumError> {
+        loop {
+            let page = self.scan_page(range, WALK_KEYS).await?;
+            if !page.keys.iter().all(|(key, _)| visit(key)) {
+                return Ok(());
+            }
+            match page.next {
+                Some(next) => range = range.from(next),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// The keys from the beginning of a range on, as far as one page of each node goes.
+    pub async fn scan_page(&self, range: ScanRange, count: usize) -> Result<ScannedVersions, QuorumError> {
+        let (mut attempts, mut reason) = (ListingAttempts::new(self), None);
+        if range.is_over() {
+            return Ok(ScannedVersions::default());
+        }
+        let _permit = self.permit().await?;
+        while let Some((nodes, patience)) = attempts.next() {
+            self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
+            let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
+            let request_to = |nodes: &[NodeNumber]| {
+                let ScanRange { from, until, database } = range;
+                PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), database }
+            };
+            match self.collect(&nodes, &request_to(&nodes), patience).await {
+                Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
+                Err((node, why)) => {
+                    attempts.note_failure(node);
+                    reason = Some(format!("{}: {why}", self.name(node)));
+                }
+            }
+        }
+        Err(QuorumError::TooFewForRead { answers: 0, needed: self.quorum().stale_limit(), reason })
+    }
+
+    /// Fails if too few replicas of `slot` are among `nodes`.
+    fn check_coverage(&self, slot: Slot, nodes: &[NodeNumber], reason: Option<&String>) -> Result<(), QuorumError> {
+        let (needed, ring) = (self.quorum().stale_limit(), &self.replica.topology.ring);
+        let replicas = |slot| ring.preference_list(slot).as_slice();
+        match uncovered(std::iter::once(slot), replicas, nodes, self.quorum()) {
+            None => Ok(()),
+            Some((slot, answers)) => {
+                let why = || format!("too few replicas of slot {} can be reached", slot.number());
+                let reason = Some(reason.cloned().unwrap_or_else(why));
+                Err(QuorumError::TooFewForRead { answers, needed, reason })
+            }
+        }
+    }
+
+    /// Merges the keys as far as all nodes have come, but not into a slot that too few replicas have covered.
+    fn merge_parts(&self, parts: Vec<PeerScanReply>, range: ScanRange, nodes: &[NodeNumber]) -> ScannedVersions {
+        let last = parts.iter().filter_map(|part| part.stop).min().map_or(range.until - 1, |stop| stop.slot().number());
+        let slots = (range.from.slot().number()..=last).filter_map(Slot::new);
+        let ring = &self.replica.topology.ring;
+        let missed = match nodes.len() == self.replica.topology.members().len() {
+            true => None,
+            false => uncovered(slots, |slot| ring.preference_list(slot).as_slice(), nodes, self.quorum()),
+        };
+        merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)))
+    }
+
+    /// Requests a whole page from each node. If one fails, returns it and the reason.
+    async fn collect(
+        &self,
+        nodes: &[NodeNumber],
+        request: &PeerScanRequest,
+        patience: Patience<'_>,
+    ) -> Result<Vec<PeerScanReply>, (NodeNumber, String)> {
+        let own = self.replica.number;
+        let mut asked = FanOut::default();
+        for &node in nodes.iter().filter(|&&node| node != own) {
+            let message = PeerMessage::from(PeerRequest::Scan(request.clone()));
+            asked.send(&*self.peers, node, message.repeatable());
+        }
+        let own_reply = nodes.contains(&own).then(|| (own, Some(self.replica.scan(request, self.replica.wall.now()))));
+        let mut replies = asked.replies(patience).await;
+        replies.extend(own_reply);
+        // If this node asks only itself, no other task would get a turn.
+        tokio::task::yield_now().await;
+        replies.into_iter().map(|(node, reply)| part_in(reply).map_err(|why| (node, why))).collect()
+    }
+}
+
+/// The page in a node's reply, or the reason why there is none.
+fn part_in(reply: Option<PeerReply>) -> Result<PeerScanReply, String> {
+    match reply {
+        Some(PeerReply::Scan(part)) => Ok(part),
+        Some(other) => Err(crate::coordinator::batch::convert::refusal_reason(&other)),
+        None => Err("does not answer".to_owned()),
+    }
+}

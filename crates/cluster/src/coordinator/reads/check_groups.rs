@@ -1,0 +1,30 @@
+//! The state that the checks of all connections share (`checks.rs`).
+
+use std::ops::Range;
+
+use parking_lot::Mutex;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::time::UnixMs;
+use ringkv_peer::Difference;
+use tokio::sync::oneshot;
+
+/// The checks that have not left yet.
+#[derive(Default)]
+pub(in crate::coordinator) struct Checks(pub(super) Mutex<State>);
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The peers that can check, the quickest first.
+    pub(super) ranking: Vec<NodeNumber>,
+    pub(super) ranked_at: UnixMs,
+    pub(super) groups: Vec<Group>,
+}
+
+/// The next message to one peer.
+pub(super) struct Group {
+    pub(super) to: NodeNumber,
+    pub(super) entries: Vec<u8>,
+    pub(super) count: usize,
+    /// The positions of each reader's keys.
+    pub(super) waiters: Vec<(Range<usize>, oneshot::Sender<Vec<Difference>>)>,
+}

@@ -1,0 +1,317 @@
+//! The reads of a strict connection: cheap where this node has the keys, and of one moment where that is wanted.
+//!
+//! With R = W = 2 a node reads its own copy, and another replica only checks the version. What that does not confirm is read
+//! like any key, by the records of a quorum.
+//!
+//! Keys are of *one moment* if they have not changed between two reads of them all. A check can be both: the peer goes through the
+//! keys twice, and this node looks at its copies before and after. Otherwise the second read is a check by two replicas of each key.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::time::UnixMs;
+use ringkv_base::topology::{Permit, Quorum};
+use ringkv_base::util::phases;
+use ringkv_base::value::ValueInfo;
+use ringkv_base::version::Base;
+use ringkv_peer::{CheckedKey, Difference, ReadRecord, ReadValue, Summary};
+
+use super::checks::{check, choose_pairs, choose_peer};
+use crate::coordinator::batch::convert::copy_record;
+use crate::coordinator::claims::RenewedClaim;
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes};
+use crate::replica::Replica;
+
+/// The most keys that are checked or read at a time.
+const KEYS_AT_ONCE: usize = 2048;
+
+/// How often a key is checked while its copy here keeps changing.
+const CHECKS_MAX: usize = 3;
+
+/// Reads of one connection.
+pub struct StrictReads<'a> {
+    coordinator: &'a Arc<ConsistentHashingKvStore>,
+    quorum: Quorum,
+    reads: &'a [Operation],
+    /// Changes before any tombstone is dropped that is younger than these reads.
+    generation: u64,
+    /// Whether one check has shown that their outcomes are of one moment.
+    is_one_moment: bool,
+    /// Whether eviction counts them. It does in any case where records have to be read from a quorum.
+    is_use: bool,
+}
+
+impl<'a> StrictReads<'a> {
+    pub fn new(coordinator: &'a Arc<ConsistentHashingKvStore>, quorum: Quorum, reads: &'a [Operation]) -> Self {
+        let generation = coordinator.replica.topology.generation_after_present_permits();
+        Self { coordinator, quorum, reads, generation, is_one_moment: false, is_use: true }
+    }
+
+    /// The same reads, which do not keep their keys from being evicted.
+    #[must_use]
+    pub fn without_use(self) -> Self {
+        Self { is_use: false, ..self }
+    }
+
+    /// Reads the keys. Equal reads get the same outcome. If it `wants_one_moment`, [`Self::first_change`] mostly needs no message.
+    pub async fn read(&mut self, wants_one_moment: bool, now: UnixMs) -> Outcomes {
+        let mut outcomes = Outcomes::with_capacity(self.reads.len());
+        let left = match self.check_own_copies(wants_one_moment, &mut outcomes, now).await {
+            Some(differences) if differences.is_empty() => return outcomes,
+            Some(differences) => Box::pin(self.check_again(differences, &mut outcomes)).await,
+            None => (0..self.reads.len()).collect(),
+        };
+        outcomes.resize(self.reads.len(), Outcome::Read(None));
+        Box::pin(self.read_records(left, &mut outcomes)).await;
+        outcomes
+    }
+
+    /// The position of the first key that may have changed since it was read with these outcomes. All before it are of one moment.
+    /// So are the replies that other nodes have made meanwhile from values of which an outcome has only the summary.
+    pub async fn first_change(&self, outcomes: &[Outcome]) -> Option<usize> {
+        let is_like_first = |(read, outcome): (&Operation, &Outcome)| {
+            read.key == self.reads[0].key
+                && state_of(outcome) == state_of(&outcomes[0])
+                && !matches!(outcome, Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Summary(_)), .. })))
+        };
+        if self.is_one_moment || self.reads.iter().zip(outcomes).all(is_like_first) || is_on(Mutation::KeysAreReadOnce)
+        {
+            return None;
+        }
+        let replica = &self.coordinator.replica;
+        let mut states: Vec<_> = outcomes.iter().map(state_of).collect();
+        let unchecked = || (0..outcomes.len()).map(|position| Difference { position, shown: None }).collect();
+        let differences = self.check_in_pairs(outcomes).await.unwrap_or_else(unchecked);
+        let is_newer = |&Difference { position, shown }: &Difference| {
+            shown.zip(states[position]).is_some_and(|(shown, first)| shown.version > first.version)
+        };
+        // Beside a writer, a third read would only cost a round trip. A replica that is behind tells nothing.
+        let has_changed = differences.iter().any(is_newer);
+        let left: BTreeSet<usize> = differences.iter().map(|difference| difference.position).collect();
+        if has_changed {
+            for position in left {
+                states[position] = None;
+            }
+        } else if !left.is_empty() {
+            let brief =
+                |&position: &usize| Operation { kind: OperationKind::ReadBrief, ..self.reads[position].clone() };
+            let reads: Vec<_> = left.iter().map(brief).collect();
+            let again = StrictReads::new(self.coordinator, self.quorum, &reads).read(false, replica.wall.now()).await;
+            left.into_iter().zip(&again).for_each(|(position, outcome)| states[position] = state_of(outcome));
+        }
+        // A key that was written and deleted shows no trace of that once its tombstone is gone.
+        let may_lack_tombstones = replica.topology.generation_after_present_permits() != self.generation;
+        outcomes.iter().zip(states).position(|(first, second)| {
+            state_of(first).is_some_and(|state| second != Some(state) || !state.is_live && may_lack_tombstones)
+        })
+    }
+
+    /// Has two replicas of each key check its outcome, with one request for each node. Returns what they do not confirm;
+    /// `None` if there was no check.
+    async fn check_in_pairs(&self, outcomes: &[Outcome]) -> Option<Vec<Difference>> {
+        let Self { coordinator, reads, .. } = *self;
+        let (replica, now) = (&*coordinator.replica, coordinator.replica.wall.now());
+        let _permit = self.permit_to_check()?;
+        let (mut differences, mut checks) = (Vec::new(), Vec::new());
+        for (node, positions) in choose_pairs(coordinator, reads, now)? {
+            if node == replica.number {
+                let own = |position: usize| Difference {
+                    position,
+                    shown: replica.checked_state(reads[position].slot, &reads[position].key, self.is_use, now),
+                };
+                differences.extend(
+                    positions.into_iter().map(own).filter(|own| own.shown != state_of(&outcomes[own.position])),
+                );
+            } else {
+                let keys =
+                    positions.iter().map(|&position| checked_key(&reads[position], &outcomes[position], self.is_use));
+                checks.push((node, check(coordinator, node, keys), positions));
+            }
+        }
+        for (node, reply, positions) in checks {
+            let reply = reply.await;
+            phases::waited_for(node.0);
+            match reply {
+                Ok(found) => differences
+                    .extend(found.into_iter().map(|one| Difference { position: positions[one.position], ..one })),
+                Err(_) => {
+                    differences.extend(positions.into_iter().map(|position| Difference { position, shown: None }));
+                }
+            }
+        }
+        Some(differences)
+    }
+
+    /// Keeps the quorums as they are, if two replicas make a quorum and the keys fit into one check.
+    #[inline]
+    fn permit_to_check(&self) -> Option<Permit<'a>> {
+        let permit = self.coordinator.replica.topology.try_permit()?;
+        let quorum = permit.fit(self.quorum).for_read(self.coordinator.quorum());
+        (quorum.read == 2 && quorum.write == 2 && self.reads.len() <= KEYS_AT_ONCE).then_some(permit)
+    }
+
+    /// Whether they are so many that a transaction of their keys would take much longer than reading them again.
+    #[must_use]
+    pub fn are_many(&self) -> bool {
+        self.coordinator.is_large_transaction(self.reads.len())
+    }
+
+    /// Reads the keys again while they are claimed. Returns the outcomes, and what [`Self::first_change`] says of them.
+    pub async fn read_claimed(&self) -> (Outcomes, Option<usize>) {
+        let replica = &self.coordinator.replica;
+        let renewed = RenewedClaim::new(self.coordinator, replica.next_id());
+        renewed.claim.set_keys(&mut self.reads.iter().map(|read| &read.key[..]));
+        renewed.claim.confirm(false).await;
+        let mut again = Self::new(self.coordinator, self.quorum, self.reads);
+        let outcomes = again.read(true, replica.wall.now()).await;
+        let changed = again.first_change(&outcomes).await;
+        (outcomes, changed)
+    }
+
+    /// Adds the own copies to `outcomes`, and returns those that are not confirmed; `None` if there was no check.
+    async fn check_own_copies(
+        &mut self,
+        wants_one_moment: bool,
+        outcomes: &mut Outcomes,
+        now: UnixMs,
+    ) -> Option<Vec<Difference>> {
+        let Self { coordinator, reads, is_use, .. } = *self;
+        let replica = &*coordinator.replica;
+        let permit = self.permit_to_check()?;
+        let peer = choose_peer(coordinator, reads, now)?;
+        for read in reads {
+            outcomes.push(own_copy(replica, read, is_use, now)?);
+        }
+        let keys = reads.iter().zip(outcomes.iter()).map(|(read, copy)| checked_key(read, copy, is_use));
+        let passes = std::iter::repeat_n(keys, 1 + usize::from(wants_one_moment));
+        let differences = check(coordinator, peer, passes.flatten()).await;
+        phases::waited_for(peer.0);
+        let mut differences = differences.ok()?;
+        let is_unchanged = |(read, outcome): (&Operation, &Outcome)| {
+            replica.checked_state(read.slot, &read.key, is_use, now) == state_of(outcome)
+                || is_on(Mutation::OwnCopiesAreReadOnce)
+        };
+        let is_one_moment =
+            wants_one_moment && differences.is_empty() && reads.iter().zip(outcomes.iter()).all(is_unchanged);
+        differences.retain(|difference| difference.position < reads.len());
+        mark_confirmed(replica, reads, outcomes, &mut differences);
+        self.is_one_moment = is_one_moment && differences.is_empty();
+        drop(permit);
+        Some(differences)
+    }
+
+    /// Looks at the own copies of these keys again, since a write that the peer has shown has mostly arrived here by now.
+    /// Returns the positions of the keys that are still not confirmed.
+    async fn check_again(&self, mut differences: Vec<Difference>, outcomes: &mut [Outcome]) -> Vec<usize> {
+        let replica = &*self.coordinator.replica;
+        let mut left = Vec::new();
+        for checks in 1.. {
+            let now = replica.wall.now();
+            let mut changed = Vec::new();
+            for Difference { position, shown } in differences {
+                let read = &self.reads[position];
+                match (own_copy(replica, read, self.is_use, now), shown) {
+                    // The peer has not marked what it has shown.
+                    (Some(own), Some(shown))
+                        if state_of(&own) == Some(shown)
+                            && shown.version > state_of(&outcomes[position]).unwrap_or_default().version
+                            && !replica.is_open_write(&read.key, shown.version) =>
+                    {
+                        outcomes[position] = own;
+                    }
+                    (Some(own), _) if state_of(&own) != state_of(&outcomes[position]) && checks < CHECKS_MAX => {
+                        changed.push(position);
+                    }
+                    _ => left.push(position),
+                }
+            }
+            let reads: Vec<_> = changed.iter().map(|&position| self.reads[position].clone()).collect();
+            let mut copies = Outcomes::new();
+            if !reads.is_empty()
+                && let Some(next) =
+                    (StrictReads { is_use: self.is_use, ..StrictReads::new(self.coordinator, self.quorum, &reads) })
+                        .check_own_copies(false, &mut copies, now)
+                        .await
+            {
+                changed.iter().zip(copies).for_each(|(&position, copy)| outcomes[position] = copy);
+                differences =
+                    next.into_iter().map(|next| Difference { position: changed[next.position], ..next }).collect();
+            } else {
+                left.append(&mut changed);
+                break;
+            }
+        }
+        left
+    }
+
+    /// Reads the keys at these positions from a quorum. Then each read gets the outcome of the first that is equal to it.
+    async fn read_records(&self, mut positions: Vec<usize>, outcomes: &mut [Outcome]) {
+        let mut firsts = HashMap::default();
+        let first_of = |(position, read): (usize, &'a Operation)| {
+            *firsts.entry((&read.key, read.kind == OperationKind::ReadBrief)).or_insert(position)
+        };
+        let firsts: Vec<usize> = self.reads.iter().enumerate().map(first_of).collect();
+        // Under LFU, the replicas have to count the repeated reads that no copy here has counted.
+        let is_uncounted = |slot| self.coordinator.node.memory.policy().is_lfu() && !self.coordinator.is_replica(slot);
+        positions.retain(|&position| firsts[position] == position || is_uncounted(self.reads[position].slot));
+        let read = |&position: &usize| match firsts[position] == position {
+            true => self.reads[position].clone(),
+            false => Operation { kind: OperationKind::ReadBrief, ..self.reads[position].clone() },
+        };
+        for positions in positions.chunks(KEYS_AT_ONCE) {
+            let reads = positions.iter().map(read).collect();
+            let found =
+                self.coordinator.start_with(self.quorum, reads, self.coordinator.replica.wall.now()).wait().await;
+            positions.iter().zip(found).for_each(|(&position, outcome)| outcomes[position] = outcome);
+        }
+        for (position, first) in firsts.into_iter().enumerate().filter(|(position, first)| position != first) {
+            outcomes[position] = outcomes[first].clone();
+        }
+    }
+}
+
+/// `None` if this replica does not count for the key.
+#[inline]
+fn own_copy(
+    replica: &Replica,
+    Operation { slot, key, kind }: &Operation,
+    is_use: bool,
+    now: UnixMs,
+) -> Option<Outcome> {
+    let summary =
+        |info: ValueInfo| matches!(kind, OperationKind::ReadBrief).then_some(ReadValue::Summary(Summary::from(info)));
+    replica
+        .may_serve_reads(*slot)
+        .then(|| replica.store.read_accepted(*slot, key, is_use, now, |lookup| copy_record(lookup, summary)))?
+        .map(Outcome::Read)
+}
+
+/// What a read has found; `None` if it has failed.
+#[inline]
+fn state_of(outcome: &Outcome) -> Option<Base> {
+    let Outcome::Read(found) = outcome else { return None };
+    Some(
+        found.as_ref().map(|found| Base { version: found.version, is_live: found.value.is_some() }).unwrap_or_default(),
+    )
+}
+
+#[inline]
+fn checked_key<'k>(read: &'k Operation, copy: &Outcome, is_use: bool) -> CheckedKey<'k> {
+    CheckedKey { key: &read.key, state: state_of(copy).unwrap_or_default(), is_use }
+}
+
+/// Marks the open writes that the peer has confirmed, and adds those that cannot be marked to the differences.
+#[inline]
+fn mark_confirmed(replica: &Replica, reads: &[Operation], copies: &[Outcome], differences: &mut Vec<Difference>) {
+    let reported = differences.len();
+    for (position, (read, copy)) in reads.iter().zip(copies).enumerate() {
+        if let Outcome::Read(Some(found)) = copy
+            && differences[..reported].binary_search_by_key(&position, |difference| difference.position).is_err()
+            && !replica.mark_if_open(read.slot, &read.key, found.version)
+        {
+            differences.push(Difference { position, shown: None });
+        }
+    }
+}

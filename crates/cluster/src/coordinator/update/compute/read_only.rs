@@ -1,0 +1,84 @@
+//! Scripts that only read need no place in the queues of their keys, where each would wait for the one before.
+//!
+//! The client's node runs such a script on its own copies, and then reads the keys that it has used, as of one moment. If they have other
+//! versions, it runs once more on what was read. Only if that does not do, the script is proposed, so writers cannot starve it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringkv_base::record::Record;
+use ringkv_base::ring::Slot;
+use ringkv_store::{StoredRecord, detached_record};
+
+use crate::coordinator::update::{Action, ScriptMode, Update, UpdateEngine};
+use crate::coordinator::{Operation, OperationKind, Outcome, StrictReads};
+
+/// So many keys that are read count as one that is proposed.
+const READS_PER_OPEN_KEY: usize = 8;
+
+impl UpdateEngine {
+    /// Whether [`Self::read_by_script`] may be tried. A script of other nodes' keys is better sent to them.
+    #[inline]
+    pub fn only_reads(&self, update: &Update) -> bool {
+        let quorum = || self.coordinator.quorum();
+        matches!(&update.action, Action::Script(call) if call.mode == ScriptMode::ReadOnly)
+            && !update.keys.is_empty()
+            && quorum().after_updates(quorum()).is_strict(quorum())
+            && (update.is_open() || update.slots().into_iter().all(|slot| self.coordinator.is_replica(slot)))
+    }
+
+    /// The reply to such a script, unless it has to be proposed.
+    pub async fn read_by_script(self: &Arc<Self>, update: &Update) -> Option<Bytes> {
+        let Self { coordinator, replica, .. } = &**self;
+        let now = replica.wall.now();
+        let mut update = update.clone();
+        let mut records: Vec<_> =
+            update.keys.iter().map(|key| replica.likely_record(Slot::of_key(key), key, now)).collect();
+        // A script could run for ever on a wrong guess about a key that it names.
+        let mut may_be_slow = update.slots().into_iter().all(|slot| coordinator.is_replica(slot));
+        let mut are_read = false;
+        for reads_left in (0..=2).rev() {
+            let (run, reply) = self.run_unqueued(&update, &records, now, |run| run.is_too_slow() && may_be_slow).await;
+            let has_ended = run.has_ended() && run.messages.is_empty();
+            if run.is_killed() || has_ended && are_read && run.more_keys.is_empty() {
+                return Some(reply);
+            }
+            // A read would load all these values at once, while a prepare leaves them where they are.
+            if run.more_keys.iter().any(|key| replica.store.is_unloaded(key, now)) {
+                break;
+            }
+            update.keys.extend(run.more_keys);
+            if reads_left == 0 || !coordinator.is_within_transaction_limits(update.keys.len(), 0) {
+                break;
+            }
+            let version_of = |record: &Option<StoredRecord>| record.as_ref().map(StoredRecord::version);
+            let assumed: Vec<_> = records.iter().map(version_of).chain(run.peeked).collect();
+            records = self.read_at_one_moment(&update.keys).await?;
+            if has_ended && records.iter().map(version_of).eq(assumed) {
+                return Some(reply);
+            }
+            (are_read, may_be_slow) = (true, true);
+        }
+        None
+    }
+
+    /// The live records of these keys. `None` if one changes meanwhile, cannot be read, or is too large to be sent here.
+    async fn read_at_one_moment(&self, keys: &[Bytes]) -> Option<Vec<Option<StoredRecord>>> {
+        let _ticket = self.open_keys.enter_with(keys.len() / READS_PER_OPEN_KEY).await;
+        let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::Read };
+        let reads: Vec<_> = keys.iter().map(read).collect();
+        let (quorum, now) = (self.coordinator.quorum(), self.replica.wall.now());
+        let mut strict = StrictReads::new(&self.coordinator, quorum.after_updates(quorum), &reads);
+        let outcomes = strict.read(true, now).await;
+        let record = |(Operation { slot, key, .. }, outcome): (&Operation, &Outcome)| {
+            let Outcome::Read(found) = outcome else { return None };
+            let Some((found, Some(value))) = found.as_ref().map(|found| (found, &found.value)) else {
+                return Some(None);
+            };
+            let value = value.whole().cloned().or_else(|| self.replica.known_value(*slot, key, found.version))?;
+            Some(Some(detached_record(Record::new(key, Some(&value), found.expires_at), found.version, now)))
+        };
+        let records = reads.iter().zip(&outcomes).map(record).collect::<Option<_>>()?;
+        strict.first_change(&outcomes).await.is_none().then_some(records)
+    }
+}

@@ -1,0 +1,389 @@
+//! One attempt of the client's node: sends updates to their proposers, waits for the results, and has those in doubt decided.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringkv_base::codec::{LARGE_BULK_BYTES, Protocol};
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::timeouts::REPLY_TIMEOUTS;
+use ringkv_base::util::phases;
+use ringkv_base::version::{Hlc, Incarnation};
+use ringkv_peer::{
+    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason,
+    ServerRequest, UpdateRequest, UpdateResult, WaitQueueRequest,
+};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::{Forwarding, Target};
+use crate::coordinator::deadline::Deadline;
+use crate::coordinator::update::cluster_view::ClusterView;
+use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo};
+use crate::coordinator::update::recovery::decision::Decision;
+use crate::coordinator::update::request::result::{KILLED, fenced, note_answer, refused_with};
+use crate::coordinator::update::request::words;
+use crate::coordinator::update::request::{RequestId, Traits, Update};
+use crate::coordinator::update::{UpdateEngine, recovery};
+use crate::replica::{PendingForward, TimedResult};
+
+/// How long an update waits for an unreachable proposer at most, as a fraction of `request_timeout`: its result may still come on the other link.
+const UNREACHABLE_DIVISOR: u32 = 2;
+
+/// How long an update waits for its proposer. Each kind also ends where the next one does.
+#[derive(Clone, Copy)]
+enum WaitUntil {
+    /// The proposer is silent.
+    Silent,
+    /// It says that the result may be lost. The parts of a large transaction can keep it too busy for anything else.
+    /// A distant one seems silent again and again, so a starved request waits in this way, too.
+    Lost,
+    /// No result can come any more. That is for an update that cannot be decided.
+    Overdue,
+}
+
+/// An update that waits for its result.
+struct Sent<'a> {
+    position: usize,
+    id: Option<RequestId>,
+    /// If its proposer is another node: the position of that, its place in the message, and the entry for its result.
+    peer: Option<(usize, usize, PendingForward<'a>)>,
+    result: oneshot::Receiver<TimedResult>,
+}
+
+/// Another node that proposes some of the updates. If it stops replying, that costs the time once for all of them.
+struct Proposer<'a> {
+    engine: &'a UpdateEngine,
+    node: NodeNumber,
+    incarnation: Incarnation,
+    /// The updates, until they are sent, and how many they are.
+    message: PeerMessage,
+    count: usize,
+    /// The places that some of them have in waves.
+    places: Vec<Place>,
+    /// Whether it has accepted them; `None` if it has fallen silent before it said so.
+    response: Option<PeerResponse>,
+    /// When it was last known to be at work on them, and how much longer they may take because they run scripts.
+    active_at: Instant,
+    script_time: Duration,
+    unreachable_since: Option<Instant>,
+    /// The question for lost results, which also lets the link notice a proposer that hangs, and the last answer.
+    question: Option<Exchange>,
+    last_lost: u64,
+}
+
+/// Sends the updates at these positions to their targets, and tells `forwarding` what has become of each.
+pub(in crate::coordinator::update) async fn run(
+    engine: &UpdateEngine,
+    updates: &[Update],
+    targets: Vec<(usize, Target)>,
+    forwarding: &mut Forwarding<'_>,
+    deadline: &mut Deadline,
+) {
+    let kills = engine.replica.limits.kills();
+    // No claim helps against a transaction that lacks its quorum.
+    let starved_since =
+        deadline.starved_since(&engine.replica).filter(|_| engine.coordinator.blocked_by_dead_nodes().is_none());
+    let (sent, mut proposers) = send(engine, updates, targets, starved_since).await;
+    let mut in_doubt = Vec::new();
+    let node_of = |sent: &Sent<'_>, proposers: &[Proposer<'_>]| {
+        sent.peer.as_ref().map_or(engine.replica.number, |(proposer, ..)| proposers[*proposer].node)
+    };
+    for mut sent in sent {
+        let update = &updates[sent.position];
+        let node = node_of(&sent, &proposers);
+        let result = match &sent.peer {
+            None => {
+                let result = (&mut sent.result).await;
+                Some(result.map_or_else(|_| engine.unknown_outcome(node), |result| take_times(update, result, None)))
+            }
+            Some((proposer, place, _)) if proposers[*proposer].has_rejected(*place) => {
+                forwarding.rejected(sent.position, node);
+                continue;
+            }
+            Some((proposer, _, pending)) => {
+                let until = if sent.id.is_none() && update.has_effect() {
+                    WaitUntil::Overdue
+                } else if ClusterView::of(&engine.replica).is_large(update.keys.len())
+                    || waits_for_suspects(starved_since)
+                {
+                    WaitUntil::Lost
+                } else {
+                    WaitUntil::Silent
+                };
+                proposers[*proposer].wait((update, pending.id), &mut sent.result, until).await
+            }
+        };
+        if let Some(result) = &result {
+            note_answer(&engine.replica, sent.id, result);
+        }
+        match (sent.id, result) {
+            (Some(id), result @ (None | Some(UpdateResult::Unknown { .. }))) => in_doubt.push((sent, id, result)),
+            (_, result) => forwarding.answered(sent.position, node, conclude(engine, update, node, result)),
+        }
+    }
+    if in_doubt.is_empty() {
+        return;
+    }
+    let doubts = in_doubt.iter().map(|(sent, id, _)| id.doubt(&updates[sent.position])).collect();
+    for (decision, (mut sent, id, result)) in recovery::decide(engine, doubts, deadline).await.into_iter().zip(in_doubt)
+    {
+        let node = node_of(&sent, &proposers);
+        let may_be_killed = engine.replica.limits.kills() != kills && updates[sent.position].action.has_script();
+        let result = match (decision, result, &sent.peer) {
+            (Decision::TookEffect(result), ..) => Some(result),
+            // The result that was lost may have said that it was killed.
+            (Decision::NoEffect, None, _) if may_be_killed => Some(refused_with(KILLED)),
+            (Decision::NoEffect, ..) => Some(fenced(id.version.hlc())),
+            (Decision::Unknown, None, Some((proposer, _, pending))) => {
+                let update = (&updates[sent.position], pending.id);
+                proposers[*proposer].wait(update, &mut sent.result, WaitUntil::Overdue).await
+            }
+            (Decision::Unknown, result, _) => result,
+        };
+        forwarding.answered(sent.position, node, conclude(engine, &updates[sent.position], node, result));
+    }
+}
+
+fn waits_for_suspects(starved_since: Option<Hlc>) -> bool {
+    starved_since.is_some() && !is_on(Mutation::DistantProposerIsGivenUp)
+}
+
+/// Counts the wait for an update by the phases that it has had here, or at a `peer`.
+fn take_times(update: &Update, (result, times): TimedResult, peer: Option<NodeNumber>) -> UpdateResult {
+    phases::waited_for_update(&times, update.keys.first(), peer.map(|node| node.0));
+    result
+}
+
+/// Queues this node's own updates, and sends the others. Returns when each proposer has responded or is silent.
+async fn send<'a>(
+    engine: &'a UpdateEngine,
+    updates: &[Update],
+    targets: Vec<(usize, Target)>,
+    starved_since: Option<Hlc>,
+) -> (Vec<Sent<'a>>, Vec<Proposer<'a>>) {
+    let mut own = Vec::new();
+    let mut proposers = Vec::<Proposer<'_>>::new();
+    let mut sent = Vec::with_capacity(targets.len());
+    let has_ids = engine.replica.decides_doubts();
+    for (position, target) in targets {
+        let update = &updates[position];
+        let id = (has_ids && update.has_effect()).then(|| RequestId::new(engine.replica.next_id()));
+        let place_in_wave = if let Target::Wave(_, place) = target { Some(place) } else { None };
+        match target {
+            Target::Proposer(node) | Target::Wave(node, _) if node != engine.replica.number => {
+                let proposer = proposers.iter().position(|proposer| proposer.node == node).unwrap_or_else(|| {
+                    proposers.push(Proposer::new(engine, node));
+                    proposers.len() - 1
+                });
+                let (pending, result) = engine.replica.forwarded.begin(node, update.is_query());
+                let place = proposers[proposer].add(update, id, starved_since, place_in_wave, pending.id);
+                sent.push(Sent { position, id, peer: Some((proposer, place, pending)), result });
+            }
+            _ => {
+                let (sender, result) = oneshot::channel();
+                let mut update = QueuedUpdate::new(update.clone(), ReplyTo::Session(sender)).with_id(id);
+                update.starved_since = starved_since;
+                match place_in_wave {
+                    Some(place) => engine.fill_place(place, Some(update)),
+                    None => own.push(update),
+                }
+                sent.push(Sent { position, id, peer: None, result });
+            }
+        }
+    }
+    engine.enqueue_updates(own);
+    let send =
+        |proposer: &mut Proposer<'_>| engine.send_to_proposer(proposer.node, std::mem::take(&mut proposer.message));
+    let exchanges: Vec<Exchange> = proposers.iter_mut().map(send).collect();
+    for (proposer, exchange) in proposers.iter_mut().zip(exchanges) {
+        proposer.response = match waits_for_suspects(starved_since) {
+            // Otherwise it could miss a refusal, and then wait for a result that never comes.
+            true => Some(exchange.await),
+            false => engine.coordinator.silence().wait_for(proposer.node, exchange).await,
+        };
+        proposer.active_at = Instant::now();
+        proposer.pass_unconfirmed_places();
+    }
+    (sent, proposers)
+}
+
+/// Notes what the next updates have to know of a result, or of its absence, and returns it.
+pub(in crate::coordinator::update) fn conclude(
+    engine: &UpdateEngine,
+    update: &Update,
+    proposer: NodeNumber,
+    result: Option<UpdateResult>,
+) -> UpdateResult {
+    let result = result.unwrap_or_else(|| engine.unknown_outcome(proposer));
+    match result {
+        UpdateResult::Done { ref changed_slots, .. } if proposer != engine.replica.number => {
+            let now = Instant::now();
+            engine.recent_proposers.note(changed_slots, proposer, now);
+            engine.recent_proposers.note(&update.slots(), proposer, now);
+        }
+        UpdateResult::Unknown { .. } if update.has_effect() => {
+            update.keys.iter().for_each(|key| engine.coordinator.indeterminate_keys.insert(key));
+        }
+        UpdateResult::NotDone { reason: Reason::UnknownScript, .. } => engine.scripts.forget_sent_to(proposer),
+        // If the fence is too far ahead, the next id is fenced as well, and time runs out.
+        UpdateResult::NotDone { reason: Reason::Fenced(fence), .. } => {
+            _ = engine.replica.clock.observe(fence, engine.replica.wall.now());
+        }
+        _ => {}
+    }
+    result
+}
+
+impl<'a> Proposer<'a> {
+    fn new(engine: &'a UpdateEngine, node: NodeNumber) -> Self {
+        Self {
+            engine,
+            node,
+            incarnation: engine.coordinator.peers.incarnation(node),
+            message: PeerMessage::new(),
+            count: 0,
+            places: Vec::new(),
+            response: None,
+            active_at: Instant::now(),
+            script_time: Duration::ZERO,
+            unreachable_since: None,
+            question: None,
+            last_lost: 0,
+        }
+    }
+
+    /// Adds an update with this number to the message, and returns its place there.
+    fn add(
+        &mut self,
+        update: &Update,
+        id: Option<RequestId>,
+        starved_since: Option<Hlc>,
+        place_in_wave: Option<Place>,
+        number: u64,
+    ) -> usize {
+        let replica = &self.engine.replica;
+        self.engine.coordinator.count_forwarded(update.slot);
+        let mut words = update.to_words_with(&mut |digest, text| self.engine.scripts.form_for(self.node, digest, text));
+        if let Some(id) = id {
+            words::mark_id(words.to_mut(), id.version, &update.keys[id.key]);
+        }
+        if update.traits.contains(Traits::REWRITE) {
+            words::mark_rewrite(words.to_mut(), replica.clock.last());
+        }
+        if let Some(since) = starved_since {
+            words::mark_starved(words.to_mut(), since);
+        }
+        if let Some(place) = place_in_wave {
+            words::mark_place(words.to_mut(), place);
+            self.places.push(place);
+        }
+        if update.action.has_script() {
+            self.script_time = replica.limits.script_time();
+        }
+        push_update(&mut self.message, number, update.protocol, &words);
+        self.count += 1;
+        self.count - 1
+    }
+
+    /// Tells it not to hold a wave up for a pop that it has refused, or that may have been lost on the way.
+    fn pass_unconfirmed_places(&self) {
+        let is_confirmed = |response: &PeerResponse| {
+            response.fault.is_none() && response.replies.iter().all(|reply| *reply == PeerReply::Ok)
+        };
+        if self.places.is_empty() || self.response.as_ref().is_some_and(is_confirmed) {
+            return;
+        }
+        for &place in &self.places {
+            let message = PeerMessage::from(ServerRequest::WaitQueue(WaitQueueRequest::Pass(place)));
+            drop(self.engine.coordinator.peers.exchange(self.node, message.repeatable()));
+        }
+    }
+
+    /// Whether it has certainly not accepted the update at this place.
+    fn has_rejected(&self, place: usize) -> bool {
+        self.response.as_ref().is_some_and(|response| match response.replies.get(place) {
+            Some(reply) => *reply != PeerReply::Ok,
+            None => !response.fault.as_ref().is_some_and(LinkFault::was_sent),
+        })
+    }
+
+    /// Waits for the result of the update with this number; `None` if it is in doubt.
+    async fn wait(
+        &mut self,
+        (update, number): (&Update, u64),
+        result: &mut oneshot::Receiver<TimedResult>,
+        until: WaitUntil,
+    ) -> Option<UpdateResult> {
+        let interval = self.engine.coordinator.silence().check_interval();
+        loop {
+            if self.is_given_up(number, until) {
+                phases::waited_for(self.node.0);
+                return result.try_recv().ok().map(|(result, _)| result);
+            }
+            if let Ok(result) = timeout(interval, &mut *result).await {
+                self.active_at = Instant::now();
+                let result = result.map(|result| take_times(update, result, Some(self.node)));
+                return Some(result.unwrap_or_else(|_| self.engine.unknown_outcome(self.node)));
+            }
+            self.ask_for_losses().await;
+        }
+    }
+
+    fn is_given_up(&mut self, number: u64, until: WaitUntil) -> bool {
+        let UpdateEngine { coordinator, replica, .. } = self.engine;
+        let request_timeout = replica.config.request_timeout();
+        let now = Instant::now();
+        let renewed_at = replica.progress.last_renewal(self.node);
+        let is_reachable = coordinator.incarnation_of(self.node) == Some(self.incarnation);
+        self.unreachable_since = if is_reachable { None } else { self.unreachable_since.or(Some(now)) };
+        let is_overdue = now
+            >= renewed_at.into_iter().fold(self.active_at, Ord::max)
+                + request_timeout * REPLY_TIMEOUTS
+                + self.script_time;
+        if is_overdue || self.response.as_ref().is_some_and(|response| response.fault.is_some()) {
+            return true;
+        }
+        let is_gone = self.unreachable_since.is_some_and(|since| now - since >= request_timeout / UNREACHABLE_DIVISOR);
+        let may_be_lost = number <= self.last_lost;
+        let is_at_work = renewed_at.is_some_and(|at| now - at < request_timeout);
+        match until {
+            WaitUntil::Silent => {
+                !is_reachable || may_be_lost || !is_at_work && coordinator.silence().may_give_up(self.node)
+            }
+            WaitUntil::Lost => is_gone || may_be_lost,
+            WaitUntil::Overdue => is_gone,
+        }
+    }
+
+    /// Takes the answer to the last question if it is there, or asks again.
+    async fn ask_for_losses(&mut self) {
+        if let Some(question) = &mut self.question {
+            // The update has waited for its proposer's work, and not for this answer.
+            let answer = poll_fn(|context| phases::unmeasured(|| Pin::new(&mut *question).poll(context)));
+            let Ok(response) = timeout(Duration::ZERO, answer).await else { return };
+            self.question = None;
+            if let [PeerReply::Integer(last_lost)] = response.replies[..] {
+                self.last_lost = last_lost;
+            }
+        } else {
+            let message = PeerMessage::from(PeerRequest::Ledger(LedgerRequest::Lost));
+            self.question = Some(self.engine.coordinator.peers.exchange(self.node, message));
+        }
+    }
+}
+
+/// Appends the request that forwards the words of an update under this id.
+fn push_update(message: &mut PeerMessage, id: u64, protocol: Protocol, words: &[Bytes]) {
+    let is_large = words.iter().any(|word: &Bytes| word.len() >= LARGE_BULK_BYTES);
+    let command = words.iter().map(|word| if is_large { b"" } else { &**word }).collect();
+    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol, command });
+    if is_large {
+        message.push_with_args(&request, words);
+        message.allow_reordering();
+    } else {
+        message.push(&request);
+    }
+}

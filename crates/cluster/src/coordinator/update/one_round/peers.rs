@@ -1,0 +1,284 @@
+//! The messages of a round: each other replica gets one for all its groups, and its replies become votes.
+//!
+//! A group that changes nothing goes to one peer, and to the other one only if that refuses or is slow.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use ringkv_base::record::Record;
+use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::version::Incarnation;
+use ringkv_peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use super::group::{Computed, Group};
+use super::missed_keys::MissedKeys;
+use super::votes::Vote;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::update::two_rounds::key_write::add_hint;
+use crate::replica::MissedWrites;
+
+/// About what is sent of a short key and value.
+pub(super) const KEY_BYTES: usize = 192;
+
+/// A group's position in its round, and that of one of its votes.
+type VotePlace = (usize, usize);
+
+/// The other replicas of a round's keys.
+pub(super) struct Peers<'a> {
+    coordinator: &'a ConsistentHashingKvStore,
+    all: SmallVec<[Peer; 2]>,
+    in_flight: SmallVec<[InFlight; 2]>,
+    /// The peer that checks bases: the same one for all groups, as far as it is their replica.
+    checker: Option<NodeNumber>,
+    /// The group that was added last, as it is sent.
+    encoded: Vec<u8>,
+}
+
+struct Peer {
+    node: NodeNumber,
+    /// The process that has got the writes, and alone can confirm their reverts.
+    incarnation: Option<Incarnation>,
+    is_in_sync: bool,
+    votes: Vec<VotePlace>,
+    /// The encoded groups, until they are sent.
+    entries: Vec<u8>,
+    /// The votes that are [`Vote::Unasked`].
+    unasked: Vec<VotePlace>,
+}
+
+struct InFlight {
+    /// A position in [`Peers::all`].
+    peer: usize,
+    request: Request,
+    exchange: Exchange,
+}
+
+/// What a message asks for.
+enum Request {
+    /// The votes in [`Peer::votes`].
+    First,
+    Checks(Vec<VotePlace>),
+    Reverts(Vec<VotePlace>),
+}
+
+impl Request {
+    fn places<'a>(&'a self, peer: &'a Peer) -> &'a [VotePlace] {
+        match self {
+            Self::First => &peer.votes,
+            Self::Checks(places) | Self::Reverts(places) => places,
+        }
+    }
+}
+
+impl<'a> Peers<'a> {
+    pub(super) fn new(coordinator: &'a ConsistentHashingKvStore) -> Self {
+        Self {
+            coordinator,
+            all: SmallVec::new(),
+            in_flight: SmallVec::new(),
+            checker: None,
+            encoded: Vec::with_capacity(2 * KEY_BYTES),
+        }
+    }
+
+    pub(super) fn awaits_any(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
+    pub(super) fn has_unasked(&self) -> bool {
+        self.all.iter().any(|peer| !peer.unasked.is_empty())
+    }
+
+    /// Adds the group at `place` to the first messages.
+    #[inline]
+    pub(super) fn add(&mut self, place: usize, group: &mut Group, computed: &Computed, plan: &mut ReplicaPlan<'_>) {
+        let replica = &self.coordinator.replica;
+        let slot = group.keys(computed)[0].slot;
+        let is_other = |node: &NodeNumber| *node != replica.number;
+        // Where all slots have the same replicas, looking them up would only miss the cache.
+        let others = plan
+            .replicas(if replica.topology.is_fully_replicated() { Slot::FIRST } else { slot })
+            .iter()
+            .copied()
+            .filter(is_other);
+        if group.ballot.is_none() && !others.clone().any(|node| Some(node) == self.checker) {
+            let eligible =
+                plan.replicas(slot).iter().copied().filter(|node| is_other(node) && plan.peer(*node).is_eligible);
+            self.checker = replica.slow_nodes.best_of(eligible);
+        }
+        self.encoded.clear();
+        group.encode(computed, true, &mut self.encoded);
+        for (vote, node) in others.enumerate() {
+            let position = self.all.iter().position(|peer| peer.node == node).unwrap_or_else(|| {
+                let planned = plan.peer(node);
+                self.all.push(Peer {
+                    node,
+                    incarnation: planned.incarnation,
+                    is_in_sync: planned.is_eligible,
+                    votes: Vec::with_capacity(computed.outputs.len()),
+                    entries: Vec::with_capacity(computed.keys.len() * KEY_BYTES),
+                    unasked: Vec::new(),
+                });
+                self.all.len() - 1
+            });
+            let peer = &mut self.all[position];
+            if group.ballot.is_none() && Some(node) != self.checker && peer.incarnation.is_some() {
+                peer.unasked.push((place, vote));
+                group.votes[vote] = Vote::Unasked;
+                continue;
+            }
+            peer.votes.push((place, vote));
+            if peer.incarnation.is_some() {
+                peer.entries.extend_from_slice(&self.encoded);
+                group.votes[vote] = Vote::Awaited;
+            }
+        }
+    }
+
+    /// Sends the first messages.
+    pub(super) fn send(&mut self) {
+        for (position, peer) in self.all.iter_mut().enumerate().filter(|(_, peer)| !peer.entries.is_empty()) {
+            let message = conditional_writes(peer.votes.len(), &std::mem::take(&mut peer.entries));
+            let exchange = self.coordinator.peers.exchange(peer.node, message);
+            self.in_flight.push(InFlight { peer: position, request: Request::First, exchange });
+        }
+    }
+
+    /// Notes the votes of the responses that have arrived. Ready if there was one.
+    pub(super) fn poll_votes(&mut self, groups: &mut [Group], context: &mut Context<'_>) -> Poll<()> {
+        let before = self.in_flight.len();
+        let replica = &self.coordinator.replica;
+        self.in_flight.retain(|InFlight { peer, request, exchange }| {
+            let Poll::Ready(PeerResponse { incarnation, replies, fault, .. }) = Pin::new(exchange).poll(context) else {
+                return true;
+            };
+            let peer = &self.all[*peer];
+            let is_revert = matches!(request, Request::Reverts(_));
+            for (index, &(place, vote)) in request.places(peer).iter().enumerate() {
+                let reply = match replies.first() {
+                    _ if is_revert => replies.get(index),
+                    Some(PeerReply::WriteReplies(each)) => each.get(index),
+                    common => common,
+                };
+                if let Some(PeerReply::Promised(clock)) = reply {
+                    // A clock that is too far ahead is reported by the two rounds that follow.
+                    let _ = replica.clock.observe(clock.hlc(), replica.wall.now());
+                    groups[place].is_refused |= peer.is_in_sync;
+                }
+                groups[place].votes[vote] = match is_revert {
+                    false => Vote::of(reply, fault.as_ref()),
+                    true if reply == Some(&PeerReply::Ok) && peer.incarnation == Some(incarnation) => Vote::Absent,
+                    true => Vote::Kept,
+                };
+            }
+            false
+        });
+        if self.in_flight.len() < before { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Lets the votes of silent peers count as lost.
+    pub(super) fn give_up_silent(&self, groups: &mut [Group]) {
+        for InFlight { peer, request, .. } in &self.in_flight {
+            let peer = &self.all[*peer];
+            if self.coordinator.silence().gives_up(peer.node) {
+                request.places(peer).iter().for_each(|&(place, vote)| groups[place].votes[vote] = Vote::Kept);
+            }
+        }
+    }
+
+    /// Has the bases of all undecided groups checked by the peers that were not asked yet.
+    #[cold]
+    pub(super) fn ask_others(&mut self, groups: &mut [Group], computed: &Computed) {
+        for (position, peer) in self.all.iter_mut().enumerate() {
+            let mut entries = Vec::new();
+            let mut checks = std::mem::take(&mut peer.unasked);
+            checks.retain(|&(place, _)| !groups[place].is_decided);
+            for &(place, vote) in &checks {
+                groups[place].votes[vote] = Vote::Awaited;
+                groups[place].encode(computed, false, &mut entries);
+            }
+            if !checks.is_empty() {
+                let exchange = self.coordinator.peers.exchange(peer.node, conditional_writes(checks.len(), &entries));
+                self.in_flight.push(InFlight { peer: position, request: Request::Checks(checks), exchange });
+            }
+        }
+    }
+
+    /// Reverts the writes of the groups at these ascending places wherever they may be.
+    #[cold]
+    pub(super) fn revert(&mut self, places: &[usize], groups: &mut [Group], computed: &Computed) {
+        for (position, peer) in self.all.iter().enumerate() {
+            let mut message = PeerMessage::new();
+            let mut reverts = Vec::new();
+            for &(place, vote) in peer.votes.iter().filter(|(place, _)| places.binary_search(place).is_ok()) {
+                let group = &mut groups[place];
+                let (Vote::Unknown, Some(ballot)) = (group.votes[vote], group.ballot) else { continue };
+                group.votes[vote] = Vote::Reverting;
+                let keys =
+                    group.keys(computed).iter().filter(|key| key.content.is_some()).map(|key| &key.name[..]).collect();
+                message.push(&PeerRequest::Transaction(TransactionRequest::Revert { ballot, keys }));
+                reverts.push((place, vote));
+            }
+            if !reverts.is_empty() {
+                let exchange = self.coordinator.peers.exchange(peer.node, message);
+                self.in_flight.push(InFlight { peer: position, request: Request::Reverts(reverts), exchange });
+            }
+        }
+    }
+
+    /// Ends the intents of the groups at these ascending places.
+    pub(super) fn resolve(&self, places: &[usize], groups: &[Group]) {
+        for peer in &self.all {
+            let mut message = PeerMessage::with_capacity(places.len() * KEY_BYTES / 2);
+            let sent = peer.votes.iter().filter(|(place, _)| places.binary_search(place).is_ok());
+            for ballot in sent.filter_map(|&(place, _)| groups[place].intent()) {
+                message.push(&PeerRequest::Transaction(TransactionRequest::Resolve { ballot, has_settled: false }));
+            }
+            if !message.is_empty() {
+                // If it does not arrive, the replica has the transactions settled.
+                drop(self.coordinator.peers.exchange(peer.node, message));
+            }
+        }
+    }
+
+    /// Once all groups are decided: notes the writes that the peers lack which have nothing more to say.
+    pub(super) fn note_missed_writes(&mut self, groups: &[Group], computed: &Computed, missed_keys: &MissedKeys) {
+        let replica = &self.coordinator.replica;
+        for (position, peer) in self.all.iter_mut().enumerate() {
+            if self.in_flight.iter().any(|message| message.peer == position) {
+                continue;
+            }
+            let mut missed = None::<MissedWrites>;
+            for (place, vote) in std::mem::take(&mut peer.votes) {
+                let group = &groups[place];
+                let Some(ballot) = group.ballot.filter(|_| group.is_committed && group.votes[vote] != Vote::Accepted)
+                else {
+                    continue;
+                };
+                for key in group.keys(computed) {
+                    let Some((value, expires_at)) = &key.content else { continue };
+                    add_hint(
+                        Record::new(&key.name, value.as_ref(), *expires_at),
+                        ballot,
+                        missed.get_or_insert_default(),
+                    );
+                    if group.is_refused {
+                        missed_keys.insert(&key.name, Instant::now() + replica.config.request_timeout());
+                    }
+                }
+            }
+            if let Some(missed) = missed {
+                replica.store_hints(peer.node, &missed, |_| true);
+            }
+        }
+    }
+}
+
+fn conditional_writes(count: usize, entries: &[u8]) -> PeerMessage {
+    let mut message = PeerMessage::with_capacity(entries.len() + KEY_BYTES);
+    message.push_conditional_writes(count, entries);
+    message
+}

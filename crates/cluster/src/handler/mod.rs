@@ -1,0 +1,172 @@
+//! What the handler of a data command gets and returns: the current values of its keys, their changes, and its reply.
+//!
+//! A handler is a plain function of these. It knows nothing of nodes, so it can be read and tested without a cluster.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringkv_base::codec::Protocol;
+use ringkv_base::config::EventClasses;
+use ringkv_base::pubsub::OwnedMessage;
+use ringkv_base::time::UnixMs;
+use ringkv_base::util::working_memory::{SMALL_BYTES, WorkingMemory};
+use ringkv_base::value::{TreeValue, Value, ValueRef};
+use ringkv_base::version::Version;
+use ringkv_store::StoredRecord;
+use smallvec::SmallVec;
+
+/// The current value of a key, as an update sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CurrentValue<'a> {
+    /// The value.
+    pub value: ValueRef<'a>,
+    /// When it expires, if ever.
+    pub expires_at: Option<UnixMs>,
+    /// The version of its record.
+    pub version: Version,
+}
+
+impl<'a> CurrentValue<'a> {
+    /// The value of a live record.
+    #[must_use]
+    #[inline]
+    pub fn of(record: &'a StoredRecord) -> Option<Self> {
+        Some(Self { value: record.value()?, expires_at: record.expires_at(), version: record.version() })
+    }
+}
+
+/// How an update changes a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// The key gets this value.
+    Put {
+        /// The value.
+        value: Value,
+        /// When it expires, if ever. A time in the past is as good as a delete.
+        expires_at: Option<UnixMs>,
+    },
+    /// The key keeps its value, which is not copied, and expires at this time, if ever.
+    Expire(Option<UnixMs>),
+    /// The key is deleted.
+    Delete,
+}
+
+impl Change {
+    /// The value and the expiry of a key after this change.
+    pub(crate) fn apply(self, before: impl FnOnce() -> Option<Value>, now: UnixMs) -> (Option<Value>, Option<UnixMs>) {
+        match self {
+            Self::Put { expires_at: Some(at), .. } | Self::Expire(Some(at)) if at <= now => (None, None),
+            Self::Expire(expires_at) => (before(), expires_at),
+            Self::Put { value, expires_at } => (Some(value), expires_at),
+            Self::Delete => (None, None),
+        }
+    }
+}
+
+/// The keys of an update that change, by their positions, and how. All others stay as they are.
+pub(crate) type Changes = SmallVec<[(usize, Change); 1]>;
+
+/// What the handler of a command works with.
+pub struct UpdateContext<'a> {
+    /// The command's arguments, its name first.
+    pub args: &'a [&'a [u8]],
+    /// The keys: those of the command, then those that earlier calls have asked for by [`Self::more_keys`].
+    pub keys: &'a [&'a [u8]],
+    /// The current value of each key, in the order of the keys; `None` where there is none.
+    pub current: &'a [Option<CurrentValue<'a>>],
+    /// The trees of the only key, if they are to be changed where they are. Then an empty string stands for them in
+    /// [`Self::current`].
+    pub in_place: Option<&'a mut Arc<TreeValue>>,
+    /// The time at which the command takes effect.
+    pub now: UnixMs,
+    /// The version of RESP that the reply is made for.
+    pub protocol: Protocol,
+    /// How the keys change. Empty at first.
+    pub changes: Changes,
+    /// Keys that the update needs besides its own, because it has found out about them only now. If there are any, this
+    /// call has no effect, and the update starts again with them behind its other keys. The caller adds the hash tags that rules give them.
+    pub more_keys: Vec<Bytes>,
+    /// The versions of this node's own copies of [`Self::more_keys`], as far as the call has gone on with these. If it has
+    /// with all, its changes and its reply are those that follow from these versions.
+    pub peeked: Vec<Option<Version>>,
+    /// What is published once the changes have taken effect.
+    pub messages: Vec<OwnedMessage>,
+    /// Set if the call has no effect and has to be repeated in another scope.
+    pub interruption: Option<Interruption>,
+    /// Whether the thread serves clients, so that long work has to end with [`Interruption::TooSlow`].
+    pub is_interruptible: bool,
+    /// Whether the command belongs to a transaction or a script, which goes on when the node becomes full.
+    pub is_nested: bool,
+    /// Whether a script has called the command.
+    pub is_in_script: bool,
+    /// The keyspace events that are wanted, if any.
+    pub events: Option<EventClasses>,
+    /// The memory of the node. Without it, nothing is refused for its size.
+    pub memory: Option<&'a WorkingMemory>,
+    /// The length up to which [`Self::out`] may grow without a further reservation.
+    pub reserved_len: usize,
+    /// The memory that the changes of a quick call take until they are stored, unless that is little.
+    pub pending_bytes: usize,
+    /// What its changes add to the keys, unless that is little.
+    pub growth: usize,
+    /// The buffer for the reply.
+    pub out: &'a mut Vec<u8>,
+}
+
+impl<'a> UpdateContext<'a> {
+    /// The context of a call whose keys hold `current`.
+    pub fn new(
+        args: &'a [&'a [u8]],
+        keys: &'a [&'a [u8]],
+        current: &'a [Option<CurrentValue<'a>>],
+        now: UnixMs,
+        protocol: Protocol,
+        out: &'a mut Vec<u8>,
+    ) -> Self {
+        Self {
+            args,
+            keys,
+            current,
+            in_place: None,
+            now,
+            protocol,
+            changes: Changes::new(),
+            more_keys: Vec::new(),
+            peeked: Vec::new(),
+            messages: Vec::new(),
+            interruption: None,
+            is_interruptible: false,
+            is_nested: false,
+            is_in_script: false,
+            events: None,
+            memory: None,
+            reserved_len: out.len() + SMALL_BYTES,
+            pending_bytes: 0,
+            growth: 0,
+            out,
+        }
+    }
+
+    /// Whether long work has to be left to a thread that serves no clients.
+    #[must_use]
+    pub fn must_be_quick(&self) -> bool {
+        self.is_interruptible
+    }
+
+    /// The key at a position, counted through [`Self::keys`] and then [`Self::more_keys`].
+    #[must_use]
+    pub fn key(&self, position: usize) -> &[u8] {
+        self.keys.get(position).copied().unwrap_or_else(|| &self.more_keys[position - self.keys.len()])
+    }
+}
+
+/// Why a call was dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Interruption {
+    /// It needs a thread that serves no clients. If it has one, its job has to wait for its turn.
+    TooSlow,
+    /// It needs the whole store, which it cannot use while it holds the locks of slots, or follows changes of its group.
+    NeedsStore,
+    /// SCRIPT KILL has ended it. Its update must not be run again.
+    Killed,
+}

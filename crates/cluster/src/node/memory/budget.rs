@@ -1,0 +1,161 @@
+//! What follows from a node's limit and from the memory in use, as plain functions.
+//!
+//! *Working memory* is what transactions, repairs and buffers hold for a while. An *allowance* of it is free, so that ordinary
+//! requests at the limit push no key out, and a full node can still serve them. The rest counts as keys do.
+
+use ringkv_base::util::working_memory::Room;
+
+/// A node is at its limit if it has less room than this, which is too little for a key.
+const ROOM_BYTES_MIN: usize = 32;
+/// While keys are being evicted, writes are refused only this far above the limit, or half of it if that is more.
+const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
+/// The allowance is this fraction of the limit, but at least so many bytes.
+const ALLOWANCE_DIVISOR: usize = 4;
+pub(super) const ALLOWANCE_BYTES_MIN: usize = 64 << 20;
+/// Working memory evicts keys up to this fraction of the limit. Otherwise one client's buffer could empty the cluster.
+const DISPLACED_DIVISOR: usize = 4;
+
+/// Cooling keeps this fraction of the limit free.
+const COOLED_DIVISOR: usize = 10;
+/// It frees this fraction more than it has to, and does not begin for less.
+const COOLING_STEP_DIVISOR: usize = 32;
+/// Those who take more memory wait for it once the limit is exceeded by this fraction of the allowance.
+const COOLING_LAG_DIVISOR: usize = 8;
+
+/// The working memory that does not count toward `limit`.
+pub(super) fn allowance(limit: usize, bytes_min: usize) -> usize {
+    (limit / ALLOWANCE_DIVISOR).max(bytes_min)
+}
+
+/// What a node does at its limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum AtLimit {
+    Evicts,
+    Refuses,
+}
+
+/// The memory of a node that has a limit, at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Budget {
+    pub(super) limit: usize,
+    pub(super) allowance: usize,
+    /// The keys, their indexes, and what counts of tombstones and the ledger.
+    pub(super) stored: usize,
+    /// What cooling can free beside that: loaded values, and those for which the disk has room.
+    pub(super) coolable: usize,
+    pub(super) working: usize,
+}
+
+impl Budget {
+    /// What eviction keeps below the limit.
+    pub(super) fn counted(self) -> usize {
+        self.stored + self.excess().min(self.limit / DISPLACED_DIVISOR)
+    }
+
+    pub(super) fn is_at_limit(self) -> bool {
+        self.counted() + ROOM_BYTES_MIN > self.limit
+    }
+
+    /// Whether commands that may add data are refused.
+    pub(super) fn is_full(self, at_limit: AtLimit) -> bool {
+        self.stored + self.excess() + ROOM_BYTES_MIN > self.ceiling(at_limit)
+            || self.stored + self.coolable > self.ceiling(AtLimit::Evicts)
+    }
+
+    /// How much cooling has to free now.
+    pub(super) fn bytes_to_cool(self) -> usize {
+        let step = self.limit / COOLING_STEP_DIVISOR;
+        let above = (self.counted() + self.coolable).saturating_sub(self.limit - self.limit / COOLED_DIVISOR);
+        if above > 0 && self.coolable > step { (above + step).min(self.coolable) } else { 0 }
+    }
+
+    /// Whether values are written or loaded so much faster than they are cooled that this has to wait.
+    pub(super) fn is_cooling_behind(self) -> bool {
+        let lag = self.allowance / COOLING_LAG_DIVISOR;
+        self.coolable > lag && self.stored + self.coolable > self.limit.saturating_add(lag) && self.bytes_to_cool() > 0
+    }
+
+    /// Whether clients are so far ahead of the eviction that their writes are slowed down.
+    pub(super) fn is_far_above_limit(self) -> bool {
+        self.stored + self.excess() > self.stored_max()
+    }
+
+    /// What requests may take. A node that is far above its limit, as after that was lowered, still has half of its allowance.
+    pub(super) fn room(self, at_limit: AtLimit) -> Room {
+        let growth = self.stored_max().saturating_sub(self.stored + self.coolable);
+        let freed_soon = if at_limit == AtLimit::Evicts { usize::MAX } else { growth.saturating_add(self.coolable) };
+        Room {
+            capacity: growth.saturating_add(self.allowance / 2),
+            growth,
+            growth_soon: growth.max(freed_soon.min(self.allowance / 2)),
+            is_full: self.is_full(at_limit),
+            copies: 0,
+        }
+    }
+
+    /// No result of a request takes the keys beyond this.
+    pub(super) fn stored_max(self) -> usize {
+        self.limit.saturating_add(self.allowance / 2)
+    }
+
+    fn excess(self) -> usize {
+        self.working.saturating_sub(self.allowance)
+    }
+
+    fn ceiling(self, at_limit: AtLimit) -> usize {
+        match at_limit {
+            AtLimit::Evicts => self.limit.saturating_add((self.limit / 2).max(OVERSHOOT_BYTES_MIN)),
+            AtLimit::Refuses => self.limit,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn working_memory_counts_beyond_its_allowance_and_evicts_a_quarter_at_most() {
+        for (stored, working, counted, room, is_full) in [
+            (799, 100, 799, 1, [false, false]),
+            (800, 0, 800, 100, [true, false]),
+            (700, 200, 800, 0, [true, false]),
+            (0, 899, 200, 1, [false, false]),
+            (0, 900, 200, 0, [true, false]),
+            (600, 700, 800, 0, [true, true]),
+        ] {
+            let budget = Budget {
+                limit: 800 << 20,
+                allowance: 100 << 20,
+                stored: stored << 20,
+                coolable: 0,
+                working: working << 20,
+            };
+            assert_eq!(budget.counted() >> 20, counted, "{budget:?}");
+            assert_eq!(budget.room(AtLimit::Refuses).capacity.saturating_sub(budget.working) >> 20, room, "{budget:?}");
+            assert_eq!([AtLimit::Refuses, AtLimit::Evicts].map(|mode| budget.is_full(mode)), is_full, "{budget:?}");
+        }
+    }
+
+    #[test]
+    fn what_can_be_cooled_fills_no_node_until_it_is_far_above_its_limit() {
+        for (stored, coolable, to_cool, is_behind, is_full) in [
+            (100, 620, 0, false, false),
+            (100, 630, 35, false, false),
+            (100, 720, 125, true, false),
+            (100, 1101, 506, true, true),
+            (790, 20, 0, false, false),
+            (800, 30, 30, true, true),
+        ] {
+            let budget = Budget {
+                limit: 800 << 20,
+                allowance: 100 << 20,
+                stored: stored << 20,
+                coolable: coolable << 20,
+                working: 0,
+            };
+            let seen = (budget.bytes_to_cool() >> 20, budget.is_cooling_behind(), budget.is_full(AtLimit::Refuses));
+            assert_eq!(seen, (to_cool, is_behind, is_full), "{budget:?}");
+        }
+    }
+}

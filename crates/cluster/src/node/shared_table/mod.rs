@@ -1,0 +1,190 @@
+//! Keeps a table equal on all nodes: the users, the libraries of functions, the definitions of indexes, the settings of the cluster, or that of events.
+//!
+//! Every node needs all of such a table without a quorum, so it cannot be kept in keys. Its changes can be merged in any
+//! order and any number of times, so it is enough that each one reaches each node at some time. The node that makes a change
+//! *publishes* it to the linked nodes. Every node also offers what it knows to each process of a peer until that has
+//! confirmed it, which covers lost messages, cut links, restarts and new members. While nothing changes, nothing is sent.
+//!
+//! A table has its own request and file. Its commands decide from a [`Published`] what a client is told.
+
+mod confirmations;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringkv_base::log;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::util::task::{self, BoxedFuture};
+use ringkv_peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::replica::Replica;
+
+use confirmations::Confirmations;
+
+/// How often changes are offered to peers that have not confirmed them.
+pub const OFFER_INTERVAL: Duration = Duration::from_millis(250);
+/// How long to wait after a table could not be saved.
+const SAVE_RETRY: Duration = Duration::from_secs(10);
+
+/// A node's copy of a table that all nodes share.
+pub trait SharedTable: Send + Sync {
+    /// What the log calls it.
+    fn name(&self) -> &'static str;
+
+    /// Its *generation*: a number that grows with each change that this process makes or learns, and is 0 before the first.
+    fn generations(&self) -> watch::Receiver<u64>;
+
+    /// The request that offers a peer at least the changes after the generation `since`.
+    fn request(&self, since: u64) -> PeerMessage;
+
+    /// Takes a peer's reply. Returns a second request, if the peer needs one to have all that was offered.
+    fn take_reply(&self, reply: PeerReply) -> Result<Option<PeerMessage>, Unconfirmed> {
+        if reply == PeerReply::Ok { Ok(None) } else { Err(Unconfirmed::Malformed) }
+    }
+
+    /// Ends once all changes so far are in the table's file, if it has one. `WouldBlock` says that it has waited for a while, and is to
+    /// be called again.
+    fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
+        task::boxed(async { Ok(()) })
+    }
+}
+
+/// Why a peer is not known to have what it was offered.
+#[derive(Debug, thiserror::Error)]
+pub enum Unconfirmed {
+    /// It has replied with this error.
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    NoReply(LinkFault),
+    #[error("its reply is malformed")]
+    Malformed,
+}
+
+/// A peer, and whether it has stored what it was offered.
+pub(crate) type Outcome = (NodeNumber, Result<(), Unconfirmed>);
+
+/// Where a change has been stored. It is in effect here in any case, and what has failed is tried again.
+pub struct Published {
+    /// Whether this node has saved it.
+    pub saved: io::Result<()>,
+    /// The peers that were linked.
+    pub peers: Vec<Outcome>,
+}
+
+/// A table, and the links over which it is shared.
+pub struct Sharing<'a> {
+    pub table: Arc<dyn SharedTable>,
+    pub replica: &'a Replica,
+    pub peers: &'a dyn NodeCommunicator,
+}
+
+impl Sharing<'_> {
+    /// The peers that can be sent changes now.
+    pub fn linked(&self) -> impl Iterator<Item = NodeNumber> {
+        self.peers.linked(self.replica.topology.numbers(), self.replica.number)
+    }
+
+    /// Saves the table, and waits for the linked peers to store its changes after the generation `since`.
+    pub async fn publish(&self, since: u64) -> Published {
+        let offers = self.linked().map(|node| (node, since)).collect();
+        let (saved, peers) = tokio::join!(Arc::clone(&self.table).persist(), self.offer(offers));
+        Published { saved, peers }
+    }
+
+    /// The error for a client, unless this node and all that are still linked have stored its change.
+    #[must_use]
+    pub fn error_of(&self, Published { saved, peers }: Published) -> Option<String> {
+        let mut failure = saved.err().map(|error| format!("this node cannot save it: {error}"));
+        for (node, result) in peers {
+            let name = self.replica.topology.name(node);
+            match result {
+                Ok(()) => {}
+                Err(Unconfirmed::Refused(why)) => failure = Some(format!("{name} replied '{why}'")),
+                Err(_) if self.peers.link_state(node) == LinkState::Down => {}
+                Err(_) => failure = Some(format!("{name} has not confirmed it")),
+            }
+        }
+        failure.map(|failure| format!("ERR the change is in effect here and will be retried, but {failure}"))
+    }
+
+    /// Makes an offer to the peers that answer in time, for a table that learns from their replies what it has missed.
+    /// Returns those that have replied.
+    pub async fn catch_up(&self) -> Vec<NodeNumber> {
+        let alive = self.linked().filter(|&node| self.peers.health(node) == Health::Alive);
+        let offers = alive.map(|node| (node, 0)).collect();
+        self.offer(offers).await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect()
+    }
+
+    /// Saves and passes on all changes, until the future is dropped.
+    pub async fn run(self) {
+        tokio::join!(self.keep_saving(), self.keep_offering());
+    }
+
+    async fn keep_saving(&self) {
+        let mut generations = self.table.generations();
+        loop {
+            let saved = Arc::clone(&self.table).persist().await;
+            let changed = async { generations.changed().await.expect("the table has the sender") };
+            match saved {
+                Ok(()) => changed.await,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => {
+                    log::error!(%error, "cannot save the {} in the node's directory; trying again", self.table.name());
+                    let _is_changed = timeout(SAVE_RETRY, changed).await.is_ok();
+                }
+            }
+        }
+    }
+
+    async fn keep_offering(&self) {
+        let generations = self.table.generations();
+        let mut confirmations = Confirmations::default();
+        loop {
+            sleep(OFFER_INTERVAL).await;
+            confirmations.retain(|node| self.replica.topology.member(node).is_some());
+            let generation = *generations.borrow();
+            let offers = confirmations.due(generation, self.linked().map(|node| (node, self.peers.incarnation(node))));
+            for (node, result) in self.offer(offers).await {
+                match result {
+                    Ok(()) => confirmations.confirm(node, generation),
+                    Err(error) => {
+                        let peer = self.replica.topology.name(node);
+                        log::debug!(%peer, %error, "a peer has not confirmed the {}; trying again", self.table.name());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Offers each of these peers the changes after a generation. That takes two round trips at most: if the second reply
+    /// shows that the peer lacks more, these are changes from after the first request.
+    pub async fn offer(&self, offers: Vec<(NodeNumber, u64)>) -> Vec<Outcome> {
+        let send = |(node, since)| (node, self.peers.exchange(node, self.table.request(since).repeatable()));
+        let first: Vec<_> = offers.into_iter().map(send).collect();
+        let mut second = Vec::new();
+        let mut outcomes = Vec::new();
+        for (node, exchange) in first {
+            match self.receive(exchange).await {
+                Ok(Some(request)) => second.push((node, self.peers.exchange(node, request.repeatable()))),
+                result => outcomes.push((node, result.map(drop))),
+            }
+        }
+        for (node, exchange) in second {
+            outcomes.push((node, self.receive(exchange).await.map(drop)));
+        }
+        outcomes
+    }
+
+    async fn receive(&self, exchange: Exchange) -> Result<Option<PeerMessage>, Unconfirmed> {
+        let mut response = exchange.await;
+        match response.replies.pop() {
+            Some(PeerReply::Refused(reason)) => Err(Unconfirmed::Refused(reason)),
+            Some(reply) => self.table.take_reply(reply),
+            None => Err(response.fault.map_or(Unconfirmed::Malformed, Unconfirmed::NoReply)),
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Which slots are in sync since this node started.
+//!
+//! A restarted node may have acknowledged writes that it no longer holds. If it counted at once, a quorum could miss
+//! them. So each slot counts for nothing (not toward W or R, not as a reply, not for reverts) until this node has
+//! merged the records of so many other replicas that no acknowledged write can be missing.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use ringkv_base::ring::{SLOT_COUNT, Slot};
+use ringkv_base::version::Incarnation;
+use ringkv_peer::SyncState;
+
+const WORD_BITS: usize = u64::BITS as usize;
+const WORDS: usize = SLOT_COUNT as usize / WORD_BITS;
+
+/// What is known about one other replica of a slot, for [`is_in_sync`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SourceState {
+    /// Everything that it holds of the slot is merged here.
+    Merged,
+    /// It was still syncing the slot itself during this span, so it has acknowledged nothing since it started. What it
+    /// has loaded from its disk is merged here.
+    Syncing(SyncingSpan),
+    /// Nothing was fetched yet.
+    Unfetched,
+}
+
+/// How long one process was seen syncing: from a request in one round to one in a later round, or the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct SyncingSpan {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) first_round: u32,
+    pub(crate) last_round: u32,
+}
+
+/// Whether a slot is in sync: merged from `needed` other replicas (N-W+1: every write quorum includes one of them), or
+/// from all others, those included that are syncing. This node's own disk counts for nothing: it may lack its end.
+///
+/// The latter needs a moment at which all the others were syncing. That each was syncing at some time proves nothing:
+/// before one restarted, another may have caught up from it. `needed` may exceed the number of others (W = 1); then all
+/// are needed.
+#[must_use]
+pub(crate) fn is_in_sync(sources: &[SourceState], needed: u16) -> bool {
+    let merged = sources.iter().filter(|&&source| source == SourceState::Merged).count();
+    merged >= usize::from(needed) || !sources.contains(&SourceState::Unfetched) && are_syncing_at_once(sources)
+}
+
+/// Whether all syncing replicas were syncing at one moment. The order within a round is not known.
+fn are_syncing_at_once(sources: &[SourceState]) -> bool {
+    let spans = || {
+        sources.iter().filter_map(|source| match source {
+            SourceState::Syncing(span) => Some(span),
+            SourceState::Merged | SourceState::Unfetched => None,
+        })
+    };
+    let (last_begin, first_end) =
+        (spans().map(|span| span.first_round).max(), spans().map(|span| span.last_round).min());
+    spans().count() <= 1 || last_begin < first_end
+}
+
+/// The slots of this node that are still syncing. Atomics, since every request checks them.
+#[derive(Debug)]
+pub struct SyncingSlots {
+    words: Box<[AtomicU64]>,
+    count: AtomicUsize,
+    /// How many slots were syncing at the start.
+    count_at_start: AtomicUsize,
+    /// Whether it has started again with other slots, so that some may have counted before.
+    has_restarted: AtomicBool,
+    /// Whether the node started with data from its disk.
+    is_loaded: bool,
+}
+
+impl SyncingSlots {
+    /// Starts with `slots` syncing.
+    pub(crate) fn new(slots: impl Iterator<Item = Slot>) -> Self {
+        let mut words = vec![0_u64; WORDS];
+        slots.for_each(|slot| words[slot.as_usize() / WORD_BITS] |= 1 << (slot.as_usize() % WORD_BITS));
+        let count = words.iter().map(|word| word.count_ones() as usize).sum::<usize>();
+        Self {
+            words: words.into_iter().map(AtomicU64::new).collect(),
+            count: AtomicUsize::new(count),
+            count_at_start: AtomicUsize::new(count),
+            has_restarted: AtomicBool::new(false),
+            is_loaded: false,
+        }
+    }
+
+    /// Starts again with `slots` syncing. Nothing may be served meanwhile.
+    pub(crate) fn restart(&self, slots: impl Iterator<Item = Slot>) {
+        let next = Self::new(slots);
+        self.has_restarted.store(true, Ordering::Release);
+        for (word, next) in self.words.iter().zip(&next.words) {
+            word.store(next.load(Ordering::Relaxed), Ordering::Release);
+        }
+        self.count_at_start.store(next.count(), Ordering::Release);
+        self.count.store(next.count(), Ordering::Release);
+    }
+
+    /// Whether `slot` is still syncing and so counts for nothing.
+    #[inline]
+    pub fn contains(&self, slot: Slot) -> bool {
+        self.count() > 0
+            && self.words[slot.as_usize() / WORD_BITS].load(Ordering::Acquire) >> (slot.as_usize() % WORD_BITS) & 1 == 1
+    }
+
+    /// How many slots are still syncing.
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.count.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn count_at_start(&self) -> usize {
+        self.count_at_start.load(Ordering::Acquire)
+    }
+
+    /// Whether some slot counts, or none had to catch up.
+    pub(crate) fn has_any_in_sync(&self) -> bool {
+        self.count() < self.count_at_start().max(1)
+    }
+
+    /// Notes that the node starts with data, so it is never [`SyncState::Empty`].
+    pub(crate) fn set_loaded(&mut self) {
+        self.is_loaded = true;
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
+    /// The sync state of this node. While it is [`SyncState::Empty`] no slot has ever counted.
+    pub(crate) fn state(&self) -> SyncState {
+        match self.count() {
+            0 => SyncState::InSync,
+            count
+                if count == self.count_at_start() && !self.is_loaded && !self.has_restarted.load(Ordering::Acquire) =>
+            {
+                SyncState::Empty
+            }
+            _ => SyncState::Syncing,
+        }
+    }
+
+    /// The slots still syncing, in order.
+    pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
+        Slot::all().filter(|&slot| self.contains(slot))
+    }
+
+    /// Marks `slot` as in sync, so that it counts from now on. Called by one task only.
+    pub fn set_in_sync(&self, slot: Slot) {
+        let bit = 1 << (slot.as_usize() % WORD_BITS);
+        // The count goes first: once a slot counts, this node must not report [`SyncState::Empty`] any more.
+        if self.words[slot.as_usize() / WORD_BITS].load(Ordering::Acquire) & bit != 0 {
+            self.count.fetch_sub(1, Ordering::AcqRel);
+            self.words[slot.as_usize() / WORD_BITS].fetch_and(!bit, Ordering::AcqRel);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn in_sync_as_in_the_table() {
+        use SourceState::{Merged, Unfetched};
+        let syncing = |first_round, last_round| {
+            SourceState::Syncing(SyncingSpan { incarnation: Incarnation::FIRST, first_round, last_round })
+        };
+        // (other replicas, N-W+1, in sync)
+        let table: [(&[SourceState], u16, bool); 12] = [
+            (&[], 1, true),
+            (&[Merged, Unfetched], 2, false),
+            (&[Merged, Merged], 2, true),
+            (&[Merged, syncing(4, 4)], 2, true),
+            (&[syncing(0, 2), syncing(1, 2)], 2, true),
+            (&[syncing(0, 1), syncing(1, 2)], 2, false),
+            (&[syncing(1, 1), syncing(1, 1)], 2, false),
+            (&[Merged, syncing(0, 1), syncing(3, 4), Merged], 3, false),
+            (&[syncing(0, 9), Unfetched], 2, false),
+            (&[Merged, Unfetched], 1, true),
+            (&[Merged, Merged], 3, true),
+            (&[Merged, Unfetched, Unfetched, Unfetched], 2, false),
+        ];
+        for (sources, needed, expected) in table {
+            assert_eq!(is_in_sync(sources, needed), expected, "{sources:?} of {needed}");
+        }
+    }
+
+    #[test]
+    fn a_slot_counts_from_the_moment_it_is_in_sync() {
+        let slots = [0, 63, 64, 16383].map(|number| Slot::new(number).unwrap());
+        let syncing = SyncingSlots::new(slots.into_iter());
+        assert_eq!((syncing.count(), syncing.contains(slots[1])), (4, true));
+        assert_eq!(syncing.state(), SyncState::Empty);
+        assert!(!syncing.contains(Slot::new(1).unwrap()));
+        syncing.set_in_sync(slots[1]);
+        syncing.set_in_sync(slots[1]);
+        assert_eq!((syncing.count(), syncing.contains(slots[1])), (3, false));
+        assert_eq!(syncing.iter().collect::<Vec<_>>(), [slots[0], slots[2], slots[3]]);
+        assert_eq!(syncing.state(), SyncState::Syncing);
+        for slot in slots {
+            syncing.set_in_sync(slot);
+        }
+        assert_eq!(syncing.state(), SyncState::InSync);
+    }
+}

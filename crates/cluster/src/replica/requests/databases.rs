@@ -1,0 +1,43 @@
+//! The little that a replica knows of databases: how many keys each has, and whether any but the default one is in use.
+
+use std::sync::atomic::{Ordering, fence};
+
+use ringkv_base::database::Database;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::time::UnixMs;
+use ringkv_base::version::Version;
+
+use crate::replica::Replica;
+
+impl Replica {
+    /// As [`Self::count_keys`], for one database.
+    pub fn count_keys_in(&self, alive: &[NodeNumber], database: Database) -> u64 {
+        self.counted_slots(alive).map(|slot| self.store.live_keys_in(slot, database) as u64).sum()
+    }
+
+    /// How many databases the commands within an update may name. The basic ones are always among them, so a lower setting at
+    /// the proposer does not fail the scripts of another node's clients.
+    pub fn usable_databases(&self) -> u16 {
+        self.limits.databases().max(Database::BASIC_COUNT)
+    }
+
+    /// Notes that keys of `database` are about to be written through this node.
+    pub fn use_database(&self, database: Database) {
+        if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
+            self.has_selected_database.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether this node holds or may be writing keys of other databases than 0. If not, all that it stamps from now on
+    /// is above `marker`.
+    pub(crate) fn uses_databases(&self, marker: Version, now: UnixMs) -> bool {
+        let is_behind = self.observe_version(marker, None, now).is_err();
+        fence(Ordering::SeqCst);
+        is_behind || self.has_selected_database.load(Ordering::SeqCst) || self.holds_other_databases()
+    }
+
+    /// Whether this node holds keys of other databases than 0.
+    fn holds_other_databases(&self) -> bool {
+        self.store.counts().live_keys_by_database.keys().any(|&database| database != Database::DEFAULT)
+    }
+}

@@ -1,0 +1,104 @@
+//! The users as a table that all nodes share (`node/shared_table`).
+//!
+//! A change is acknowledged once this node and all linked ones have saved it, however few these are. The reply to a handshake
+//! has all changes, too, so a link is never up before its node knows the users of the other end.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringkv_base::codec::reply;
+use ringkv_base::log;
+use ringkv_base::util::task::{self, BoxedFuture};
+use ringkv_cluster::coordinator::ConsistentHashingKvStore;
+use ringkv_cluster::node::shared_table::{SharedTable, Sharing};
+use ringkv_peer::{PeerMessage, ServerRequest, UserDirectory};
+use tokio::sync::watch;
+
+use crate::errors::CommandError;
+use crate::request::context::Flow;
+use crate::server::Server;
+
+use super::users::Users;
+
+impl SharedTable for Users {
+    fn name(&self) -> &'static str {
+        "users"
+    }
+
+    fn generations(&self) -> watch::Receiver<u64> {
+        self.shared_generation.subscribe()
+    }
+
+    fn request(&self, since: u64) -> PeerMessage {
+        ServerRequest::Users(&self.changes_since(since)).into()
+    }
+
+    fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
+        task::boxed(async move { self.save().await })
+    }
+}
+
+fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, users: &'a Arc<Users>) -> Sharing<'a> {
+    Sharing { table: users.clone(), replica: &coordinator.replica, peers: &*coordinator.peers }
+}
+
+/// Replies with `success` once this node and all linked ones have stored the changes after `generation`.
+pub(super) fn publish(server: &Server, generation: u64, success: Vec<u8>) -> Flow {
+    let stored = until_stored(server, generation);
+    Flow::task(async move { stored.await.map_or(success.into(), |error| reply::encoded_error(&error)) })
+}
+
+/// The wait of [`publish`]. It ends with the error for the client, if there is one.
+pub(super) fn until_stored(server: &Server, generation: u64) -> impl Future<Output = Option<String>> + use<> {
+    let coordinator = Arc::clone(&server.coordinator);
+    let users = Arc::clone(server.users());
+    async move {
+        let sharing = sharing(&coordinator, &users);
+        sharing.error_of(sharing.publish(generation).await)
+    }
+}
+
+/// Replies `OK` once the changes are in the node's directory.
+pub(super) fn save(server: &Server) -> Flow {
+    let users = Arc::clone(server.users());
+    Flow::task(async move {
+        match users.save().await {
+            Ok(()) => Bytes::from_static(b"+OK\r\n"),
+            Err(error) => reply::encoded_error(&format!("ERR cannot save the users: {error}")),
+        }
+    })
+}
+
+/// RUSERS: merges the changes of a peer.
+pub(crate) fn serve_peer(server: &Server, changes: &[u8]) -> Result<Flow, CommandError> {
+    server.users().merge(changes).map_err(|why| CommandError::text(format!("ERR {why}")))?;
+    Ok(save(server))
+}
+
+/// Acts on the changes of the users, from the end of their loading until it is dropped.
+pub async fn replicate_users(server: Arc<Server>) {
+    let (users, config) = (server.users(), &server.replica.config);
+    users.loaded().await;
+    for user in config.users.iter().filter(|user| users.was_changed(user.name.as_bytes())) {
+        log::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
+    }
+    if server.settings.requirepass.is_some() && !users.default_account().user.uses_requirepass {
+        log::warn!("requirepass does not apply to clients, because rules have set the passwords of the user default");
+    }
+    tokio::join!(disconnect_deleted_users(&server), sharing(&server.coordinator, users).run());
+}
+
+/// After each change, closes the connections of deleted users.
+async fn disconnect_deleted_users(server: &Server) {
+    let users = server.users();
+    loop {
+        let generation = users.generation();
+        for client in server.clients.all() {
+            if client.info().user.is_some_and(|name| !users.contains(&name)) {
+                client.kill_token.kill();
+            }
+        }
+        users.changed_since(generation).await;
+    }
+}

@@ -1,0 +1,91 @@
+//! A node's share of the keys: what DBSIZE, SCAN and KEYS cover in the client view `cluster`.
+//!
+//! Cluster clients send these commands to every master and join the replies. So a node answers for the slots of which
+//! CLUSTER SLOTS calls it the master. The keys still come from as many replicas as in any other scan.
+
+use ringkv_base::config::ClientView;
+use ringkv_base::database::Database;
+use ringkv_base::ring::{NodeNumber, ScanPosition, Slot};
+use ringkv_cluster::coordinator::{QuorumError, ScanRange, ScannedKeys};
+use ringkv_peer::LinkState;
+
+use crate::server::Server;
+
+/// DBSIZE for a client with this `view`.
+pub(crate) async fn count_keys(server: &Server, view: ClientView, database: Database) -> Result<u64, QuorumError> {
+    if view != ClientView::Cluster {
+        return server.coordinator.count_keys(database).await;
+    }
+    // A node that is catching up cannot count its slots, so the next replica does.
+    let replica = &server.replica;
+    let is_in_sync =
+        |node| if node == replica.number { replica.syncing.count() == 0 } else { !replica.is_peer_syncing(node) };
+    let counting: Vec<_> = replica.topology.numbers().filter(|&node| is_up(server, node) && is_in_sync(node)).collect();
+    Ok(replica.count_keys_in(&counting, database))
+}
+
+/// About `count` keys of `range` for a client with this `view`, and where to go on.
+pub(crate) async fn scan(
+    server: &Server,
+    view: ClientView,
+    mut range: ScanRange,
+    count: usize,
+) -> Result<ScannedKeys, QuorumError> {
+    if view != ClientView::Cluster {
+        return server.coordinator.scan(range, count).await;
+    }
+    let is_own = |slot| {
+        let replicas = server.replica.topology.replicas(slot);
+        replicas.iter().find(|&&node| is_up(server, node)) == Some(&server.replica.number)
+    };
+    let mut keys = Vec::new();
+    while let Some(own) = first_own_part(range, is_own) {
+        if keys.len() >= count {
+            return Ok(ScannedKeys { keys, next: Some(own.from) });
+        }
+        let page = server.coordinator.scan(own, count - keys.len()).await?;
+        keys.extend(page.keys);
+        match (page.next, Slot::new(own.until)) {
+            (None, Some(slot)) => range = range.from(ScanPosition::new(slot, 0)),
+            (next, _) => return Ok(ScannedKeys { keys, next }),
+        }
+    }
+    Ok(ScannedKeys { keys, next: None })
+}
+
+fn is_up(server: &Server, node: NodeNumber) -> bool {
+    node == server.replica.number || server.coordinator.peers.link_state(node) == LinkState::Up
+}
+
+/// The first part of `range` whose slots are all this node's own.
+fn first_own_part(range: ScanRange, is_own: impl Fn(Slot) -> bool) -> Option<ScanRange> {
+    let mut slots = (range.from.slot().number()..range.until).filter_map(Slot::new);
+    let first = slots.find(|&slot| is_own(slot))?;
+    let until = slots.find(|&slot| !is_own(slot)).map_or(range.until, Slot::number);
+    Some(ScanRange { until, ..range.from(ScanPosition::new(first, 0)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_begins_at_the_cursor_or_the_next_own_slot_and_ends_before_a_foreign_one() {
+        let range = |slot, hash, until| ScanRange {
+            from: ScanPosition::new(Slot::new(slot).unwrap(), hash),
+            until,
+            database: None,
+        };
+        let is_own = |slot: Slot| matches!(slot.number(), 2..5 | 16_380..);
+        for (whole, part) in [
+            (ScanRange::ALL, Some(range(2, 0, 5))),
+            (range(3, 7, 100), Some(range(3, 7, 5))),
+            (range(3, 0, 4), Some(range(3, 0, 4))),
+            (range(5, 7, 16_384), Some(range(16_380, 0, 16_384))),
+            (range(5, 0, 100), None),
+            (range(4, 0, 4), None),
+        ] {
+            assert_eq!(first_own_part(whole, is_own), part, "{whole:?}");
+        }
+    }
+}

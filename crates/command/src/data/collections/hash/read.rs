@@ -1,0 +1,131 @@
+//! The commands that read a hash.
+
+use ringkv_base::value::Hash;
+use ringkv_cluster::handler::UpdateContext;
+
+use super::{open, open_whole};
+use crate::data::collections::arguments::is;
+use crate::data::collections::replies::{Replies, check_size};
+use crate::data::collections::sample::{Sample, select};
+use crate::data::collections::scan::{self, ScanOptions};
+use crate::errors::CommandError;
+use crate::request::updates::UpdateContextExt;
+
+/// How often HRANDFIELD draws among all stored fields.
+const DRAWS_MAX: usize = 64;
+
+/// HGET key field.
+pub(super) fn hget(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.optional_bulk(open(context)?.get(context.args[2]));
+    Ok(())
+}
+
+/// HMGET key field \[field ...\].
+pub(super) fn hmget(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let (hash, fields, reply_at) = (open(context)?, &context.args[2..], context.out.len());
+    context.array(fields.len());
+    for field in fields {
+        check_size(context, reply_at)?;
+        context.optional_bulk(hash.get(field));
+    }
+    Ok(())
+}
+
+/// HEXISTS key field.
+pub(super) fn hexists(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.integer(open(context)?.get(context.args[2]).is_some().into());
+    Ok(())
+}
+
+/// HSTRLEN key field.
+pub(super) fn hstrlen(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.length(open(context)?.get(context.args[2]).map_or(0, <[u8]>::len));
+    Ok(())
+}
+
+/// HLEN key.
+pub(super) fn hlen(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.length(open(context)?.len());
+    Ok(())
+}
+
+/// HGETALL key.
+pub(super) fn hgetall(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let hash = open_whole(context)?;
+    context.map(hash.len());
+    context.bulks(hash.iter().flat_map(<[_; 2]>::from))
+}
+
+/// HKEYS key.
+pub(super) fn hkeys(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let hash = open_whole(context)?;
+    context.array(hash.len());
+    context.bulks(hash.iter().map(|(field, _)| field))
+}
+
+/// HVALS key.
+pub(super) fn hvals(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let hash = open_whole(context)?;
+    context.array(hash.len());
+    context.bulks(hash.iter().map(|(_, value)| value))
+}
+
+/// HRANDFIELD key \[count \[WITHVALUES\]\].
+pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    if context.args.len() == 2 {
+        return random_field(context);
+    }
+    let (sample, with_values) = Sample::parse_with(&context.args[2..], "WITHVALUES")?;
+    let hash = open_whole(context)?;
+    sample.announce(context, hash.len())?;
+    let entries = select(&sample.indices(hash.len())?, hash.iter(), |position| hash.get_at(position));
+    if !with_values {
+        context.array(entries.len());
+        return context.bulks(entries.iter().map(|&(field, _)| field));
+    }
+    let reply_at = context.out.len();
+    context.pairs(entries.len());
+    for (field, value) in entries {
+        check_size(context, reply_at)?;
+        context.pair();
+        context.bulk(field);
+        context.bulk(value);
+    }
+    Ok(())
+}
+
+/// Replies with one field at random. Only if draws keep finding expired fields are these removed first.
+fn random_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    fn draw<'a>(hash: &'a Hash<'_>) -> Option<&'a [u8]> {
+        let (field, _) = hash.get_at(fastrand::choice(0..hash.iter().len())?)?;
+        (!hash.has_expired(field)).then_some(field)
+    }
+    let hash = open(context)?;
+    if let Some(field) = (0..DRAWS_MAX).take_while(|_| !hash.is_empty()).find_map(|_| draw(&hash)) {
+        context.bulk(field);
+    } else {
+        let hash = open_whole(context)?;
+        context.optional_bulk(draw(&hash));
+    }
+    Ok(())
+}
+
+/// HSCAN key cursor \[MATCH pattern\] \[COUNT count\] \[NOVALUES\]. The last option is that of Redis 7.4.
+pub(super) fn hscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let (cursor, hash) = (scan::cursor(context.args[2])?, open(context)?);
+    if hash.is_empty() {
+        scan::reply_header(context.out, 0, 0);
+        return Ok(());
+    }
+    let mut words_per_entry = 2;
+    let options = ScanOptions::parse_with_flags(&context.args[3..], |word| {
+        is(word, "NOVALUES").then(|| words_per_entry = 1).is_some()
+    })?;
+    let (next, page) = hash.scan(cursor, options.count);
+    let mut entries = options.select(context, page, |(field, _)| field)?;
+    if hash.expired_len() > 0 {
+        entries.retain(|(field, _)| !hash.has_expired(field));
+    }
+    scan::reply_header(context.out, next, words_per_entry * entries.len());
+    context.bulks(entries.into_iter().flat_map(|entry| <[_; 2]>::from(entry).into_iter().take(words_per_entry)))
+}

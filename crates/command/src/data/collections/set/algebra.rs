@@ -1,0 +1,144 @@
+//! Intersections, unions and differences of sets.
+
+use ringkv_base::value::Set;
+use ringkv_cluster::handler::UpdateContext;
+use smallvec::SmallVec;
+
+use super::open;
+use crate::data::collections::arguments::{at_least, is};
+use crate::data::collections::destination;
+use crate::data::collections::replies::Replies;
+use crate::errors::CommandError;
+use crate::request::reserve;
+use crate::request::updates::UpdateContextExt;
+use crate::request::work::Work;
+
+/// How one or more sets are combined.
+#[derive(Clone, Copy)]
+pub(super) enum Operation {
+    Intersection,
+    Union,
+    Difference,
+}
+
+impl Operation {
+    /// The result is built anew, so that its encoding and order depend on its own members and not on those of an
+    /// operand.
+    fn apply(self, context: &mut UpdateContext<'_>, first_key: usize) -> Result<Set<'static>, CommandError> {
+        let mut sets = operands(context, first_key, self)?;
+        match self {
+            Self::Intersection => collect(context, &mut common_members(&mut sets)),
+            Self::Union => collect(context, &mut sets.iter().flat_map(Set::iter)),
+            Self::Difference => {
+                // The parts of the first set that lose a member are copied.
+                let first = context.current[first_key];
+                reserve::building(context, || first.map_or(0, |first| first.value.memory_len()))?;
+                collect(context, &mut difference(&sets).iter())
+            }
+        }
+    }
+
+    fn work(self, sets: &[Set<'_>]) -> Work {
+        let mut lengths = sets.iter().map(Set::len);
+        Work::Elements(match self {
+            Self::Intersection => lengths.min().unwrap_or(0).saturating_mul(sets.len().saturating_sub(1).max(1)),
+            Self::Union => lengths.sum(),
+            Self::Difference => {
+                let first = lengths.next().unwrap_or(0);
+                lengths.map(|other| other.min(first)).sum::<usize>().max(first)
+            }
+        })
+    }
+}
+
+fn collect(
+    context: &mut UpdateContext<'_>,
+    members: &mut dyn Iterator<Item = &[u8]>,
+) -> Result<Set<'static>, CommandError> {
+    let mut set = Set::default();
+    for member in members {
+        if set.insert(member) {
+            reserve::building(context, || member.len() + reserve::ELEMENT_BYTES)?;
+        }
+    }
+    Ok(set)
+}
+
+/// Each step goes through the smaller of its two sets, so that neither many small operands nor a huge one are slow.
+fn difference<'a>(sets: &[Set<'a>]) -> Set<'a> {
+    let mut rest = sets[0].clone();
+    for other in &sets[1..] {
+        let smaller = if other.len() < rest.len() { other.clone() } else { rest.clone() };
+        for member in smaller.iter().filter(|member| other.contains(member)) {
+            rest.remove(member);
+        }
+    }
+    rest
+}
+
+/// The members of the smallest set that are in all others.
+fn common_members<'a>(sets: &'a mut [Set<'_>]) -> impl Iterator<Item = &'a [u8]> {
+    sets.sort_by_key(Set::len);
+    sets[0].iter().filter(|member| sets[1..].iter().all(|set| set.contains(member)))
+}
+
+/// SINTER key \[key ...\].
+pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let mut sets = operands(context, 0, Operation::Intersection)?;
+    reserve::building(context, || sets.iter().map(Set::len).min().unwrap_or(0) * size_of::<&[u8]>())?;
+    let members: Vec<_> = common_members(&mut sets).collect();
+    context.set(members.len());
+    context.bulks(members)
+}
+
+/// SUNION or SDIFF key \[key ...\].
+pub(super) fn reply(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
+    let result = operation.apply(context, 0)?;
+    context.set(result.len());
+    context.bulks(result.iter())
+}
+
+/// SINTERSTORE, SUNIONSTORE or SDIFFSTORE destination key \[key ...\]. The destination loses its type and its expiry.
+pub(super) fn store(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
+    let result = operation.apply(context, 1)?;
+    context.length(result.len());
+    destination::replace(context, 0, result.into_value())
+}
+
+/// SINTERCARD numkeys key \[key ...\] \[LIMIT limit\].
+pub(super) fn sintercard(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let keys = at_least(context.args[1], 1, "ERR numkeys should be greater than 0")?;
+    let mut limit = 0;
+    for option in context.args[2..].get(keys..).ok_or(CommandError::TooFewKeys)?.chunks(2) {
+        match *option {
+            [word, number] if is(word, "LIMIT") => limit = at_least(number, 0, "ERR LIMIT can't be negative")?,
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let mut sets = operands(context, 0, Operation::Intersection)?;
+    context.length(common_members(&mut sets).take(if limit == 0 { usize::MAX } else { limit }).count());
+    Ok(())
+}
+
+/// The sets of the command's keys from `first` on.
+fn operands<'a>(
+    context: &mut UpdateContext<'a>,
+    first: usize,
+    operation: Operation,
+) -> Result<SmallVec<[Set<'a>; 4]>, CommandError> {
+    let sets: SmallVec<_> = (first..context.current.len()).map(|key| open(context, key)).collect::<Result<_, _>>()?;
+    operation.work(&sets).announce(context)?;
+    if !context.must_be_quick() {
+        return Ok(sets);
+    }
+    // They are few, but may be long.
+    let walked = match operation {
+        Operation::Intersection => sets.iter().min_by_key(|set| set.len()).map(std::slice::from_ref),
+        Operation::Union => Some(&sets[..]),
+        Operation::Difference => sets.get(..1),
+    };
+    let bytes: usize = walked.into_iter().flatten().flat_map(Set::iter).map(<[u8]>::len).sum();
+    let passes = if matches!(operation, Operation::Union) { 1 } else { sets.len() };
+    Work::Pass(bytes.saturating_mul(passes)).announce(context)?;
+    Ok(sets)
+}

@@ -1,0 +1,191 @@
+//! OBJECT and MEMORY: how a value is stored.
+//!
+//! A value is stored as plain bytes, so OBJECT ENCODING replies with the encoding that Redis would choose for these
+//! bytes after a SET. A record has no room for the time of its last read, so the reply to OBJECT IDLETIME is an error
+//! rather than an invented number.
+
+use bytes::Bytes;
+use ringkv_base::codec::{Protocol, reply};
+use ringkv_base::ring::Slot;
+use ringkv_base::topology::Quorum;
+use ringkv_cluster::coordinator::QuorumError;
+use ringkv_cluster::replica::FanOut;
+use ringkv_peer::{PeerReply, ServerRequest};
+use ringkv_store::combined_frequency;
+
+use super::read_query::ReadQuery;
+use crate::catalog::spec::CommandSpec;
+use crate::errors::CommandError;
+use crate::request::context::{Context, Flow};
+use crate::request::deferred::DeferredContext;
+use crate::server::Server;
+
+/// OBJECT FREQ key: its use at all replicas together, so that `redis-cli --hotkeys` covers the cluster. It leaves the counters as they are.
+#[inline(never)]
+pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
+    let Server { replica, coordinator, node, .. } = context.server;
+    if !node.memory.policy().is_lfu() {
+        return context.read_one(spec, |_, _| Ok(ReadQuery::Frequency));
+    }
+    let key = context.request.bytes(2);
+    let slot = Slot::of_key(&key);
+    if context.batch.has_write_of(slot) {
+        return Ok(Flow::Barrier);
+    }
+    let own = replica.store.frequency(slot, &key, context.now);
+    let replicas = replica.topology.replicas(slot);
+    let peers = coordinator.linked_nodes().filter(|&peer| replicas.contains(peer));
+    let asked = FanOut::to_all(&*coordinator.peers, peers, &ServerRequest::Frequency(&key).into());
+    if let Some(counter) = own
+        && asked.is_empty()
+    {
+        return Ok(context.integer(counter.into()));
+    }
+    Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
+        Box::pin(async move {
+            let counters = counters(server, own, asked).await;
+            // The replicas that have not told may have the key.
+            match !counters.is_empty() || exists(server, quorum, key).await? {
+                true => reply::integer(&mut batch.out, combined_frequency(&counters).into()),
+                false => reply::null(&mut batch.out, state.protocol),
+            }
+            Ok(())
+        })
+    }))
+}
+
+async fn counters(server: &Server, own: Option<u8>, asked: FanOut) -> Vec<u8> {
+    let mut counters = Vec::from_iter(own);
+    for (_, reply) in asked.replies(server.coordinator.until_suspect()).await {
+        if let Some(PeerReply::Integer(counter)) = reply {
+            counters.push(counter.try_into().unwrap_or(u8::MAX));
+        }
+    }
+    counters
+}
+
+async fn exists(server: &Server, quorum: Quorum, key: Bytes) -> Result<bool, QuorumError> {
+    let record = server.coordinator.read_all(quorum, &[key]).await?.pop().flatten();
+    Ok(record.is_some_and(|record| record.value.is_some()))
+}
+
+/// RFREQ key.
+pub(crate) fn serve_peer(context: &mut Context<'_>, key: &[u8]) -> Flow {
+    match context.server.replica.store.frequency(Slot::of_key(key), key, context.now) {
+        Some(counter) => reply::integer(&mut context.batch.out, counter.into()),
+        None => reply::null(&mut context.batch.out, Protocol::Resp2),
+    }
+    Flow::Next
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::TestBench;
+
+    // The replies were recorded from redis-server 7.0.15, except those that the test's name calls our own.
+
+    #[test]
+    fn an_encoding_is_what_redis_would_choose_for_the_bytes() {
+        let mut bench = TestBench::single_node();
+        for (value, encoding) in [
+            ("9223372036854775807", "int"),
+            ("-9223372036854775808", "int"),
+            ("9223372036854775808", "embstr"),
+            ("-0", "embstr"),
+            ("01", "embstr"),
+            ("''", "embstr"),
+            ("12345678901234567890123456789012345678901234", "embstr"),
+            ("123456789012345678901234567890123456789012345", "raw"),
+        ] {
+            bench.ask(&format!("SET k {value}"));
+            let expected = format!("${}\r\n{encoding}\r\n", encoding.len());
+            assert_eq!(bench.ask("OBJECT ENCODING k"), expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn every_command_replies_nil_for_a_missing_key() {
+        let mut bench = TestBench::single_node();
+        for question in ["OBJECT ENCODING", "object freq", "OBJECT IdleTime", "OBJECT REFCOUNT", "MEMORY USAGE"] {
+            assert_eq!(bench.ask(&format!("{question} k")), "$-1\r\n", "{question}");
+        }
+    }
+
+    #[test]
+    fn what_is_not_tracked_is_refused_and_a_value_has_one_owner() {
+        let mut bench = TestBench::single_node();
+        bench.ask("SET k v");
+        assert_eq!(
+            bench.ask("OBJECT FREQ k"),
+            "-ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
+             switching between policies at runtime LRU and LFU data will take some time to adjust.\r\n"
+        );
+        assert_eq!(bench.ask("OBJECT IDLETIME k"), "-ERR Idle time not tracked: a read leaves no trace here.\r\n");
+        assert_eq!(bench.ask("OBJECT REFCOUNT k"), ":1\r\n");
+    }
+
+    #[test]
+    fn with_lfu_reads_are_counted_across_writes_and_asking_is_not() {
+        let mut bench = TestBench::single_node();
+        assert_eq!(bench.ask("CONFIG SET maxmemory-policy volatile-lfu"), "+OK\r\n");
+        for (request, expected) in [("SET k v", 5), ("OBJECT FREQ k", 5), ("GET k", 6), ("SET k longer", 6)] {
+            bench.ask(request);
+            assert_eq!(bench.ask("OBJECT FREQ k"), format!(":{expected}\r\n"), "{request}");
+        }
+    }
+
+    #[test]
+    fn usage_grows_with_key_and_value_by_our_own_figures() {
+        let mut bench = TestBench::single_node();
+        bench.ask("MSET k v key a-longer-value");
+        assert_eq!(bench.ask("MEMORY USAGE k"), ":64\r\n");
+        assert_eq!(bench.ask("memory usage key samples 0 SAMPLES 9"), ":80\r\n");
+        bench.ask("SET timed value EX 100");
+        assert_eq!(bench.ask("MEMORY USAGE timed"), ":80\r\n", "the time takes eight bytes");
+        for (options, error) in [
+            ("SAMPLES", "syntax error"),
+            ("SAMPLES -5", "syntax error"),
+            ("SAMPLES x", "value is not an integer or out of range"),
+            ("FOO 1", "syntax error"),
+        ] {
+            assert_eq!(bench.ask(&format!("MEMORY USAGE nope {options}")), format!("-ERR {error}\r\n"), "{options}");
+        }
+    }
+
+    /// The first three take 343, 1,584 and 156 bytes in Valkey 9, and the stream takes 4,455.
+    #[test]
+    fn usage_is_what_small_collections_allocate() {
+        let integers: Vec<String> = (0..20).map(|number| (100_000 + 1000 * number).to_string()).collect();
+        for (requests, expected) in [
+            ("HSET k name ann mail ann@example.com age 30 city rome token 0123456789|HEXPIRE k 99 FIELDS 1 token", 208),
+            (&format!("HSET k name send data {} opts none timestamp 1700000000000", "d".repeat(1200)), 1552),
+            (&format!("SADD k {}", integers.join(" ")), 96),
+            ("XADD k * a b", 2592),
+        ] {
+            let mut bench = TestBench::single_node();
+            bench.ask("CONFIG SET maxmemory 1gb");
+            for request in requests.split('|') {
+                bench.ask(request);
+            }
+            assert_eq!(bench.ask("MEMORY USAGE k"), format!(":{expected}\r\n"), "{requests}");
+            assert_eq!(bench.server.replica.store.used_bytes(), expected);
+        }
+    }
+
+    #[test]
+    fn both_containers_have_their_help() {
+        let mut bench = TestBench::single_node();
+        assert!(bench.ask("OBJECT HELP").contains("+ENCODING <key>\r\n"));
+        assert!(bench.ask("MEMORY HELP").contains("+USAGE <key> [SAMPLES <count>]\r\n"));
+        assert_eq!(bench.ask("OBJECT FOO x"), "-ERR unknown subcommand 'FOO'. Try OBJECT HELP.\r\n");
+        assert_eq!(bench.ask("MEMORY"), "-ERR wrong number of arguments for 'memory' command\r\n");
+        assert_eq!(bench.ask("OBJECT ENCODING"), "-ERR wrong number of arguments for 'object|encoding' command\r\n");
+    }
+
+    #[test]
+    fn touch_counts_every_mention_of_a_key_that_exists() {
+        let mut bench = TestBench::single_node();
+        bench.ask("SET k v");
+        assert_eq!(bench.ask("TOUCH k k x"), ":2\r\n");
+    }
+}

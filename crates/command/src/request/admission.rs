@@ -1,0 +1,88 @@
+//! Decides whether a command is served, queued for EXEC or refused. Only restricted connections pass all of it.
+
+use ringkv_base::codec::reply;
+use ringkv_base::util::working_memory::SMALL_BYTES;
+
+use crate::admin::standby;
+
+use super::context::Context;
+use crate::admin::acl;
+use crate::admin::client::connection::requires_auth_for;
+use crate::admin::client::monitor;
+use crate::admin::persistence::check_write;
+use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::data::key::databases;
+use crate::data::key::qualify::parse_database;
+use crate::errors::CommandError;
+use crate::services::pubsub;
+use crate::services::transaction::is_in_update;
+
+/// The treatment of a restricted connection's command that is not refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Disposition {
+    /// It is served now.
+    Serve,
+    /// It was queued, and the reply is `QUEUED`.
+    Queued,
+}
+
+impl Context<'_> {
+    /// Queues the command if the connection has sent MULTI.
+    ///
+    /// # Errors
+    /// The connection has to authenticate first, or the command is not allowed to its user, in a transaction or to a
+    /// subscriber.
+    pub(crate) fn admit(&mut self, spec: &'static CommandSpec) -> Result<Disposition, CommandError> {
+        use CommandId as Id;
+        if requires_auth_for(self.state, spec) {
+            return Err(match spec.id {
+                CommandId::Exec => CommandError::ExecWithoutAuthentication,
+                _ => CommandError::AuthenticationRequired,
+            });
+        }
+        acl::check(self, spec)?;
+        pubsub::check_allowed(self.state, spec)?;
+        if self.batch.checks_writes {
+            standby::check(self, spec)?;
+            check_write(self, spec)?;
+            self.note_pressure(spec);
+        }
+        let Some(transaction) = &mut self.state.transaction else { return Ok(Disposition::Serve) };
+        if matches!(spec.id, Id::Multi | Id::Exec | Id::Discard | Id::Watch | Id::Quit | Id::Reset) {
+            return Ok(Disposition::Serve);
+        }
+        if spec.is_internal() {
+            return Err(CommandError::HandshakeRequired(spec.name));
+        }
+        // Without the reply to one of them, a client could not tell the replies of a transaction apart.
+        if spec.flags.contains(Flags::NO_MULTI) || spec.id == Id::ClientReply {
+            return Err(CommandError::NotInTransaction);
+        }
+        let selected = |word| parse_database(word).and_then(|database| databases::admit(self.server, database)).ok();
+        transaction.push(spec, self.request, selected)?;
+        // The others are counted and shown when EXEC serves them.
+        if is_in_update(spec) {
+            self.batch.timer.begin(spec);
+            if self.server.metrics.monitors.any() {
+                monitor::broadcast(self.server, self.client, spec, self.request);
+            }
+        }
+        self.batch.timer.exclude_up_to(self.request.frame_len());
+        self.state.last_command = Some(spec.id);
+        reply::simple(&mut self.batch.out, "QUEUED");
+        Ok(Disposition::Queued)
+    }
+
+    /// Whether the batch has to end early, because requests and replies have used up the working memory.
+    pub(super) fn must_send_replies_first(&self) -> bool {
+        self.batch.out.len() > SMALL_BYTES && self.state.peer.is_none() && self.server.node.memory.is_short()
+    }
+
+    /// Notes a write that has to wait for the eviction.
+    fn note_pressure(&mut self, spec: &CommandSpec) {
+        let memory = &self.server.node.memory;
+        if self.state.peer.is_none() && (spec.flags.contains(Flags::DENYOOM) || spec.group == Group::Scripting) {
+            self.batch.timer.pressure.outruns_eviction |= memory.is_eviction_behind();
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Queries: commands that read keys by a handler, such as HGET and SINTER.
+//!
+//! Where this node may read the keys alone, the handler runs during dispatch, on records that it shares with the store
+//! and outside of any lock. Otherwise the keys are read like those of a GET, and the coordinator makes the reply.
+//! A query that goes through many elements runs on a thread of its own.
+
+use ringkv_base::ring::Slot;
+use ringkv_cluster::coordinator::UpdateRef;
+use ringkv_cluster::handler::{CurrentValue, UpdateContext};
+use ringkv_store::StoredRecord;
+use smallvec::SmallVec;
+
+use super::batch::ReplyKind;
+use super::context::{Context, Flow};
+use super::strict_reads;
+use super::updates::{Kind, Place, Route, route};
+use crate::catalog::spec::CommandSpec;
+
+impl Context<'_> {
+    /// Serves a query whose keys are the arguments at `positions`; `slot` is that of the first.
+    pub(crate) fn query(&mut self, spec: &CommandSpec, slot: Slot, args: &[&[u8]], positions: &[usize]) -> Flow {
+        if self.batch.is_strict {
+            let is_brief = positions.len() == 1 && self.may_forward_query(slot);
+            return strict_reads::serve(self, positions, ReplyKind::Query, is_brief);
+        }
+        let keys: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
+        let slots: SmallVec<[Slot; 4]> =
+            std::iter::once(slot).chain(keys[1..].iter().map(|key| Slot::of_key(key))).collect();
+        let (server, protocol) = (self.server, self.state.protocol);
+        let place =
+            if server.coordinator.may_read_local(self.state.quorum, slot) { Place::Here } else { Place::Cluster };
+        let route = route(Kind::Query, place, self.batch.earlier(|| (!spec.uses_unnamed_keys).then_some(&slots)));
+        if route == Route::NextBatch {
+            return if spec.uses_unnamed_keys { Flow::Barrier } else { self.follow_with(slot, positions) };
+        }
+        if spec.uses_unnamed_keys && server.replica.topology.is_single_node() {
+            // Only an update sees all keys as they are at one moment.
+            let query = UpdateRef { slot, keys: &keys, args, action: None, protocol };
+            let local = server.updates.update_local(&query, self.now, &mut self.batch.out);
+            return if self.has_ended(local) {
+                Flow::Next
+            } else {
+                self.join_batch(self.to_update(spec, slot, positions), Route::Now)
+            };
+        }
+        if route == Route::Now
+            && !spec.uses_unnamed_keys
+            && let Some(records) = self.own_records(&keys, &slots)
+        {
+            if self.answer_quickly(args, &keys, &records) {
+                return Flow::Next;
+            }
+            let query = self.to_update(spec, slot, positions);
+            let evaluation =
+                server.updates.evaluate_slowly(query, records.into_vec(), |record| CurrentValue::of(record), self.now);
+            return Flow::task(async move { evaluation.await.0 });
+        }
+        self.batch.push_query(
+            self.to_update(spec, slot, positions),
+            &slots,
+            keys.len() == 1 && self.may_forward_query(slot),
+        );
+        // Later writes do not know which keys it reads.
+        if spec.uses_unnamed_keys {
+            self.batch.take_only_more_of(self.request);
+        }
+        Flow::Next
+    }
+
+    /// Whether a query of a long string in this slot is forwarded to a node that has the string.
+    pub(crate) fn may_forward_query(&self, slot: Slot) -> bool {
+        let replica = &self.server.replica;
+        !replica.topology.replicas(slot).contains(replica.number)
+    }
+
+    /// This node's own copies of the keys; `None` if it may not read one of them alone.
+    fn own_records(&self, keys: &[&[u8]], slots: &[Slot]) -> Option<SmallVec<[Option<StoredRecord>; 4]>> {
+        let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
+        if keys.len() > 1 && coordinator.replica.topology.is_single_node() {
+            return coordinator.read_all_local(keys, self.now).map(SmallVec::from_vec);
+        }
+        let mut records = SmallVec::new();
+        for (key, &slot) in keys.iter().zip(slots) {
+            records.push(coordinator.read_local_with(quorum, slot, key, self.now, |lookup| lookup.live().cloned())?);
+        }
+        Some(records)
+    }
+
+    /// Answers a query from these records, unless that takes long.
+    fn answer_quickly(&mut self, args: &[&[u8]], keys: &[&[u8]], records: &[Option<StoredRecord>]) -> bool {
+        let mut current = SmallVec::<[Option<CurrentValue<'_>>; 2]>::new();
+        for record in records {
+            self.batch.timer.add_lookup(record.is_some());
+            current.push(record.as_ref().and_then(CurrentValue::of));
+        }
+        let mut context = UpdateContext::new(args, keys, &current, self.now, self.state.protocol, &mut self.batch.out);
+        context.is_interruptible = true;
+        context.memory = Some(&self.server.replica.working_memory);
+        self.server.updates.executor.run(None, &mut context, None);
+        context.interruption.is_none()
+    }
+}

@@ -1,0 +1,76 @@
+//! How a handler reserves memory before it allocates it.
+//!
+//! A quick run takes little, so it only checks that the node has room. If it has none, the run is repeated as a job, which
+//! reserves, and may wait. After an error of these functions the executor decides the reply.
+
+use ringkv_base::util::job::{self, Use};
+use ringkv_base::util::working_memory::{Need, SMALL_BYTES, WorkingMemory};
+use ringkv_cluster::handler::UpdateContext;
+
+use super::work::{Work, interrupt};
+use crate::errors::{CommandError, OUT_OF_MEMORY};
+
+/// About what an element takes beside its bytes, in a new collection or in a list of references.
+pub(crate) const ELEMENT_BYTES: usize = 32;
+
+/// Reserves room for the reply so far, and for so many further bytes.
+#[inline]
+pub(crate) fn reply(context: &mut UpdateContext<'_>, bytes: usize) -> Result<(), CommandError> {
+    if context.out.len() + bytes <= context.reserved_len { Ok(()) } else { large_reply(context, bytes) }
+}
+
+#[cold]
+fn large_reply(context: &mut UpdateContext<'_>, bytes: usize) -> Result<(), CommandError> {
+    Work::Pass(bytes).announce(context)?;
+    let len = context.out.len() + bytes + SMALL_BYTES;
+    // A buffer that grows is copied, so for a moment its bytes exist twice.
+    require(context, Use::Reply, Need { bytes: len + context.out.len(), growth: 0 })?;
+    context.reserved_len = len;
+    Ok(())
+}
+
+/// Reserves room for what the command is about to build. The size is asked for only in a job.
+#[inline]
+pub(crate) fn building(context: &mut UpdateContext<'_>, bytes: impl FnOnce() -> usize) -> Result<(), CommandError> {
+    if context.must_be_quick() || job::reserve_more(bytes()).is_ok() { Ok(()) } else { Err(interrupt(context)) }
+}
+
+/// Reserves room for a write: so many `bytes` go to the other replicas and the log, and the keys grow by `growth`.
+#[inline]
+pub(crate) fn write(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> Result<(), CommandError> {
+    if bytes <= SMALL_BYTES { Ok(()) } else { large_write(context, bytes, growth) }
+}
+
+#[cold]
+fn large_write(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> Result<(), CommandError> {
+    let Some(room) = context.memory.map(WorkingMemory::room) else { return Ok(()) };
+    // A transaction is judged by what all its commands add and delete.
+    let growth = if context.is_nested { 0 } else { growth };
+    if growth > SMALL_BYTES && room.is_full {
+        return Err(CommandError::text(OUT_OF_MEMORY));
+    }
+    let copies = bytes.saturating_mul(room.copies);
+    require(context, Use::Copies, Need { bytes: copies, growth })?;
+    context.pending_bytes += bytes + copies;
+    context.growth += growth;
+    Ok(())
+}
+
+/// Both for a new value of so many bytes that takes the place of the key at `position`.
+pub(crate) fn value(context: &mut UpdateContext<'_>, position: usize, bytes: usize) -> Result<(), CommandError> {
+    building(context, || bytes)?;
+    write(context, bytes, growth(context, position, bytes))
+}
+
+/// What a value of this memory adds in the place of the key at `position`.
+pub(crate) fn growth(context: &UpdateContext<'_>, position: usize, bytes: usize) -> usize {
+    bytes.saturating_sub(context.current[position].map_or(0, |current| current.value.memory_len()))
+}
+
+fn require(context: &mut UpdateContext<'_>, purpose: Use, need: Need) -> Result<(), CommandError> {
+    let fits = match context.memory {
+        Some(memory) if context.must_be_quick() => memory.admit_quick_work(need),
+        _ => job::reserve(purpose, need.bytes).and_then(|()| job::reserve_growth(need.growth)).is_ok(),
+    };
+    if fits { Ok(()) } else { Err(interrupt(context)) }
+}

@@ -1,0 +1,70 @@
+//! The commands of a strict connection that only read.
+//!
+//! The first *run* of a batch, which is the same command for one key each, goes side by side. With any other command, all reads
+//! have to be of one moment. They are carried out in the same way, and then it is verified that no key has changed meanwhile.
+//! If one has, the commands from there on are repeated as updates. These wait for their turn, so busy writers cannot starve them.
+//! Many keys are first read once more under a claim, which is much cheaper.
+
+use ringkv_base::ring::Slot;
+use ringkv_base::time::UnixMs;
+use ringkv_base::topology::Quorum;
+use ringkv_cluster::coordinator::{Operation, Outcomes, StrictReads};
+
+use super::batch::{ReplyKind, RequestBatch};
+use super::context::{Context, Flow};
+use super::updates::{Route, run_batch};
+use crate::server::Server;
+
+/// Serves a command that reads the keys at `positions`. If it `is_brief`, it does without long strings.
+#[inline(never)]
+pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyKind, is_brief: bool) -> Flow {
+    let Context { request, slot, .. } = *context;
+    let spec = context.batch.timer.current();
+    let slot_at = |position| if position == 1 { slot } else { Slot::of_key(request.arg(position)) };
+    let as_update = |context: &Context<'_>| context.to_update(spec, slot_at(positions[0]), positions);
+    if spec.uses_unnamed_keys {
+        return context.join_batch(as_update(context), Route::AfterOperations);
+    } else if context.batch.has_write_of(slot) {
+        return context.follow_with(slot_at(positions[0]), positions);
+    }
+    if positions.len() > 1 || !context.batch.continues_run() {
+        context.batch.push_repeatable(as_update(context));
+    }
+    if kind == ReplyKind::Query {
+        let query = as_update(context);
+        context.batch.queries.push(query);
+    }
+    for &position in positions {
+        context.batch.push_read(slot_at(position), request.bytes(position), is_brief);
+    }
+    context.batch.push_reply(positions.len(), kind, context.state.protocol);
+    Flow::Next
+}
+
+/// Carries out the reads of a batch and its queries. Returns the outcomes of the reads.
+pub async fn read_strictly(
+    server: &Server,
+    batch: &mut RequestBatch,
+    quorum: Quorum,
+    reads: &[Operation],
+    now: UnixMs,
+) -> Outcomes {
+    let wants_one_moment = batch.has_repeatable();
+    let mut reads = StrictReads::new(&server.coordinator, quorum, reads);
+    let mut outcomes = batch.merge_own_reads(reads.read(wants_one_moment, now).await, Outcomes::new());
+    let has_queries = batch.has_queries();
+    if has_queries {
+        Box::pin(batch.answer_queries(&server.updates, quorum, &outcomes)).await;
+    }
+    if wants_one_moment {
+        let mut changed = Box::pin(reads.first_change(&outcomes)).await;
+        if changed.is_some() && reads.are_many() && !has_queries {
+            (outcomes, changed) = Box::pin(reads.read_claimed()).await;
+        }
+        let repeated = batch.take_repeated(changed);
+        if !repeated.is_empty() {
+            batch.add_query_replies(Box::pin(run_batch(server, repeated, true)).await);
+        }
+    }
+    outcomes
+}

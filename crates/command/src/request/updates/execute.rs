@@ -1,0 +1,213 @@
+//! Has the engine carry out updates, and makes their results into replies.
+
+use std::sync::Arc;
+
+use bytes::Buf;
+use ringkv_base::codec::is_error;
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::ring::Slot;
+use ringkv_base::time::UnixMs;
+use ringkv_base::util::job::NO_ROOM;
+use ringkv_base::util::working_memory::{SMALL_BYTES, WorkingMemory};
+use ringkv_cluster::coordinator::{Cost, LocalResult, Traits, Update, UpdateEngine};
+use ringkv_peer::{Reason, UpdateResult};
+
+use crate::admin::audit;
+use crate::admin::client::own_writes::OwnWrites;
+use crate::admin::client::registry::Client;
+use crate::admin::metrics::ScriptTrace;
+use crate::data::key::rename::in_steps;
+use crate::server::Server;
+
+use super::chains::{Chains, Step, are_independent, is_push};
+use super::stages::{Order, stages};
+
+/// Carries out an update at once if it uses no key, or is quick and this node is the only replica of its keys.
+pub(super) fn run_now(
+    server: &Server,
+    client: Option<&Client>,
+    update: &Update,
+    now: UnixMs,
+    out: &mut Vec<u8>,
+) -> LocalResult {
+    let (engine, reply_at) = (&server.updates, out.len());
+    let result = match update.keys.is_empty() && !update.is_open() {
+        true => engine.update_without_keys_now(update, out),
+        false => update.with_ref(|update| engine.update_local(update, now, out)),
+    };
+    out.drain(reply_at..reply_at + record_trace(server, client, &out[reply_at..]));
+    result
+}
+
+/// Carries out an update on its own, here if that is possible.
+pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
+    let mut out = Vec::new();
+    match run_now(server, None, &update, server.replica.wall.now(), &mut out) {
+        LocalResult::Done => {
+            UpdateResult::Done { reply: server.replica.working_memory.hold(out), changed_slots: update.slots() }
+        }
+        LocalResult::Failed(result) => *result,
+        LocalResult::NotHere => {
+            let _ticket = server.coordinator.throttle.enter(Cost::of(&[], std::slice::from_ref(&update))).await;
+            let mut result = run_in_cluster(&server.updates, update).await;
+            take_trace(server, &mut result);
+            result
+        }
+    }
+}
+
+/// Records the commands that the scripts of an update have called, and leaves the client's reply.
+#[inline]
+fn take_trace(server: &Server, result: &mut UpdateResult) {
+    if let UpdateResult::Done { reply, .. } = result {
+        reply.advance(record_trace(server, None, reply));
+    }
+    if !result.is_done() || is_error(result.bytes()) {
+        audit::log_if_ended(server, result.bytes());
+    }
+}
+
+/// Returns where the client's reply begins. Without a `client`, it is the one whose session waits.
+#[inline]
+fn record_trace(server: &Server, client: Option<&Client>, reply: &[u8]) -> usize {
+    ScriptTrace::record(reply, &server.metrics, &server.replica.wall, &|flush| {
+        audit::log_script(server, client, &format!("a script has called {}", flush.title()));
+    })
+}
+
+/// As [`run_in_order`], for a client of this server. If that `is_strict`, the order holds across keys, except within a run.
+pub async fn run_batch(server: &Server, updates: Vec<Update>, is_strict: bool) -> Vec<UpdateResult> {
+    let mut results = if is_strict && updates.len() > 1 && !is_on(Mutation::UpdatesGoSideBySide) {
+        Box::pin(run_in_stages(&server.updates, updates)).await
+    } else {
+        run_in_order(&server.updates, updates).await
+    };
+    for result in &mut results {
+        take_trace(server, result);
+    }
+    results
+}
+
+/// As [`run_batch`], for updates that form one chain. If they `publish`, each piece waits until the one before has reached all replicas.
+/// The results end before a blocking command that has to be served on its own.
+pub async fn run_chain(server: &Server, updates: Vec<Update>, publish: bool) -> Vec<UpdateResult> {
+    let order = if publish { Order::WithMessages } else { Order::Total };
+    let mut results = run_chains(&server.updates, updates, order).await;
+    for result in &mut results {
+        take_trace(server, result);
+    }
+    results
+}
+
+/// As [`run`], for a client that may track keys.
+pub(crate) async fn run_tracked(
+    server: &Server,
+    mut update: Update,
+    own_writes: Option<&mut OwnWrites>,
+) -> UpdateResult {
+    let Some(own_writes) = own_writes else { return run(server, update).await };
+    let (report, keys) = (own_writes.ask(&mut update), update.keys.clone());
+    let mut result = run(server, update).await;
+    own_writes.finish_deferred(report, &keys, &mut result);
+    result
+}
+
+/// An open update that names no key is tried here first, to find out where it has to go.
+async fn run_in_cluster(engine: &Arc<UpdateEngine>, update: Update) -> UpdateResult {
+    if !update.keys.is_empty() {
+        return engine.update_one(update).await;
+    }
+    match engine.update_without_keys(&update).await {
+        Ok(reply) => UpdateResult::unchanged(reply),
+        Err(found) => {
+            let traits = update.traits | Traits::FOUND_KEYS;
+            engine.update_one(Update::new(update.action, found.into(), traits, update.protocol)).await
+        }
+    }
+}
+
+/// Carries out the updates of one client's batch and returns their results. Those that have a key in common take effect in
+/// order.
+pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
+    if let [only] = &updates[..]
+        && engine.only_reads(only)
+        && let Some(reply) = Box::pin(engine.read_by_script(only)).await
+    {
+        return vec![UpdateResult::unchanged(reply)];
+    }
+    if are_independent(&updates) && updates.first().and_then(in_steps::move_of).is_none() {
+        return engine.update(updates).await;
+    }
+    Box::pin(run_chains(engine, updates, Order::ByKey)).await
+}
+
+async fn run_in_stages(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
+    let has_runs = !engine.coordinator.replica.orders_pipelines() || is_on(Mutation::OrderedUpdatesFormRuns);
+    let stages = stages(&updates, has_runs, |updates| have_same_replicas(engine, updates));
+    let mut results = Vec::with_capacity(updates.len());
+    let mut updates = updates.into_iter();
+    let mut written = Vec::new();
+    for (len, order) in stages {
+        let stage: Vec<_> = updates.by_ref().take(len).collect();
+        if stage.iter().any(is_push) {
+            wait_before_push(engine, std::mem::take(&mut written)).await;
+        }
+        written.extend(stage.iter().filter(|update| !is_push(update)).flat_map(Update::slots));
+        results.extend(match order {
+            Order::ByKey => run_in_order(engine, stage).await,
+            Order::Total | Order::WithMessages => run_chains(engine, stage, order).await,
+        });
+    }
+    results
+}
+
+/// Lets what was written to these slots reach all replicas, for those who pop an element and then read one replica.
+async fn wait_before_push(engine: &UpdateEngine, slots: Vec<Slot>) {
+    let quorum = engine.coordinator.quorum();
+    if !slots.is_empty() && quorum.replicas > 1 && !quorum.is_strict(quorum) {
+        Box::pin(engine.coordinator.wait_for_updates(slots)).await;
+    }
+}
+
+async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Order) -> Vec<UpdateResult> {
+    let mut chains = Chains::new(updates, order, !engine.coordinator.replica.topology.is_unreplicated(), |updates| {
+        have_same_replicas(engine, updates)
+    });
+    let mut last_written = Vec::new();
+    let mut reply_bytes = 0;
+    loop {
+        let Step { mut awaited, pieces } = chains.next_step();
+        if order == Order::WithMessages && !pieces.is_empty() {
+            awaited = std::mem::replace(&mut last_written, pieces.iter().flat_map(Update::slots).collect());
+            engine.coordinator.departure_of_messages().await;
+        }
+        wait_before_push(engine, awaited).await;
+        let moves: Vec<_> = pieces.iter().map(in_steps::move_of).collect();
+        let mut results = match <[Update; 1]>::try_from(pieces) {
+            Ok([only]) => vec![Box::pin(run_in_cluster(engine, only)).await],
+            Err(none) if none.is_empty() => return chains.into_results(),
+            Err(pieces) => engine.update(pieces).await,
+        };
+        for (result, task) in results.iter_mut().zip(moves) {
+            if let (UpdateResult::NotDone { reason: Reason::TooLarge, .. }, Some(task)) = (&result, task) {
+                *result = Box::pin(in_steps::run(engine, task)).await;
+            }
+        }
+        reply_bytes += results.iter().map(|result| result.bytes().len()).sum::<usize>();
+        chains.complete(results);
+        // Another proposer forgets each reply that it has sent, so only this node sees them pile up.
+        if reply_bytes > SMALL_BYTES && has_used_up(&engine.coordinator.replica.working_memory, reply_bytes) {
+            chains.refuse_rest(&UpdateResult::NotDone { reason: Reason::Refused, message: NO_ROOM.into() });
+        }
+    }
+}
+
+fn have_same_replicas(engine: &UpdateEngine, updates: &[Update]) -> bool {
+    engine.coordinator.have_same_replicas(updates.iter().flat_map(Update::slots))
+}
+
+/// Whether the working memory is exceeded, and so many of its bytes are a large share.
+fn has_used_up(memory: &WorkingMemory, bytes: usize) -> bool {
+    let room = memory.room();
+    memory.taken(room) > room.capacity && bytes > room.capacity / 4
+}

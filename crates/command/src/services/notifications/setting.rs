@@ -1,0 +1,91 @@
+//! `notify-keyspace-events` as a table that all nodes share (`node/shared_table`), since any of them may carry out an update.
+//!
+//! CONFIG SET waits for the linked nodes, and succeeds whatever they reply. The setting has no file, so a change lasts as long
+//! as some node runs that knows it.
+
+use std::sync::Arc;
+
+use ringkv_base::config::EventClasses;
+use ringkv_cluster::coordinator::ConsistentHashingKvStore;
+use ringkv_cluster::node::Node;
+use ringkv_cluster::node::shared_table::{SharedTable, Sharing};
+use ringkv_cluster::replica::FanOut;
+use ringkv_peer::{PeerMessage, PeerReply, Release, ServerRequest};
+use tokio::sync::watch;
+
+use crate::request::context::{Context, Flow};
+use crate::server::Server;
+
+/// The setting of this node, as a shared table.
+struct EventTable(Arc<Node>);
+
+impl SharedTable for EventTable {
+    fn name(&self) -> &'static str {
+        "setting of events"
+    }
+
+    fn generations(&self) -> watch::Receiver<u64> {
+        self.0.subscriptions.events.changes()
+    }
+
+    fn request(&self, _since: u64) -> PeerMessage {
+        let (changed_at, classes) = self.0.subscriptions.events.latest();
+        ServerRequest::Events { changed_at, classes }.into()
+    }
+}
+
+fn sharing(coordinator: &ConsistentHashingKvStore) -> Sharing<'_> {
+    let table = Arc::new(EventTable(Arc::clone(&coordinator.node)));
+    Sharing { table, replica: &coordinator.replica, peers: &*coordinator.peers }
+}
+
+/// CONFIG SET: changes the classes. The future ends once the linked nodes have them.
+pub(crate) fn set_classes(context: &Context<'_>, classes: EventClasses) -> impl Future<Output = ()> + use<> {
+    let coordinator = Arc::clone(&context.server.coordinator);
+    let (changed_at, _) = coordinator.node.subscriptions.events.latest();
+    merge(&coordinator.node, context.now.0.max(changed_at.saturating_add(1)), classes);
+    async move {
+        sharing(&coordinator).publish(0).await;
+    }
+}
+
+/// RNOTIFY with the time 0, which no change has: replies with the time and the classes of the latest change.
+pub(crate) fn show_to_peer(context: &mut Context<'_>) -> Flow {
+    let (changed_at, classes) = context.server.node.subscriptions.events.latest();
+    context.bulk(format!("{changed_at} {classes}"))
+}
+
+/// Learns the latest change from the peers, up to the first one that has been running.
+pub(crate) async fn ask_for_classes(Server { node, replica, coordinator, .. }: &Server) {
+    let peers = coordinator.linked_nodes().filter(|&peer| replica.peer_has(peer, Release::V0_6));
+    let question = ServerRequest::Events { changed_at: 0, classes: EventClasses::default() };
+    let mut asked = FanOut::to_all(&*coordinator.peers, peers, &question.into());
+    while let Some((peer, mut response)) = asked.next(coordinator.until_suspect()).await {
+        if let Some((changed_at @ 1.., classes)) = response.replies.pop().and_then(parse_change) {
+            merge(node, changed_at, classes);
+        }
+        if response.fault.is_none() && !replica.is_peer_syncing(peer) {
+            return;
+        }
+    }
+}
+
+fn parse_change(reply: PeerReply) -> Option<(u64, EventClasses)> {
+    let PeerReply::Text(text) = reply else { return None };
+    let (changed_at, classes) = str::from_utf8(&text).ok()?.split_once(' ')?;
+    Some((changed_at.parse().ok()?, classes.parse().ok()?))
+}
+
+/// Applies the configured classes. The future passes changes on and publishes expiries, until it is dropped.
+pub fn start_notifications(server: &Server) -> impl Future<Output = ()> + use<> {
+    let coordinator = Arc::clone(&server.coordinator);
+    merge(&coordinator.node, 0, server.settings.notify_keyspace_events);
+    async move {
+        tokio::join!(sharing(&coordinator).run(), coordinator.run_removal_events());
+    }
+}
+
+/// Applies a change, unless a later one is known.
+pub(crate) fn merge(node: &Node, changed_at: u64, classes: EventClasses) {
+    node.subscriptions.events.merge(changed_at, classes, |active| node.replica.store.observers().keep_removed(active));
+}

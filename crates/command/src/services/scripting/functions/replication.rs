@@ -1,0 +1,40 @@
+//! When a node exchanges its libraries with its peers (`command/services/named_table`).
+//!
+//! It learns what it has missed when it starts, before each FUNCTION command, and when it is asked for a function that it lacks.
+
+use std::sync::Arc;
+
+use super::table::Edit;
+use crate::errors::CommandError;
+use crate::request::batch::quorum_errors::EncodedReply;
+use crate::request::context::Flow;
+use crate::server::Server;
+use crate::services::named_table::{self, sharing};
+
+/// Learns the changes that this node has missed, from the peers that answer.
+pub(crate) async fn catch_up(server: &Server) {
+    sharing(&server.libraries.table, &server.coordinator).catch_up().await;
+}
+
+/// Carries out a change, and returns once all nodes that can be reached have stored it. These have to be W at least.
+pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), EncodedReply> {
+    named_table::change(&server.libraries.table, &server.coordinator, |table| table.decide(edit)).await
+}
+
+/// RFUNCTIONS: merges the offer of a peer, and replies with this node's.
+pub(crate) fn serve_peer(server: &Server, offer: &[u8]) -> Result<Flow, CommandError> {
+    named_table::serve_peer(&server.libraries.table, offer).map(Flow::task)
+}
+
+/// The work that catches up after the start, and then saves and passes on changes until it is dropped. Until it has caught
+/// up, calls of functions ask the peers first.
+pub fn replicate_functions(server: Arc<Server>) -> impl Future<Output = ()> {
+    server.libraries.begin_catching_up();
+    async move {
+        // The users are loaded once the links have been tried.
+        server.users().loaded().await;
+        catch_up(&server).await;
+        server.libraries.finish_catching_up();
+        sharing(&server.libraries.table, &server.coordinator).run().await;
+    }
+}

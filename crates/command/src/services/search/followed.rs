@@ -1,0 +1,128 @@
+//! An index of this node, as its follower and its searches share it.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use ringkv_base::time::UnixMs;
+use ringkv_search::{Definition, Index};
+use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock, oneshot};
+
+use super::definitions::Defined;
+use super::messages::Failure;
+
+/// A search that waits for a refresh.
+pub(super) type Waiter = oneshot::Sender<Result<Refreshed, Failure>>;
+
+pub(super) struct Followed {
+    pub(super) definition: Arc<Definition>,
+    /// When the definition was made.
+    pub(super) defined_at: UnixMs,
+    /// Only the follower writes. The inner lock is asynchronous, since a long search or a large batch holds it on another thread.
+    /// The follower may leave it to long searches, and put a copy in its place.
+    pub(super) content: Mutex<Arc<RwLock<Content>>>,
+    /// The searches that wait for the next refresh to begin; `None` once the index has no follower.
+    waiters: Mutex<Option<Vec<Waiter>>>,
+    pub(super) has_waiters: Notify,
+    pub(super) state: Mutex<State>,
+    /// The index from before FT.ALTER, which serves the searches of its fields until this one is built.
+    pub(super) former: Mutex<Option<Arc<Self>>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Content {
+    pub(super) index: Index,
+    /// The epoch whose shards it has.
+    pub(super) epoch: u64,
+    /// How often it was dropped for lack of memory.
+    pub(super) drops: u64,
+}
+
+/// What the follower reports.
+#[derive(Clone, Copy, Default)]
+pub(super) struct State {
+    /// Whether a refresh has been complete, and otherwise how much of this node's keys it has gone through.
+    pub(super) is_built: bool,
+    pub(super) percent: u8,
+    /// Whether the last refresh has failed.
+    pub(super) has_failed: bool,
+    /// Whether it was dropped for lack of memory, and has not been built since.
+    pub(super) is_out_of_memory: bool,
+    pub(super) open_keys: usize,
+    pub(super) memory: usize,
+    /// That of the copies which were left to long searches.
+    pub(super) former_memory: usize,
+}
+
+/// The end of a complete refresh.
+#[derive(Clone, Copy)]
+pub(super) struct Refreshed {
+    pub(super) epoch: u64,
+    pub(super) drops: u64,
+    /// Whether a source has had other definitions than this node.
+    pub(super) has_other_definitions: bool,
+}
+
+impl Content {
+    /// Whether it is still the index that this refresh has completed.
+    pub(super) fn follows(&self, refreshed: Refreshed) -> bool {
+        (self.epoch, self.drops) == (refreshed.epoch, refreshed.drops)
+    }
+}
+
+impl Followed {
+    pub(super) fn new(Defined { definition, version, .. }: Defined, epoch: u64) -> Self {
+        Self {
+            content: Arc::new(RwLock::new(Content { index: Index::new(Arc::clone(&definition)), epoch, drops: 0 }))
+                .into(),
+            definition,
+            defined_at: version.hlc().wall(),
+            waiters: Mutex::new(Some(Vec::new())),
+            has_waiters: Notify::new(),
+            state: Mutex::default(),
+            former: Mutex::default(),
+        }
+    }
+
+    pub(super) async fn read(&self) -> OwnedRwLockReadGuard<Content> {
+        let content = Arc::clone(&self.content.lock());
+        content.read_owned().await
+    }
+
+    /// Waits for a refresh that begins after this call. All searches that wait share it.
+    pub(super) async fn refresh(&self) -> Result<Refreshed, Failure> {
+        let (waiter, refreshed) = oneshot::channel();
+        self.waiters.lock().as_mut().ok_or(Failure::Outdated)?.push(waiter);
+        self.has_waiters.notify_one();
+        refreshed.await.unwrap_or(Err(Failure::Outdated))
+    }
+
+    /// Returns once a search waits for a refresh.
+    pub(super) async fn until_awaited(&self) {
+        while self.waiters.lock().as_ref().is_none_or(Vec::is_empty) {
+            self.has_waiters.notified().await;
+        }
+    }
+
+    pub(super) fn take_waiters(&self) -> Vec<Waiter> {
+        self.waiters.lock().as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Ends the waits for a refresh, now and from now on.
+    pub(super) fn close(&self) {
+        *self.waiters.lock() = None;
+    }
+
+    /// The index that can serve while one with this definition is built: this one, or the one that serves in its place.
+    pub(super) fn former_for(self: &Arc<Self>, definition: &Definition) -> Option<Arc<Self>> {
+        /// A smaller index is built before anybody notices.
+        const BYTES_MIN: usize = 1 << 20;
+        let built = if self.percent().is_none() { Some(Arc::clone(self)) } else { self.former.lock().clone() };
+        built.filter(|built| definition.extends(&built.definition) && built.state.lock().memory >= BYTES_MIN)
+    }
+
+    /// How far it is built, unless it is.
+    pub(super) fn percent(&self) -> Option<u8> {
+        let state = *self.state.lock();
+        (!state.is_built).then_some(state.percent)
+    }
+}

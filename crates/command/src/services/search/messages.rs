@@ -1,0 +1,161 @@
+//! What `RSEARCH` carries, in the forms of `wire.rs`.
+
+use bytes::Bytes;
+use ringkv_base::version::Version;
+use ringkv_peer::{PeerMessage, ServerRequest};
+use ringkv_search::{Page, Reduced, Rows, SearchError, Shard, Statistics, Summary, Verb};
+use ringkv_store::{Position, Prefixes};
+
+use super::wire::{Wire, wire_enum, wire_struct};
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Request {
+    /// A follower asks a source. The reply is its [`Answer`], or why it gives none.
+    Changes(Question),
+    /// A searcher is to carry out an order under this id. The reply is `OK` at once, so that the link is not held up.
+    Start(Version, Order),
+    /// The reply is `OK` if the searcher is still at work on this order.
+    Poll(Version),
+    /// A piece of the encoded outcome of an order, and whether it is the last. The reply is `OK` if it is awaited.
+    Outcome(Version, Bytes, bool),
+    /// The epoch of idle followers, and their ids and places. The reply has the ids of those that should ask.
+    News(u64, Vec<(Version, Option<Cursor>)>),
+    /// A step of a turn to change the definitions. The reply is `OK` if it is granted.
+    Turn(Version, TurnStep),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TurnStep {
+    Ask,
+    /// It renews a turn, but does not bring back one that has lapsed.
+    Keep,
+    End,
+}
+
+/// What a follower asks a source.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Question {
+    pub(super) epoch: u64,
+    /// The id of the follower.
+    pub(super) reader: Version,
+    pub(super) prefixes: Prefixes,
+    /// How far it has come, unless it begins.
+    pub(super) cursor: Option<Cursor>,
+    /// Keys that are still open, whose versions it wants again.
+    pub(super) keys: Vec<Bytes>,
+}
+
+/// How far a follower has come at a source. It first gets a listing of all keys, and then the log from where that began.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Cursor {
+    /// The id of the log.
+    pub(super) log: Version,
+    pub(super) listed: Position,
+    pub(super) position: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Answer {
+    /// Whether the follower's cursor was of no use, so that a listing begins.
+    pub(super) is_new: bool,
+    pub(super) cursor: Cursor,
+    /// The end of the log at the time of the question.
+    pub(super) end: u64,
+    /// Keys with their present versions.
+    pub(super) shown: Vec<(Bytes, Version)>,
+    /// The digest of the source's definitions.
+    pub(super) definitions: u64,
+}
+
+/// What the client's node wants of a searcher.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Order {
+    pub(super) epoch: u64,
+    /// The name of the index, and the version of its definition.
+    pub(super) index: (String, Version),
+    pub(super) shards: Vec<Shard>,
+    /// Whether the searcher waits for its index to be built.
+    pub(super) waits: bool,
+    pub(super) task: Task,
+}
+
+/// The command of a search, and its words from the query on.
+pub(super) type Search = (Verb, Vec<Bytes>);
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Task {
+    Describe,
+    Statistics(Search),
+    Rows(Search, Page, Option<Statistics>),
+    /// The first steps of an aggregation.
+    Reduce(Search, Option<Statistics>),
+    /// The id of a cursor, the count of a read or none to delete it, and whether the client speaks RESP3.
+    Cursor(u64, Option<usize>, bool),
+    /// Its part is these statistics of all shards, with the best score among its own.
+    BestScore(Search, Statistics),
+}
+
+/// What a searcher has found for each kind of task.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Part {
+    Description(Description),
+    Statistics(Statistics),
+    Rows(Rows),
+    Reduced(Reduced),
+    Reply(Bytes),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Description {
+    pub(super) summary: Summary,
+    /// How far the index is built; `None` if it is.
+    pub(super) percent: Option<u8>,
+}
+
+/// Why a searcher has no part.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Failure {
+    /// Any other would fail in the same way. The text is the client's error.
+    Refused(String),
+    /// It has another definition or another epoch.
+    Outdated,
+    /// Its index is not built, and it was not to wait.
+    Building,
+    /// It or too many of its sources cannot be reached, for this reason.
+    Unavailable(String),
+}
+
+wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last), 4 => News(epoch, places), 5 => Turn(id, step));
+wire_enum!(TurnStep: 0 => Ask, 1 => Keep, 2 => End);
+wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
+wire_struct!(Cursor: log, listed, position);
+wire_struct!(Answer: is_new, cursor, end, shown, definitions);
+wire_struct!(Order: epoch, index, shards, waits, task);
+wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics), 4 => Cursor(id, count, is_resp3), 5 => BestScore(search, statistics));
+wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced), 4 => Reply(reply));
+wire_struct!(Description: summary, percent);
+wire_enum!(Failure: 0 => Refused(text), 1 => Outdated, 2 => Building, 3 => Unavailable(reason));
+
+impl Part {
+    /// About its memory.
+    pub(super) fn byte_len(&self) -> usize {
+        match self {
+            Self::Description(_) | Self::Statistics(_) => 0,
+            Self::Reply(reply) => reply.len(),
+            Self::Rows(rows) => rows.byte_len(),
+            Self::Reduced(reduced) => reduced.byte_len(),
+        }
+    }
+}
+
+impl Request {
+    pub(super) fn to_message(&self) -> PeerMessage {
+        ServerRequest::Search(&self.encode()).into()
+    }
+}
+
+impl From<SearchError> for Failure {
+    fn from(error: SearchError) -> Self {
+        Self::Refused(error.to_string())
+    }
+}

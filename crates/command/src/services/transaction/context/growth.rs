@@ -1,0 +1,51 @@
+//! How much a transaction or a script adds to the keys, and whether that fits into `maxmemory`.
+//!
+//! Nothing is stored before the run has ended, so one that does not fit has no effect. One that adds nothing is never refused:
+//! the clients of a full node have to be able to delete.
+
+use ringkv_base::time::UnixMs;
+use ringkv_base::util::working_memory::{Need, SMALL_BYTES};
+use ringkv_base::value::ValueRef;
+use ringkv_cluster::handler::CurrentValue;
+use ringkv_cluster::node::Memory;
+use ringkv_store::{StoredRecord, key_memory};
+
+use super::working_copies::WorkingCopy;
+
+/// The memory of the changed keys of one run.
+pub(super) struct Growth<'a> {
+    memory: &'a Memory,
+    /// Before the run, and now.
+    before: usize,
+    after: usize,
+}
+
+impl<'a> Growth<'a> {
+    pub(super) fn new(memory: &'a Memory) -> Self {
+        Self { memory, before: 0, after: 0 }
+    }
+
+    /// Notes that a key has changed, and whether that was its first change.
+    pub(super) fn note(&mut self, copy: &mut WorkingCopy<'_>, is_first: bool, now: UnixMs) {
+        let size = |value: Option<CurrentValue<'_>>| {
+            let bytes = value.map_or(0, |it| key_memory(copy.name().len(), it.value, false));
+            u32::try_from(bytes).unwrap_or(u32::MAX)
+        };
+        if is_first {
+            self.before += match copy.cold_record(now).and_then(StoredRecord::unloaded) {
+                Some(stub) => key_memory(copy.name().len(), ValueRef::String(b""), false) + stub.info().bytes,
+                None => size(copy.before(now)) as usize,
+            };
+        }
+        let counted = size(copy.current(now));
+        self.after += counted as usize;
+        self.after -= std::mem::replace(&mut copy.counted_bytes, counted) as usize;
+    }
+
+    /// What the changes so far need, in a transaction of so many keys; `None` if they add nothing, or need little.
+    pub(super) fn need(&self, keys: usize) -> Option<Need> {
+        let growth = self.after.checked_sub(self.before).filter(|&growth| growth > 0)?;
+        let bytes = self.memory.transaction_bytes(keys) + growth;
+        (bytes > SMALL_BYTES).then_some(Need { bytes, growth })
+    }
+}

@@ -1,0 +1,187 @@
+//! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+//!
+//! Between MULTI and EXEC a connection's commands are only queued (`queue.rs`). EXEC makes one update of them, with
+//! the versions of the watched keys (`update.rs`), and the engine makes that atomic as
+//! it does INCR. Where the update is computed, a `TransactionContext` carries out the commands one after the other
+//! (`context.rs`). Commands that need the client's node are served beside the update (`run.rs`).
+
+pub(crate) mod context;
+mod messages;
+mod queue;
+mod run;
+pub(crate) mod specs;
+pub(crate) mod state;
+mod update;
+pub(crate) mod watch;
+
+use bytes::Bytes;
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::ring::Slot;
+use tokio::time::Instant;
+
+use crate::admin::standby;
+
+use super::scripting;
+use crate::admin::client::state::SessionState;
+use crate::catalog::spec::Flags;
+use crate::catalog::table;
+use crate::errors::{CommandError, OUT_OF_MEMORY};
+use crate::request::batch::joined::JoinedCommand;
+use crate::request::context::{Context, Flow};
+use crate::request::deferred::{DeferredContext, infallible};
+use crate::server::Server;
+
+use run::{Execution, run};
+use state::Transaction;
+
+pub(crate) use queue::{is_in_update, is_message};
+pub(crate) use update::{apply, describe};
+pub(crate) use watch::Watch;
+
+/// After so many commands at once, other clients are served.
+const COMMANDS_PER_BATCH_MAX: usize = 1024;
+
+impl SessionState {
+    /// Whether the next command of its transaction is refused for lack of working memory.
+    #[must_use]
+    pub fn is_queue_out_of_room(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.is_out_of_room)
+    }
+
+    /// Notes whether the queue of its transaction, if it has one, fits into the working memory.
+    pub fn set_queue_fits(&mut self, fits: bool) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_out_of_room = !fits;
+        }
+    }
+
+    /// Notes that a command was refused with `error`. EXEC itself ends the transaction then, and replies with the error
+    /// that is returned.
+    pub(crate) fn fail_transaction(&mut self, error: &CommandError) -> Option<CommandError> {
+        if *error == CommandError::WrongArity("exec") {
+            self.transaction = None;
+            self.unwatch();
+            return Some(CommandError::ExecWithArguments);
+        }
+        if let Some(transaction) = &mut self.transaction {
+            transaction.fail();
+        }
+        None
+    }
+}
+
+impl Context<'_> {
+    /// MULTI.
+    pub(crate) fn multi(&mut self) -> Result<Flow, CommandError> {
+        if self.state.transaction.is_some() {
+            return Err(CommandError::NestedMulti);
+        }
+        let tag_changes = self.server.replica.topology.tagging.changes;
+        self.state.transaction =
+            Some(Box::new(Transaction { database: self.state.database, tag_changes, ..Transaction::default() }));
+        Ok(self.ok())
+    }
+
+    /// DISCARD.
+    pub(crate) fn discard(&mut self) -> Result<Flow, CommandError> {
+        self.state.transaction.take().ok_or(CommandError::DiscardWithoutMulti)?;
+        self.state.unwatch();
+        Ok(self.ok())
+    }
+
+    /// UNWATCH.
+    pub(crate) fn unwatch(&mut self) -> Flow {
+        self.state.unwatch();
+        self.ok()
+    }
+
+    /// WATCH key [key ...].
+    pub(crate) fn watch(&mut self) -> Result<Flow, CommandError> {
+        if self.state.transaction.is_some() {
+            return Err(CommandError::WatchInTransaction);
+        }
+        watch::check_room(self.state, self.request.len() - 1)?;
+        // They are kept for long, and their buffer is not.
+        let keys = self.request.args().skip(1).map(Bytes::copy_from_slice).collect();
+        self.batch.join(self.request, JoinedCommand::Watch(keys), self.state.protocol);
+        Ok(Flow::Next)
+    }
+
+    /// EXEC. Unless it is one update, whose scripts this node has, it runs on its own.
+    pub(crate) fn exec(&mut self) -> Result<Flow, CommandError> {
+        let Some(transaction) = &self.state.transaction else { return Err(CommandError::ExecWithoutMulti) };
+        if transaction.has_failed {
+            self.state.transaction = None;
+            self.state.unwatch();
+            return Err(CommandError::TransactionDiscarded);
+        }
+        if self.may_have_to_wait() {
+            return Ok(Flow::Barrier);
+        }
+        let (mut transaction, mut watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
+        let tagging = &self.server.replica.topology.tagging;
+        if tagging.changes > 0 {
+            watch::fail_misplaced(&mut watched, &tagging.rules);
+        }
+        if tagging.changes != transaction.tag_changes && !is_on(Mutation::QueueKeepsFormerKeys) {
+            transaction.queue.requalify(&tagging.rules);
+        }
+        if self.batch.checks_writes
+            && let Some(refusal) = standby::refusal(self.server, self.state)
+                .or_else(|| transaction.queue.iter().find_map(|args| refusal_of(self.server, &args)))
+        {
+            return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {refusal}")));
+        }
+        // Without keys there are no writes whose order the messages have to keep.
+        if transaction.first_key.is_some() || transaction.queue.has_scripts {
+            transaction.queue.move_messages_into_update();
+        }
+        self.state.transaction_key = transaction.first_key;
+        self.batch.timer.prefer_exec();
+        let (queue, server) = (transaction.queue, self.server);
+        if queue.has_scripts
+            && let (unknown, sources) = (scripting::unknown_digests(server, queue.digests()), queue.loaded_sources())
+            && !(unknown.is_empty() && sources.is_empty())
+        {
+            return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+                infallible(async move {
+                    scripting::fetch(server, unknown).await;
+                    let sources = scripting::valid_sources(server, sources).await;
+                    let execution = Execution::new(server, state, watched, queue, &sources);
+                    run(server, client, state, execution, batch).await;
+                })
+            }));
+        }
+        let execution = Execution::new(server, self.state, watched, queue, &[]);
+        // The batch corrects the replies to messages, unless they are made at once or have to be shown to monitors.
+        let batch_counts = || !server.replica.topology.is_unreplicated() && !server.metrics.monitors.any();
+        if !(execution.is_one_update() || execution.has_one_part() && batch_counts()) {
+            return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+                infallible(run(server, client, state, execution, batch))
+            }));
+        }
+        let (commands, began) = (execution.commands(), Instant::now());
+        let (messages, updates_before) = (execution.messages(), self.batch.updates().len());
+        let flow = self.submit(execution.into_update(self.state.protocol));
+        if self.batch.updates().len() > updates_before {
+            for message in messages {
+                message.add_to(self.batch);
+            }
+        }
+        let ends_turn = self.batch.timer.ends_turn(began.elapsed());
+        Ok(if ends_turn || commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { flow })
+    }
+}
+
+/// The error for a queued write if the memory or the disks of its replicas have become full since.
+fn refusal_of(server: &Server, args: &[&[u8]]) -> Option<&'static str> {
+    let spec = table::resolve(args.iter().copied()).ok()?;
+    let slots = || spec.key_positions(args).into_iter().map(|position| Slot::of_key(args[position]));
+    if spec.flags.contains(Flags::DENYOOM) && slots().any(|slot| server.node.memory.is_slot_full(slot)) {
+        return Some(OUT_OF_MEMORY);
+    }
+    spec.flags.contains(Flags::WRITE).then(|| server.node.persistence.check_logs_for_update(slots()))?.err()
+}
+
+#[cfg(test)]
+mod tests;

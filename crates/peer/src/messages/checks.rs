@@ -1,0 +1,85 @@
+//! The request by which a node that has read its own copies asks another replica whether that holds the same versions.
+//!
+//! `RCHECK KEYS entries` has all keys in one binary argument. That is not the first one, which a session hashes as a key.
+//! The reply is one binary string that names only the differences, so
+//! it is mostly empty. A difference without a state stands for a replica that does not count for the key.
+//!
+//! ```text
+//! entry      = version flags:u8 key:bytes          the flags are 1 for a live key, and 2 if the read is no use of it
+//! difference = position:u32 has-state:u8 [state]
+//! state      = version is-live:u8
+//! ```
+
+use ringkv_base::binary::{
+    put_bytes, put_count, put_version, take_all, take_bytes, take_count, take_flag, take_version,
+};
+use ringkv_base::version::Base;
+
+/// A key, and what its reader holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CheckedKey<'a> {
+    pub key: &'a [u8],
+    pub state: Base,
+    /// Whether eviction counts the read.
+    pub is_use: bool,
+}
+
+/// A key that the other replica has not confirmed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Difference {
+    /// Its position in the request.
+    pub position: usize,
+    pub shown: Option<Base>,
+}
+
+impl<'a> CheckedKey<'a> {
+    #[inline]
+    pub fn encode(self, out: &mut Vec<u8>) {
+        put_version(self.state.version, out);
+        out.push(u8::from(self.state.is_live) | u8::from(!self.is_use) << 1);
+        put_bytes(self.key, out);
+    }
+
+    /// `None` if the entries are malformed.
+    #[must_use]
+    pub fn decode_all(entries: &'a [u8]) -> Option<Vec<Self>> {
+        take_all(entries, |input| {
+            let (version, flags) = (take_version(input)?, *input.split_off_first()?);
+            Some(Self {
+                state: Base { version, is_live: flags & 1 != 0 },
+                is_use: flags & 2 == 0,
+                key: take_bytes(input)?,
+            })
+        })
+    }
+}
+
+impl Difference {
+    pub fn encode(self, out: &mut Vec<u8>) {
+        put_count(self.position, out);
+        out.push(self.shown.is_some().into());
+        if let Some(state) = self.shown {
+            put_state(state, out);
+        }
+    }
+
+    /// `None` if the reply is malformed.
+    #[must_use]
+    pub fn decode_all(reply: &[u8]) -> Option<Vec<Self>> {
+        take_all(reply, |input| {
+            let position = take_count(input)?;
+            Some(Self { position, shown: if take_flag(input)? { Some(take_state(input)?) } else { None } })
+        })
+    }
+}
+
+#[inline]
+pub(super) fn put_state(state: Base, out: &mut Vec<u8>) {
+    put_version(state.version, out);
+    out.push(state.is_live.into());
+}
+
+#[inline]
+pub(super) fn take_state(input: &mut &[u8]) -> Option<Base> {
+    Some(Base { version: take_version(input)?, is_live: take_flag(input)? })
+}

@@ -1,0 +1,38 @@
+//! Compares the bytes of `RCHECK` and its reply with `tests/golden/checks.txt`.
+
+use ringkv_base::version::Base;
+
+use super::golden::CHECKS;
+use super::golden_tests::{assert_golden, assert_golden_requests, version};
+use crate::{CheckedKey, Difference, PeerRequest};
+
+fn state() -> Base {
+    Base { version: version(5), is_live: true }
+}
+
+#[test]
+fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
+    let (key, mut entries) = (CheckedKey { key: b"k", state: state(), is_use: true }, Vec::new());
+    key.encode(&mut entries);
+
+    assert_golden_requests(CHECKS, "request:", vec![("keys", PeerRequest::Check(&entries))]);
+    assert_eq!(CheckedKey::decode_all(&entries), Some(vec![key]));
+    assert!((1..entries.len()).all(|end| CheckedKey::decode_all(&entries[..end]).is_none()));
+    let (unused, mut bytes) = (CheckedKey { is_use: false, ..key }, Vec::new());
+    unused.encode(&mut bytes);
+    assert_eq!((entries[16], bytes[16] ^ entries[16]), (state().is_live.into(), 2));
+    assert_eq!(CheckedKey::decode_all(&bytes), Some(vec![unused]));
+}
+
+#[test]
+fn a_reply_keeps_its_bytes() {
+    let differences = vec![Difference { position: 1, shown: None }, Difference { position: 2, shown: Some(state()) }];
+    let write = |differences: &Vec<Difference>, out: &mut Vec<u8>| {
+        for difference in differences {
+            difference.encode(out);
+        }
+    };
+    let read = |bytes: &[u8]| Difference::decode_all(bytes).unwrap();
+
+    assert_golden(CHECKS, "differences:", &[("two", differences)], write, read);
+}

@@ -1,0 +1,483 @@
+//! The TCP link to one peer: connect, do the handshake, transport messages, start over.
+//!
+//! One task per link does everything that waits: it reads, writes, ticks and reconnects. So whatever ends one of these
+//! ends them all, and only the queues outlast a connection (`redial.rs`). Sessions only touch the queues,
+//! under a lock that is held for a few assignments and the copy of their message.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use parking_lot::Mutex;
+use ringkv_base::codec::DecodeLimits;
+use ringkv_base::ring::NodeNumber;
+use ringkv_base::time::WallClock;
+use ringkv_base::tls::Tls;
+use ringkv_base::util::threads::Threads;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::backoff::Backoff;
+use super::clock_probe::{self, ClockSample};
+use super::dial::{Connection, dial, dial_back};
+use super::health::TICKS_PER_TIMEOUT;
+use super::link_status::LinkStatusCell;
+use super::links::PeerLink;
+use super::moving_stream::MovingStream;
+use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply};
+use super::redial::{ConnectionEnd, redial};
+use super::ticker::Ticker;
+use super::write_buffer::WriteBuffer;
+use crate::greeting::dialback::{Dialback, DialbackQuestion};
+use crate::messages::reply_reader::{ReadError, ReplyReader};
+use crate::values::{TransferQueue, ValueTransfer};
+use crate::{
+    Exchange, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply, PeerRequest,
+    UserDirectory, Watermark,
+};
+
+/// How many times the writer yields to other tasks while they still add messages.
+const COALESCE_ROUNDS_MAX: usize = 3;
+/// Bytes that are read or written at a time. Before the rest, the tasks of the clients get their turn.
+const IO_BYTES_MAX: usize = 128 << 10;
+/// How many exchanges of a broken link end before other tasks get their turn.
+const FINISHED_AT_ONCE: usize = 64;
+
+/// What all links of a node have in common.
+#[derive(Clone, Debug)]
+pub struct LinkOptions {
+    /// Every exchange, and every phase of connecting, ends within this time. At least 8 ms.
+    pub request_timeout: Duration,
+    /// Bytes that may wait for one peer. At this limit a message is refused as overloaded.
+    pub queue_bytes_max: usize,
+    /// How large a peer's reply may be.
+    pub limits: DecodeLimits,
+    /// This node's clock, against which those of the peers are measured.
+    pub clock: WallClock,
+    /// The node's certificates, which links use with `tls-replication`.
+    pub tls: Option<Arc<Tls>>,
+    /// Takes the users of a peer before the link to it is up.
+    pub users: Option<Arc<dyn UserDirectory>>,
+    /// Where the links run.
+    pub threads: Arc<Threads>,
+}
+
+impl LinkOptions {
+    /// The default of `queue_bytes_max`.
+    pub(crate) const QUEUE_BYTES_MAX: usize = 64 << 20;
+
+    /// Options with the default limits.
+    #[must_use]
+    pub fn new(request_timeout: Duration, clock: WallClock) -> Self {
+        let limits = DecodeLimits::between_nodes();
+        Self {
+            request_timeout,
+            queue_bytes_max: Self::QUEUE_BYTES_MAX,
+            limits,
+            clock,
+            tls: None,
+            users: None,
+            threads: Arc::default(),
+        }
+    }
+
+    /// The timeout in force.
+    pub(crate) fn timeout(&self, link: &LinkStatusCell) -> Duration {
+        link.node().request_timeout().unwrap_or(self.request_timeout)
+    }
+
+    /// How often a link checks for timeouts.
+    pub(crate) fn tick(&self, link: &LinkStatusCell) -> Duration {
+        (self.timeout(link) / TICKS_PER_TIMEOUT).max(Duration::from_millis(1))
+    }
+}
+
+/// The link to one peer.
+pub struct TcpLink {
+    status_cell: LinkStatusCell,
+    options: LinkOptions,
+    /// The queues of the current connection; `None` before the handshake is done.
+    pub(crate) pipeline: Mutex<Option<Pipeline>>,
+    /// Large values to be sent or fetched in chunks.
+    pub(crate) transfers: TransferQueue,
+    /// Tells the writer that something is queued.
+    writer_wakeup: Notify,
+}
+
+impl TcpLink {
+    pub(crate) fn new(peer: NodeNumber, address: String, options: LinkOptions, node: Arc<dyn LocalNode>) -> Self {
+        let status_cell = LinkStatusCell::new(peer, address, options.tls.is_some(), node);
+        let (pipeline, transfers) = (Mutex::new(None), TransferQueue::default());
+        Self { status_cell, options, pipeline, transfers, writer_wakeup: Notify::new() }
+    }
+
+    async fn connect_and_serve(&self, backoff: &mut Backoff) {
+        match dial(&self.status_cell, &self.options).await {
+            Err(error) => self.status_cell.connect_failed(&error),
+            Ok((connection, hello_reply, clock)) => {
+                self.open(&hello_reply, clock);
+                let opened = Instant::now();
+                let fault = self.serve_across_resets(connection).await;
+                self.close(&fault).await;
+                backoff.link_closed(opened.elapsed());
+            }
+        }
+        self.status_cell.forget_dialback_key();
+    }
+
+    fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
+        *self.pipeline.lock() = Some(Pipeline::new(hello_reply.incarnation));
+        self.status_cell.connected(hello_reply, clock);
+    }
+
+    /// Closes the connection: first no message is accepted, then the link is reported as down, then all pending
+    /// exchanges end. A hundred thousand of them may have no waiting sender, and each of these is stored as hints.
+    async fn close(&self, fault: &LinkFault) {
+        let Some(pipeline) = self.pipeline.lock().take() else { return };
+        let last_reply_ticks = u32::try_from(pipeline.liveness().last_reply_ticks).unwrap_or(u32::MAX);
+        self.status_cell.disconnected(fault, self.options.tick(&self.status_cell) * last_reply_ticks);
+        self.transfers.close();
+        self.finish_in_turns(pipeline.close(fault)).await;
+    }
+
+    async fn finish_in_turns(&self, finished: Vec<FinishedExchange>) {
+        let mut finished = finished.into_iter();
+        while finished.len() > 0 {
+            self.finish_exchanges(finished.by_ref().take(FINISHED_AT_ONCE));
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Serves this connection and those of its redials. Returns the fault with which the link goes down.
+    async fn serve_across_resets(&self, mut connection: Connection) -> LinkFault {
+        let Self { status_cell, options, .. } = self;
+        let mut ticker = Ticker::new(options.tick(status_cell));
+        loop {
+            let end = self.serve(connection, &mut ticker).await;
+            let fault = end.fault();
+            if !status_cell.begin_redial(&end) {
+                return fault;
+            }
+            let unsent = self.pipeline.lock().as_mut().map(Pipeline::interrupt).unwrap_or_default();
+            self.transfers.close();
+            self.finish_in_turns(unsent).await;
+            let redialled = tokio::select! {
+                biased;
+                _ = self.monitor_liveness(&mut ticker) => None,
+                redialled = redial(status_cell, &fault, options.timeout(status_cell), dial(status_cell, options)) => redialled,
+            };
+            let Some(redialled) = redialled else { return fault };
+            connection = redialled;
+            let lost = self.pipeline.lock().as_mut().map(|pipeline| pipeline.resume(&fault)).unwrap_or_default();
+            self.writer_wakeup.notify_one();
+            self.finish_in_turns(lost).await;
+        }
+    }
+
+    /// Transports messages until something fails. Then it discards what the socket still holds: the kernel would go on
+    /// for minutes to send what has already failed here, and nothing may arrive that late.
+    async fn serve(&self, Connection { stream, reader, .. }: Connection, ticker: &mut Ticker) -> ConnectionEnd {
+        let mut stream = MovingStream::new(stream);
+        let end = self.transport(tokio::io::split(&mut stream), reader, ticker).await;
+        // This fails only if the connection is gone already.
+        let _ = stream.socket().set_zero_linger();
+        end
+    }
+
+    async fn transport(
+        &self,
+        (read_half, write_half): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+        reader: ReplyReader,
+        ticker: &mut Ticker,
+    ) -> ConnectionEnd {
+        tokio::select! {
+            end = self.read_replies(read_half, reader) => end,
+            end = self.write_messages(write_half) => end,
+            fault = self.monitor_liveness(ticker) => ConnectionEnd::GivenUp(fault),
+            never = self.run_transfers() => match never {},
+            never = clock_probe::run(&self.status_cell, &self.options.clock, |message| self.exchange(message)) => match never {},
+        }
+    }
+
+    /// Writes everything that is queued, all of it at once.
+    async fn write_messages(&self, mut socket: impl AsyncWrite + Unpin) -> ConnectionEnd {
+        let mut writing = WriteBuffer::default();
+        let mut watermark_sender = WatermarkSender::default();
+        loop {
+            self.writer_wakeup.notified().await;
+            self.coalesce().await;
+            self.take_queued(&mut watermark_sender, &mut writing);
+            while writing.has_remaining() {
+                let written = match writing.remaining() {
+                    ..=IO_BYTES_MAX => socket.write_buf(&mut writing).await,
+                    _ => socket.write_buf(&mut (&mut writing).take(IO_BYTES_MAX)).await,
+                };
+                match written {
+                    Ok(0) => return ConnectionEnd::Reset("the socket takes no more".to_owned()),
+                    Ok(count) => self.with_pipeline(|pipeline| pipeline.wrote(count)),
+                    Err(error) => return ConnectionEnd::Reset(error.to_string()),
+                }
+                if writing.has_remaining() {
+                    tokio::task::yield_now().await;
+                }
+            }
+            if let Err(error) = socket.flush().await {
+                return ConnectionEnd::Reset(error.to_string());
+            }
+        }
+    }
+
+    /// Lets the sessions that are ready add their messages, and those that become ready meanwhile, as long as some do:
+    /// a write costs both nodes much more than a message in it. A single message waits for one yield only.
+    async fn coalesce(&self) {
+        let mut queued = self.queued_messages();
+        for _ in 0..COALESCE_ROUNDS_MAX {
+            if self.is_urgent() {
+                return;
+            }
+            tokio::task::yield_now().await;
+            let before = std::mem::replace(&mut queued, self.queued_messages());
+            if queued == before || !self.can_piggyback() {
+                return;
+            }
+        }
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.pipeline.lock().as_ref().is_some_and(Pipeline::is_urgent)
+    }
+
+    fn queued_messages(&self) -> usize {
+        self.pipeline.lock().as_ref().map_or(0, Pipeline::queued_messages)
+    }
+
+    fn take_queued(&self, watermark_sender: &mut WatermarkSender, writing: &mut WriteBuffer) {
+        let changed = watermark_sender.update(self.status_cell.node().watermark());
+        self.with_pipeline(|pipeline| {
+            let watermark = (changed || pipeline.watermark_due()).then_some(watermark_sender.bytes.as_slice());
+            pipeline.take_queued(watermark, writing);
+        });
+    }
+
+    /// Reads replies and completes the exchanges that wait for them, with one wake-up per message.
+    async fn read_replies(&self, mut socket: impl AsyncRead + Unpin, mut reader: ReplyReader) -> ConnectionEnd {
+        let mut replies = Vec::new();
+        let mut finished = Vec::new();
+        let mut count = 0;
+        loop {
+            let decoded = decode_all(&mut reader, &mut replies);
+            let matched = self.route_replies(count, &mut replies, &mut finished);
+            if !reader.offers().is_empty() {
+                self.fetch_values(reader.offers(), &mut finished);
+            }
+            self.finish_exchanges(finished.drain(..));
+            if let Err(error) = decoded {
+                return ConnectionEnd::invalid(error.to_string());
+            }
+            if matched.is_err() {
+                return ConnectionEnd::invalid("a reply that nobody asked for");
+            }
+            if count >= IO_BYTES_MAX / 2 {
+                tokio::task::yield_now().await;
+            }
+            count = match socket.read_buf(&mut reader.buffer().limit(IO_BYTES_MAX)).await {
+                Ok(0) if reader.has_partial_reply() => {
+                    return ConnectionEnd::Reset("closed by the peer within a reply".to_owned());
+                }
+                Ok(0) => return ConnectionEnd::Reset("closed by the peer".to_owned()),
+                Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                    return ConnectionEnd::Reset("closed by the peer".to_owned());
+                }
+                Err(error) => return ConnectionEnd::Reset(error.to_string()),
+            };
+        }
+    }
+
+    fn route_replies(
+        &self,
+        count: usize,
+        replies: &mut Vec<PeerReply>,
+        finished: &mut Vec<FinishedExchange>,
+    ) -> Result<(), UnexpectedReply> {
+        let mut guard = self.pipeline.lock();
+        let Some(pipeline) = &mut *guard else { return Ok(()) };
+        pipeline.add_flow(count);
+        replies.drain(..).try_for_each(|reply| pipeline.handle_reply(reply, finished))
+    }
+
+    /// Ends overdue exchanges, and the connection if the peer shows no activity.
+    async fn monitor_liveness(&self, ticker: &mut Ticker) -> LinkFault {
+        let length = || self.options.tick(&self.status_cell);
+        loop {
+            ticker.tick(length).await;
+            let outcome = self.pipeline.lock().as_mut().map(Pipeline::tick).unwrap_or_default();
+            self.finish_exchanges(outcome.finished);
+            if !outcome.unused_values.is_empty() {
+                self.release_values(outcome.unused_values);
+            }
+            if outcome.health == Health::Down {
+                return LinkFault::TimedOut;
+            }
+            if let Some(fault) = self.status_cell.take_reconnect() {
+                return fault;
+            }
+            self.status_cell.set_health(outcome.health);
+            if outcome.wake_writer {
+                self.writer_wakeup.notify_one();
+            }
+        }
+    }
+
+    fn finish_exchanges(&self, finished: impl IntoIterator<Item = FinishedExchange>) {
+        for response in finished.into_iter().filter_map(FinishedExchange::send) {
+            self.status_cell.node().message_unacked(self.status_cell.peer(), response);
+        }
+    }
+
+    /// Queues a message. Large values that are still in it are sent inside it.
+    pub(crate) fn queue(&self, message: PeerMessage) -> Exchange {
+        if self.status_cell.state() == LinkState::Down {
+            return Exchange::unsent(LinkFault::Down, message);
+        }
+        let replies = Vec::with_capacity(message.len());
+        let (sender, receiver) = oneshot::channel();
+        let wake_writer = match &mut *self.pipeline.lock() {
+            None => return Exchange::unsent(LinkFault::Down, message),
+            Some(pipeline) if !pipeline.has_room(self.options.queue_bytes_max) => {
+                return Exchange::unsent(LinkFault::Overloaded, message);
+            }
+            Some(pipeline) => pipeline.push(message, (sender, replies)),
+        };
+        self.wake_writer(wake_writer);
+        Exchange::waiting(receiver)
+    }
+
+    pub(crate) fn wake_writer(&self, is_needed: bool) {
+        if is_needed {
+            self.writer_wakeup.notify_one();
+        }
+    }
+
+    /// Queues a message with large values, which the peer must already have. If it does not, they are transferred first
+    /// if the message allows reordering; otherwise it is refused.
+    #[cold]
+    fn exchange_large(&self, mut message: PeerMessage) -> Exchange {
+        let may_go = match &mut *self.pipeline.lock() {
+            Some(pipeline) => {
+                let remote_values = pipeline.remote_values();
+                message.refer_to_values(|value| remote_values.number_of(value)).is_some()
+            }
+            None => true,
+        };
+        match may_go {
+            true => self.queue(message),
+            false if message.allows_reordering() => self.send_after_values(message, self.options.queue_bytes_max),
+            false => Exchange::unsent(LinkFault::Overloaded, message),
+        }
+    }
+
+    pub(crate) fn with_pipeline(&self, action: impl FnOnce(&mut Pipeline)) {
+        if let Some(pipeline) = &mut *self.pipeline.lock() {
+            action(pipeline);
+        }
+    }
+}
+
+impl PeerLink for TcpLink {
+    fn status_cell(&self) -> &LinkStatusCell {
+        &self.status_cell
+    }
+
+    fn status(&self) -> LinkStatus {
+        let liveness = self.pipeline.lock().as_ref().map(Pipeline::liveness);
+        self.status_cell.status(liveness, self.options.tick(&self.status_cell))
+    }
+
+    fn dial_back<'a>(&'a self, question: &'a DialbackQuestion) -> Option<Dialback<'a>> {
+        Some(Box::pin(async {
+            dial_back(&self.status_cell, &self.options, question).await.map_err(|error| error.to_string())
+        }))
+    }
+
+    fn can_piggyback(&self) -> bool {
+        self.pipeline.lock().as_ref().is_some_and(Pipeline::can_piggyback)
+    }
+
+    fn send_now(&self) {
+        self.with_pipeline(Pipeline::send_now);
+    }
+
+    /// Queues a message for the next write.
+    fn exchange(&self, message: PeerMessage) -> Exchange {
+        if message.keeps_publish_order() {
+            self.send_in_publish_order(message, self.options.queue_bytes_max)
+        } else if message.has_large() {
+            self.exchange_large(message)
+        } else {
+            self.queue(message)
+        }
+    }
+
+    fn transfer_value(&self, value: &Bytes) -> ValueTransfer {
+        self.begin_transfer(value)
+    }
+
+    fn has_publish_backlog(&self) -> bool {
+        self.transfers.has_publish_backlog()
+    }
+
+    fn is_fetching_value(&self) -> bool {
+        self.transfers.is_fetching()
+    }
+
+    fn threads(&self) -> Option<Arc<Threads>> {
+        Some(Arc::clone(&self.options.threads))
+    }
+
+    /// Keeps the link up until `cancel`.
+    async fn run(&self, cancel: CancellationToken) {
+        let mut backoff = Backoff::new(RandomState::new().hash_one(self.status_cell.peer()));
+        let stopped = cancel.run_until_cancelled(async {
+            loop {
+                self.connect_and_serve(&mut backoff).await;
+                self.status_cell.wait_to_redial(backoff.next()).await;
+            }
+        });
+        stopped.await;
+        self.close(&LinkFault::Lost("this node is shutting down".to_owned())).await;
+    }
+}
+
+/// The watermark that was last written on a connection.
+#[derive(Default)]
+struct WatermarkSender {
+    watermark: Option<Watermark>,
+    /// The encoded request with it.
+    bytes: Vec<u8>,
+}
+
+impl WatermarkSender {
+    /// Stores the current watermark; true if it has changed.
+    fn update(&mut self, watermark: Watermark) -> bool {
+        if self.watermark == Some(watermark) {
+            return false;
+        }
+        self.watermark = Some(watermark);
+        self.bytes.clear();
+        PeerRequest::Watermark(watermark).encode(&mut self.bytes);
+        true
+    }
+}
+
+/// Decodes what has arrived. The replies before an error count.
+fn decode_all(reader: &mut ReplyReader, replies: &mut Vec<PeerReply>) -> Result<(), ReadError> {
+    while let Some(reply) = reader.next()? {
+        replies.push(reply);
+    }
+    Ok(())
+}
