@@ -1,10 +1,8 @@
 //! ringkv: a Redis-protocol server made of equal nodes on a consistent-hash ring.
 //!
-//! A request passes the layers in this order, and a file imports only from its own layer and those further right:
-//!
-//! ```text
-//! server → http → session → command → script → coordinator → node → replica → disk → store, peer → topology → codec, value, ring
-//! ```
+//! This crate puts a node together from the crates in `crates/`, and serves its ports: RESP, HTTP and Sentinel. It knows
+//! sockets, threads and signals. It must not know what a data command does or how a quorum is counted. The product and
+//! the simulation build their nodes with the same constructor, and a panic in one connection never ends the node.
 //!
 //! # What is stable
 //!
@@ -16,9 +14,9 @@
 //! * [`codec`]: [`RequestDecoder`](codec::RequestDecoder) with its limits, requests and errors;
 //! * [`glob::matches`], [`config::parse_bytes`], [`command::integer::parse_i64`] and [`command::catalog::table::lookup`].
 //!
-//! If one of them moves, its old path stays and is deprecated. **All other items are internal.** They are public for this package's
-//! binary, tests and benchmarks, and any release may change or remove them.
-//! This documentation leaves their modules out, unless it is built with `RUSTDOCFLAGS='--cfg internal_docs'`.
+//! If one of them moves, its old path stays and is deprecated. **All other items are internal.** So are the crates
+//! `ringkv-*`. They are public for the binary, the tests and the benchmarks, and any release may change or remove them.
+//! This documentation leaves out this crate's internal modules, unless it is built with `RUSTDOCFLAGS='--cfg internal_docs'`.
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod http;

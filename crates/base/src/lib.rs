@@ -1,4 +1,18 @@
-//! Base.
+//! What the other crates of ringkv have in common: the ring, versions, values, RESP, the settings and general helpers.
+//!
+//! # Boundaries
+//!
+//! This crate knows what a key, a value, a member and a setting are, and how each is encoded. It must not know how a
+//! node stores records, talks to its peers or serves a command. A change here rebuilds every other crate, so new code
+//! belongs here only if several of them need it.
+//!
+//! # Invariants
+//!
+//! * The same members and settings give the same [`ring`] on every machine and in every release.
+//! * Versions are totally ordered, and the [`clock`] of a node never gives out the same one twice.
+//! * The [`codec`] allocates no memory for bytes that have not arrived.
+//! * Only [`time`] reads the wall clock, so that a test can set it.
+//! * A release build cannot break rules on purpose ([`mutation`]).
 
 pub mod activity;
 pub mod binary;

@@ -1,7 +1,19 @@
 //! The command line: what to run, from arguments, environment variables and cluster.toml.
 //!
 //! `ringkv` alone serves; `ringkv check` explains a configuration and starts nothing; `ringkv status` and `ringkv ring`
-//! ask running nodes. The binary passes in the function that serves, so this module does not depend on a node's parts.
+//! ask running nodes.
+//!
+//! # Boundaries
+//!
+//! This crate knows arguments, configuration files and backups. It uses the server's own parsers to check users,
+//! scripts and indexes beforehand. It must not know how a node is started or serves a connection: the binary passes in
+//! the function that serves.
+//!
+//! # Invariants
+//!
+//! * No request of a client passes through this crate, so it is optimised for a short build.
+//! * The tools work on the keys of a running cluster only as its clients.
+//! * An error message shows no password from the arguments.
 
 mod arguments;
 mod check;

@@ -10,6 +10,17 @@
 //! Each family of commands has a folder with its specifications (`specs.rs`) and the code that serves it. A
 //! specification names at most a handler, a plain function of values. Whatever needs the node or the connection has an
 //! arm in `request/dispatch.rs`, so the table depends on none of that code, and all of it may use the table.
+//!
+//! # Boundaries
+//!
+//! This crate knows the syntax, permissions and replies of each command, and the state that commands leave in a
+//! connection. It must not know sockets, HTTP or the command line. It leaves quorums to the coordinator.
+//!
+//! # Invariants
+//!
+//! * The replies of a connection are in the order of its requests.
+//! * A handler changes nothing but its own result, so the coordinator may run it again after a conflict.
+//! * Passwords and the secret are shown to no client and in no log.
 
 mod admin;
 pub mod catalog;

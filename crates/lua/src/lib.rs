@@ -2,12 +2,21 @@
 //!
 //! Scripts of applications are written for Redis: for Lua 5.1, for Redis' conversions between replies and Lua values, for its
 //! libraries and its error texts. And they come from clients, so that none may stop the node: not by an endless loop inside
-//! of `pcall`, not by a string of a gigabyte, not by a pattern that tries 2^40 ways. This module does all of this and knows
-//! nothing of keys, nodes or sessions: [`CommandHost`] executes the commands.
+//! of `pcall`, not by a string of a gigabyte, not by a pattern that tries 2^40 ways.
 //!
-//! [`run`] is synchronous. Each thread has a VM of its own, made when it is first needed. What a script leaves behind is gone
-//! before the next one begins, so that a run may be dropped by its host and begun again. Only the local variables of a library
-//! outlast a call of its functions.
+//! [`run`] is synchronous. Each thread has a VM of its own, made when it is first needed.
+//!
+//! # Boundaries
+//!
+//! This crate knows Lua and the replies of RESP. It must not know keys, nodes or sessions: a [`CommandHost`] executes
+//! the commands.
+//!
+//! # Invariants
+//!
+//! * A script cannot escape its limits of time and memory.
+//! * What a script leaves behind is gone before the next one begins, so its host may drop a run and begin it again.
+//!   Only the local variables of a library outlast a call of its functions.
+//! * All `unsafe` code is in `c_api`.
 
 mod arguments;
 mod base_library;

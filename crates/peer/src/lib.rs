@@ -33,9 +33,17 @@
 //! peer: while the bytes of a request or of its replies flow at 64 KiB per tick or more, the exchange and those behind
 //! it may take up to ten times `request_timeout`.
 //!
-//! # What a link does not check
+//! # Boundaries
 //!
-//! Whether a null, an array of keys or a number is a valid reply to its request. The caller checks that.
+//! This crate knows the bytes of each message and the state of each link. It must not know the store or count quorums,
+//! and reaches its own node only through [`LocalNode`]. The caller checks whether a null, an array of keys or a number
+//! is a valid reply to its request.
+//!
+//! # Invariants
+//!
+//! * Every exchange ends within the times above, and says whether its requests may have reached the peer.
+//! * A reply is never taken for that of another request.
+//! * The bytes of a released message never change. `tests/golden` has them all.
 
 mod exchange;
 mod greeting;

@@ -1,9 +1,17 @@
 //! Search: schemas, indexes, queries and aggregations, as plain functions.
 //!
-//! Nothing here knows a clock, a thread, RESP or another node. An [`Index`] is given records, and holds on to them, so that a
-//! row has the fields of the version that has matched. `command/services/search` keeps it up to date, and asks the indexes of several nodes.
-//!
 //! A request is parsed into a [`Plan`]. Each index finds the [`Rows`] of its shards, and the plan makes one [`Outcome`] of them.
+//!
+//! # Boundaries
+//!
+//! This crate knows the records that an [`Index`] is given. It must not know a clock, a thread, RESP or another node.
+//! `crates/command/src/services/search` keeps the indexes up to date, and asks those of several nodes.
+//!
+//! # Invariants
+//!
+//! * An index holds on to its records, so a row has the fields of the version that has matched.
+//! * An index that has lost all its documents counts no more memory than a new one.
+//! * A query counts its steps in a [`Work`], through which its caller can stop it.
 
 mod aggregate;
 mod arguments;

@@ -10,7 +10,16 @@
 //! (`undo.rs`, which states the invariants) and to the index of uncommitted writes. Reading a record that was read
 //! before writes nothing.
 //!
-//! The store does not place keys, stamp versions, or decide which tombstones are obsolete.
+//! # Boundaries
+//!
+//! This crate knows records, their versions and their memory. It must not know links, quorums or commands. It does not
+//! place keys, stamp versions, or decide which tombstones are obsolete.
+//!
+//! # Invariants
+//!
+//! * A read returns the newest record of its key, in whichever order the writes have arrived.
+//! * A record that a client has read is never reverted.
+//! * The locks of several slots are taken in ascending order, so they cannot deadlock.
 
 mod changes;
 mod cold;
