@@ -33,6 +33,8 @@ PARALLEL_BUILD_CORES_MIN=4
 CODEGEN_UNITS_MAX=16
 # The release of conda-forge's valkey-server that the benchmarks compare with.
 VALKEY_VERSION=9.1.0
+# The tests with this in their names are the searches of the simulation, which run random seeds.
+SEARCH_TESTS=_hold_under_random_
 # The script's temporary directory; clean_up removes it.
 TEMP=''
 CARGO_REMEDY='install the Rust toolchain with rustup (https://rustup.rs); to run a ringkv that is built already, set RINGKV_BIN'

@@ -11,7 +11,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 NOT_LINTED=(
     .ci/run
-    scripts/{bench,budget,clients,cost,failover_bench,growth,lib,miri,mutations,sim,smoke,soak,start_cluster,stop_cluster,tail,test}.sh
+    scripts/{bench,budget,clients,cost,failover_bench,growth,lib,miri,mutations,smoke,soak,start_cluster,stop_cluster,tail,test}.sh
     bench/drivers/{bench,budget,cost,failover_bench,growth,tail}.py
     scripts/smoke.py
     scripts/clients/suite.py

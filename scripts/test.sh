@@ -32,8 +32,6 @@ UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-le
 
 # The test binaries that --quick does not build.
 LONG_TESTS=(under_load quorum simulation memory)
-# The tests that run the seeds of the simulation.
-SEEDS_TESTS=_hold_under_random_
 # Tests of real nodes spend much of their time waiting, so two can share a core. The maximum bounds the memory of their clusters.
 NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 
@@ -198,8 +196,8 @@ run_later_stages() {
         RINGKV_BIN=$(release_binary)
         export RINGKV_BIN
     fi
-    start_background_tests simulated-tests --test quorum --test simulation --test memory -- --skip "$SEEDS_TESTS"
-    start_background_tests seeds --test simulation "$SEEDS_TESTS"
+    start_background_tests simulated-tests --test quorum --test simulation --test memory -- --skip "$SEARCH_TESTS"
+    start_background_tests seeds --test simulation "$SEARCH_TESTS"
     stage image "$ROOT/scripts/image.sh"
     stage smoke "$ROOT/scripts/smoke.sh"
     stage manual "$ROOT/scripts/manual.sh"

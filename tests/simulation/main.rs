@@ -138,10 +138,10 @@ fn promises_hold_under_random_faults() {
     let count = requested.unwrap_or(SEEDS);
     run_seeds(requested_themes(), count);
     if requested_themes().is_empty() {
-        run_seeds(&[theme::SHARED_KEYS], count / SEEDS_PER_SHARED_KEYS_SEED);
-        run_seeds(&[theme::SESSIONS], count / SEEDS_PER_SESSIONS_SEED);
-        run_seeds(&[theme::MODEL], count / SEEDS_PER_MODEL_SEED);
-        run_seeds(&[theme::FAULTY_LINKS], count / SEEDS_PER_FAULTY_LINKS_SEED);
+        run_seeds(&[theme::SHARED_KEYS], count.div_ceil(SEEDS_PER_SHARED_KEYS_SEED));
+        run_seeds(&[theme::SESSIONS], count.div_ceil(SEEDS_PER_SESSIONS_SEED));
+        run_seeds(&[theme::MODEL], count.div_ceil(SEEDS_PER_MODEL_SEED));
+        run_seeds(&[theme::FAULTY_LINKS], count.div_ceil(SEEDS_PER_FAULTY_LINKS_SEED));
     }
 }
 

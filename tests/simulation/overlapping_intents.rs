@@ -1,6 +1,6 @@
 //! Random sets of abandoned intents that overlap. All are settled, and the clients of their keys get no error.
 //!
-//! `RINGKV_SIM_SEEDS` sets how many sets are tried with each cluster, and `RINGKV_SIM_FIRST` the first seed.
+//! `RINGKV_SEARCH_SEEDS` sets how many sets are tried with each cluster, and `RINGKV_SIM_FIRST` the first seed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -108,7 +108,12 @@ pub(crate) fn break_link(cluster: &TestCluster, random: &mut fastrand::Rng) {
 /// `count` seeds in an ordinary run. `RINGKV_SIM_SEEDS` changes that by the same factor as the seeds of the random faults.
 fn seeds(count: u64) -> Range<u64> {
     let first = env_number("RINGKV_SIM_FIRST").unwrap_or(0);
-    first..first + (count * env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS)).div_ceil(SEEDS)
+    let share = (count * env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS)).div_ceil(SEEDS);
+    let count = env_number("RINGKV_SEARCH_SEEDS").unwrap_or(share);
+    // The seeds share their clusters, so a replay needs all of them.
+    let variables = format!("RINGKV_SIM_FIRST={first} RINGKV_SEARCH_SEEDS={count}");
+    crate::runner::print(&format!("to replay these seeds: {variables} cargo test --test simulation random_overlaps"));
+    first..first + count
 }
 
 /// Settles the sets of all seeds in four clusters. `plan` gives the delays of a seed, and whether it has clients.
@@ -154,14 +159,16 @@ async fn settle_random_sets(
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// Intents are settled however they overlap and wherever they are.
 #[tokio::test(start_paused = true)]
-async fn intents_are_settled_however_they_overlap_and_wherever_they_are() {
+async fn intents_hold_under_random_overlaps() {
     settle_random_sets(seeds(30), 2, |seed, random| (Delays::UpTo([0, 5, 30, 60][random.usize(..4)]), seed % 3 == 2))
         .await;
 }
 
+/// Clients get no error although each round trip takes three tenths of the timeout.
 #[tokio::test(start_paused = true)]
-async fn clients_get_no_error_although_each_round_trip_takes_three_tenths_of_the_timeout() {
+async fn clients_hold_under_random_overlaps_on_slow_links() {
     for read_quorum in [1, 2] {
         settle_random_sets(seeds(4), read_quorum, |_, _| (Delays::All(30), true)).await;
     }
