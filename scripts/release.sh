@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Builds and checks the files of a release, and puts them into target/dist: a stripped binary and a wheel each for x86-64 and ARM64,
-# the Debian package for x86-64, and SHA256SUMS. The binaries need glibc 2.28 or later, and that for ARM64 works with pages of up to
-# 64 KiB. Runs smoke.sh on both, for ARM64 under qemu. Uploads nothing, and leaves no target/dist if a build or a check fails.
+# the Debian package for x86-64, the source package, and SHA256SUMS. The binaries need glibc 2.28 or later, and that for ARM64 works
+# with pages of up to 64 KiB. Runs smoke.sh on the server of each package, for ARM64 under qemu. Uploads nothing, and leaves no
+# target/dist if a build or a check fails.
 #
-# Usage: scripts/release.sh [--tag TAG] [--help]
+# Usage: scripts/release.sh [--tag TAG] [--only PART] [--help]
 #
-#   --tag TAG  stops before the build unless TAG is "v" and the version in Cargo.toml
+#   --tag TAG    stops before the build unless TAG is "v" and the version in Cargo.toml
+#   --only PART  makes only the files of source, x86_64 or aarch64
 #
 # Needs Debian or Ubuntu on x86-64, and cargo-deb. Installs maturin and zig from PyPI into target/release-tools, and a missing Rust
 # target with rustup. Other missing tools are installed or, where that is not possible, named.
@@ -14,7 +16,7 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-ARCHITECTURES=(x86_64 aarch64)
+PARTS=(source x86_64 aarch64)
 # The oldest glibc that the binaries start with.
 GLIBC=2.28
 MANYLINUX=manylinux_${GLIBC/./_}
@@ -24,6 +26,7 @@ declare -A PAGE_BITS=([x86_64]=12 [aarch64]=16)
 ARM_EMULATOR='qemu-aarch64'
 
 TAG=''
+ONLY=''
 VERSION=''
 # The files stay in this directory until all checks have passed.
 STAGE=''
@@ -61,18 +64,29 @@ require_maturin() {
 
 # Requires the tools of the checks too, so that none is found missing after the builds.
 require_tools() {
-    local arch
+    local part
     note_missing_build_tools
-    cargo deb --version &>/dev/null || note_missing cargo-deb "install it with: cargo install cargo-deb"
-    note_missing_tools readelf:binutils dpkg-shlibdeps:dpkg-dev "$ARM_EMULATOR:qemu-user"
-    note_missing_tools redis-cli:redis-tools redis-benchmark:redis-tools redis-server
-    find_arm_libc
+    note_missing_tools redis-cli:redis-tools redis-benchmark:redis-tools redis-server readelf:binutils
+    for part in "${PARTS[@]}"; do
+        case $part in
+            source) note_missing_tools git ;;
+            x86_64)
+                cargo deb --version &>/dev/null || note_missing cargo-deb "install it with: cargo install cargo-deb"
+                note_missing_tools dpkg-shlibdeps:dpkg-dev
+                ;;
+            aarch64)
+                note_missing_tools "$ARM_EMULATOR:qemu-user"
+                find_arm_libc
+                ;;
+        esac
+    done
     install_or_name_missing
     require_redis_py
-    for arch in "${ARCHITECTURES[@]}"; do
-        require_rust_target "$arch-unknown-linux-gnu"
+    for part in "${PARTS[@]}"; do
+        [[ $part != source ]] || continue
+        require_rust_target "$part-unknown-linux-gnu"
+        require_maturin
     done
-    require_maturin
 }
 
 # ---- building ----
@@ -168,6 +182,7 @@ check_debian_package() {
     say "The Debian package depends on $depends."
     dpkg-deb --extract "$STAGE"/*.deb "$TEMP/package"
     check_binary "$TEMP/package/usr/bin/ringkv" x86_64
+    smoke_test "$TEMP/package/usr/bin/ringkv"
 }
 
 # smoke_test FILE OPTION...
@@ -176,6 +191,21 @@ smoke_test() {
 }
 
 # ---- the run ----
+
+# The source package has the whole workspace, since the package ringkv alone lacks the other crates.
+release_source() {
+    local name=ringkv-$VERSION changes
+    say "Making the source package, installing it, and running the smoke test on its server."
+    # The binaries are built from the working tree, so the package has its changes, too.
+    # `git status` also refreshes the index, without which `git stash` fails on files that were only touched.
+    git status --short --untracked-files=no || die "the source package can be made only in a clone with git's history"
+    changes=$(git stash create)
+    git archive --prefix "$name/" --output "$STAGE/$name.tar.gz" "${changes:-HEAD}"
+    tar --extract --file "$STAGE/$name.tar.gz" --directory "$TEMP"
+    run_interruptible env -C "$TEMP/$name" cargo install --locked --path . --root "$TEMP/installed" \
+        || die "the source package could not be installed, see above; it has only the files that git tracks"
+    smoke_test "$TEMP/installed/bin/ringkv"
+}
 
 release_x86_64() {
     build_wheel_and_binary x86_64
@@ -196,8 +226,13 @@ release_aarch64() {
 }
 
 main() {
-    local dist=$ROOT/target/dist
-    read_options --tag=TAG -- "$@"
+    local dist=$ROOT/target/dist part
+    read_options --tag=TAG --only=ONLY -- "$@"
+    case $ONLY in
+        '') ;;
+        source | x86_64 | aarch64) PARTS=("$ONLY") ;;
+        *) usage_error "--only takes one of: ${PARTS[*]}" ;;
+    esac
     cd "$ROOT"
     # The checks read the English output of readelf.
     export LC_ALL=C.UTF-8
@@ -212,8 +247,9 @@ main() {
     TEMP=$(mktemp -d)
     STAGE=$TEMP/dist
     mkdir "$STAGE"
-    release_x86_64
-    release_aarch64
+    for part in "${PARTS[@]}"; do
+        "release_$part"
+    done
     (cd "$STAGE" && sha256sum ringkv* >SHA256SUMS)
     mv "$STAGE" "$dist"
     say "All checks have passed. The files are in $dist:"
