@@ -35,6 +35,7 @@ const SERVER_CODES: [&str; 26] = [
     "WRONGTYPE",
 ];
 
+/// Whether `word` is one of the server's own error codes, such as `WRONGTYPE`.
 #[must_use]
 pub fn is_server_code(word: &str) -> bool {
     SERVER_CODES.contains(&word)

@@ -50,6 +50,7 @@ pub fn ratio(dividend: u64, divisor: u64) -> f64 {
     if divisor == 0 { 0.0 } else { dividend as f64 / divisor as f64 }
 }
 
+/// `time` in whole microseconds, saturating at `u64::MAX`.
 #[must_use]
 pub fn micros(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)

@@ -37,6 +37,7 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 /// The recent activity of one node.
 #[derive(Default)]
 pub struct Recorder {
+    /// How long commands have taken since the node started.
     pub latencies: Latencies,
     /// How many commands clients have sent, and the number of the next one that is sampled.
     commands: AtomicU64,
@@ -180,6 +181,7 @@ impl Recorder {
         }
     }
 
+    /// Lists a script as slow and running until the result is dropped.
     pub fn begin_script(&self, name: &[u8]) -> ScriptRun<'_> {
         ScriptRun(self, self.state.lock().running_scripts.insert((Instant::now(), text::kept(name).to_vec())))
     }
@@ -204,6 +206,7 @@ impl Recorder {
         self.state.lock().periods[0].tallies.closed_clients.add(client.as_bytes(), 1);
     }
 
+    /// Notes a slow request that has ended. A period keeps only the slowest one for each command and key.
     pub fn note_slow(&self, request: Request) {
         let slowest = &mut self.state.lock().slowest[0];
         let position = slowest.partition_point(|(_, other)| other.usec >= request.usec);
@@ -236,6 +239,7 @@ impl Recorder {
         self.next_sample.store(commands + state.next_gap(commands) - 1, Ordering::Relaxed);
     }
 
+    /// The figures of each period of the last hour, oldest first.
     pub fn history(&self) -> Vec<Point> {
         self.state.lock().history.iter().copied().collect()
     }

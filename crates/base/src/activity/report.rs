@@ -20,6 +20,7 @@ pub const HISTORY: &str = "history";
 /// The name of a key, a script or a client; `None` for a user who may not see it.
 pub type Name = Option<String>;
 
+/// The activity of one node in a recent window of time, normally the last 10 to 15 seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
     /// How far back its rates and sums go.
@@ -36,28 +37,39 @@ pub struct Report {
     pub points: Vec<Point>,
     /// The highest share of hits in a window of its history. A node of 0.4.0 does not report it.
     pub(crate) best_hit_percent: Option<f64>,
+    /// The measurements that show whether its processor, links or disk are slow.
     pub delays: Delays,
     /// Without its names. In the table, slower ones from before the window may have taken its place.
     pub(crate) slowest_in_window: Option<Request>,
+    /// The requests, scripts, keys and clients with the most load or delay.
     pub tables: Tables,
+    /// Whether the names of keys, scripts and clients have been removed.
     pub hides_names: bool,
 }
 
 /// The load of one node.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Figures {
+    /// The rate of commands from clients.
     pub commands_per_second: f64,
+    /// The rate of error replies.
     pub errors_per_second: f64,
+    /// The rate of lookups that found their key.
     pub hits_per_second: f64,
+    /// The rate of lookups of missing keys.
     pub misses_per_second: f64,
+    /// The rate at which keys are removed to free memory.
     pub evictions_per_second: f64,
     /// The release before this one does not report it.
     #[serde(default)]
     pub cold_reads_per_second: f64,
+    /// The mean latency of commands; 0 if there were none.
     pub mean_usec: u64,
+    /// The 99th percentile of command latency, rounded up by at most an eighth.
     pub p99_usec: u64,
     /// Of one core.
     pub processor_percent: f64,
+    /// The rate at which the process writes to disks.
     pub disk_bytes_per_second: u64,
     pub(crate) disk_delay_usec: u64,
     pub(crate) memory_bytes: u64,
@@ -89,11 +101,13 @@ pub struct Phases(BTreeMap<String, u64>);
 pub struct Delays {
     /// No shorter delay is a trouble.
     pub limit_usec: u64,
+    /// The delay that the node often has for lack of processor time.
     pub processor_usec: u64,
     /// The shortest recent round trip to each peer.
     pub round_trips_usec: BTreeMap<String, u64>,
     /// Whether it counts as a slow node for one of these causes.
     pub has_slow_processor: bool,
+    /// Whether it counts as a slow node because of network delays.
     pub has_slow_links: bool,
     /// Whether its log has failed, or lags so far that the node counts for no write.
     pub is_disk_unwell: bool,
@@ -102,19 +116,28 @@ pub struct Delays {
 /// The tables of a node, or of the whole cluster. Each has its largest row first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Tables {
+    /// The requests that have run for 100 ms or more and have not ended.
     pub running_requests: Vec<Request>,
+    /// The slowest requests of the last minute, one for each command and key.
     pub slowest_requests: Vec<Request>,
+    /// The slow scripts, ordered by their longest run.
     pub slow_scripts: Vec<Script>,
+    /// The keys with the most commands, estimated from samples.
     pub busiest_keys: Vec<Rate>,
+    /// The keys whose requests delay each other most.
     pub contended_keys: Vec<Contention>,
+    /// The key prefixes with the most updates in distributed transactions.
     pub distributed_prefixes: Vec<Rate>,
+    /// The clients with the most commands, estimated from samples.
     pub busiest_clients: Vec<Rate>,
+    /// The connections whose buffers take the most memory.
     pub largest_clients: Vec<Connection>,
     /// Those that were closed for a limit of memory.
     pub(crate) closed_clients: Vec<Rate>,
     /// Those whose requests were refused for lack of memory. A node of 0.4.0 does not report them.
     #[serde(default)]
     pub(crate) refused_clients: Vec<Rate>,
+    /// The most frequent errors, by code and command.
     #[serde(default)]
     pub failed_requests: Vec<Failed>,
 }
@@ -122,9 +145,13 @@ pub struct Tables {
 /// The requests of one command that have got one kind of error, with the key and the client of one of them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Failed {
+    /// The first word of the error reply.
     pub code: String,
+    /// The name of the command that failed.
     pub command: String,
+    /// The key of one of the requests; `None` if it has none or names are hidden.
     pub key: Name,
+    /// The sender of one of the requests.
     pub client: Name,
     /// Of a pipeline, only the first error counts.
     pub count: u64,
@@ -147,14 +174,20 @@ impl Failed {
     }
 }
 
+/// A slow request, either running or ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Request {
+    /// The id of the node that received it.
     pub node: String,
+    /// The name of its command, without arguments.
     pub command: String,
     /// The number of other commands in its pipeline, once it has ended.
     pub others: u64,
+    /// One of its keys; `None` if none is known or names are hidden.
     pub key: Name,
+    /// The connection that sent it.
     pub client: Name,
+    /// How long it took, or has taken so far.
     pub usec: u64,
     /// How long ago it has ended.
     pub age_usec: u64,
@@ -167,51 +200,70 @@ pub struct Request {
 /// The runs of a script that were too long for a thread that serves clients, also those that have not ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Script {
+    /// The id of the node that ran it.
     pub node: String,
+    /// The digest of the script, or the name of the function.
     pub name: Name,
+    /// The number of slow runs in the report's window.
     pub runs: u64,
+    /// The duration of the longest run.
     pub longest_usec: u64,
 }
 
+/// A table row that says how often something happens to a key, a prefix or a client.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Rate {
+    /// The key, prefix or client.
     pub name: Name,
+    /// The mean rate over the report's window.
     pub per_second: f64,
 }
 
+/// How much the requests for one key have delayed each other.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Contention {
+    /// The key that the requests compete for.
     pub name: Name,
     /// How many requests have waited for others of this key, and how long in all.
     pub waits: u64,
+    /// The total time that requests have waited for the key.
     pub waited_usec: u64,
     /// How many attempts have lost to another request.
     pub conflicts: u64,
 }
 
+/// The memory use of one client connection.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Connection {
+    /// The id of the node that it is connected to.
     pub node: String,
+    /// Its name, user and address, such as `worker (app@10.0.0.7:50312)`.
     pub name: Name,
+    /// Whether it subscribes to any channel or pattern.
     pub is_subscriber: bool,
+    /// The size of its buffered input, arguments and output.
     pub memory_bytes: u64,
     /// The part of that which waits to be sent to it, and for how long it has taken nothing.
     pub unread_bytes: u64,
+    /// For how long the client has read none of its pending output.
     pub unread_usec: u64,
 }
 
 impl Phases {
+    /// Calls `micros` for the time of each phase.
     pub fn of(micros: impl Fn(Phase) -> u64) -> Self {
         let mut phases = Self::default();
         phases.0.extend(Phase::ALL.map(|phase| (phase.word().to_owned(), micros(phase))));
         phases
     }
 
+    /// The microseconds spent in `phase`; 0 if it was not reported.
     #[must_use]
     pub fn get(&self, phase: Phase) -> u64 {
         self.0.get(phase.word()).copied().unwrap_or(0)
     }
 
+    /// The microseconds of all phases together.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.0.values().sum()
@@ -300,11 +352,17 @@ impl Report {
 }
 
 /// The value of a field of INFO, in which tools would split plain JSON at its colons and commas.
+///
+/// # Panics
+/// If `value` cannot be serialized as JSON.
 pub fn encode(value: &impl Serialize) -> String {
     BASE64_STANDARD_NO_PAD.encode(serde_json::to_vec(value).expect("all its maps have text as keys"))
 }
 
 /// Reads such a field from the text of INFO. The error says why there is none.
+///
+/// # Errors
+/// The field is missing or malformed.
 pub fn decode<T: DeserializeOwned>(info: &str, field: &str) -> Result<T, String> {
     let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
     let json = BASE64_STANDARD_NO_PAD.decode(value.ok_or("its release is too old to report its activity")?).ok();

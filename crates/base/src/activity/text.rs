@@ -69,11 +69,13 @@ pub(super) fn prefix(name: &[u8]) -> &[u8] {
     }
 }
 
+/// Formats a time in `us`, `ms` or `s`, depending on its length.
 #[must_use]
 pub fn duration(micros: u64) -> String {
     with_unit(micros, &[(1, "us"), (1000, "ms"), (1_000_000, "s")])
 }
 
+/// Formats a size in `B`, `KiB`, `MiB` or `GiB`, depending on its magnitude.
 #[must_use]
 pub fn bytes(bytes: u64) -> String {
     with_unit(bytes, &[(1, "B"), (1 << 10, "KiB"), (1 << 20, "MiB"), (1 << 30, "GiB")])

@@ -69,22 +69,34 @@ pub(super) struct LatencyTotals {
 pub struct Totals {
     /// Error replies, by their first word.
     pub errors: BTreeMap<String, u64>,
+    /// The connections that INFO counts as `rejected_connections`.
     pub refused_connections: u64,
+    /// Lookups that found their key.
     pub hits: u64,
+    /// Lookups of missing keys.
     pub misses: u64,
+    /// Keys removed to free memory.
     pub evictions: u64,
+    /// Reads of values that had been moved to disk.
     pub cold_reads: u64,
+    /// The CPU time of the whole process.
     pub processor_time: Duration,
+    /// The bytes that the process has written to disks.
     pub disk_bytes: u64,
 }
 
 /// The figures of a node that are no rates.
 #[derive(Clone, Copy, Default)]
 pub struct Levels {
+    /// The resident memory of the process.
     pub memory_bytes: u64,
+    /// The number of live keys in its store.
     pub keys: u64,
+    /// The number of slots of which it is a replica.
     pub slots: u64,
+    /// The number of open connections, without those of other nodes.
     pub clients: u64,
+    /// The delay that its disk often causes.
     pub disk_delay: Duration,
 }
 

@@ -7,12 +7,15 @@ use super::report::{Contention, Failed, Figures, Name, Phases, Rate, Report, Req
 use super::{keep_largest, keep_largest_of_each};
 use crate::hash_tags::Library;
 
+/// The recent activity of the whole cluster.
 #[derive(Debug, Serialize)]
 pub struct View {
+    /// The problems found in the reports, followed by one for each missing report.
     pub findings: Vec<Finding>,
     /// The command that would spare job queues their distributed transactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
+    /// The load of each node, or the reason why it is unknown.
     pub nodes: Vec<Node>,
     /// The time of all recent commands.
     pub phases_usec: Phases,

@@ -196,6 +196,9 @@ impl<'a> Request<'a> {
     }
 
     /// A batch of this request alone, which shares its read buffer.
+    ///
+    /// # Panics
+    /// Only on a bug: the request has already fitted into a batch.
     #[must_use]
     pub fn to_batch(self) -> Requests {
         let mut batch = Requests { buffer: self.buffer.clone(), spans: self.spans.to_vec(), extents: Vec::new() };

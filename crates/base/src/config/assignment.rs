@@ -9,6 +9,7 @@ const PASSWORD: &str = "the password of all nodes is that of the user default; c
 /// A value for all nodes.
 #[derive(Clone)]
 pub struct Assignment {
+    /// The setting to change or reset.
     pub setting: &'static Setting,
     /// `None` gives each node the value of its own configuration back.
     pub value: Option<String>,
@@ -20,6 +21,9 @@ impl Assignment {
 
     /// Parses a pair of arguments of CLUSTER SET; `None` if it is about another kind of setting. The error says what to
     /// write instead.
+    ///
+    /// # Errors
+    /// The value is invalid, or the setting cannot be set or reset in this way.
     pub fn parse(name: &str, value: &str) -> Result<Option<Self>, String> {
         if name.eq_ignore_ascii_case(Self::RESET) {
             let advice = || format!("{value} cannot be reset; name a setting that CONFIG SET can change");

@@ -101,6 +101,9 @@ impl ClusterConfig {
     }
 
     /// The warnings about the files that the file at `path` names. A pipe has none, since no file is beside it.
+    ///
+    /// # Errors
+    /// The file cannot be read or is not a valid configuration.
     pub fn named_file_warnings(path: &Path) -> Result<Vec<String>, ConfigError> {
         if !path.is_file() {
             return Ok(Vec::new());

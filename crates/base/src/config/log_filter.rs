@@ -22,6 +22,9 @@ pub struct LogLevel(String);
 
 impl LogLevel {
     /// The events that it lets through.
+    ///
+    /// # Panics
+    /// Only on a bug: the filter was checked when it was parsed.
     #[must_use]
     pub fn targets(&self) -> Targets {
         log_filter(&self.0).and_then(|filter| log_targets(&filter)).expect("it was checked when it was parsed")

@@ -33,6 +33,7 @@ impl Tagging {
         &NONE
     }
 
+    /// Whether there are rules, or have ever been.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.changes > 0 || !self.rules.is_empty()

@@ -14,6 +14,7 @@ use crate::util::sort;
 
 /// Rules travel with each epoch and handshake, and a name is compared with one after the other.
 const TEXT_BYTES_MAX: usize = 2048;
+/// The maximum length of the tag in a rule.
 pub const TAG_BYTES_MAX: usize = 64;
 /// Stands before a prefix whose names get no tag, and before the name of a library.
 const EXCEPTION: char = '!';
@@ -120,6 +121,7 @@ impl HashTags {
         self.tag_of(name).map_or_else(|| Slot::of_key(name), Tag::slot)
     }
 
+    /// The hidden prefix of the key for `name`, which encodes its database and any tag from the rules.
     #[inline]
     #[must_use]
     pub fn prefix_of(&self, database: Database, name: &[u8]) -> Prefix {

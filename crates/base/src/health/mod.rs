@@ -23,6 +23,7 @@ pub const UNAVAILABLE: u8 = 2;
 /// Reports and errors of the nodes, by address.
 #[derive(Debug, Default)]
 pub struct Survey {
+    /// The parsed INFO of each node that answered.
     pub reports: VecMap<String, NodeReport>,
     /// Why a node did not answer.
     pub errors: BTreeMap<String, String>,

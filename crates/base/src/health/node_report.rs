@@ -12,6 +12,7 @@ use crate::util::vec_map::VecMap;
 /// State of a node, from good to bad.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NodeState {
+    /// It answers in time and counts toward quorums.
     Alive,
     /// Slow to answer.
     Suspect,
@@ -19,6 +20,7 @@ pub enum NodeState {
     Syncing,
     /// It replies, but refuses its own clients, because it reaches too few others.
     NoQuorum,
+    /// It cannot be reached.
     Down,
 }
 
@@ -38,9 +40,13 @@ impl NodeState {
 #[derive(Clone, PartialEq, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of INFO")]
 pub struct NodeReport {
+    /// The name of the node, from `node_id`.
     pub id: String,
+    /// The name of its cluster; empty if it is not reported.
     pub cluster: String,
+    /// N: how many replicas each key has.
     pub replication_factor: u16,
+    /// W: how many replicas must acknowledge a write.
     pub write_quorum: u16,
     pub(crate) read_quorum: u16,
     pub(crate) virtual_nodes: u32,
@@ -57,9 +63,13 @@ pub struct NodeReport {
     pub(crate) copied_percent: Option<u8>,
     /// Changes when the node restarts.
     pub incarnation: Option<u64>,
+    /// The number of live keys in its store.
     pub keys_held: Option<u64>,
+    /// The number of slots of which it is a replica.
     pub slots_owned: Option<u16>,
+    /// The number of its slots that have yet to catch up with other replicas.
     pub slots_syncing: u16,
+    /// How far it has caught up after its start.
     pub sync_percent: Option<u8>,
     /// How far its search indexes are built, unless they all are.
     pub(crate) indexed_percent: Option<u8>,
@@ -83,6 +93,7 @@ pub struct NodeReport {
     pub(crate) cannot_cool: bool,
     /// How many of its search indexes do not fit into its memory.
     pub(crate) dropped_indexes: u64,
+    /// The settings that it uses, and the cluster-wide values that it cannot use.
     pub settings: ReportedSettings,
     pub(crate) backups: Option<Backups>,
     /// An earlier backup that has far more than the last one.
@@ -147,8 +158,10 @@ impl ReportedClock {
 /// A node as another one sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerView {
+    /// Its `host:port`; empty if it is not reported.
     pub address: String,
     pub(crate) tls_port: Option<u16>,
+    /// Its health according to the reporting node.
     pub state: NodeState,
     /// Why it is slow, if it is.
     pub(crate) slow_cause: Option<String>,

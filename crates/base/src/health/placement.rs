@@ -12,14 +12,20 @@ use crate::ring::{Layout, NodeNumber};
 /// A ring, and which node is which on it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Placement {
+    /// The number of each node on the ring, by its name.
     pub numbers: BTreeMap<String, NodeNumber>,
+    /// The description from which the ring is built.
     pub layout: Layout,
+    /// The rules that give keys a hash tag, which decides their slot.
     #[serde(default, skip_serializing_if = "HashTags::is_empty")]
     pub hash_tags: HashTags,
 }
 
 impl Placement {
     /// Its JSON in Base64, which has none of the characters at which clients split a field.
+    ///
+    /// # Panics
+    /// Only on a bug: all its fields can be serialized as JSON.
     #[must_use]
     pub fn encode(&self) -> String {
         STANDARD_NO_PAD.encode(serde_json::to_vec(self).expect("it consists of numbers, strings and lists"))

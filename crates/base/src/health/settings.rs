@@ -20,17 +20,26 @@ pub const SAFEGUARDS_FIELD: &str = "safeguards";
 /// What `ringkv check` has to know of a node, and cannot tell from the values of its settings.
 #[derive(Clone, Copy)]
 pub enum Safeguard {
+    /// Writes are logged to disk (`appendonly`).
     Log,
+    /// Clients must authenticate.
     Login,
+    /// There are users besides the default one.
     Users,
+    /// The secret between nodes is set and differs from `requirepass`.
     OwnSecret,
+    /// The main port requires TLS.
     OnlyTls,
+    /// The HTTP listener is configured.
     Http,
+    /// The limit on open files is high enough for `max_clients`.
     OpenFiles,
+    /// The machine or container has enough memory for `maxmemory` and its margin.
     MemoryMargin,
 }
 
 impl Safeguard {
+    /// Its name in the `safeguards` field of INFO.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -50,7 +59,9 @@ impl Safeguard {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReportedSettings {
     values: BTreeMap<String, String>,
+    /// The reason for each cluster-wide value that the node cannot use.
     pub refusals: BTreeMap<String, String>,
+    /// The names of its safeguards, separated by spaces; `None` if it does not report them.
     pub safeguards: Option<String>,
 }
 
@@ -74,10 +85,12 @@ impl ReportedSettings {
         }
     }
 
+    /// The value in force for a setting; `None` if the node does not report it.
     pub fn value(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }
 
+    /// Whether the node lists `safeguard` in its INFO.
     #[must_use]
     pub fn has(&self, safeguard: Safeguard) -> bool {
         self.safeguards.iter().flat_map(|words| words.split(' ')).any(|word| word == safeguard.word())

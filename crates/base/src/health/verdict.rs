@@ -27,28 +27,38 @@ pub const UNSUPPORTED_RELEASE: &str =
 /// The cluster at a glance.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Assessment {
+    /// The name of the cluster.
     pub cluster: String,
     /// N, W and R.
     pub quorum: (u16, u16, u16),
+    /// One row for each known node, in natural order of their ids.
     pub rows: Vec<Row>,
+    /// The state of scheduled backups at the node that knows the latest one; `None` if no node reports any.
     pub backups: Option<Backups>,
     /// Problems that fail no request but should be fixed.
     pub warnings: Vec<String>,
+    /// The overall health, with its reason.
     pub verdict: Verdict,
 }
 
 /// One node.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Row {
+    /// Its name in the cluster.
     pub id: String,
+    /// Its `host:port` as other nodes know it, or else the one at which it was queried.
     pub address: String,
+    /// Its zone on the ring, if any node reports one.
     pub zone: Option<String>,
+    /// Its health, combined from the views of all nodes that answered.
     pub state: NodeState,
     /// Whether it is down only until it has loaded its directory.
     pub is_loading: bool,
     /// Why it did not answer, if it did not.
     pub error: Option<String>,
+    /// The number of live keys in its store; `None` if it did not report that.
     pub keys_held: Option<u64>,
+    /// The number of slots of which it is a replica, if known.
     pub slots_owned: Option<u16>,
     /// How far it has caught up after its start, or has copied its next slots for a change.
     pub sync_percent: Option<u8>,
@@ -61,12 +71,14 @@ pub struct Row {
 }
 
 impl Row {
+    /// The state to display, which is `loading` while the node loads its directory.
     #[must_use]
     pub fn state_word(&self) -> &'static str {
         if self.is_loading { "loading" } else { self.state.word() }
     }
 }
 
+/// The overall health of a cluster. Each variant holds the reason to display.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// All nodes are alive, and nothing is known to differ.
@@ -106,6 +118,7 @@ impl Verdict {
         }
     }
 
+    /// The exit code of `ringkv status`: 0 if converged, 2 if unavailable, otherwise 1.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {

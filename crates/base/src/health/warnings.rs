@@ -6,6 +6,7 @@ use super::verdict::{Row, UNSUPPORTED_RELEASE, Verdict};
 
 /// By then a daily backup has run.
 pub const DAILY_BACKUP_SECONDS: u64 = 26 * 3600;
+/// The warning for a cluster that has never had a scheduled backup.
 pub const NO_BACKUP: &str = "no scheduled backup has ever run; start `ringkv backup --keep 7 --every 10`, or send CAPTURE REPORT NONE if none is wanted";
 
 pub(super) fn of(reports: &[&NodeReport], rows: &[Row], backups: Option<Backups>, verdict: &Verdict) -> Vec<String> {

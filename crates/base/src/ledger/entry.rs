@@ -19,9 +19,11 @@ use crate::version::Version;
 pub struct Entry<'a> {
     /// Whether it only says that W replicas have held the plain write whose version is `ballot`.
     pub is_mark: bool,
+    /// The version that identifies the attempt, or for a mark the plain write.
     pub ballot: Version,
     /// The write of the first key carries the entry, and its revert withdraws it.
     pub keys: SmallVec<[KeyUse<'a>; 2]>,
+    /// The requests that the attempt has carried out, with their replies.
     pub receipts: SmallVec<[Receipt<'a>; 2]>,
     /// The encoded messages that the requests publish.
     pub messages: &'a [u8],
@@ -30,16 +32,20 @@ pub struct Entry<'a> {
 /// What an attempt has done with one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyUse<'a> {
+    /// The key that was read or written.
     pub name: &'a [u8],
     /// The version that it has read.
     pub base: Version,
+    /// False if the attempt has only read the key.
     pub is_written: bool,
+    /// Which earlier attempts on the key are known to have taken effect.
     pub verdict: Verdict<'a>,
 }
 
 /// A request that an attempt has carried out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt<'a> {
+    /// Identifies the request across its attempts.
     pub id: Version,
     /// Empty if it was too long to be stored, or is no longer needed.
     pub reply: &'a [u8],
@@ -74,12 +80,14 @@ impl<'a> KeyUse<'a> {
 }
 
 impl<'a> Entry<'a> {
+    /// An entry that says that W replicas have held the plain write of `key` with this version.
     #[must_use]
     pub fn mark(key: &'a [u8], version: Version) -> Self {
         let key = KeyUse { is_written: false, ..KeyUse::written(key, version) };
         Self { is_mark: true, ballot: version, keys: smallvec![key], ..Self::default() }
     }
 
+    /// Appends the entry in the format in which it is sent and stored.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.push(self.is_mark.into());
         put_version(self.ballot, out);
@@ -106,6 +114,7 @@ impl<'a> Entry<'a> {
         Self { receipts, messages: &[], ..self.clone() }
     }
 
+    /// Encodes the entry into a new buffer.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         const SHORT_ITEM_BYTES: usize = 64;

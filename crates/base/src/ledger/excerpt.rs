@@ -40,6 +40,7 @@ pub enum Standing {
     Uncounted,
     /// It counts, but has a newer record than the base, and has never had the base.
     PassedBase,
+    /// The answer counts without restriction.
     Counted,
 }
 
@@ -57,6 +58,7 @@ pub struct Excerpt {
 }
 
 impl<'a> LedgerQuery<'a> {
+    /// Appends the query in the format that `take` reads.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_bytes(self.key, out);
         put_version(self.since, out);
@@ -68,6 +70,7 @@ impl<'a> LedgerQuery<'a> {
         }
     }
 
+    /// Consumes one encoded query; `None` if `input` is too short.
     pub fn take(input: &mut &'a [u8]) -> Option<Self> {
         let key = take_bytes(input)?;
         let mut query = Self { key, since: take_version(input)?, base: take_version(input)?, doubts: Vec::new() };
@@ -79,6 +82,7 @@ impl<'a> LedgerQuery<'a> {
 }
 
 impl Excerpt {
+    /// The bytes that are sent to the asking node.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();

@@ -15,8 +15,10 @@ use crate::util::vec_map::VecMap;
 /// The names whose numbers a follower has to be told.
 #[derive(Debug, Default)]
 pub enum Outdated {
+    /// Every name, as for a new follower.
     #[default]
     All,
+    /// Only these channels and patterns.
     Names(HashSet<(SubscriptionKind, Bytes)>),
 }
 

@@ -33,10 +33,12 @@ pub enum Receiver {
 }
 
 impl Redirect {
+    /// A redirect to the client of this node that owns `feed`.
     pub fn local(feed: &Arc<MessageFeed>) -> Self {
         Self::new(feed.client, Receiver::Local(Arc::downgrade(feed)))
     }
 
+    /// A redirect to the client with this `id`, which is reached through `receiver`.
     #[must_use]
     pub fn new(id: u64, receiver: Receiver) -> Self {
         Self { id, receiver, is_broken: AtomicBool::new(false) }

@@ -11,11 +11,14 @@ use crate::version::{Hlc, Version};
 /// A version of a key, and the fingerprint of a value unless that is too large.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct KeyState {
+    /// The version of the write that left the key in this state.
     pub version: Version,
+    /// The fingerprint of the value, if one was computed.
     pub content: Option<NonZeroU64>,
 }
 
 impl KeyState {
+    /// Clock, writer and fingerprint (0 for none), each as a big-endian 64-bit number.
     pub fn encode(self) -> Vec<u8> {
         let numbers = [self.version.hlc().0, self.version.writer_id(), self.content.map_or(0, NonZeroU64::get)];
         numbers.map(u64::to_be_bytes).concat()
@@ -32,7 +35,9 @@ bitflags! {
     /// What commands have done with a key, in this order.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Accesses: u8 {
+        /// It was read before it was changed.
         const READ_EARLIER = 1;
+        /// It was changed.
         const CHANGED = 1 << 1;
         /// It was read, and not changed afterwards.
         const READ_LAST = 1 << 2;
@@ -42,7 +47,9 @@ bitflags! {
 /// What a command, a script or a transaction has done with a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyUse {
+    /// The key that was read or changed.
     pub key: Bytes,
+    /// The ways in which the key was used.
     pub accesses: Accesses,
     /// A version that the change supersedes. Its own version is drawn after it was computed.
     pub supersedes: Version,
@@ -51,6 +58,7 @@ pub struct KeyUse {
 }
 
 impl KeyUse {
+    /// Appends its binary form, for a message to another node.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_bytes(out, &self.key);
         out.put_u8(self.accesses.bits());

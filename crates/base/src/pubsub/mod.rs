@@ -79,6 +79,7 @@ pub enum SubscriptionKind {
 }
 
 impl SubscriptionKind {
+    /// Every kind, in the order of declaration.
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
 }
 

@@ -12,6 +12,7 @@ use crate::version::Incarnation;
 /// The numbers of subscribers at one process of another node, by [`Self::key_of`].
 #[derive(Debug)]
 pub struct PeerCounts {
+    /// Identifies the process that reported the numbers; it changes when that node restarts.
     pub incarnation: Incarnation,
     /// Whether the node has reported all its names.
     pub is_complete: bool,
@@ -19,6 +20,7 @@ pub struct PeerCounts {
 }
 
 impl PeerCounts {
+    /// An empty copy, marked as incomplete.
     #[must_use]
     pub fn new(incarnation: Incarnation) -> Self {
         Self { incarnation, is_complete: false, by_kind: Default::default() }
@@ -33,6 +35,7 @@ impl PeerCounts {
         }
     }
 
+    /// Sets the number of subscribers for a `key` from `key_of`; 0 removes the entry.
     pub fn set(&mut self, kind: SubscriptionKind, key: &[u8], count: usize) {
         let counts = &mut self.by_kind[kind as usize];
         match count {

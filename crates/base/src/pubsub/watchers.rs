@@ -57,6 +57,7 @@ impl PendingChanges {
         }
     }
 
+    /// Removes and returns the pending changes; `None` if there are none.
     pub fn take(&mut self) -> Option<Changed> {
         std::mem::take(self).changed
     }

@@ -83,6 +83,9 @@ impl<R: Read> Reader<R> {
     }
 
     /// As [`Self::new`], for an increment of a continuous backup. A deleted key is an entry without a value.
+    ///
+    /// # Errors
+    /// If the source fails or holds no RDB file.
     pub fn of_increment(source: R) -> Result<Self, RdbError> {
         Ok(Self { increment_header: Some(Vec::new()), ..Self::new(source)? })
     }

@@ -86,11 +86,17 @@ impl<W: Write> Writer<W> {
     }
 
     /// Makes the file an increment, which only [`Reader::of_increment`](super::Reader::of_increment) reads.
+    ///
+    /// # Errors
+    /// If writing to the sink fails.
     pub fn increment_header(&mut self, header: &[u8]) -> io::Result<()> {
         self.field(Vec::new(), increment::HEADER, header)
     }
 
     /// Says in an increment that a key does not exist.
+    ///
+    /// # Errors
+    /// If writing to the sink fails.
     pub fn deletion(&mut self, database: u64, key: &[u8]) -> io::Result<()> {
         let mut record = Vec::new();
         self.select(&mut record, database);

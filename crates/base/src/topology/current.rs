@@ -173,6 +173,7 @@ impl CurrentTopology {
         self.permits.0.fetch_or(HELD, Ordering::SeqCst);
     }
 
+    /// Undoes `hold_permits` and wakes the operations that wait for a permit.
     pub fn release_permits(&self) {
         self.permits.0.fetch_and(!HELD, Ordering::SeqCst);
         self.changed.notify_waiters();

@@ -156,6 +156,10 @@ impl TopologyFile {
     }
 
     /// As [`Self::load`], but also the file of a node that has left.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read or is damaged. The message says how to recover.
     pub fn read(directory: &dyn SmallFiles) -> Result<Option<Self>, String> {
         let advice = "restore it, or let the node join again with an empty directory";
         read_file(directory, FILE, Self::parse).map_err(|error| format!("{error}; {advice}"))

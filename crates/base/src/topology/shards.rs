@@ -4,6 +4,7 @@ use fnv::FnvHashMap;
 
 use crate::ring::{HashRing, NodeNumber, Slot};
 
+/// The slots of a ring, grouped into numbered shards by their sets of replicas.
 #[derive(Clone, Debug)]
 pub struct Shards {
     /// The replicas of each shard, sorted.
@@ -31,11 +32,13 @@ impl Shards {
         (0..u16::MAX).zip(self.replicas.iter().map(Vec::as_slice))
     }
 
+    /// The number of the shard that contains `slot`.
     #[must_use]
     pub fn of_slot(&self, slot: Slot) -> u16 {
         self.of_slots[slot.as_usize()]
     }
 
+    /// The sorted replicas of `shard`, which must exist.
     #[must_use]
     pub fn replicas(&self, shard: u16) -> &[NodeNumber] {
         &self.replicas[usize::from(shard)]

@@ -17,6 +17,7 @@ pub trait Room {
 
     /// Counts work as in flight, if there is room for it.
     fn charge(&mut self, amount: Self::Amount) -> Option<Self::Charge>;
+    /// Frees the capacity that `charge` has taken, once the work has ended.
     fn release(&mut self, charge: Self::Charge);
 }
 
@@ -35,6 +36,7 @@ pub struct Ticket<R: Room = Limit> {
 }
 
 impl<R: Room> Admission<R> {
+    /// An empty queue that admits work while `room` has capacity for it.
     pub fn new(room: R) -> Arc<Self> {
         Arc::new(Self(Mutex::new(State { room, waiting: VecDeque::new() })))
     }
@@ -48,12 +50,16 @@ impl<R: Room> Admission<R> {
     }
 
     /// Waits until work may begin.
+    ///
+    /// # Panics
+    /// Only on a bug: no waiter is removed from the queue without a ticket.
     pub async fn enter(self: &Arc<Self>, amount: R::Amount) -> Ticket<R> {
         let (sender, receiver) = oneshot::channel();
         self.change(|state| state.waiting.push_back((amount, sender)));
         receiver.await.expect("each waiter is let in")
     }
 
+    /// Calls `read` with the capacity and its current use, while holding the lock.
     pub fn inspect<T>(&self, read: impl FnOnce(&R) -> T) -> T {
         read(&self.0.lock().room)
     }
@@ -154,6 +160,7 @@ impl Room for Limit {
 }
 
 impl Admission<Limit> {
+    /// An empty queue that limits the total size of the work in flight to `max`.
     #[must_use]
     pub fn with_limit(max: u32) -> Arc<Self> {
         Self::new(Limit { max, in_flight: 0, is_turn_taken: false })
@@ -165,6 +172,9 @@ impl Admission<Limit> {
     }
 
     /// Waits for the turn of work whose size is not known yet: behind the others, unless it has had the turn already.
+    ///
+    /// # Panics
+    /// Only on a bug: no waiter is removed from the queue without a ticket.
     pub async fn wait_for_turn(self: &Arc<Self>, turn: Option<Ticket>) -> Ticket {
         let Some(turn) = turn else { return self.enter(Share::Turn).await };
         let (sender, receiver) = oneshot::channel();

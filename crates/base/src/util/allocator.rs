@@ -14,6 +14,9 @@ const PURGE: &CStr = c"arena.4096.purge";
 
 /// Takes some milliseconds for each 100 MB, so it is for threads that serve no clients. It does nothing for a program that
 /// uses another allocator than jemalloc.
+///
+/// # Errors
+/// jemalloc rejects the purge command.
 pub fn release_freed_memory() -> io::Result<()> {
     // SAFETY: the name ends in a zero, and this command reads and writes no value, which the null pointers say.
     let error = unsafe { tikv_jemalloc_sys::mallctl(PURGE.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };

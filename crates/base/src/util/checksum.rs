@@ -18,6 +18,9 @@ pub fn prepend(label: &[u8], content: &[u8]) -> Vec<u8> {
 }
 
 /// The content of `file`; `None` if it has no checksum.
+///
+/// # Errors
+/// The label or the checksum is right, but not both.
 pub fn verify<'a>(label: &[u8], file: &'a [u8]) -> Result<Option<&'a [u8]>, Damaged> {
     let parts = file.get(label.len()..).and_then(|rest| rest.split_at_checked(DIGITS));
     let content = parts.and_then(|(digits, content)| (digits == digits_of(content).as_bytes()).then_some(content));

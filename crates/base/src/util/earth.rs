@@ -2,6 +2,7 @@
 
 /// The radius in meters of the sphere that Redis takes the earth for.
 pub const EARTH_RADIUS: f64 = 6_372_797.560_856;
+/// The limit in degrees, both east and west.
 pub const LONGITUDE_MAX: f64 = 180.0;
 /// The limit of the Web Mercator projection.
 pub const LATITUDE_MAX: f64 = 85.051_128_78;
@@ -9,7 +10,9 @@ pub const LATITUDE_MAX: f64 = 85.051_128_78;
 /// A position in degrees.
 #[derive(Clone, Copy, PartialEq, Default, Debug)]
 pub struct Point {
+    /// Positive east of the prime meridian.
     pub longitude: f64,
+    /// Positive north of the equator.
     pub latitude: f64,
 }
 

@@ -11,6 +11,9 @@ use std::sync::Once;
 
 /// Makes the names in the open `directory` durable. Where the file system cannot do that, as with CIFS and the shared
 /// folders of some virtual machines, it warns once and succeeds: such a disk is not broken, and no other call does more.
+///
+/// # Errors
+/// The sync fails for a reason other than lack of support.
 pub fn sync_directory(directory: &File) -> io::Result<()> {
     static WARNING: Once = Once::new();
     match directory.sync_all() {
@@ -28,6 +31,9 @@ pub fn sync_directory(directory: &File) -> io::Result<()> {
 }
 
 /// Creates a directory and its missing parents, durably and for the node's own account alone.
+///
+/// # Errors
+/// A directory cannot be created, opened or synced.
 pub fn create_directories(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|ancestor| !ancestor.exists()).count();

@@ -28,6 +28,7 @@ scoped_thread_local!(static CURRENT: Job);
 /// What a run needs memory for. It needs the sum of the most that it has asked for each.
 #[derive(Clone, Copy)]
 pub enum Use {
+    /// The reply to the client.
     Reply,
     /// What one command or search builds.
     Building,
@@ -88,6 +89,7 @@ impl Run {
 }
 
 impl Job {
+    /// A job that will run in `lane` on behalf of `owner`. It has no memory reserved yet.
     #[must_use]
     pub fn new(memory: &WorkingMemory, lane: Lane, owner: Owner) -> Self {
         let reservation = memory.empty_reservation();
@@ -194,11 +196,17 @@ fn step(act: impl FnOnce(&mut State) -> Result<(), Halt>) -> Result<(), Halt> {
 }
 
 /// Reserves so many bytes in all for this purpose.
+///
+/// # Errors
+/// The memory is not available now, or the run has already been halted.
 pub fn reserve(purpose: Use, bytes: usize) -> Result<(), Halt> {
     step(|state| state.raise(purpose, bytes))
 }
 
 /// Reserves so many further bytes for what the current command builds.
+///
+/// # Errors
+/// The memory is not available now, or the run has already been halted.
 pub fn reserve_more(bytes: usize) -> Result<(), Halt> {
     step(|state| {
         state.run.built = state.run.built.saturating_add(bytes);
@@ -207,6 +215,9 @@ pub fn reserve_more(bytes: usize) -> Result<(), Halt> {
 }
 
 /// Checks that the keys may grow by so many bytes in all.
+///
+/// # Errors
+/// There is no room for the growth now, or the run has already been halted.
 pub fn reserve_growth(bytes: usize) -> Result<(), Halt> {
     step(|state| {
         if bytes <= state.run.growth.max(SMALL_BYTES) {
@@ -218,6 +229,9 @@ pub fn reserve_growth(bytes: usize) -> Result<(), Halt> {
 }
 
 /// Moves a run that has become long to the lane for such work. It fails if that has no thread free.
+///
+/// # Errors
+/// No thread is free for long work, or the run has already been halted.
 pub fn check_turn() -> Result<(), Halt> {
     step(|state| {
         if !matches!(state.thread, Some((_, Some(long_from))) if long_from <= Instant::now()) {

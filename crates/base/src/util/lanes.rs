@@ -27,11 +27,13 @@ static SHARES: Mutex<BTreeMap<(Lane, Owner), Weak<Share>>> = Mutex::new(BTreeMap
 /// A kind of slow work.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Lane {
+    /// Updates that are too slow for a thread that serves clients.
     Updates,
     /// Updates that have turned out to be long.
     LongUpdates,
     /// Queries, searches, and other work for which only its client waits.
     Reads,
+    /// Reads that have turned out to be long.
     LongReads,
     /// The upkeep of indexes, and the messages of searches between nodes.
     Indexes,
@@ -59,6 +61,7 @@ pub enum Owner {
     Batch(usize),
     /// Any client of the node with this number.
     Peer(u16),
+    /// The work cannot be attributed to a client or a node.
     Unknown,
 }
 

@@ -13,16 +13,19 @@ pub struct NameIndex {
 }
 
 impl NameIndex {
+    /// An empty index that takes `capacity` items without reallocating.
     #[inline]
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self { positions: HashTable::with_capacity(capacity), hasher: RandomState::default() }
     }
 
+    /// Removes all positions and keeps the allocated memory.
     pub fn clear(&mut self) {
         self.positions.clear();
     }
 
+    /// The position of the item called `name`, if any. `name_at` gives the name at a position.
     #[inline]
     pub fn find<'a>(&self, name: &[u8], name_at: impl Fn(usize) -> &'a [u8]) -> Option<usize> {
         if self.positions.is_empty() {
@@ -33,6 +36,9 @@ impl NameIndex {
     }
 
     /// Adds a position, unless one with the same name is here. Returns whether it is added.
+    ///
+    /// # Panics
+    /// If `position` exceeds `u32::MAX`.
     pub fn insert<'a>(&mut self, position: usize, name_at: impl Fn(usize) -> &'a [u8]) -> bool {
         let name = name_at(position);
         let position = u32::try_from(position).expect("fewer names fit into memory");

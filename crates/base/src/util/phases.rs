@@ -31,8 +31,10 @@ pub enum Phase {
 }
 
 impl Phase {
+    /// Every phase, in the order of declaration.
     pub const ALL: [Self; 6] = [Self::Throttle, Self::Queue, Self::Conflicts, Self::Peer, Self::Disk, Self::Work];
 
+    /// Its lowercase name in reports.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -55,6 +57,7 @@ pub struct PhaseTimes {
 }
 
 impl PhaseTimes {
+    /// The microseconds spent in `phase`.
     #[inline]
     #[must_use]
     pub fn micros(&self, phase: Phase) -> u64 {
@@ -71,6 +74,7 @@ impl PhaseTimes {
         self.longest_wait.map(|(_, peer)| peer)
     }
 
+    /// Adds `time` to `phase`, saturating at about 71 minutes.
     #[inline]
     pub fn add(&mut self, phase: Phase, time: Duration) {
         self.add_micros(phase, micros_of(time));
@@ -88,6 +92,7 @@ impl PhaseTimes {
         self.longest_wait = self.longest_wait.max(Some((micros, peer)));
     }
 
+    /// Adds the times of `other` phase by phase, and keeps the longer of the two longest waits for a peer.
     pub fn add_all(&mut self, other: &Self) {
         for phase in Phase::ALL {
             self.add_micros(phase, other.micros[phase as usize]);
@@ -136,6 +141,7 @@ impl PhaseTimes {
         out
     }
 
+    /// Reads the output of `encode`; `None` if `input` has the wrong length.
     #[must_use]
     pub fn decode(mut input: &[u8]) -> Option<Self> {
         let mut times = Self::default();
@@ -159,9 +165,11 @@ fn micros_of(time: Duration) -> u32 {
 
 /// Measures the phases of a client's batch, or of a round of updates.
 pub struct PhaseTimer {
+    /// When the measured work started.
     pub began: Instant,
     /// The moment up to which the time has been given to phases.
     pub counted_to: Instant,
+    /// The time attributed to each phase so far.
     pub times: PhaseTimes,
     /// Set if the batch is a write that has left with a group. All its time counts as this, which saves a reading of the clock.
     pub group_wait: Option<MainWait>,
@@ -172,6 +180,7 @@ pub struct PhaseTimer {
 }
 
 impl PhaseTimer {
+    /// A timer that counts from `began`. `client` is the id of the client whose work it measures, if any.
     #[inline]
     #[must_use]
     pub fn new(began: Instant, client: Option<u64>) -> Self {
@@ -190,6 +199,7 @@ impl PhaseTimer {
         TIMER.set(self, work)
     }
 
+    /// Adds the time from `counted_to` until `now` to `phase`, and returns that time.
     #[inline]
     pub fn spent_until(&mut self, phase: Phase, now: Instant) -> Duration {
         let time = self.advance(now);
@@ -226,7 +236,7 @@ pub fn unmeasured<T>(act: impl FnOnce() -> T) -> T {
 }
 
 /// Gives the time since the previous call to this phase, and returns it.
-#[must_use]
+#[expect(clippy::must_use_candidate, reason = "most callers only record the time")]
 pub fn spent(phase: Phase) -> Duration {
     with_timer(|timer| timer.spent_until(phase, Instant::now())).unwrap_or_default()
 }
@@ -244,6 +254,7 @@ pub fn waited_for(peer: u16) {
 pub struct MainWait(Phase, u16);
 
 impl MainWait {
+    /// No wait: all the time counts as work.
     pub const NOTHING: Self = Self(Phase::Work, 0);
 
     /// That of the work which is running.

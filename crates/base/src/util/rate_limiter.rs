@@ -17,6 +17,7 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
+    /// A limiter that lets up to `burst` of unused time be spent at once after a pause.
     #[must_use]
     pub fn new(burst: Duration, now: Instant) -> Self {
         Self { debt: 0, paid_at: now, burst }

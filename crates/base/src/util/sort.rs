@@ -6,14 +6,17 @@
 
 use std::cmp::Ordering;
 
+/// Sorts with the smallest item first. Equal items keep their order.
 pub fn ascending<T: Ord>(items: &mut [T]) {
     by(items, T::cmp);
 }
 
+/// Sorts stably by ascending `key`, which is computed again for each comparison.
 pub fn by_key<T, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
     by(items, |one, other| key(one).cmp(&key(other)));
 }
 
+/// Sorts by `compare`. Equal items keep their order.
 pub fn by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
     let sources = sorted_positions(items.len(), &|one, other| compare(&items[one], &items[other]));
     permute(sources, &mut |one, other| items.swap(one, other));

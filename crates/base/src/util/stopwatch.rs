@@ -41,6 +41,7 @@ pub struct Stopwatch {
 }
 
 impl Stopwatch {
+    /// Starts measuring now. `counted` selects which time counts.
     #[must_use]
     pub fn start(counted: Counted) -> Self {
         Self { began: Instant::now(), counted, first_reading: Cell::new(None) }

@@ -23,6 +23,7 @@ pub use lockstep::run_threads_in_lockstep;
 /// A future of any type.
 pub type BoxedFuture<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+/// Moves a future to the heap and erases its type.
 pub fn boxed<'a, T>(work: impl Future<Output = T> + Send + 'a) -> BoxedFuture<'a, T> {
     Box::pin(work)
 }

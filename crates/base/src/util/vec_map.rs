@@ -36,32 +36,39 @@ impl<K, V> VecMap<K, V> {
         self.0.iter().map(|(key, value)| (key, value))
     }
 
+    /// The keys in ascending order.
     #[must_use]
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &K> + Clone {
         self.0.iter().map(|(key, _)| key)
     }
 
+    /// The values in the order of their keys.
     #[must_use]
     pub fn values(&self) -> impl ExactSizeIterator<Item = &V> + Clone {
         self.0.iter().map(|(_, value)| value)
     }
 
+    /// Mutable references to the values, in the order of their keys.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.0.iter_mut().map(|(_, value)| value)
     }
 
+    /// Consumes the map and yields its keys in ascending order.
     pub fn into_keys(self) -> impl Iterator<Item = K> {
         self.0.into_iter().map(|(key, _)| key)
     }
 
+    /// Consumes the map and yields its values in the order of their keys.
     pub fn into_values(self) -> impl Iterator<Item = V> {
         self.0.into_iter().map(|(_, value)| value)
     }
 
+    /// Removes the entries for which `is_kept` returns false.
     pub fn retain(&mut self, mut is_kept: impl FnMut(&K, &mut V) -> bool) {
         self.0.retain_mut(|(key, value)| is_kept(key, value));
     }
 
+    /// Removes all entries and keeps the allocated memory.
     pub fn clear(&mut self) {
         self.0.clear();
     }
@@ -76,6 +83,7 @@ impl<K: Ord, V> VecMap<K, V> {
         self.0.binary_search_by(|(other, _)| other.borrow().cmp(key))
     }
 
+    /// Whether there is an entry for `key`.
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -83,6 +91,7 @@ impl<K: Ord, V> VecMap<K, V> {
         self.search(key).is_ok()
     }
 
+    /// The value of `key`, if any, found by binary search.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -90,6 +99,7 @@ impl<K: Ord, V> VecMap<K, V> {
         Some(&self.0[self.search(key).ok()?].1)
     }
 
+    /// A mutable reference to the value of `key`, if any.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let at = self.search(key).ok()?;
         Some(&mut self.0[at].1)
@@ -107,6 +117,7 @@ impl<K: Ord, V> VecMap<K, V> {
         &mut self.0[at].1
     }
 
+    /// The value of `key`, after inserting the default value if there is none.
     pub fn get_or_insert_default(&mut self, key: K) -> &mut V
     where
         V: Default,
@@ -125,6 +136,7 @@ impl<K: Ord, V> VecMap<K, V> {
         }
     }
 
+    /// Removes the entry of `key`, if any, and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let at = self.search(key).ok()?;
         Some(self.0.remove(at).1)

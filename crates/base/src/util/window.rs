@@ -31,6 +31,7 @@ impl Window {
         self.size
     }
 
+    /// The shortest round trip since the link was last idle; `None` if no reply has arrived since.
     #[must_use]
     pub fn round_trip(&self) -> Option<Duration> {
         self.round_trip

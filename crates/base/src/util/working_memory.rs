@@ -49,6 +49,7 @@ pub struct Room {
 }
 
 impl Room {
+    /// No memory limit: every request fits.
     pub const UNLIMITED: Self =
         Self { capacity: usize::MAX, growth: usize::MAX, growth_soon: usize::MAX, is_full: false, copies: 0 };
 
@@ -129,6 +130,7 @@ impl WorkingMemory {
         self.0.room.get_or_init(|| Box::new(room));
     }
 
+    /// What the memory limit allows at present; unlimited until `limit_by` is called.
     #[must_use]
     pub fn room(&self) -> Room {
         self.0.room.get().map_or(Room::UNLIMITED, |room| room())
@@ -196,16 +198,19 @@ impl WorkingMemory {
         }
     }
 
+    /// The sum of all charges, except those for values that are sent without a copy.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.of(Kind::Job) + self.of(Kind::Buffer) + self.of(Kind::Forced)
     }
 
+    /// The sum of all charges, including those for values that are sent without a copy.
     #[must_use]
     pub fn bytes_with_shared(&self) -> usize {
         self.bytes() + self.of(Kind::Shared)
     }
 
+    /// The bytes charged for requests and replies.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         self.of(Kind::Buffer)
@@ -238,11 +243,13 @@ impl WorkingMemory {
         self.0.growth.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// The bytes noted as added to the keys since the last call of `forget_growth`.
     #[must_use]
     pub fn recent_growth(&self) -> usize {
         self.0.growth.load(Ordering::Relaxed)
     }
 
+    /// Resets `recent_growth` to 0.
     pub fn forget_growth(&self) {
         self.0.growth.store(0, Ordering::Relaxed);
     }
@@ -257,11 +264,13 @@ pub struct Charge {
 }
 
 impl Charge {
+    /// The amount that is charged at present.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
+    /// The working memory that this charge counts toward.
     #[must_use]
     pub fn memory(&self) -> &WorkingMemory {
         &self.memory

@@ -80,6 +80,10 @@ impl<'a> Reader<'a> {
         self.0.split_off(..len).ok_or(TRUNCATED)
     }
 
+    /// Consumes a variable-length integer with seven bits in each byte.
+    ///
+    /// # Errors
+    /// The input is truncated, or the number is malformed or too large.
     #[inline]
     pub fn number(&mut self) -> Result<usize, DecodeError> {
         match self.byte()? {
@@ -100,6 +104,10 @@ impl<'a> Reader<'a> {
         Err(DecodeError("a number is too large"))
     }
 
+    /// Consumes a length-prefixed byte string, without copying it.
+    ///
+    /// # Errors
+    /// The length is invalid, or the input is truncated.
     #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.number()?;

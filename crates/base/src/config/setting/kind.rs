@@ -34,6 +34,7 @@ impl Source {
 /// What the values of a setting are.
 #[derive(Clone, Copy)]
 pub enum Kind {
+    /// A whole number in a range.
     Number(Number),
     /// From 1 to the number of nodes.
     Replicas,
@@ -47,14 +48,19 @@ pub enum Kind {
     Switch,
     /// One of these words.
     Choice(&'static [&'static str]),
+    /// The path of a file or a directory, without zero bytes.
     Path,
+    /// A secret of limited length.
     Password,
     /// A name that can stand in messages.
     Name,
     /// Those of a file, in octal.
     Permissions,
+    /// Pairs of seconds and changes, as in Redis' `save`.
     SaveRules,
+    /// Groups of client class, hard limit, soft limit and seconds, as in Redis' `client-output-buffer-limit`.
     OutputLimits,
+    /// Text with a parser of its own.
     Text(Text),
 }
 

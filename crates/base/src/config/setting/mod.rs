@@ -79,7 +79,9 @@ pub struct Row<C> {
     pub variable: String,
     /// Its heading in the short help. The flags of the other settings are read as directives, in their order.
     pub heading: Option<&'static str>,
+    /// Which values are legal.
     pub kind: Kind,
+    /// Whether and how a new value takes effect on a running node.
     pub effect: Effect,
     /// Whether it names something of the machine, such as a path or a port, in which nodes differ as a rule.
     pub is_of_machine: bool,
@@ -123,6 +125,9 @@ impl<C> Row<C> {
     }
 
     /// Checks a value from `source` and puts it into `config`. The error does not repeat the value.
+    ///
+    /// # Errors
+    /// The value is not legal for this setting.
     pub fn set(&self, config: &mut C, value: &[u8], source: Source) -> Result<(), String> {
         (self.field_mut)(config).set(&self.kind.check(value, source)?, source)
     }

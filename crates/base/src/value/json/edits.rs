@@ -230,6 +230,7 @@ impl<'a> Edits<'a> {
         Ok(())
     }
 
+    /// The total length of the member names and JSON texts that the edits insert.
     #[must_use]
     pub fn inserted_bytes(&self) -> usize {
         self.inserted_bytes

@@ -120,6 +120,9 @@ impl Path {
     }
 
     /// The first value that it selects.
+    ///
+    /// # Errors
+    /// Evaluating the path exceeds `budget`.
     pub fn first<'a>(&self, root: JsonValue<'a>, budget: &mut Budget) -> Result<Option<JsonValue<'a>>, JsonError> {
         let mut first = None;
         self.for_each(root, budget, |value, _| {
@@ -130,6 +133,9 @@ impl Path {
     }
 
     /// The text of an array of the values that it selects. It ends with the value that takes it to `bytes_max`.
+    ///
+    /// # Errors
+    /// Evaluating the path or writing the values exceeds `budget`.
     pub fn array_text(&self, root: JsonValue<'_>, bytes_max: usize, budget: &mut Budget) -> Result<Vec<u8>, JsonError> {
         let mut array = Vec::new();
         self.for_each(root, budget, |value, budget| {
