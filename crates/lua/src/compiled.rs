@@ -28,6 +28,7 @@ pub(super) const COMPILER_TIME_MIN: Duration = Duration::from_millis(50);
 pub enum CompileError {
     /// Redis' reply.
     Invalid(String),
+    /// Compiling it, or running the library's top-level code, has exceeded the time limit.
     TimedOut,
 }
 

@@ -4,7 +4,10 @@
 
 use mlua::{Function, Lua, LuaOptions, StdLib};
 
-/// Whether the text of a library names the global variable `name`. The error is that of the compiler.
+/// Whether the text of a library names the global variable `name`.
+///
+/// # Errors
+/// The compiler's message, if the text does not compile.
 pub fn uses_global(source: &[u8], name: &str) -> Result<bool, String> {
     let body = &source[memchr::memchr(b'\n', source).unwrap_or(source.len())..];
     is_captured(body, name).map_err(|error| error.to_string())

@@ -182,6 +182,9 @@ pub fn flags(source: &[u8]) -> Result<ScriptFlags, String> {
 }
 
 /// Compiles a script without running it. The compiler gets this processor time, or the little that any thread can spare.
+///
+/// # Errors
+/// The script is invalid, or compiling it exceeds the time or `bytes_max` of memory.
 pub fn check(source: &[u8], time: Duration, bytes_max: usize) -> Result<(), CompileError> {
     vm::with_vm(|vm| vm.check(source, time, bytes_max))
 }

@@ -9,10 +9,14 @@ use super::arguments::parse_number;
 /// A value in a row.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub enum Cell {
+    /// No value, as for a field that the document lacks.
     #[default]
     Missing,
+    /// A numeric field, or a computed number such as a score.
     Number(f64),
+    /// A string, which need not be UTF-8.
     Text(Bytes),
+    /// Several values, such as the result of `TOLIST` or `split`.
     List(Vec<Self>),
 }
 

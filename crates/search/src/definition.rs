@@ -33,10 +33,13 @@ pub struct Definition {
     pub kind: Kind,
     /// There is at least one, which may be empty.
     pub prefixes: Vec<Bytes>,
+    /// The language by which words are stemmed.
     pub language: Language,
     /// The factor of all scores.
     pub score: f64,
+    /// The words that are left out of texts and queries.
     pub stop_words: StopWords,
+    /// The schema, in the order of its declaration. It has at least one field.
     pub fields: Vec<Field>,
 }
 
@@ -49,16 +52,29 @@ pub struct Field {
     pub name: Bytes,
     /// Where it is in a JSON document.
     pub(super) path: Option<Path>,
+    /// Its type, with the options of that type.
     pub kind: FieldKind,
     flags: Flags,
 }
 
+/// The type of a field, which decides how it is indexed and queried.
 #[derive(Debug)]
 pub enum FieldKind {
-    Text { weight: f64 },
-    Tag { separator: Option<u8> },
+    /// `TEXT`: searched by its words.
+    Text {
+        /// The factor by which its words count in scores; 1 by default.
+        weight: f64,
+    },
+    /// `TAG`: labels that are matched as a whole.
+    Tag {
+        /// The byte at which a value is split into tags; `None` if it is not split.
+        separator: Option<u8>,
+    },
+    /// `NUMERIC`: numbers, searched by range.
     Numeric,
+    /// `GEO`: longitude and latitude, searched by radius.
     Geo,
+    /// `VECTOR`: searched by the distance from a given vector.
     Vector(VectorOptions),
 }
 
@@ -82,6 +98,9 @@ bitflags::bitflags! {
 
 impl Definition {
     /// Parses the words of FT.CREATE behind the name.
+    ///
+    /// # Errors
+    /// The words are malformed, ask for an unsupported feature, name a field twice, or exceed a limit.
     pub fn parse(words: Vec<Bytes>) -> Result<Self> {
         let byte_len = words.iter().map(|word| word.len() + 1).sum();
         if byte_len > BYTES_MAX {
@@ -121,6 +140,9 @@ impl Definition {
     }
 
     /// The same definition with the further fields of FT.ALTER.
+    ///
+    /// # Errors
+    /// A field is missing, malformed or already defined, or the definition would exceed a limit.
     pub fn with_fields(&self, words: &[Bytes]) -> Result<Self> {
         // Otherwise the first word could pass as an option of the last field.
         let mut arguments = Arguments(words);

@@ -33,6 +33,7 @@ const NEVER: UnixMs = UnixMs(u64::MAX);
 const DOCUMENT_BYTES: usize = 10;
 const DUE_BYTES: usize = 28;
 
+/// One node's part of a search index: its documents, and a lookup structure for each field.
 #[derive(Clone)]
 pub struct Index {
     pub(super) definition: Arc<Definition>,
@@ -78,6 +79,7 @@ struct ShardContent {
 /// What FT.INFO says of some shards of an index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
+    /// How many documents searches can find.
     pub documents: u64,
     /// How many further documents are not indexed, because of a fault.
     pub faults: u64,
@@ -97,6 +99,7 @@ impl Entry {
 }
 
 impl Index {
+    /// An index without documents.
     pub fn new(definition: Arc<Definition>) -> Self {
         Self {
             fields: definition.fields.iter().map(FieldIndex::new).collect(),
@@ -135,6 +138,7 @@ impl Index {
         self.renew_sketches();
     }
 
+    /// Removes the document with this key, if there is one.
     pub fn remove(&mut self, key: &[u8]) {
         let Self { by_key, entries, hasher, .. } = self;
         let Ok(found) = by_key.find_entry(hasher.hash_one(key), |&id| entry_in(entries, id).record.key() == key) else {
@@ -227,6 +231,7 @@ impl Index {
         self.by_key.len()
     }
 
+    /// Counts the documents and faults of `shards`. The last fault may be of any shard.
     pub fn summary(&self, shards: &[Shard]) -> Summary {
         let documents = self.contents(shards).map(|content| content.documents.intersection_len(&self.indexed)).sum();
         Summary { documents, faults: self.size_of(shards).0 - documents, last_fault: self.last_fault.clone() }

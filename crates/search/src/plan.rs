@@ -28,6 +28,7 @@ pub struct Plan {
     pub(super) columns: Columns,
     /// What the rows are sorted by, and whether the largest is first.
     pub(super) order: (Source, bool),
+    /// The request's options for paging, the content of the reply and the time limit.
     pub options: Options,
     pub(super) scorer: Scorer,
     /// The steps of an aggregation.
@@ -42,16 +43,21 @@ pub struct Plan {
 /// What a client is told.
 #[derive(Debug)]
 pub struct Outcome {
+    /// How many results there are before `LIMIT` is applied.
     pub total: u64,
     /// The names of the cells.
     pub names: Vec<Bytes>,
     /// How many of the first cells are what rows were grouped by. They are shown even if they are missing.
     pub grouped_by: usize,
+    /// The rows to send, in order.
     pub rows: Vec<Row>,
 }
 
 impl Plan {
     /// Parses the words behind the name of the index, of which the first is the query.
+    ///
+    /// # Errors
+    /// The query or an option is malformed or unsupported, does not fit the schema, or exceeds a limit.
     pub fn parse(definition: &Arc<Definition>, verb: Verb, words: &[Bytes]) -> Result<Self> {
         if let Verb::HybridText | Verb::HybridVector = verb {
             return Self::parse_hybrid(definition, verb, words);
@@ -198,11 +204,17 @@ impl Plan {
     }
 
     /// The rank of the first row that the client gets, among the first rows of all shards.
+    ///
+    /// # Errors
+    /// The rows take too much memory, or `work` is interrupted.
     pub fn first_rank(&self, parts: Vec<Rows>, work: &mut Work<'_>) -> Result<Option<Rank>> {
         Ok(self.merge(parts, work)?.rows.into_iter().nth(self.options.offset).map(|row| row.rank))
     }
 
     /// The outcome, given the rows of all shards without the first `skipped` ones.
+    ///
+    /// # Errors
+    /// A step of the aggregation fails, the rows take too much memory, or `work` is interrupted.
     pub fn finish(&self, parts: Vec<Rows>, skipped: usize, work: &mut Work<'_>) -> Result<Outcome> {
         let Rows { total, mut rows } = self.merge(parts, work)?;
         let Some(pipeline) = &self.pipeline else {
@@ -220,6 +232,12 @@ impl Plan {
     }
 
     /// Its outcome, given what these steps have left of all shards.
+    ///
+    /// # Errors
+    /// A step of the aggregation fails, the rows take too much memory, or `work` is interrupted.
+    ///
+    /// # Panics
+    /// If the plan is not an aggregation.
     pub fn finish_reduced(&self, parts: Vec<Reduced>, work: &mut Work<'_>) -> Result<Outcome> {
         let pipeline = self.pipeline.as_ref().expect("it is an aggregation");
         let done = pipeline.steps_of_rows();
@@ -231,6 +249,12 @@ impl Plan {
     }
 
     /// The outcome of FT.HYBRID, given the rows that its searches of texts and of vectors have found.
+    ///
+    /// # Errors
+    /// A step on the combined rows fails, they take too much memory, or `work` is interrupted.
+    ///
+    /// # Panics
+    /// If the plan is not that of FT.HYBRID.
     pub fn fuse(&self, lists: [&[Row]; 2], work: &mut Work<'_>) -> Result<Outcome> {
         let fusion = self.fusion.as_ref().expect("it is a search of FT.HYBRID");
         self.outcome(Some(&fusion.pipeline), fusion.run(lists, &self.columns, work)?)

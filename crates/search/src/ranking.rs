@@ -59,7 +59,9 @@ impl Scorer {
 /// What scores need to know of all documents.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Statistics {
+    /// How many documents are indexed.
     pub documents: u64,
+    /// The total length of their texts, in words.
     pub words: u64,
     /// For each term of the query, how many documents have it.
     pub holders: Vec<u64>,

@@ -29,12 +29,15 @@ pub(super) const ARRAYS_DIALECT: usize = 3;
 /// The command of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verb {
+    /// FT.SEARCH, which returns the matching documents.
     Search,
+    /// FT.AGGREGATE, which groups and transforms the matching documents.
     Aggregate,
     /// FT.TAGVALS. Its only word is a field, and it has a row for each tag.
     Tags,
-    /// The two searches of FT.HYBRID, which have the same words.
+    /// The text search of FT.HYBRID, which is parsed from the same words as its vector search.
     HybridText,
+    /// The vector search of FT.HYBRID.
     HybridVector,
 }
 
@@ -43,10 +46,15 @@ pub enum Verb {
 pub struct Options {
     pub(crate) offset: usize,
     pub(crate) limit: usize,
+    /// Whether the reply has the fields of documents; false with `NOCONTENT` or `RETURN 0`.
     pub has_fields: bool,
+    /// Whether scores are wanted (`WITHSCORES` or `ADDSCORES`).
     pub has_scores: bool,
+    /// Whether the reply has a payload entry for each document (`WITHPAYLOADS`).
     pub has_payloads: bool,
+    /// The options of `WITHCURSOR`; `None` if all rows are sent at once.
     pub cursor: Option<CursorOptions>,
+    /// The request's own time limit; `None` if `TIMEOUT` is absent or 0.
     pub timeout: Option<Duration>,
     pub(super) dialect: usize,
     pub(super) language: Option<Language>,
@@ -55,7 +63,9 @@ pub struct Options {
 /// How many rows a page has, and how long a cursor stays without a read.
 #[derive(Clone, Copy, Debug)]
 pub struct CursorOptions {
+    /// The most rows that one read returns.
     pub count: usize,
+    /// How long the cursor is kept without a read.
     pub idle_max: Duration,
 }
 

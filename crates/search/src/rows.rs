@@ -21,13 +21,16 @@ pub struct Rank {
     pub value: Cell,
     /// Of equal documents, the one that was written first comes first, as in Redis.
     pub written_at: u64,
+    /// The document's key, which breaks any remaining tie.
     pub key: Bytes,
 }
 
 /// A document that has matched, or a row of an aggregation.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Row {
+    /// What decides its position among the results.
     pub rank: Rank,
+    /// How relevant the document is to the query; higher is better.
     pub score: f64,
     /// From the vector whose nearest documents are wanted.
     pub distance: f64,
@@ -42,6 +45,7 @@ pub struct Row {
 pub struct Rows {
     /// How many documents have matched.
     pub total: u64,
+    /// The rows that were asked for, which may be fewer than `total`.
     pub rows: Vec<Row>,
 }
 
@@ -52,6 +56,7 @@ pub struct Page {
     pub from: Option<Rank>,
     /// So many more are left out.
     pub skip: usize,
+    /// The most rows to return; with 0, matches are only counted.
     pub count: usize,
     /// Whether they have cells and content, or only their ranks.
     pub is_loaded: bool,

@@ -54,12 +54,18 @@ struct Candidate {
 
 impl Statistics {
     /// The statistics that the scores of a plan need of these shards.
+    ///
+    /// # Errors
+    /// The query exceeds a limit, or `work` is interrupted.
     pub fn collect(index: &Index, plan: &Plan, shards: &[Shard], work: &mut Work<'_>) -> Result<Self> {
         let mut matcher = Matcher { index, vectors: &plan.query.vectors, work };
         Self::of(&mut matcher, &plan.scored_words(), (&scope(index, shards), index.size_of(shards).1))
     }
 
     /// These statistics of all shards, with the best score that a plan gives in some of them.
+    ///
+    /// # Errors
+    /// The query exceeds a limit, or `work` is interrupted.
     pub fn with_best_score(&self, index: &Index, plan: &Plan, shards: &[Shard], work: &mut Work<'_>) -> Result<Self> {
         let (mut matcher, scope) = (Matcher { index, vectors: &plan.query.vectors, work }, scope(index, shards));
         let found = matcher.find(&plan.query.condition, &scope)?;
@@ -78,6 +84,9 @@ fn scope<'a>(index: &'a Index, shards: &[Shard]) -> Cow<'a, RoaringBitmap> {
 
 impl Selection {
     /// Selects a page of the documents of these shards. Without `statistics`, scores rest on these shards alone.
+    ///
+    /// # Errors
+    /// The query or its rows exceed a limit, or `work` is interrupted.
     pub fn new(
         (index, shards): (&Index, &[Shard]),
         (plan, page): (&Plan, &Page),
@@ -124,6 +133,9 @@ impl Selection {
     }
 
     /// Reads the fields of its documents.
+    ///
+    /// # Errors
+    /// The rows exceed a limit, or `work` is interrupted.
     pub fn load(self, plan: &Plan, work: &mut Work<'_>) -> Result<Rows> {
         let (mut rows, mut bytes) = (Vec::with_capacity(self.chosen.len()), RowBytes::default());
         let mut terms = Vec::new();
@@ -147,6 +159,9 @@ impl Selection {
 
 impl Rows {
     /// The tags that the documents of these shards have, if that is what a plan wants.
+    ///
+    /// # Errors
+    /// The tags take too much memory, or `work` is interrupted.
     pub fn of_tags((index, shards): (&Index, &[Shard]), plan: &Plan, work: &mut Work<'_>) -> Result<Option<Self>> {
         let Some(Lookup::Tags(tags)) = plan.tags_of.map(|field| &index.fields[field].lookup) else { return Ok(None) };
         let (scope, mut rows, mut bytes) = (scope(index, shards), Vec::new(), RowBytes::default());
@@ -163,6 +178,9 @@ impl Rows {
 
 impl Reduced {
     /// Takes the first steps of an aggregation with the documents of these shards, one at a time.
+    ///
+    /// # Errors
+    /// The plan is not an aggregation, a step fails, a limit is exceeded, or `work` is interrupted.
     pub fn of(
         (index, shards): (&Index, &[Shard]),
         plan: &Plan,

@@ -27,6 +27,7 @@ pub struct ManyKeys<'a> {
 type Locks<'a> = BTreeMap<Slot, (LockedSlot<'a>, &'a [(Slot, usize)])>;
 
 impl<'a> ManyKeys<'a> {
+    /// Sorts `keys` by slot, without locking or reading anything yet.
     pub fn new(store: &'a LocalKvStore, keys: &'a [&'a [u8]], now: UnixMs) -> Self {
         let mut order: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).zip(0..).collect();
         order.sort_unstable();

@@ -92,6 +92,7 @@ pub struct ConsistentHashingKvStore {
     /// The next group of single writes, which leave as one batch.
     next_group: Mutex<WriteGroup>,
     checks: Checks,
+    /// The keys that nodes have claimed, for which other requests have to wait.
     pub claims: claims::Claims,
     /// Operations on keys of which this node is no replica.
     forwarded: AtomicU64,
@@ -104,9 +105,12 @@ pub struct ConsistentHashingKvStore {
     /// The updates of this node's clients that have no final result yet.
     open_updates: Mutex<InFlightWrites>,
     peer_floors: PeerFloors,
+    /// The slots whose plain writes go as updates for now, because the outcome of a recent one was in doubt.
     pub contended_slots: ContendedSlots,
+    /// The slots of which a replica may lack a write that this node has acknowledged.
     pub unconfirmed_slots: UnconfirmedSlots,
     delivered: Delivered,
+    /// Limits how much work this node's clients give to the cluster at a time.
     pub throttle: throttle::Throttle,
     /// The update engine, once it runs.
     write_finisher: OnceLock<Weak<dyn WriteFinisher>>,
@@ -287,6 +291,7 @@ impl ConsistentHashingKvStore {
         (version, ReplacedRecord { version: prior.version, live: prior.live })
     }
 
+    /// A new version of this node that is higher than `newest` and than all that it has made before.
     #[inline]
     pub fn stamp_above(&self, newest: Version, now: UnixMs) -> Version {
         let replica = &self.replica;

@@ -36,11 +36,13 @@ impl Operation {
         }
     }
 
+    /// The length of the value that it writes; 0 for a read or a deletion.
     #[inline]
     pub fn value_bytes(&self) -> usize {
         self.value().map_or(0, Bytes::len)
     }
 
+    /// Whether it is a read of any kind, as opposed to a write or a deletion.
     pub fn is_read(&self) -> bool {
         !matches!(self.kind, OperationKind::Write { .. })
     }
@@ -76,6 +78,9 @@ pub enum Outcome {
 
 impl Outcome {
     /// What a read has found.
+    ///
+    /// # Errors
+    /// The operation has failed.
     pub fn into_read(self) -> Result<Option<ReadRecord>, QuorumError> {
         match self {
             Self::Read(found) => Ok(found),

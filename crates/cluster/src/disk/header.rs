@@ -97,6 +97,7 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// The identity of `node` in file headers. It lists the configured members, whatever has changed since.
     pub fn new(config: &ClusterConfig, topology: &Topology, node: NodeNumber) -> Self {
         // Later epochs are in a file of their own.
         let zone = |id| config.zones.get(id).map(|zone| format!(" in {zone}")).unwrap_or_default();

@@ -72,6 +72,9 @@ pub struct Writer {
 impl Writer {
     /// Loads a directory into an empty store, which notes its changes for the writer from then on. With cold values, its
     /// keys take no more memory than `key_limit`, unless that is 0.
+    ///
+    /// # Errors
+    /// The files cannot be read, are of another node or a later format, or hold a single node's unaccepted damage.
     pub fn open(
         directory: Box<dyn Directory>,
         (config, identity): (DiskConfig, Identity),

@@ -93,6 +93,7 @@ pub struct Replica {
     pub syncing: SyncingSlots,
     /// The nodes that requests should not wait for.
     pub slow_nodes: SlowNodes,
+    /// The links of the cluster that are broken, according to the reports of peers.
     pub broken_links: BrokenLinks,
     /// What clients have lately done here, and what has held them up.
     pub activity: Recorder,
@@ -134,6 +135,7 @@ pub struct Replica {
     has_later_epoch: AtomicBool,
     peers: NodeTable<PeerInfo>,
     capabilities: Capabilities,
+    /// Which optional optimizations are on. Tests switch them off to reach the general code.
     pub fast_paths: FastPaths,
     /// The slots shared with each peer.
     shared: Versioned<SharedSlots>,
@@ -300,6 +302,7 @@ impl Replica {
         self.ordered_pipelines.load(Ordering::Relaxed)
     }
 
+    /// Sets whether repeats of one command in a strict connection's pipeline keep their order across keys.
     pub fn set_ordered_pipelines(&self, are_ordered: bool) {
         self.ordered_pipelines.store(are_ordered, Ordering::Relaxed);
     }

@@ -34,12 +34,15 @@ const COUNT_DEFAULT: usize = 10;
 /// A request that has ended.
 #[derive(Clone, Copy)]
 pub struct Served<'a> {
+    /// Its command's entry in the command table.
     pub spec: &'a CommandSpec,
+    /// The command's name and arguments.
     pub request: &'a Request<'a>,
     /// The database of its names; `None` if they are keys already.
     pub database: Option<Database>,
     /// The number of other commands in its batch.
     pub others: u64,
+    /// How long the client has waited for it.
     pub took: Duration,
     /// `None` if it has waited for nothing.
     pub phases: Option<&'a PhaseTimer>,

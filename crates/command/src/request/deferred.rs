@@ -15,8 +15,11 @@ use crate::server::Server;
 
 /// The node, the connection and the batch of a deferred command.
 pub struct DeferredContext<'a> {
+    /// The state that all connections of this node share.
     pub server: &'a Server,
+    /// The client that has sent the command.
     pub client: &'a Arc<Client>,
+    /// The state of its connection, which the command may change.
     pub state: &'a mut SessionState,
     /// The quorum of its reads.
     pub quorum: Quorum,

@@ -42,6 +42,7 @@ use crate::services::{capture, pubsub, search};
 /// A request to dispatch.
 #[derive(Clone, Copy)]
 pub struct Invocation<'a> {
+    /// The command's name and arguments.
     pub request: &'a Request<'a>,
     /// The slot of its first argument, if it has one.
     pub slot: Slot,

@@ -18,10 +18,12 @@ impl Horizons {
         self.0.is_empty()
     }
 
+    /// Each node that was ever excluded, with its horizon.
     pub fn iter(&self) -> impl Iterator<Item = (NodeNumber, Hlc)> {
         self.0.iter().map(|(&node, &horizon)| (node, horizon))
     }
 
+    /// The time up to which `node` has to discard its records; `None` if it was never excluded.
     #[must_use]
     pub fn of(&self, node: NodeNumber) -> Option<Hlc> {
         self.0.get(&node).copied()
@@ -39,6 +41,7 @@ impl Horizons {
         self.iter().filter(|&(node, horizon)| Some(horizon) > other.of(node)).collect()
     }
 
+    /// Takes over the horizons of `other` that are new or higher.
     pub fn merge(&mut self, other: &Self) {
         self.0.extend(other.above(self).0);
     }

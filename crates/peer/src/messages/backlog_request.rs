@@ -114,8 +114,11 @@ impl<'a> BacklogRequest<'a> {
 /// What turns the value of one version of a key into that of a later one. That holds whether or not its write takes effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VersionDelta {
+    /// The version of the value to which it applies.
     pub base: Version,
+    /// The version of the resulting value.
     pub version: Version,
+    /// When the resulting value expires; `None` for never.
     pub expires_at: Option<UnixMs>,
     /// Empty if the value stays as it is.
     pub bytes: Bytes,
@@ -139,6 +142,7 @@ impl ValueChanges {
         self.deltas.as_ref().is_some_and(|deltas| deltas.last().is_none_or(|last| last.version == self.newest))
     }
 
+    /// The binary string that is sent as the reply.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
@@ -176,14 +180,18 @@ impl ValueChanges {
 /// The reply to [`BacklogRequest::Snapshot`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotHeader {
+    /// The version of the value that the chunks hold.
     pub version: Version,
+    /// When the value expires; `None` for never.
     pub expires_at: Option<UnixMs>,
+    /// Whether the value is a string rather than an encoded collection.
     pub is_string: bool,
     /// The length of all its chunks.
     pub bytes: usize,
 }
 
 impl SnapshotHeader {
+    /// The binary string that is sent as the reply.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();

@@ -18,7 +18,9 @@ use ringkv_base::version::Base;
 /// A key, and what its reader holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CheckedKey<'a> {
+    /// The key that was read.
     pub key: &'a [u8],
+    /// The version of the reader's copy, and whether that has a value.
     pub state: Base,
     /// Whether eviction counts the read.
     pub is_use: bool,
@@ -29,10 +31,12 @@ pub struct CheckedKey<'a> {
 pub struct Difference {
     /// Its position in the request.
     pub position: usize,
+    /// What the other replica holds instead; `None` if it has reported no state that can be compared.
     pub shown: Option<Base>,
 }
 
 impl<'a> CheckedKey<'a> {
+    /// Appends it as one entry of a request.
     #[inline]
     pub fn encode(self, out: &mut Vec<u8>) {
         put_version(self.state.version, out);
@@ -55,6 +59,7 @@ impl<'a> CheckedKey<'a> {
 }
 
 impl Difference {
+    /// Appends it as one entry of a reply.
     pub fn encode(self, out: &mut Vec<u8>) {
         put_count(self.position, out);
         out.push(self.shown.is_some().into());

@@ -50,6 +50,9 @@ pub struct ConditionalWrite<'a> {
 
 impl<'a> ConditionalWrite<'a> {
     /// Appends the entry.
+    ///
+    /// # Panics
+    /// If the value is the summary of a collection, which no update writes.
     #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let format = (0..).zip(FORMATS).find(|(_, format)| *format == self.record.value.map(|value| value.format));

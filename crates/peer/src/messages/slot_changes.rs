@@ -19,6 +19,7 @@ use super::checks::{put_state, take_state};
 /// Asks a replica how a slot was at a position of its log of changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SlotQuestion<'a> {
+    /// The slot that is compared.
     pub slot: Slot,
     /// The position from the first answer. Without one, it is the present.
     pub since: Option<u64>,
@@ -46,6 +47,7 @@ pub struct SlotAnswer {
 /// What a key held at the position, and what it holds now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyStates {
+    /// What it held at the position in the log of changes.
     pub earlier: Base,
     /// It cannot be reverted any more. `None` if it belongs to a transaction that is not decided.
     pub present: Option<Base>,
@@ -58,6 +60,7 @@ impl<'a> SlotQuestion<'a> {
         key.len() + size_of::<KeyStates>()
     }
 
+    /// The binary argument of `RSUMS SINCE`.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -83,6 +86,7 @@ impl<'a> SlotQuestion<'a> {
 }
 
 impl SlotAnswer {
+    /// The binary string that answers `RSUMS SINCE`.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();

@@ -23,6 +23,7 @@ pub enum SlotContent {
 pub struct SlotOverview(Bytes);
 
 impl SlotOverview {
+    /// Calls `content_of` once for each slot, in order.
     pub fn new(content_of: impl Fn(Slot) -> SlotContent) -> Self {
         let letter = |slot| match content_of(slot) {
             SlotContent::Empty => b'e',
@@ -44,10 +45,12 @@ impl SlotOverview {
         }
     }
 
+    /// Encodes it as a text with one letter per slot.
     pub fn into_reply(self) -> PeerReply {
         PeerReply::Text(self.0)
     }
 
+    /// Reads a peer's reply; `None` unless it is a text with one byte per slot.
     pub fn from_reply(reply: PeerReply) -> Option<Self> {
         match reply {
             PeerReply::Text(letters) if letters.len() == usize::from(SLOT_COUNT) => Some(Self(letters)),

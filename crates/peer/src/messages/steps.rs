@@ -100,6 +100,7 @@ impl<'a> Steps<'a> {
         &self.steps
     }
 
+    /// The steps, in the order of the request.
     #[must_use]
     pub fn into_vec(self) -> Vec<Step<'a>> {
         self.steps
@@ -148,6 +149,7 @@ impl StepWriter {
         self.count
     }
 
+    /// Whether it holds no step.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -159,6 +161,7 @@ impl StepWriter {
         self.count == STEPS_MAX || self.encoded.len() > bytes_max
     }
 
+    /// Allocates room for at least `bytes` more bytes of encoded steps.
     pub fn reserve(&mut self, bytes: usize) {
         self.encoded.reserve(bytes);
     }

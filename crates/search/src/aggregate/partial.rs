@@ -14,6 +14,7 @@ pub enum Partial {
     /// How many rows or numbers there were, their sum or their extreme, and what rounding has taken from the sum.
     /// With that, a sum hardly depends on how the rows are divided among nodes.
     Total(u64, f64, f64),
+    /// All numbers so far, for a quantile or a standard deviation.
     Numbers(Vec<f64>),
     /// Values, and their places if their order matters. Those of a sample are random.
     Values(Vec<Cell>, Vec<Rank>),

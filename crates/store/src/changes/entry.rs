@@ -45,23 +45,65 @@ pub enum DiskFormat {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Entry<'a> {
     /// This is the newest record of its key now, whatever was there before.
-    Record { key: &'a [u8], version: Version, expires_at: Option<UnixMs>, body: Body<'a> },
+    Record {
+        /// The key that was written.
+        key: &'a [u8],
+        /// The version of the write.
+        version: Version,
+        /// When the value expires; `None` for never.
+        expires_at: Option<UnixMs>,
+        /// The value, a delta to an earlier value, or a tombstone.
+        body: Body<'a>,
+    },
     /// The key has no record any more.
-    Removed { key: &'a [u8] },
+    Removed {
+        /// The key, of which not even a tombstone is left.
+        key: &'a [u8],
+    },
     /// The flush markers have risen.
     Flushed(FlushMarkers),
     /// A transaction has begun.
-    Intent { ballot: Version, settles: bool, keys: Names<'a> },
+    Intent {
+        /// The version that identifies the transaction.
+        ballot: Version,
+        /// Whether it settles other transactions that were left undecided.
+        settles: bool,
+        /// The keys that it writes.
+        keys: Names<'a>,
+    },
     /// A transaction is decided.
-    Resolved { ballot: Version, has_settled: bool },
+    Resolved {
+        /// The version that identifies the transaction.
+        ballot: Version,
+        /// Whether its writes stay and supersede those of the transactions that it was to settle.
+        has_settled: bool,
+    },
     /// A slot's records up to a version were dropped, because they came from an outdated directory.
-    Discarded { slot: Slot, up_to: Version },
+    Discarded {
+        /// The slot that held the records.
+        slot: Slot,
+        /// The version up to which records were dropped.
+        up_to: Version,
+    },
     /// A slot has dropped tombstones up to a version.
-    Collected { slot: Slot, up_to: Version },
+    Collected {
+        /// The slot that held the tombstones.
+        slot: Slot,
+        /// The version up to which tombstones were dropped.
+        up_to: Version,
+    },
     /// A node, this one or a peer, has come this far.
-    Position { node: NodeNumber, position: LogPosition },
+    Position {
+        /// The node that writes the log.
+        node: NodeNumber,
+        /// How far its log is known to have come.
+        position: LogPosition,
+    },
     /// The end of a snapshot, which is consistent together with this many bytes of its log.
-    End { log_bytes: u64 },
+    End {
+        /// How many bytes of the log have to be replayed after the snapshot.
+        log_bytes: u64,
+    },
 }
 
 /// So many names of keys, each behind its length.
@@ -81,14 +123,18 @@ impl<'a> Names<'a> {
 /// What a record holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Body<'a> {
+    /// The bytes of a string, as they are.
     String(&'a [u8]),
     /// An encoded collection.
     Collection(&'a [u8]),
     /// The difference to the value with the version `base`.
     Delta {
+        /// The version of the value to which the delta applies.
         base: Version,
+        /// The encoded changes.
         delta: &'a [u8],
     },
+    /// No value: the key is deleted.
     Tombstone,
 }
 
@@ -198,10 +244,15 @@ impl<'a> Entry<'a> {
 /// An [`Entry::Record`] with a whole value, up to where the bytes of that value begin.
 #[derive(Clone, Copy)]
 pub struct ValueHead<'a> {
+    /// The key that was written.
     pub key: &'a [u8],
+    /// The version of the write.
     pub version: Version,
+    /// When the value expires; `None` for never.
     pub expires_at: Option<UnixMs>,
+    /// Whether the value is a string rather than an encoded collection.
     pub is_string: bool,
+    /// The length of the encoded value that follows.
     pub value_bytes: usize,
 }
 

@@ -29,6 +29,7 @@ impl EntryBuffer {
         self.front.remaining + self.tail.len()
     }
 
+    /// Whether no bytes are left to write.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -64,6 +65,7 @@ impl EntryBuffer {
         })
     }
 
+    /// Drops all entries, including large values that are partly written.
     pub fn clear(&mut self) {
         self.front.encoders.clear();
         self.front.remaining = 0;

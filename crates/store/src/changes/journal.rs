@@ -222,6 +222,9 @@ impl Journal {
     }
 
     /// Exchanges the changes for `empty`, and returns the number of the last one.
+    ///
+    /// # Errors
+    /// Changes were dropped, or need a later format than `format`. Nothing is taken then.
     pub fn take(&self, empty: &mut Changes, format: DiskFormat) -> Result<u64, NotTaken> {
         let _no_group = self.groups.write();
         let mut kept = self.changes.lock();

@@ -40,11 +40,15 @@ pub struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
+    /// Begins a replay into `store`, with `now` as the time for all entries.
     pub fn new(store: &'a LocalKvStore, now: UnixMs) -> Self {
         Self { store, now, flush_markers: FlushMarkers::default(), newest: Version::default() }
     }
 
-    /// Applies the next entry. If its value is invalid, nothing changes.
+    /// Applies the next entry.
+    ///
+    /// # Errors
+    /// The entry's value cannot be decoded. Nothing changes then.
     pub fn apply(&mut self, entry: Entry<'_>) -> Result<(), DecodeError> {
         let (store, now) = (self.store, self.now);
         match entry {
@@ -71,7 +75,10 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// The same for an entry that ends at this byte of a file. Its value stays there, if it can be cold.
+    /// Applies an entry that ends at byte `end` of `file`. Its value stays there, if it can be cold.
+    ///
+    /// # Errors
+    /// The entry's value cannot be decoded.
     pub fn apply_as_stub(&mut self, entry: Entry<'_>, file: &Arc<ColdFile>, end: u64) -> Result<(), DecodeError> {
         let Entry::Record { key, version, expires_at, body: body @ (Body::String(bytes) | Body::Collection(bytes)) } =
             entry

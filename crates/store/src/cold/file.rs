@@ -28,7 +28,9 @@ pub struct ColdFile {
 /// Where the bytes of a value begin.
 #[derive(Clone)]
 pub struct Location {
+    /// The file that holds the value.
     pub file: Arc<ColdFile>,
+    /// In bytes from the start of the file.
     pub offset: u64,
 }
 

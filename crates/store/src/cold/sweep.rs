@@ -63,6 +63,7 @@ pub struct SweepGoal {
     pub may_write: bool,
     /// Whether a search index may hold records.
     pub has_indexes: bool,
+    /// The wall-clock time of the step.
     pub now: UnixMs,
 }
 

@@ -495,6 +495,7 @@ impl StoredRecord {
         self.has_flag(COLLECTION)
     }
 
+    /// Whether it marks its key as deleted, and so has no value.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
         self.has_flag(TOMBSTONE)

@@ -100,9 +100,13 @@ fn tombstone_bytes(tombstone: &StoredRecord) -> usize {
 /// A key that may be evicted.
 #[derive(Clone, Debug)]
 pub struct Candidate {
+    /// The slot of its key.
     pub slot: Slot,
+    /// The key's record when it was selected.
     pub record: StoredRecord,
+    /// The version of `record`.
     pub version: Version,
+    /// The memory that is counted for `record`.
     pub bytes: usize,
     /// How much it is read here. For LFU that is its counter. Otherwise it is 1 if the key was read since it was
     /// written, or since that was last forgotten.
@@ -112,6 +116,7 @@ pub struct Candidate {
 /// Which keys are candidates.
 #[derive(Clone, Copy)]
 pub enum Selection {
+    /// All keys that have a value.
     All,
     /// All keys, and tombstones, too.
     WithTombstones,
@@ -119,7 +124,9 @@ pub enum Selection {
     Volatile,
     /// Those up to a version whose [`Candidate::reads`] are above a number.
     ReadUpTo {
+        /// The highest version that is selected.
         up_to: Version,
+        /// Only keys with more reads than this are selected.
         reads: u8,
         /// Only those with an expiry.
         is_volatile: bool,
@@ -129,11 +136,13 @@ pub enum Selection {
 /// Goes round and round through the pages of all slots.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct EvictionCursor {
+    /// The slot that has the next page.
     pub slot: Slot,
     position: u32,
 }
 
 impl EvictionCursor {
+    /// A cursor at the first page of `slot`.
     #[must_use]
     pub fn at(slot: Slot) -> Self {
         Self { slot, position: 0 }

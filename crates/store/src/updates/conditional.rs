@@ -31,11 +31,13 @@ use crate::{Journal, LocalKvStore, NewRecord, PREFETCH_KEYS_MAX, ascending_slots
 /// One key of an update in one round.
 #[derive(Clone, Copy)]
 pub struct ConditionalKey<'a> {
+    /// The slot to which the key belongs.
     pub slot: Slot,
     /// Its name, and what it gets if it is written.
     pub record: NewRecord<'a>,
     /// What the update was computed from.
     pub base: Base,
+    /// Whether the update writes it; otherwise it is only checked against `base`.
     pub is_written: bool,
 }
 

@@ -69,11 +69,17 @@ impl AllNodes<'_> {
     }
 
     /// The replies of all other nodes that are not down. It must do no harm if a node serves the request twice.
+    ///
+    /// # Errors
+    /// A node that is not down has not answered in time.
     pub async fn ask(self, request: &PeerRequest<'_>) -> Result<Vec<(NodeNumber, PeerReply)>, NoAnswer> {
         self.ask_some(self.others().collect(), request).await
     }
 
-    /// The same for some of them.
+    /// The replies of those of `nodes` that are not down. A node may serve the request twice.
+    ///
+    /// # Errors
+    /// A node that is not down has not answered in time.
     pub async fn ask_some(
         self,
         nodes: Vec<NodeNumber>,

@@ -53,6 +53,7 @@ pub enum SlowNodes {
 pub enum Incomplete {
     /// The node with this name has too many that match.
     TooMany(String),
+    /// A node that is not down has not answered in time.
     NoAnswer(NoAnswer),
 }
 

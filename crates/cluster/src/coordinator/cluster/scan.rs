@@ -75,6 +75,9 @@ impl ConsistentHashingKvStore {
     }
 
     /// The keys from the beginning of a range on, as far as one page of each node goes.
+    ///
+    /// # Errors
+    /// Too few replicas answer, or this node's operations stay paused for too long.
     pub async fn scan_page(&self, range: ScanRange, count: usize) -> Result<ScannedVersions, QuorumError> {
         let (mut attempts, mut reason) = (ListingAttempts::new(self), None);
         if range.is_over() {

@@ -44,6 +44,7 @@ pub struct StrictReads<'a> {
 }
 
 impl<'a> StrictReads<'a> {
+    /// Prepares `reads` without sending anything. Eviction counts them as uses of their keys.
     pub fn new(coordinator: &'a Arc<ConsistentHashingKvStore>, quorum: Quorum, reads: &'a [Operation]) -> Self {
         let generation = coordinator.replica.topology.generation_after_present_permits();
         Self { coordinator, quorum, reads, generation, is_one_moment: false, is_use: true }

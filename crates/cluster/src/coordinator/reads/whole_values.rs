@@ -70,6 +70,9 @@ impl ConsistentHashingKvStore {
     }
 
     /// As [`Self::read_all`], with large collections in place of their summaries.
+    ///
+    /// # Errors
+    /// A read has no quorum, or no replica sends a large collection.
     pub async fn read_whole(&self, quorum: Quorum, keys: &[Bytes]) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
         let mut records = self.read_all(quorum, keys).await?;
         for (key, record) in keys.iter().zip(&mut records) {

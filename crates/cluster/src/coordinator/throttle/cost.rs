@@ -16,6 +16,7 @@ pub(super) const CLASSES: usize = CLASS_LIMITS.len() + 1;
 pub struct Cost(pub(super) u64);
 
 impl Cost {
+    /// The cost of a batch, which grows with its operations, the bytes that they write, and its updates.
     pub fn of(operations: &[Operation], updates: &[Update]) -> Self {
         let bytes: usize = operations.iter().map(Operation::value_bytes).sum();
         let units = operations.len() + bytes / BYTES_PER_UNIT + updates.iter().map(units_of).sum::<usize>();

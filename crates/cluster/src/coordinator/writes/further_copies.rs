@@ -12,6 +12,9 @@ use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError, SpeculativeRetry};
 
 /// Fails as a plain write does before it begins, unless `needed` replicas of the slot can ack.
+///
+/// # Errors
+/// `TooFewForWrite`, with the number of replicas that can.
 pub fn check_reachable(coordinator: &ConsistentHashingKvStore, slot: Slot, needed: u16) -> Result<(), QuorumError> {
     let reachable = ReplicaPlan::new(coordinator).eligible_count(slot);
     if reachable < needed { Err(QuorumError::TooFewForWrite { reachable, needed }) } else { Ok(()) }
@@ -19,6 +22,9 @@ pub fn check_reachable(coordinator: &ConsistentHashingKvStore, slot: Slot, neede
 
 /// Returns when `needed` replicas have the acknowledged updates of these keys, or newer writes. A read of so many replicas
 /// sees to that, since it writes back what it finds. It gives up after `request_timeout`.
+///
+/// # Errors
+/// `Indeterminate` if the copies are not confirmed in time.
 pub async fn ensure_copies(
     coordinator: &ConsistentHashingKvStore,
     mut keys: Vec<(Slot, Bytes)>,

@@ -42,9 +42,11 @@ struct Counted {
 /// How far an index has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IndexStage {
+    /// It is being built, and was defined after the node started.
     FirstBuild,
     /// It was defined before the node has started.
     Rebuild,
+    /// Its build is complete, and it only follows changes.
     Built,
 }
 

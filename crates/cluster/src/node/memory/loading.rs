@@ -37,6 +37,7 @@ impl Unloaded {
         }
     }
 
+    /// Adds a record whose value has to be loaded.
     pub fn push(&mut self, record: StoredRecord) {
         self.bytes += record.value_bytes();
         self.records.push(record);
@@ -70,6 +71,7 @@ impl Unloaded {
         self.records.iter().map(StoredRecord::value_bytes).sum()
     }
 
+    /// The total size of the values to load.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes

@@ -93,6 +93,7 @@ pub struct Memory {
     tombstone_bytes_max: AtomicUsize,
     /// For each peer, whether it is reachable and last reported that its memory is full.
     full_peers: NodeTable<AtomicBool>,
+    /// What the peers have last reported about their memory.
     pub peer_rooms: PeerRooms,
     /// Counts the bytes of long writes, up to [`LONG_WRITES_BYTES`].
     long_writes: Arc<Admission>,
@@ -117,7 +118,9 @@ pub struct Usage {
 /// An MSET or a DEL of so many keys or bytes that the memory of its transaction matters.
 #[derive(Clone, Copy)]
 pub struct LongWrite {
+    /// How many keys it names.
     pub keys: usize,
+    /// The size of the request for MSET; 0 for DEL.
     pub added_bytes: usize,
 }
 
@@ -429,6 +432,7 @@ impl Memory {
         self.tombstone_bytes_max.load(Ordering::Relaxed).min(self.tombstone_allowance())
     }
 
+    /// Limits the bytes of tombstones that are kept for an absent node.
     pub fn set_tombstone_bytes_max(&self, bytes: usize) {
         self.tombstone_bytes_max.store(bytes, Ordering::Relaxed);
     }

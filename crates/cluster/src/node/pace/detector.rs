@@ -81,7 +81,9 @@ pub(super) struct Baseline {
 /// The frequent delay of a slow node, and its cause. It follows a delay that rises, but one that falls only if it falls far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Slowness {
+    /// What the delay is attributed to.
     pub cause: SlowCause,
+    /// How late the node often answers.
     pub delay: Duration,
 }
 

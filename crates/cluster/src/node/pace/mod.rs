@@ -62,6 +62,7 @@ impl Pace {
         peak_millis.map_or(PeerReply::Missing, PeerReply::Integer)
     }
 
+    /// Records the processor time that the serving threads have used since they started.
     pub fn set_cpu_time(&self, total: Duration) {
         *self.cpu_time.lock() = total;
     }

@@ -25,7 +25,9 @@ const DISCARDED_AT_ONCE: usize = 32;
 /// Asks nodes, this one included, about their logs.
 #[derive(Clone, Copy)]
 pub struct LogReports<'a> {
+    /// This node, which answers without a link.
     pub node: &'a Node,
+    /// The links to the other nodes.
     pub peers: &'a dyn NodeCommunicator,
 }
 

@@ -48,7 +48,9 @@ pub(crate) struct KeyReply {
 /// Puts questions about removals to any node, this one included.
 #[derive(Clone, Copy)]
 pub struct Removals<'a> {
+    /// This node, which answers without a link.
     pub node: &'a Node,
+    /// The links to the other nodes.
     pub peers: &'a dyn NodeCommunicator,
 }
 

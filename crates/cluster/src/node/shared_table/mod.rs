@@ -41,6 +41,9 @@ pub trait SharedTable: Send + Sync {
     fn request(&self, since: u64) -> PeerMessage;
 
     /// Takes a peer's reply. Returns a second request, if the peer needs one to have all that was offered.
+    ///
+    /// # Errors
+    /// The reply does not confirm the offer. By default, only `OK` does.
     fn take_reply(&self, reply: PeerReply) -> Result<Option<PeerMessage>, Unconfirmed> {
         if reply == PeerReply::Ok { Ok(None) } else { Err(Unconfirmed::Malformed) }
     }
@@ -58,8 +61,10 @@ pub enum Unconfirmed {
     /// It has replied with this error.
     #[error("{0}")]
     Refused(String),
+    /// The link has failed before a reply arrived.
     #[error(transparent)]
     NoReply(LinkFault),
+    /// Its reply does not have the expected form.
     #[error("its reply is malformed")]
     Malformed,
 }
@@ -77,8 +82,11 @@ pub struct Published {
 
 /// A table, and the links over which it is shared.
 pub struct Sharing<'a> {
+    /// This node's copy of the table.
     pub table: Arc<dyn SharedTable>,
+    /// This node's replica, which knows the members of the cluster.
     pub replica: &'a Replica,
+    /// The links to the other nodes.
     pub peers: &'a dyn NodeCommunicator,
 }
 

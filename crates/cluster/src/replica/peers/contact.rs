@@ -136,10 +136,12 @@ impl Replica {
         }
     }
 
+    /// Whether this node's link to `peer` is up.
     pub fn is_linked(&self, peer: NodeNumber) -> bool {
         self.peers[peer.as_usize()].is_linked.load(Ordering::Relaxed)
     }
 
+    /// Records `now` as the time at which `peer` was last heard from.
     #[inline]
     pub fn note_request(&self, peer: NodeNumber, now: UnixMs) {
         self.peers[peer.as_usize()].heard_at.store(now.0, Ordering::Relaxed);

@@ -49,7 +49,10 @@ pub(crate) fn check_claim(
     claim.confirmation.clone().or_else(|| (!needs_dialback(server)).then_some(Ok(())))
 }
 
-/// Asks the member about a claim, if that is needed and was not done. Returns why it is not believed.
+/// Asks the member about a claim, if that is needed and was not done.
+///
+/// # Errors
+/// The member has not confirmed the claim, in this call or an earlier one.
 pub async fn confirm_peer(server: &Server, claim: &mut PeerClaim) -> Result<(), String> {
     if claim.confirmation.is_none() && needs_dialback(server) {
         let confirmation = ask_member(server, claim).await;

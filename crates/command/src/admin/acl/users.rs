@@ -108,6 +108,9 @@ impl Users {
     }
 
     /// Adds the users of the configuration, and returns the warnings about them.
+    ///
+    /// # Errors
+    /// A user's rules are invalid, or `default` is restricted while clients could pose as nodes for lack of a `secret`.
     pub fn declare(&self, cluster: &ClusterConfig) -> Result<Vec<String>, UsersError> {
         self.set_pubsub_default(cluster.acl_pubsub_default);
         let mut warnings = Vec::new();
@@ -189,6 +192,7 @@ impl Users {
         self.wait_until(|| self.generation() != seen).await;
     }
 
+    /// Whether the node has just started and is still asking its peers for their users.
     pub fn is_loading(&self) -> bool {
         self.is_loading.load(Ordering::Acquire)
     }
@@ -232,6 +236,7 @@ impl Users {
         self.get(DEFAULT_USER).expect("the default user cannot be deleted")
     }
 
+    /// How many users this node knows.
     pub fn count(&self) -> usize {
         self.state.lock().accounts.len()
     }

@@ -55,6 +55,9 @@ pub(crate) fn ping(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 }
 
 /// The reply of PING with these arguments.
+///
+/// # Errors
+/// PING has more than one argument.
 pub fn write_pong(args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), CommandError> {
     match args {
         [_] => reply::simple(out, "PONG"),
@@ -151,6 +154,9 @@ pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 }
 
 /// Parses the version in HELLO.
+///
+/// # Errors
+/// The version is not an integer, or is neither 2 nor 3.
 pub fn parse_protocol(version: &[u8]) -> Result<Protocol, CommandError> {
     match parse_i64(version) {
         Some(2) => Ok(Protocol::Resp2),

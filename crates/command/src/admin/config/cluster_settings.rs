@@ -120,6 +120,9 @@ async fn ask_for_settings(server: &Server) -> usize {
 
 /// `configured` with the settings of the cluster in `directory`. A node needs them before it opens its data, because a log
 /// that is switched on later holds no write until a snapshot is done, and the data may not fit into memory.
+///
+/// # Errors
+/// The file of the settings cannot be read or is invalid.
 pub fn storage_settings(
     directory: Arc<dyn SmallFiles>,
     configured: DiskConfig,
@@ -149,6 +152,9 @@ pub fn storage_settings(
 }
 
 /// Puts the settings in the directory of a node in force, before it serves.
+///
+/// # Errors
+/// The file of the settings cannot be read or is invalid.
 pub fn load_settings(server: &Server, directory: Arc<dyn SmallFiles>) -> Result<(), SettingsFileError> {
     server.runtime_config.of_cluster.load(directory)?;
     if let Some(memory) = apply_new_entries(server, u64::MAX) {
@@ -158,6 +164,9 @@ pub fn load_settings(server: &Server, directory: Arc<dyn SmallFiles>) -> Result<
 }
 
 /// Learns what the node has missed, and applies, saves and passes on all changes, until it is dropped.
+///
+/// # Panics
+/// If the table of settings closes its channel of changes, which would be a bug.
 pub async fn replicate_settings(server: Arc<Server>) {
     let table = &server.runtime_config.of_cluster;
     let keep_applying = async {

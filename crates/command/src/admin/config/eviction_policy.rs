@@ -47,6 +47,7 @@ pub struct ClusterPolicy {
 }
 
 impl ClusterPolicy {
+    /// Starts with the policy counted as outdated, so that its first use refreshes it.
     pub fn new(server: Arc<Server>) -> Self {
         Self { server, valid_until: Instant::now() }
     }

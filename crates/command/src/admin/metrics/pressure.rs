@@ -2,6 +2,7 @@
 
 use crate::catalog::spec::CommandSpec;
 
+/// How the memory limit has affected the commands of a batch, and the batch's first error.
 #[derive(Debug, Default)]
 pub struct Pressure {
     /// How many were refused.
@@ -13,6 +14,7 @@ pub struct Pressure {
 }
 
 impl Pressure {
+    /// Whether a command has failed, or has written while eviction was far behind.
     #[inline]
     #[must_use]
     pub fn any(&self) -> bool {

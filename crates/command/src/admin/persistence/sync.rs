@@ -83,6 +83,9 @@ type Found = (Bytes, Option<UnixMs>, Value);
 
 impl RdbStream {
     /// Begins the file with the libraries of functions and the definitions of indexes.
+    ///
+    /// # Panics
+    /// If writing to a buffer in memory fails, which would be a bug.
     pub async fn new(server: &Server, options: SyncOptions) -> Self {
         let ((), indexes) = tokio::join!(replication::catch_up(server), server.indexes.export());
         let mark: String = std::iter::repeat_with(|| fastrand::digit(16)).take(MARK_BYTES).collect();
@@ -104,7 +107,10 @@ impl RdbStream {
         }
     }
 
-    /// The next piece, if there is one. It fails if too few replicas of a key reply.
+    /// The next piece, if there is one.
+    ///
+    /// # Errors
+    /// Too few replicas of a key reply, or a value cannot be loaded or encoded.
     pub async fn next(&mut self, coordinator: &ConsistentHashingKvStore) -> io::Result<Option<Vec<u8>>> {
         let Some(mut writer) = self.writer.take() else { return Ok(None) };
         while self.listed.is_empty() {

@@ -21,6 +21,9 @@ const REPLIES_KEPT: usize = 64;
 
 impl RequestBatch {
     /// Makes the only reply, after [`RequestBatch::take_single`].
+    ///
+    /// # Panics
+    /// If no reply is pending.
     pub fn finish_single(&mut self, outcome: &Outcome) {
         let outcomes = std::slice::from_ref(outcome);
         if let Some(own_writes) = &mut self.own_writes {
@@ -36,6 +39,9 @@ impl RequestBatch {
 
     /// Puts all replies together, in order: those known during dispatch and those made from `outcomes`; `updated` are
     /// the results of the updates.
+    ///
+    /// # Panics
+    /// If an operation has no outcome, or an update has no result.
     #[allow(clippy::needless_pass_by_value, reason = "the outcomes are not used afterwards")]
     pub fn finish(&mut self, outcomes: Outcomes, mut updated: Vec<UpdateResult>) {
         if let Some(own_writes) = &mut self.own_writes {

@@ -115,8 +115,9 @@ pub struct RequestBatch {
     own_reads: ReadYourWrites,
     /// Updates, in order.
     updates: Vec<Update>,
+    /// What orders the updates with the other commands of the batch.
     pub order: UpdateOrder,
-    /// How many of them may have large replies.
+    /// How many updates may have large replies.
     large_replies: usize,
     pub(crate) expected_replies: expected_replies::ExpectedReplies,
     /// The same for searches, which few connections send.
@@ -131,6 +132,7 @@ pub struct RequestBatch {
     pub hold: Option<Hold>,
     /// Whether the batch has ended at one of them.
     pub is_held: bool,
+    /// The connection's wait for values that have to be loaded from disk.
     pub cold: ColdWait,
     /// Queries whose keys are among the reads, and then their replies.
     pub(crate) queries: Vec<Update>,
@@ -163,6 +165,7 @@ pub struct RequestBatch {
     multi_key: MultiKeyResult,
     /// The records of an MGET on a single node that are still to be replied with.
     pub(crate) snapshot: std::vec::IntoIter<Option<StoredRecord>>,
+    /// The work of a command with very many keys, which runs on another thread between two batches.
     pub long_command: long_command::LongCommand,
 }
 
@@ -383,6 +386,7 @@ impl RequestBatch {
         })
     }
 
+    /// Whether it ends with commands of one name that ask other nodes and are served together.
     #[inline]
     pub fn has_joined(&self) -> bool {
         self.joined.is_some()

@@ -103,6 +103,9 @@ impl RequestBatch {
     }
 
     /// Keeps the commands of the first so many updates, which were carried out, and takes back the others.
+    ///
+    /// # Panics
+    /// If the batch has no tentative commands.
     pub fn end_tentative(&mut self, done: usize) -> TentativeEnd {
         let tentative = self.tentative.as_mut().expect("the batch has had a blocking command");
         let checkpoints = std::mem::take(&mut tentative.checkpoints);

@@ -131,6 +131,7 @@ impl BlockingCommand {
             && !is_on(Mutation::WaiterKeepsFormerKeys)
     }
 
+    /// The first of the keys that it waits for, in the order of its arguments.
     #[must_use]
     pub fn first_key(&self) -> &[u8] {
         &self.words[self.keys.start]

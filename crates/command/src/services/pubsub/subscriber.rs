@@ -14,6 +14,7 @@ const SUBSCRIPTION_BYTES: usize = 100;
 /// A client's subscriptions, and the messages for it. Kept until the connection ends or is reset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Subscriber {
+    /// The messages that are still to be sent to the client.
     pub feed: Arc<MessageFeed>,
     pub(super) channels: BTreeSet<Bytes>,
     pub(super) patterns: BTreeSet<Bytes>,
@@ -44,6 +45,7 @@ impl SubscriptionCounts {
 }
 
 impl Subscriber {
+    /// A subscriber without subscriptions, whose messages go to `feed`.
     pub fn new(feed: Arc<MessageFeed>) -> Self {
         Self {
             feed,

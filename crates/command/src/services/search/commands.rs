@@ -250,6 +250,9 @@ pub(crate) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber, request: &
 }
 
 /// Adds the definitions that are kept in `directory`, where all changes are saved from now on.
+///
+/// # Errors
+/// The file of the definitions cannot be read or is invalid.
 pub fn load_indexes(server: &Server, directory: Arc<dyn SmallFiles>) -> Result<(), TableFileError> {
     server.indexes.definitions.load(directory)
 }

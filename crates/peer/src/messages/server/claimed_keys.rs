@@ -28,6 +28,7 @@ pub enum KeyEncoding {
 pub struct KeyHash(u64);
 
 impl KeyHash {
+    /// The 64-bit XXH3 hash of `key`, which is the same on every node.
     #[must_use]
     pub fn of(key: &[u8]) -> Self {
         Self(xxh3_64(key))
@@ -51,6 +52,7 @@ pub struct ClaimedKeys {
 }
 
 impl ClaimedKeys {
+    /// Hashes `keys`, and splits the sorted, distinct hashes into parts.
     pub fn of(keys: &mut dyn Iterator<Item = &[u8]>) -> Self {
         let mut hashes: Vec<_> = keys.map(KeyHash::of).collect();
         hashes.sort_unstable();
@@ -59,6 +61,7 @@ impl ClaimedKeys {
         Self { encoding: KeyEncoding::Hashes, parts: Arc::new(hashes.chunks(PART_KEYS_MAX).map(encode).collect()) }
     }
 
+    /// The encoded parts, as they are sent to peers.
     #[must_use]
     pub fn parts(&self) -> &[Bytes] {
         &self.parts
@@ -76,6 +79,7 @@ impl ClaimedKeys {
         }
     }
 
+    /// Whether a key with this hash is claimed. False positives are possible, false negatives are not.
     #[must_use]
     pub fn contains(&self, key: KeyHash) -> bool {
         if self.encoding == KeyEncoding::Filter {

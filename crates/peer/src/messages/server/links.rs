@@ -15,12 +15,14 @@ impl LinkReport {
         Self(all.filter(|&(_, health)| health != Health::Alive).collect())
     }
 
+    /// Encodes it as the text that answers `RLINKS`.
     #[must_use]
     pub fn to_reply(&self) -> PeerReply {
         let entries: Vec<_> = self.0.iter().map(|(node, health)| format!("{}:{}", node.0, health.word())).collect();
         PeerReply::Text(entries.join(",").into())
     }
 
+    /// Parses the reply to `RLINKS`; `None` if it is not a valid report.
     pub fn from_reply(reply: &PeerReply) -> Option<Self> {
         let PeerReply::Text(text) = reply else { return None };
         let parse = |entry: &str| {

@@ -23,8 +23,9 @@ use crate::records::segments::position_of;
 const NOTED_BYTES_MAX: usize = 256 << 20;
 /// What a note takes beside the name of its key.
 const NOTE_BYTES: usize = 100;
-/// A page or a batch of changes ends after about so many keys, or bytes of keys.
+/// A page or a batch of changes ends after about this many keys.
 pub const BATCH_KEYS: usize = 1024;
+/// A page or a batch of changes ends after about this many bytes of keys.
 pub const BATCH_KEY_BYTES: usize = 256 << 10;
 
 /// A place in an order of all keys that is the same at every node: the slot, and a position within it.
@@ -35,6 +36,7 @@ impl Position {
     /// Behind all keys.
     pub const END: Self = Self((SLOT_COUNT as u64) << u32::BITS);
 
+    /// Where `key` belongs in the order of all keys, whether or not it exists.
     #[must_use]
     pub fn of_key(key: &[u8]) -> Self {
         Self::new(Slot::of_key(key), position_of(key))

@@ -35,6 +35,7 @@ impl<T> Default for PrefixMap<T> {
 }
 
 impl<T: Clone> PrefixMap<T> {
+    /// Adds `value` for all keys that begin with one of `prefixes`.
     pub fn insert(&mut self, prefixes: &Prefixes, value: &T) {
         self.lengths.resize_with(1 << u8::BITS, VecMap::new);
         for prefix in prefixes.shortest() {
@@ -75,6 +76,7 @@ impl<T: Clone> PrefixMap<T> {
         }
     }
 
+    /// Whether `key` begins with a prefix of any value.
     #[inline]
     #[must_use]
     pub fn has(&self, key: &[u8]) -> bool {

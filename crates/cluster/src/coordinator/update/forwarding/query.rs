@@ -144,6 +144,9 @@ impl UpdateEngine {
     }
 
     /// Evaluates a query on a thread that serves no clients, for the values of these records.
+    ///
+    /// # Panics
+    /// If the evaluation is interrupted, which would be a bug: only postponed runs are.
     pub fn evaluate_slowly<R: Send + 'static>(
         &self,
         query: Update,

@@ -25,8 +25,13 @@ pub struct WatchedKey {
 pub enum Seen {
     /// A value of this version.
     Value(Version),
-    /// A key with replicas had no value, and no record above this `version`. The clock of the client's node showed this `time`.
-    Tombstone { version: Version, time: Hlc },
+    /// A key with replicas had no value.
+    Tombstone {
+        /// The key had no record above this version.
+        version: Version,
+        /// What the clock of the client's node showed.
+        time: Hlc,
+    },
     /// A key without replicas had no value, and this stamp.
     Stamp(Version),
     /// It had no value. Only a node of 0.5.0 says no more than that (`peer/release.rs`).
@@ -42,6 +47,7 @@ impl Seen {
 }
 
 impl WatchedKey {
+    /// Notes what WATCH has seen of `key`. The `registration` lasts until the last clone is dropped.
     pub fn new(key: Bytes, seen: Seen, registration: Option<Registration>) -> Self {
         Self { key, seen, registration: registration.map(Arc::new) }
     }
@@ -64,6 +70,7 @@ impl WatchedKey {
 pub struct Registration {
     replica: Arc<Replica>,
     hash: u64,
+    /// The key's stamp when the watch began. The store forgets it when the key is written.
     pub stamp: Version,
     began: Instant,
     epoch: u64,
@@ -71,6 +78,7 @@ pub struct Registration {
 }
 
 impl Registration {
+    /// Begins to watch `key` in the store of `replica`.
     pub fn new(replica: &Arc<Replica>, key: &[u8]) -> Self {
         let (hash, fresh) = (watch_hash(key), replica.next_id());
         Self {

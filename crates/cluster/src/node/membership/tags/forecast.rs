@@ -15,12 +15,15 @@ use tokio::time::Instant;
 use super::records::OwnRecords;
 use crate::replica::Replica;
 
-/// The most keys and bytes that one transaction moves, and how many of these a node runs at a time.
+/// The most keys that one transaction moves.
 pub const MOVE_KEYS_MAX: usize = 256;
+/// The most bytes of keys and values that one transaction moves, unless a single record is larger.
 pub const MOVE_BYTES_MAX: usize = 512 << 10;
+/// How many transactions that move keys a node runs at a time.
 pub const MOVES_AT_ONCE: usize = 4;
-/// The keys of a node's first transactions, and by which factor that number grows at most from one to the next.
+/// The keys of a node's first transactions.
 pub const MOVE_KEYS_FIRST: usize = 8;
+/// The largest factor by which the number of keys grows from one round of transactions to the next.
 pub const MOVE_GROWTH_MAX: usize = 4;
 
 /// What moves cost, as measured with five nodes on two cores.

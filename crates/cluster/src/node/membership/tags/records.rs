@@ -8,6 +8,7 @@ use crate::replica::Replica;
 /// So many records or slots are looked at before other tasks run.
 const VISITED_AT_ONCE: usize = 4096;
 
+/// A cursor that reads this node's records in some slots, page by page.
 pub struct OwnRecords<'a> {
     replica: &'a Replica,
     /// The slots that are left. The last one is being read, `from` this position on.
@@ -21,6 +22,7 @@ impl<'a> OwnRecords<'a> {
         Slot::all().filter(|&slot| replica.topology.replicas(slot).contains(replica.number))
     }
 
+    /// A cursor over `slots`, which are read from the last to the first.
     pub fn of(replica: &'a Replica, slots: Vec<Slot>) -> Self {
         Self { replica, slots, from: 0 }
     }

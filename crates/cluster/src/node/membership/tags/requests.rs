@@ -56,8 +56,11 @@ pub async fn tag_advice(replica: &Replica) -> Option<String> {
 
 /// A change of the rules that an operator asks for.
 pub struct TagRequest {
+    /// The rules for hash tags to add or to drop.
     pub changes: Vec<RuleChange>,
+    /// The longest expected pause that the operator accepts (`MAXPAUSE`).
     pub pause_max: Duration,
+    /// The options that apply to any change of the cluster, such as whether it is forced.
     pub options: ChangeOptions,
 }
 
