@@ -6,6 +6,7 @@
 
 mod lockstep;
 
+use std::any::Any;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,10 +69,11 @@ pub async fn in_lane<T: Send + 'static>(
     // The simulations in one process must not wait for each other.
     let permit = if lockstep::is_on() { None } else { Some(Permit::acquire(lane, owner).await) };
     phases::spent(Phase::Throttle);
-    let ended = spawn_blocking(move || work(permit)).await;
+    // The type of the result is erased, so that all callers share the code of one task.
+    let ended = spawn_blocking(move || Box::new(work(permit)) as Box<dyn Any + Send>).await;
     phases::spent(Phase::Work);
     match ended {
-        Ok(result) => result,
+        Ok(result) => *result.downcast().unwrap_or_else(|_| unreachable!("the work returns this type")),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime is stopping, and drops this task next.
         Err(_) => std::future::pending().await,
