@@ -62,7 +62,7 @@ impl Session {
         speculative_retry.set_start(began);
         let operation_outcomes = async {
             if let Some(reads) = &strict_reads {
-                return Box::pin(ringkv_command::read_strictly(server, batch, quorum, reads, now)).await;
+                return ringkv_command::read_strictly(server, batch, quorum, reads, now).await;
             }
             let outcomes = match pending {
                 Some(pending) => pending.wait_with(speculative_retry).await,
@@ -99,9 +99,9 @@ impl Session {
             }
         };
         if messages > 0 {
-            updated = Box::pin(ringkv_command::run_with_messages(server, batch, chain, messages)).await;
+            updated = ringkv_command::run_with_messages(server, batch, chain, messages).await;
         } else if is_tentative {
-            updated = Box::pin(ringkv_command::run_chain(server, chain, false)).await;
+            updated = ringkv_command::run_chain(server, chain, false).await;
         }
         let is_whole = !is_tentative || self.end_tentative(updated.len());
         let Self { server, batch, .. } = self;
@@ -130,7 +130,7 @@ impl Session {
             sleep(server.replica.config.request_timeout()).await;
             until_left(&connection, limits, &client.kill_token).await;
         };
-        ringkv_command::serve_searches((server, client, state), batch, left).await;
+        ringkv_command::serve_searches((server, client, state), batch, pin!(left)).await;
         ringkv_command::serve_joined(server, client, state, batch).await;
     }
 

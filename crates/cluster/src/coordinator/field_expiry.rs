@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringkv_base::codec::{Protocol, count_of};
 use ringkv_base::ring::Slot;
+use ringkv_base::util::task::BoxedFuture;
 use tokio::time::sleep;
 
 use super::{Action, Traits, Update, UpdateEngine};
@@ -28,27 +29,29 @@ const OVERDUE_MS: u64 = 30_000;
 type Due = (Bytes, usize);
 
 /// Removes the expired fields that the sweep finds, until the future is dropped.
-pub async fn run(engine: Arc<UpdateEngine>) {
-    let (coordinator, replica) = (&engine.coordinator, &engine.coordinator.replica);
-    loop {
-        let found = replica.store.due_hashes.take().await;
-        let now = replica.wall.now();
-        let own = found.into_iter().filter(|(key, hash)| {
-            coordinator.first_eligible(Slot::of_key(key)) == Some(replica.number)
-                || now.0.saturating_sub(hash.since.0) >= OVERDUE_MS
-        });
-        let mut queue: VecDeque<Due> = own.map(|(key, hash)| (key, hash.fields)).collect();
-        while !queue.is_empty() {
-            let batch = next_batch(&mut queue);
-            let results = engine.update(batch.iter().map(|(key, _)| removal(key)).collect()).await;
-            for ((key, fields), result) in batch.into_iter().zip(results) {
-                // Fields that have expired since the sweep wait for the next one, so that one busy hash cannot delay all others.
-                let left = count_of(result.bytes()).unwrap_or(0).min(fields.saturating_sub(UPDATE_FIELDS_MAX));
-                queue.extend((left > 0).then_some((key, left)));
+pub fn run(engine: Arc<UpdateEngine>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let (coordinator, replica) = (&engine.coordinator, &engine.coordinator.replica);
+        loop {
+            let found = replica.store.due_hashes.take().await;
+            let now = replica.wall.now();
+            let own = found.into_iter().filter(|(key, hash)| {
+                coordinator.first_eligible(Slot::of_key(key)) == Some(replica.number)
+                    || now.0.saturating_sub(hash.since.0) >= OVERDUE_MS
+            });
+            let mut queue: VecDeque<Due> = own.map(|(key, hash)| (key, hash.fields)).collect();
+            while !queue.is_empty() {
+                let batch = next_batch(&mut queue);
+                let results = engine.update(batch.iter().map(|(key, _)| removal(key)).collect()).await;
+                for ((key, fields), result) in batch.into_iter().zip(results) {
+                    // Fields that have expired since the sweep wait for the next one, so that one busy hash cannot delay all others.
+                    let left = count_of(result.bytes()).unwrap_or(0).min(fields.saturating_sub(UPDATE_FIELDS_MAX));
+                    queue.extend((left > 0).then_some((key, left)));
+                }
+                sleep(PAUSE).await;
             }
-            sleep(PAUSE).await;
         }
-    }
+    })
 }
 
 fn next_batch(queue: &mut VecDeque<Due>) -> Vec<Due> {

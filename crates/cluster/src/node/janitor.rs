@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_store::ExpiryCursor;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -22,29 +23,31 @@ const RECORDS_PER_EXPIRED: usize = 16;
 const EXPIRY_RECORDS_MAX: usize = 2048;
 
 /// Runs until it is dropped.
-pub async fn run(local: Arc<Node>) {
-    let replica = &local.replica;
-    let mut rounds = tokio::time::interval(ROUND);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut from = ExpiryCursor::FIRST;
-    loop {
-        rounds.tick().await;
-        replica.compare_clocks();
-        local.persistence.watch_disk(ROUND);
-        replica.store.sweep(replica.wall.now());
-        replica.expire_promise_pauses(replica.wall.now());
-        replica.refresh_skipped_keys();
-        replica.settle_abandoned(replica.wall.now());
+pub fn run(local: Arc<Node>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let replica = &local.replica;
+        let mut rounds = tokio::time::interval(ROUND);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut from = ExpiryCursor::FIRST;
+        loop {
+            rounds.tick().await;
+            replica.compare_clocks();
+            local.persistence.watch_disk(ROUND);
+            replica.store.sweep(replica.wall.now());
+            replica.expire_promise_pauses(replica.wall.now());
+            replica.refresh_skipped_keys();
+            replica.settle_abandoned(replica.wall.now());
 
-        replica.sweep_lagging_keys(replica.wall.now());
-        local.large_values.sweep(local.memory.ledger_room(), local.membership.state().change_began());
-        replica.value_cache.sweep(replica.wall.now());
-        let captured = replica.store.observers().set_capture_room(local.memory.capture_room());
-        replica.value_cache.shrink_to(local.memory.cache_room().saturating_sub(captured));
-        replica.assignments.sweep(replica.config.request_timeout(), Instant::now());
-        replica.store.observers().end_recent_changes(replica.config.request_timeout(), Instant::now());
-        from = expire(replica, from).await;
-    }
+            replica.sweep_lagging_keys(replica.wall.now());
+            local.large_values.sweep(local.memory.ledger_room(), local.membership.state().change_began());
+            replica.value_cache.sweep(replica.wall.now());
+            let captured = replica.store.observers().set_capture_room(local.memory.capture_room());
+            replica.value_cache.shrink_to(local.memory.cache_room().saturating_sub(captured));
+            replica.assignments.sweep(replica.config.request_timeout(), Instant::now());
+            replica.store.observers().end_recent_changes(replica.config.request_timeout(), Instant::now());
+            from = expire(replica, from).await;
+        }
+    })
 }
 
 /// Frees expired records from `from` on, up to the last slot or until the next round is due. Returns where to continue.

@@ -8,6 +8,7 @@
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Operation, Outcomes, StrictReads};
 
 use super::batch::{ReplyKind, RequestBatch};
@@ -42,29 +43,31 @@ pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyK
 }
 
 /// Carries out the reads of a batch and its queries. Returns the outcomes of the reads.
-pub async fn read_strictly(
-    server: &Server,
-    batch: &mut RequestBatch,
+pub fn read_strictly<'a>(
+    server: &'a Server,
+    batch: &'a mut RequestBatch,
     quorum: Quorum,
-    reads: &[Operation],
+    reads: &'a [Operation],
     now: UnixMs,
-) -> Outcomes {
-    let wants_one_moment = batch.has_repeatable();
-    let mut reads = StrictReads::new(&server.coordinator, quorum, reads);
-    let mut outcomes = batch.merge_own_reads(reads.read(wants_one_moment, now).await, Outcomes::new());
-    let has_queries = batch.has_queries();
-    if has_queries {
-        Box::pin(batch.answer_queries(&server.updates, quorum, &outcomes)).await;
-    }
-    if wants_one_moment {
-        let mut changed = Box::pin(reads.first_change(&outcomes)).await;
-        if changed.is_some() && reads.are_many() && !has_queries {
-            (outcomes, changed) = Box::pin(reads.read_claimed()).await;
+) -> BoxedFuture<'a, Outcomes> {
+    Box::pin(async move {
+        let wants_one_moment = batch.has_repeatable();
+        let mut reads = StrictReads::new(&server.coordinator, quorum, reads);
+        let mut outcomes = batch.merge_own_reads(reads.read(wants_one_moment, now).await, Outcomes::new());
+        let has_queries = batch.has_queries();
+        if has_queries {
+            Box::pin(batch.answer_queries(&server.updates, quorum, &outcomes)).await;
         }
-        let repeated = batch.take_repeated(changed);
-        if !repeated.is_empty() {
-            batch.add_query_replies(Box::pin(run_batch(server, repeated, true)).await);
+        if wants_one_moment {
+            let mut changed = Box::pin(reads.first_change(&outcomes)).await;
+            if changed.is_some() && reads.are_many() && !has_queries {
+                (outcomes, changed) = Box::pin(reads.read_claimed()).await;
+            }
+            let repeated = batch.take_repeated(changed);
+            if !repeated.is_empty() {
+                batch.add_query_replies(Box::pin(run_batch(server, repeated, true)).await);
+            }
         }
-    }
-    outcomes
+        outcomes
+    })
 }

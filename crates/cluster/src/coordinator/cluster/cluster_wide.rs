@@ -4,6 +4,7 @@ use ringkv_base::database::Database;
 use ringkv_base::flush::FlushMarker;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{LinkState, PeerMessage, PeerReply, PeerRequest};
 
@@ -39,35 +40,37 @@ impl ConsistentHashingKvStore {
     ///
     /// # Errors
     /// [`QuorumError::TooFewForRead`] if some slot has no such replica.
-    pub async fn count_keys(&self, database: Database) -> Result<u64, QuorumError> {
-        let _permit = self.permit().await?;
-        let mut attempts = ListingAttempts::new(self);
-        let mut unanswered = None;
-        while let Some((alive, patience)) = attempts.next() {
-            if let Some(reason) = self.uncovered_reason(&alive) {
-                return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
-            }
-            let request = PeerRequest::CountIn { alive: alive.clone(), database };
-            let replies = self.ask_others(&request, &alive).replies(patience).await;
-            let mut keys = match alive.contains(&self.replica.number) {
-                true => self.replica.count_keys_in(&alive, database),
-                false => 0,
-            };
-            unanswered = None;
-            for (node, reply) in replies {
-                if let Some(PeerReply::Integer(count)) = reply {
-                    keys += count;
-                } else {
-                    attempts.note_failure(node);
-                    unanswered = Some(node);
+    pub fn count_keys(&self, database: Database) -> BoxedFuture<'_, Result<u64, QuorumError>> {
+        Box::pin(async move {
+            let _permit = self.permit().await?;
+            let mut attempts = ListingAttempts::new(self);
+            let mut unanswered = None;
+            while let Some((alive, patience)) = attempts.next() {
+                if let Some(reason) = self.uncovered_reason(&alive) {
+                    return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
+                }
+                let request = PeerRequest::CountIn { alive: alive.clone(), database };
+                let replies = self.ask_others(&request, &alive).replies(patience).await;
+                let mut keys = match alive.contains(&self.replica.number) {
+                    true => self.replica.count_keys_in(&alive, database),
+                    false => 0,
+                };
+                unanswered = None;
+                for (node, reply) in replies {
+                    if let Some(PeerReply::Integer(count)) = reply {
+                        keys += count;
+                    } else {
+                        attempts.note_failure(node);
+                        unanswered = Some(node);
+                    }
+                }
+                if unanswered.is_none() {
+                    return Ok(keys);
                 }
             }
-            if unanswered.is_none() {
-                return Ok(keys);
-            }
-        }
-        let reason = unanswered.map(|node| format!("{} does not answer", self.name(node)));
-        Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason })
+            let reason = unanswered.map(|node| format!("{} does not answer", self.name(node)));
+            Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason })
+        })
     }
 
     /// Deletes every key that was written before, by a flush marker above the clocks of all reachable nodes. It
@@ -77,16 +80,16 @@ impl ConsistentHashingKvStore {
     /// # Errors
     /// [`QuorumError::TooFewForWrite`] if too few nodes can be reached (nothing was dropped),
     /// [`QuorumError::Indeterminate`] if too few confirmed.
-    pub async fn flush_all(&self) -> Result<(), QuorumError> {
-        self.flush(None).await
+    pub fn flush_all(&self) -> BoxedFuture<'_, Result<(), QuorumError>> {
+        Box::pin(async move { self.flush(None).await })
     }
 
     /// As [`Self::flush_all`], for the keys of one database.
     ///
     /// # Errors
     /// Those of [`Self::flush_all`].
-    pub async fn flush_database(&self, database: Database) -> Result<(), QuorumError> {
-        self.flush(Some(database)).await
+    pub fn flush_database(&self, database: Database) -> BoxedFuture<'_, Result<(), QuorumError>> {
+        Box::pin(async move { self.flush(Some(database)).await })
     }
 
     /// Whether a flush `marker` might drop keys of other databases than 0.

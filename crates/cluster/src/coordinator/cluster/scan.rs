@@ -6,6 +6,7 @@
 //! have come (`scan_pages.rs`). A node that does not reply is left out of the next attempt.
 
 use ringkv_base::ring::{NodeNumber, ScanPosition, Slot};
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest};
 
 use super::listing_attempts::ListingAttempts;
@@ -26,35 +27,38 @@ impl ConsistentHashingKvStore {
     ///
     /// # Errors
     /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of the first slot can be reached.
-    pub async fn scan(&self, mut range: ScanRange, count: usize) -> Result<ScannedKeys, QuorumError> {
-        let (began_at, mut pages) = (range.from, 0);
-        let mut scanned = ScannedKeys { keys: Vec::new(), next: Some(range.from) };
-        let has_moved = |next: Option<ScanPosition>| next.is_none_or(|next| ScanRange::stop_before(next) > began_at);
-        let mut records_min = 0;
-        loop {
-            let missing = count.saturating_sub(scanned.keys.len());
-            let records = missing.max(records_min);
-            match self.scan_page(range, records).await.map(ScannedKeys::from) {
-                Ok(page) => {
-                    // Pages grow while they have almost only tombstones, so that these add few calls.
-                    let is_sparse = page.keys.len() * 4 < missing;
-                    records_min = if is_sparse { records.saturating_mul(2).min(WALK_KEYS) } else { 0 };
-                    scanned.keys.extend(page.keys);
-                    scanned.next = page.next;
+    pub fn scan(&self, mut range: ScanRange, count: usize) -> BoxedFuture<'_, Result<ScannedKeys, QuorumError>> {
+        Box::pin(async move {
+            let (began_at, mut pages) = (range.from, 0);
+            let mut scanned = ScannedKeys { keys: Vec::new(), next: Some(range.from) };
+            let has_moved =
+                |next: Option<ScanPosition>| next.is_none_or(|next| ScanRange::stop_before(next) > began_at);
+            let mut records_min = 0;
+            loop {
+                let missing = count.saturating_sub(scanned.keys.len());
+                let records = missing.max(records_min);
+                match self.scan_page(range, records).await.map(ScannedKeys::from) {
+                    Ok(page) => {
+                        // Pages grow while they have almost only tombstones, so that these add few calls.
+                        let is_sparse = page.keys.len() * 4 < missing;
+                        records_min = if is_sparse { records.saturating_mul(2).min(WALK_KEYS) } else { 0 };
+                        scanned.keys.extend(page.keys);
+                        scanned.next = page.next;
+                    }
+                    // Return what was found. The next call gets the error.
+                    Err(_) if !scanned.keys.is_empty() && has_moved(scanned.next) => break,
+                    Err(error) => return Err(error),
                 }
-                // Return what was found. The next call gets the error.
-                Err(_) if !scanned.keys.is_empty() && has_moved(scanned.next) => break,
-                Err(error) => return Err(error),
+                pages += 1;
+                let may_stop = pages >= PAGES_MAX || is_enough(scanned.keys.len(), count);
+                match scanned.next {
+                    Some(next) if !may_stop || !has_moved(scanned.next) => range = range.from(next),
+                    Some(_) | None => break,
+                }
             }
-            pages += 1;
-            let may_stop = pages >= PAGES_MAX || is_enough(scanned.keys.len(), count);
-            match scanned.next {
-                Some(next) if !may_stop || !has_moved(scanned.next) => range = range.from(next),
-                Some(_) | None => break,
-            }
-        }
-        scanned.truncate_to_cursor();
-        Ok(scanned)
+            scanned.truncate_to_cursor();
+            Ok(scanned)
+        })
     }
 
     /// Passes every key of a range to `visit`, in order, until that returns false. Others are served between the pages.
@@ -78,28 +82,30 @@ impl ConsistentHashingKvStore {
     ///
     /// # Errors
     /// Too few replicas answer, or this node's operations stay paused for too long.
-    pub async fn scan_page(&self, range: ScanRange, count: usize) -> Result<ScannedVersions, QuorumError> {
-        let (mut attempts, mut reason) = (ListingAttempts::new(self), None);
-        if range.is_over() {
-            return Ok(ScannedVersions::default());
-        }
-        let _permit = self.permit().await?;
-        while let Some((nodes, patience)) = attempts.next() {
-            self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
-            let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
-            let request_to = |nodes: &[NodeNumber]| {
-                let ScanRange { from, until, database } = range;
-                PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), database }
-            };
-            match self.collect(&nodes, &request_to(&nodes), patience).await {
-                Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
-                Err((node, why)) => {
-                    attempts.note_failure(node);
-                    reason = Some(format!("{}: {why}", self.name(node)));
+    pub fn scan_page(&self, range: ScanRange, count: usize) -> BoxedFuture<'_, Result<ScannedVersions, QuorumError>> {
+        Box::pin(async move {
+            let (mut attempts, mut reason) = (ListingAttempts::new(self), None);
+            if range.is_over() {
+                return Ok(ScannedVersions::default());
+            }
+            let _permit = self.permit().await?;
+            while let Some((nodes, patience)) = attempts.next() {
+                self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
+                let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
+                let request_to = |nodes: &[NodeNumber]| {
+                    let ScanRange { from, until, database } = range;
+                    PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), database }
+                };
+                match self.collect(&nodes, &request_to(&nodes), patience).await {
+                    Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
+                    Err((node, why)) => {
+                        attempts.note_failure(node);
+                        reason = Some(format!("{}: {why}", self.name(node)));
+                    }
                 }
             }
-        }
-        Err(QuorumError::TooFewForRead { answers: 0, needed: self.quorum().stale_limit(), reason })
+            Err(QuorumError::TooFewForRead { answers: 0, needed: self.quorum().stale_limit(), reason })
+        })
     }
 
     /// Fails if too few replicas of `slot` are among `nodes`.

@@ -76,9 +76,11 @@ struct Evictor {
 }
 
 /// Evicts keys whenever this node is at its `maxmemory`, until the future is dropped.
-pub async fn run(engine: Arc<UpdateEngine>, mut source: Box<dyn PolicySource>) {
-    let keeper = Evictor::new(Arc::clone(&engine));
-    tokio::join!(evict(Evictor::new(engine), &mut *source), keeper.serve_keep_requests());
+pub fn run(engine: Arc<UpdateEngine>, mut source: Box<dyn PolicySource>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let keeper = Evictor::new(Arc::clone(&engine));
+        tokio::join!(evict(Evictor::new(engine), &mut *source), keeper.serve_keep_requests());
+    })
 }
 
 async fn evict(mut evictor: Evictor, source: &mut dyn PolicySource) {

@@ -10,6 +10,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::timeouts::LEDGER_ABSENCE_TIMEOUTS;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::Hlc;
 use ringkv_peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest};
 use tokio::time::{Instant, sleep};
@@ -54,8 +55,10 @@ struct KnownFloor {
 }
 
 /// Runs until it is dropped.
-pub async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
-    tokio::join!(biased; follow_floors(&coordinator), report_answers(&coordinator));
+pub fn run(coordinator: Arc<ConsistentHashingKvStore>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        tokio::join!(biased; follow_floors(&coordinator), report_answers(&coordinator));
+    })
 }
 
 /// Tells the peers which long replies they need not keep. If that is lost, the floors drop these.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_peer::{ReadValue, Summary};
 
 use super::read::{Disagreement, ReadProgress};
@@ -56,21 +57,23 @@ impl ConsistentHashingKvStore {
     }
 
     /// Compares and repairs the sampled keys, until the future is dropped.
-    pub async fn run_read_repair(&self) {
-        let mut at_once = AT_ONCE;
-        loop {
-            let mut keys = self.read_sampler.next_keys(at_once).await;
-            let Some(permit) = self.replica.topology.try_permit() else { continue };
-            keys.retain(|(slot, key)| !self.has_large_value(*slot, key));
-            let comparisons =
-                keys.into_iter().filter_map(|(slot, key)| OperationState::comparison(self, slot, key)).collect();
-            let batch = Batch::start(self, self.quorum(), comparisons, self.replica.wall.now());
-            let outcomes = batch.wait(&mut SpeculativeRetry::default(), &mut Waiters::none()).await;
-            drop(permit);
-            let pause;
-            (at_once, pause) = pace(outcomes.iter().map(value_bytes).sum());
-            tokio::time::sleep(pause).await;
-        }
+    pub fn run_read_repair(&self) -> BoxedFuture<'_> {
+        Box::pin(async move {
+            let mut at_once = AT_ONCE;
+            loop {
+                let mut keys = self.read_sampler.next_keys(at_once).await;
+                let Some(permit) = self.replica.topology.try_permit() else { continue };
+                keys.retain(|(slot, key)| !self.has_large_value(*slot, key));
+                let comparisons =
+                    keys.into_iter().filter_map(|(slot, key)| OperationState::comparison(self, slot, key)).collect();
+                let batch = Batch::start(self, self.quorum(), comparisons, self.replica.wall.now());
+                let outcomes = batch.wait(&mut SpeculativeRetry::default(), &mut Waiters::none()).await;
+                drop(permit);
+                let pause;
+                (at_once, pause) = pace(outcomes.iter().map(value_bytes).sum());
+                tokio::time::sleep(pause).await;
+            }
+        })
     }
 
     /// Whether this node has a large or unloaded value of `key`. That is left to anti-entropy, which limits its rate.

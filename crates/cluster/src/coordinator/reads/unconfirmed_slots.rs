@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
+use ringkv_base::util::task::BoxedFuture;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -87,22 +88,30 @@ impl UnconfirmedSlots {
 }
 
 /// Compares the replicas of unconfirmed slots while these are read, until the future is dropped.
-pub async fn run(coordinator: Arc<ConsistentHashingKvStore>) {
-    let ConsistentHashingKvStore { replica, unconfirmed_slots, .. } = &*coordinator;
-    loop {
-        unconfirmed_slots.is_read.notified().await;
-        let deadline = Instant::now() + replica.config.request_timeout() / COMPARISONS_PER_TIMEOUT;
-        let topology = &*replica.topology;
-        let compared = unconfirmed_slots.begin_comparison(topology.epoch, |slot| {
-            topology.replicas(slot).iter().all(|&node| node != replica.number && coordinator.is_eligible(node, slot))
-        });
-        if !compared.is_empty() {
-            let mut differing = compared.clone();
-            coordinator.wait_for_equal_digests(&mut differing, 0, deadline).await;
-            compared.iter().filter(|&slot| !differing.contains(slot)).for_each(|slot| unconfirmed_slots.confirm(slot));
+pub fn run(coordinator: Arc<ConsistentHashingKvStore>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let ConsistentHashingKvStore { replica, unconfirmed_slots, .. } = &*coordinator;
+        loop {
+            unconfirmed_slots.is_read.notified().await;
+            let deadline = Instant::now() + replica.config.request_timeout() / COMPARISONS_PER_TIMEOUT;
+            let topology = &*replica.topology;
+            let compared = unconfirmed_slots.begin_comparison(topology.epoch, |slot| {
+                topology
+                    .replicas(slot)
+                    .iter()
+                    .all(|&node| node != replica.number && coordinator.is_eligible(node, slot))
+            });
+            if !compared.is_empty() {
+                let mut differing = compared.clone();
+                coordinator.wait_for_equal_digests(&mut differing, 0, deadline).await;
+                compared
+                    .iter()
+                    .filter(|&slot| !differing.contains(slot))
+                    .for_each(|slot| unconfirmed_slots.confirm(slot));
+            }
+            sleep_until(deadline).await;
         }
-        sleep_until(deadline).await;
-    }
+    })
 }
 
 #[cfg(test)]

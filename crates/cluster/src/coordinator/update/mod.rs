@@ -42,6 +42,7 @@ use parking_lot::Mutex;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::admission::{Admission, Ticket};
 use ringkv_base::util::phases;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_peer::{Place, ReplyHold, UpdateResult};
 use tokio::time::Instant;
 
@@ -127,9 +128,11 @@ impl UpdateEngine {
     }
 
     /// Proposes updates, until the future is dropped.
-    pub async fn run(self: Arc<Self>) {
-        self.coordinator.write_finisher.get_or_init(|| Arc::<Self>::downgrade(&self));
-        proposer::run(self).await;
+    pub fn run(self: Arc<Self>) -> BoxedFuture<'static> {
+        Box::pin(async move {
+            self.coordinator.write_finisher.get_or_init(|| Arc::<Self>::downgrade(&self));
+            proposer::run(self).await;
+        })
     }
 
     /// Whether this node is the proposer of no update at present.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::{AddressBook, AddressFile};
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::Incarnation;
 use ringkv_peer::{Announcement, LinkOptions, LinkState, LocalNode, NodeCommunicator, ask_at};
@@ -85,31 +86,34 @@ impl Announcer {
     ///
     /// # Panics
     /// If one of its calls does, which is a bug.
-    pub async fn run(mut self) {
-        if self.directory.is_none() && self.seeds.is_empty() {
-            return;
-        }
-        let (local, began) = (Arc::clone(&self.local), Instant::now());
-        local.membership.until(|state| state.epoch > 0 || state.members.len() > 1).await;
-        loop {
-            if let Some(own) = local.membership.state().member(local.replica.number) {
-                local.addresses.renew((&own.address, own.tls_address.as_deref()));
+    #[must_use]
+    pub fn run(mut self) -> BoxedFuture<'static> {
+        Box::pin(async move {
+            if self.directory.is_none() && self.seeds.is_empty() {
+                return;
             }
-            let changed = local.replica.cluster_changed.notified();
-            self.save().await;
-            sleep(PAUSE_MIN).await;
-            self.call_due();
-            if began.elapsed() >= LOST_AFTER {
-                self.warn_of_obstacles();
+            let (local, began) = (Arc::clone(&self.local), Instant::now());
+            local.membership.until(|state| state.epoch > 0 || state.members.len() > 1).await;
+            loop {
+                if let Some(own) = local.membership.state().member(local.replica.number) {
+                    local.addresses.renew((&own.address, own.tls_address.as_deref()));
+                }
+                let changed = local.replica.cluster_changed.notified();
+                self.save().await;
+                sleep(PAUSE_MIN).await;
+                self.call_due();
+                if began.elapsed() >= LOST_AFTER {
+                    self.warn_of_obstacles();
+                }
+                tokio::select! {
+                    Some(ended) = self.calls.join_next() => self.finish(ended.expect("a call does not panic")),
+                    _ = timeout(PAUSE_MAX, changed) => {}
+                }
+                while let Some(ended) = self.calls.try_join_next() {
+                    self.finish(ended.expect("a call does not panic"));
+                }
             }
-            tokio::select! {
-                Some(ended) = self.calls.join_next() => self.finish(ended.expect("a call does not panic")),
-                _ = timeout(PAUSE_MAX, changed) => {}
-            }
-            while let Some(ended) = self.calls.try_join_next() {
-                self.finish(ended.expect("a call does not panic"));
-            }
-        }
+        })
     }
 
     fn call_due(&mut self) {

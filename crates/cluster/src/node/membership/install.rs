@@ -9,7 +9,7 @@ use ringkv_base::log;
 use ringkv_base::timeouts::DEADLINE_TIMEOUTS;
 use ringkv_base::topology::{ClusterState, MemberState, TopologyFile};
 use ringkv_base::util::fsync::SmallFiles;
-use ringkv_base::util::task;
+use ringkv_base::util::task::{self, BoxedFuture};
 use ringkv_base::version::Hlc;
 use ringkv_peer::{Horizons, NodeCommunicator};
 use tokio::task::{JoinError, JoinSet};
@@ -29,25 +29,27 @@ use crate::replica::{Replica, hints};
 
 /// Runs catch-up, hints, anti-entropy at this interval, and changes of the cluster, until it is dropped. Epochs are kept
 /// in `directory`.
-pub async fn run(
+pub fn run(
     local: Arc<Node>,
     peers: Arc<dyn NodeCommunicator>,
     anti_entropy_interval: Option<Duration>,
     directory: Option<Arc<dyn SmallFiles>>,
-) {
-    let proposer = Proposer { node: &local, peers: &*peers };
-    let installer = Installer {
-        local: &local,
-        replica: &local.replica,
-        peers: &peers,
-        anti_entropy_interval,
-        directory,
-        repairs: JoinSet::new(),
-        copying: JoinSet::new(),
-        log: None,
-    };
-    let forecasts = local.membership.tags.forecasts.run(&local.replica);
-    tokio::join!(installer.run(), proposer.drive(), proposer.gossip(), proposer.end_moves(), forecasts);
+) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let proposer = Proposer { node: &local, peers: &*peers };
+        let installer = Installer {
+            local: &local,
+            replica: &local.replica,
+            peers: &peers,
+            anti_entropy_interval,
+            directory,
+            repairs: JoinSet::new(),
+            copying: JoinSet::new(),
+            log: None,
+        };
+        let forecasts = local.membership.tags.forecasts.run(&local.replica);
+        tokio::join!(installer.run(), proposer.drive(), proposer.gossip(), proposer.end_moves(), forecasts);
+    })
 }
 
 struct Installer<'a> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_peer::{
     DiskRequest, FollowRequest, LinkReport, LogState, NodeCommunicator, PaceReport, PeerMessage, PeerReply,
@@ -30,23 +31,25 @@ struct Answer {
 type Answers = VecMap<NodeNumber, Answer>;
 
 /// Runs until it is dropped.
-pub async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) {
-    let mut previous = Answers::new();
-    for pause in PAUSES_MS.map(Duration::from_millis).into_iter().cycle() {
-        let began = Instant::now();
-        let cpu_time_before = *local.pace.cpu_time.lock();
-        let (processor, disk, answers) =
-            tokio::join!(timer_delay(began + pause), disk_delay(&local), send_reports(&local, &*peers, &previous));
-        let cpu_time = local.pace.cpu_time.lock().saturating_sub(cpu_time_before);
-        let activity = activity(&local, cpu_time, began.elapsed());
-        let disk = disk.max(local.replica.store.cold().reads().take_longest());
-        let sample = Sample { processor, disk, link: link_delay(&local, &answers), activity };
-        local.pace.add_sample(sample, baseline(&local, &answers));
-        local.pace.add_round_trips(answers.iter().map(|(&peer, answer)| (peer, answer.round_trip)));
-        local.pace.forget_old_reports();
-        follow_slow_peers(&local, &*peers);
-        previous = answers;
-    }
+pub fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let mut previous = Answers::new();
+        for pause in PAUSES_MS.map(Duration::from_millis).into_iter().cycle() {
+            let began = Instant::now();
+            let cpu_time_before = *local.pace.cpu_time.lock();
+            let (processor, disk, answers) =
+                tokio::join!(timer_delay(began + pause), disk_delay(&local), send_reports(&local, &*peers, &previous));
+            let cpu_time = local.pace.cpu_time.lock().saturating_sub(cpu_time_before);
+            let activity = activity(&local, cpu_time, began.elapsed());
+            let disk = disk.max(local.replica.store.cold().reads().take_longest());
+            let sample = Sample { processor, disk, link: link_delay(&local, &answers), activity };
+            local.pace.add_sample(sample, baseline(&local, &answers));
+            local.pace.add_round_trips(answers.iter().map(|(&peer, answer)| (peer, answer.round_trip)));
+            local.pace.forget_old_reports();
+            follow_slow_peers(&local, &*peers);
+            previous = answers;
+        }
+    })
 }
 
 /// How late a task runs that is due then.

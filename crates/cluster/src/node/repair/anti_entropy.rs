@@ -18,6 +18,7 @@ use ringkv_base::config::ClusterConfig;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::Incarnation;
 use ringkv_peer::{
     Digest, DigestScope, DigestState, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply,
@@ -40,28 +41,30 @@ const GC_STEP_RECORDS: usize = 2_000;
 const GC_ROUND_RECORDS: usize = 200_000;
 
 /// Runs until it is dropped. Returns at once if `interval` is `None`.
-pub async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, interval: Option<Duration>) {
-    let replica = &local.replica;
-    let Some(interval) = interval else { return };
-    // A new topology may have interrupted the last round.
-    local.repairs.end_round(0);
-    if replica.topology.ring.replicas() == 1 {
-        return LogReports { node: &local, peers: &*peers }.warn_if_outdated(interval).await;
-    }
-    while replica.syncing.count() > 0 {
-        let _ = timeout(SYNC_CHECK_INTERVAL, replica.cluster_changed.notified()).await;
-    }
-    let mut anti_entropy = AntiEntropy::new(&local, Arc::clone(&peers));
-    let mut rounds = tokio::time::interval(interval);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let comparisons = async {
-        loop {
-            rounds.tick().await;
-            anti_entropy.round(interval).await;
+pub fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, interval: Option<Duration>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let replica = &local.replica;
+        let Some(interval) = interval else { return };
+        // A new topology may have interrupted the last round.
+        local.repairs.end_round(0);
+        if replica.topology.ring.replicas() == 1 {
+            return LogReports { node: &local, peers: &*peers }.warn_if_outdated(interval).await;
         }
-    };
-    // A slot that has dropped tombstones refuses late hints of other keys, and relies on the comparisons for those.
-    tokio::join!(comparisons, EarlyDrop::new(Arc::clone(&local), peers, interval).run());
+        while replica.syncing.count() > 0 {
+            let _ = timeout(SYNC_CHECK_INTERVAL, replica.cluster_changed.notified()).await;
+        }
+        let mut anti_entropy = AntiEntropy::new(&local, Arc::clone(&peers));
+        let mut rounds = tokio::time::interval(interval);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let comparisons = async {
+            loop {
+                rounds.tick().await;
+                anti_entropy.round(interval).await;
+            }
+        };
+        // A slot that has dropped tombstones refuses late hints of other keys, and relies on the comparisons for those.
+        tokio::join!(comparisons, EarlyDrop::new(Arc::clone(&local), peers, interval).run());
+    })
 }
 
 /// What is kept between rounds.

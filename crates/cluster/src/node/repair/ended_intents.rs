@@ -12,6 +12,7 @@ use std::time::Duration;
 use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::Version;
 use ringkv_peer::{LinkState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use tokio::time::{sleep, timeout};
@@ -43,11 +44,14 @@ impl LeftIntents {
     }
 
     /// Drops those that no other node has. Those of which that is not known in time stay, and are settled.
-    pub async fn drop_ended(mut self) {
-        let time = self.replica.config.request_timeout() / TIME_DIVISOR;
-        if timeout(time, self.keep_asking()).await.is_err() {
-            log::debug!(count = self.ballots.len(), "intents are left to be settled");
-        }
+    #[must_use]
+    pub fn drop_ended(mut self) -> BoxedFuture<'static> {
+        Box::pin(async move {
+            let time = self.replica.config.request_timeout() / TIME_DIVISOR;
+            if timeout(time, self.keep_asking()).await.is_err() {
+                log::debug!(count = self.ballots.len(), "intents are left to be settled");
+            }
+        })
     }
 
     async fn keep_asking(&mut self) {

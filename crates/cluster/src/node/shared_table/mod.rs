@@ -97,10 +97,13 @@ impl Sharing<'_> {
     }
 
     /// Saves the table, and waits for the linked peers to store its changes after the generation `since`.
-    pub async fn publish(&self, since: u64) -> Published {
-        let offers = self.linked().map(|node| (node, since)).collect();
-        let (saved, peers) = tokio::join!(Arc::clone(&self.table).persist(), self.offer(offers));
-        Published { saved, peers }
+    #[must_use]
+    pub fn publish(&self, since: u64) -> BoxedFuture<'_, Published> {
+        Box::pin(async move {
+            let offers = self.linked().map(|node| (node, since)).collect();
+            let (saved, peers) = tokio::join!(Arc::clone(&self.table).persist(), self.offer(offers));
+            Published { saved, peers }
+        })
     }
 
     /// The error for a client, unless this node and all that are still linked have stored its change.
@@ -121,10 +124,13 @@ impl Sharing<'_> {
 
     /// Makes an offer to the peers that answer in time, for a table that learns from their replies what it has missed.
     /// Returns those that have replied.
-    pub async fn catch_up(&self) -> Vec<NodeNumber> {
-        let alive = self.linked().filter(|&node| self.peers.health(node) == Health::Alive);
-        let offers = alive.map(|node| (node, 0)).collect();
-        self.offer(offers).await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect()
+    #[must_use]
+    pub fn catch_up(&self) -> BoxedFuture<'_, Vec<NodeNumber>> {
+        Box::pin(async move {
+            let alive = self.linked().filter(|&node| self.peers.health(node) == Health::Alive);
+            let offers = alive.map(|node| (node, 0)).collect();
+            self.offer(offers).await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect()
+        })
     }
 
     /// Saves and passes on all changes, until the future is dropped.

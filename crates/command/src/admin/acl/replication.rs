@@ -77,16 +77,20 @@ pub(crate) fn serve_peer(server: &Server, changes: &[u8]) -> Result<Flow, Comman
 }
 
 /// Acts on the changes of the users, from the end of their loading until it is dropped.
-pub async fn replicate_users(server: Arc<Server>) {
-    let (users, config) = (server.users(), &server.replica.config);
-    users.loaded().await;
-    for user in config.users.iter().filter(|user| users.was_changed(user.name.as_bytes())) {
-        log::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
-    }
-    if server.settings.requirepass.is_some() && !users.default_account().user.uses_requirepass {
-        log::warn!("requirepass does not apply to clients, because rules have set the passwords of the user default");
-    }
-    tokio::join!(disconnect_deleted_users(&server), sharing(&server.coordinator, users).run());
+pub fn replicate_users(server: Arc<Server>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let (users, config) = (server.users(), &server.replica.config);
+        users.loaded().await;
+        for user in config.users.iter().filter(|user| users.was_changed(user.name.as_bytes())) {
+            log::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
+        }
+        if server.settings.requirepass.is_some() && !users.default_account().user.uses_requirepass {
+            log::warn!(
+                "requirepass does not apply to clients, because rules have set the passwords of the user default"
+            );
+        }
+        tokio::join!(disconnect_deleted_users(&server), sharing(&server.coordinator, users).run());
+    })
 }
 
 /// After each change, closes the connections of deleted users.

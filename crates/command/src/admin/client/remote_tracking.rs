@@ -12,6 +12,7 @@ use std::time::Duration;
 use ringkv_base::database::Database;
 use ringkv_base::pubsub::Changed;
 use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_peer::{PeerMessage, PeerReply, ServerRequest, TrackingRequest};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -34,8 +35,10 @@ pub(super) fn is_informed(Server { replica, .. }: &Server) -> bool {
 }
 
 /// Watches the other nodes while that is needed, serves this node's own watchers, and releases delayed invalidations, until the future is dropped.
-pub async fn track_remote_keys(server: Arc<Server>) {
-    tokio::join!(keep_watching(&server), report_changes(&server), release_when_readable(&server.coordinator));
+pub fn track_remote_keys(server: Arc<Server>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        tokio::join!(keep_watching(&server), report_changes(&server), release_when_readable(&server.coordinator));
+    })
 }
 
 async fn keep_watching(server: &Server) {

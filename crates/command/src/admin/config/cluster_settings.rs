@@ -12,6 +12,7 @@ use ringkv_base::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerCo
 use ringkv_base::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, SAFEGUARDS_FIELD, VALUE_PREFIX};
 use ringkv_base::log;
 use ringkv_base::util::fsync::SmallFiles;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::ConsistentHashingKvStore;
 use ringkv_cluster::node::shared_table::{SharedTable, Sharing};
 use ringkv_cluster::replica::FanOut;
@@ -167,26 +168,28 @@ pub fn load_settings(server: &Server, directory: Arc<dyn SmallFiles>) -> Result<
 ///
 /// # Panics
 /// If the table of settings closes its channel of changes, which would be a bug.
-pub async fn replicate_settings(server: Arc<Server>) {
-    let table = &server.runtime_config.of_cluster;
-    let keep_applying = async {
-        let mut generations = table.generations();
-        loop {
-            if let Some(memory) = apply_new_entries(&server, server.started_at.0)
-                && !memory.run_aside().await
-            {
-                log::error!("the memory settings were not changed; restart this node");
+pub fn replicate_settings(server: Arc<Server>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let table = &server.runtime_config.of_cluster;
+        let keep_applying = async {
+            let mut generations = table.generations();
+            loop {
+                if let Some(memory) = apply_new_entries(&server, server.started_at.0)
+                    && !memory.run_aside().await
+                {
+                    log::error!("the memory settings were not changed; restart this node");
+                }
+                generations.changed().await.expect("the table has the sender");
             }
-            generations.changed().await.expect("the table has the sender");
-        }
-    };
-    tokio::join!(
-        keep_applying,
-        shared_tables::load(&server, ask_for_settings(&server)),
-        lock_keeper::run(&server),
-        sharing(&server.coordinator, table).run(),
-        eviction_policy::share_with_first_peer(&server)
-    );
+        };
+        tokio::join!(
+            keep_applying,
+            shared_tables::load(&server, ask_for_settings(&server)),
+            lock_keeper::run(&server),
+            sharing(&server.coordinator, table).run(),
+            eviction_policy::share_with_first_peer(&server)
+        );
+    })
 }
 
 /// The fields of `INFO settings`, which `health/settings.rs` reads.

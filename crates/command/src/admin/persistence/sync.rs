@@ -13,6 +13,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::sort;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::value::Value;
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange};
@@ -111,43 +112,48 @@ impl RdbStream {
     ///
     /// # Errors
     /// Too few replicas of a key reply, or a value cannot be loaded or encoded.
-    pub async fn next(&mut self, coordinator: &ConsistentHashingKvStore) -> io::Result<Option<Vec<u8>>> {
-        let Some(mut writer) = self.writer.take() else { return Ok(None) };
-        while self.listed.is_empty() {
-            let Some(range) = self.unlisted else {
-                return Ok(Some([&writer.finish()?, self.mark.as_bytes()].concat()));
-            };
-            let next;
-            (self.listed, next) = if self.is_own_copy {
-                tokio::task::yield_now().await;
-                own_page(&coordinator.replica, range.from)
-            } else {
-                let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
-                (page.keys, page.next)
-            };
-            self.unlisted = next.map(|next| range.from(next));
-            self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
-            sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
-        }
-        let _loaded = self.load_next(coordinator).await?;
-        let found = match self.is_own_copy {
-            true => self.read_own(&coordinator.replica),
-            false => self.read_some(coordinator).await.map_err(io::Error::other)?,
-        };
-        let bytes: usize = found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
-        self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
-        let now = coordinator.replica.wall.now();
-        let encode = move || {
-            for (key, expires_at, value) in found {
-                if let Some(value) = value.without_expired_fields(now) {
-                    writer.entry(Database::of(&key).number().into(), name_of(&key), expires_at, value.as_ref())?;
-                }
+    pub fn next<'a>(
+        &'a mut self,
+        coordinator: &'a ConsistentHashingKvStore,
+    ) -> BoxedFuture<'a, io::Result<Option<Vec<u8>>>> {
+        Box::pin(async move {
+            let Some(mut writer) = self.writer.take() else { return Ok(None) };
+            while self.listed.is_empty() {
+                let Some(range) = self.unlisted else {
+                    return Ok(Some([&writer.finish()?, self.mark.as_bytes()].concat()));
+                };
+                let next;
+                (self.listed, next) = if self.is_own_copy {
+                    tokio::task::yield_now().await;
+                    own_page(&coordinator.replica, range.from)
+                } else {
+                    let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
+                    (page.keys, page.next)
+                };
+                self.unlisted = next.map(|next| range.from(next));
+                self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
+                sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
             }
-            io::Result::Ok(writer)
-        };
-        let writer =
-            if bytes < SLOW_BYTES { encode() } else { ringkv_base::util::task::spawn_blocking(encode).await? }?;
-        Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
+            let _loaded = self.load_next(coordinator).await?;
+            let found = match self.is_own_copy {
+                true => self.read_own(&coordinator.replica),
+                false => self.read_some(coordinator).await.map_err(io::Error::other)?,
+            };
+            let bytes: usize = found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
+            self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
+            let now = coordinator.replica.wall.now();
+            let encode = move || {
+                for (key, expires_at, value) in found {
+                    if let Some(value) = value.without_expired_fields(now) {
+                        writer.entry(Database::of(&key).number().into(), name_of(&key), expires_at, value.as_ref())?;
+                    }
+                }
+                io::Result::Ok(writer)
+            };
+            let writer =
+                if bytes < SLOW_BYTES { encode() } else { ringkv_base::util::task::spawn_blocking(encode).await? }?;
+            Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
+        })
     }
 
     /// Loads the cold values of the next piece.

@@ -8,6 +8,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::job::NO_ROOM;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::working_memory::{SMALL_BYTES, WorkingMemory};
 use ringkv_cluster::coordinator::{Cost, LocalResult, Traits, Update, UpdateEngine};
 use ringkv_peer::{Reason, UpdateResult};
@@ -90,13 +91,15 @@ pub async fn run_batch(server: &Server, updates: Vec<Update>, is_strict: bool) -
 
 /// As [`run_batch`], for updates that form one chain. If they `publish`, each piece waits until the one before has reached all replicas.
 /// The results end before a blocking command that has to be served on its own.
-pub async fn run_chain(server: &Server, updates: Vec<Update>, publish: bool) -> Vec<UpdateResult> {
-    let order = if publish { Order::WithMessages } else { Order::Total };
-    let mut results = run_chains(&server.updates, updates, order).await;
-    for result in &mut results {
-        take_trace(server, result);
-    }
-    results
+pub fn run_chain(server: &Server, updates: Vec<Update>, publish: bool) -> BoxedFuture<'_, Vec<UpdateResult>> {
+    Box::pin(async move {
+        let order = if publish { Order::WithMessages } else { Order::Total };
+        let mut results = run_chains(&server.updates, updates, order).await;
+        for result in &mut results {
+            take_trace(server, result);
+        }
+        results
+    })
 }
 
 /// As [`run`], for a client that may track keys.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::handler::CurrentValue;
 use ringkv_peer::{Place, WaitQueueRequest};
 use ringkv_store::StoredRecord;
@@ -23,8 +24,10 @@ const KEYS_AT_ONCE: usize = 512;
 const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Serves this node's wait queues and renews the entries of its own clients, until the future is dropped.
-pub async fn wake_clients(server: Arc<Server>) {
-    tokio::join!(wake_on_changes(&server), sweep(&server), entries::keep_renewed(&server), polling::run(&server));
+pub fn wake_clients(server: Arc<Server>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        tokio::join!(wake_on_changes(&server), sweep(&server), entries::keep_renewed(&server), polling::run(&server));
+    })
 }
 
 async fn wake_on_changes(server: &Server) {

@@ -13,6 +13,7 @@ use ringkv_base::codec::{Protocol, count_of, reply, split_array};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use ringkv_base::util::glob::{Case, matches};
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Action, ConsistentHashingKvStore, SlowNodes, Traits, Transaction, Update};
 use ringkv_peer::UpdateResult;
 
@@ -32,57 +33,61 @@ pub fn messages_with_updates(server: &Server, batch: &RequestBatch, updates: &[U
 }
 
 /// Carries out the updates of a batch with its first `count` messages, once its reads and plain writes have ended.
-pub async fn run_with_messages(
-    server: &Server,
-    batch: &mut RequestBatch,
+pub fn run_with_messages<'a>(
+    server: &'a Server,
+    batch: &'a mut RequestBatch,
     updates: Vec<Update>,
     count: usize,
-) -> Vec<UpdateResult> {
-    let coordinator = &*server.coordinator;
-    let messages: Vec<_> = batch.messages.drain(..count).collect();
-    // What has left this node must not be overtaken by the messages of another one.
-    batch.count_receivers(coordinator).await;
-    if messages.iter().any(|message| message.follows_writes && message.place.is_none()) {
-        coordinator.arrival_of_messages().await;
-    }
-    wait_for_earlier_updates(server, updates.first(), batch).await;
-    let (all, carriers) = with_carriers(updates, &messages);
-    let sent: Vec<_> = messages.iter().map(QueuedMessage::as_message).collect();
-    // Subscribers are counted first, because they may leave as soon as they have a message.
-    let (counts, mut results) =
-        tokio::join!(count_subscribers(coordinator, &sent), updates::run_chain(server, all, true));
-    let mut replies = BTreeMap::<usize, Vec<(usize, u64)>>::new();
-    for (number, (message, &carrier)) in messages.iter().zip(&carriers).enumerate() {
-        let count = counts.get(number).copied();
-        // The chain may have ended at a blocking command.
-        let Some(result) = results.get(carrier) else { break };
-        match (message.place, result) {
-            (Some(place), UpdateResult::Done { reply, .. }) if reply.starts_with(b"*") && !reply.starts_with(b"*-") => {
-                let id = if message.is_sharded { CommandId::SPublish } else { CommandId::Publish };
-                server.metrics.add_deferred(id, Duration::ZERO, b"");
-                replies.entry(carrier).or_default().extend(count.map(|count| (place, count)));
-            }
-            (Some(_), _) => {}
-            // A message needs no quorum.
-            (None, UpdateResult::NotDone { .. }) => {
-                batch.receiver_counts.push_back(coordinator.publish(message.as_message()).await);
-            }
-            (None, result) => {
-                let at_proposer = || Some(count_of(split_array(result.bytes())?.first()?)? as u64);
-                batch.receiver_counts.push_back(count.or_else(at_proposer).unwrap_or(0));
+) -> BoxedFuture<'a, Vec<UpdateResult>> {
+    Box::pin(async move {
+        let coordinator = &*server.coordinator;
+        let messages: Vec<_> = batch.messages.drain(..count).collect();
+        // What has left this node must not be overtaken by the messages of another one.
+        batch.count_receivers(coordinator).await;
+        if messages.iter().any(|message| message.follows_writes && message.place.is_none()) {
+            coordinator.arrival_of_messages().await;
+        }
+        wait_for_earlier_updates(server, updates.first(), batch).await;
+        let (all, carriers) = with_carriers(updates, &messages);
+        let sent: Vec<_> = messages.iter().map(QueuedMessage::as_message).collect();
+        // Subscribers are counted first, because they may leave as soon as they have a message.
+        let (counts, mut results) =
+            tokio::join!(count_subscribers(coordinator, &sent), updates::run_chain(server, all, true));
+        let mut replies = BTreeMap::<usize, Vec<(usize, u64)>>::new();
+        for (number, (message, &carrier)) in messages.iter().zip(&carriers).enumerate() {
+            let count = counts.get(number).copied();
+            // The chain may have ended at a blocking command.
+            let Some(result) = results.get(carrier) else { break };
+            match (message.place, result) {
+                (Some(place), UpdateResult::Done { reply, .. })
+                    if reply.starts_with(b"*") && !reply.starts_with(b"*-") =>
+                {
+                    let id = if message.is_sharded { CommandId::SPublish } else { CommandId::Publish };
+                    server.metrics.add_deferred(id, Duration::ZERO, b"");
+                    replies.entry(carrier).or_default().extend(count.map(|count| (place, count)));
+                }
+                (Some(_), _) => {}
+                // A message needs no quorum.
+                (None, UpdateResult::NotDone { .. }) => {
+                    batch.receiver_counts.push_back(coordinator.publish(message.as_message()).await);
+                }
+                (None, result) => {
+                    let at_proposer = || Some(count_of(split_array(result.bytes())?.first()?)? as u64);
+                    batch.receiver_counts.push_back(count.or_else(at_proposer).unwrap_or(0));
+                }
             }
         }
-    }
-    for (carrier, counts) in replies {
-        if let UpdateResult::Done { reply, .. } = &mut results[carrier]
-            && let Some(corrected) = with_counts(reply, &counts)
-        {
-            *reply = corrected;
+        for (carrier, counts) in replies {
+            if let UpdateResult::Done { reply, .. } = &mut results[carrier]
+                && let Some(corrected) = with_counts(reply, &counts)
+            {
+                *reply = corrected;
+            }
         }
-    }
-    let added: BTreeSet<usize> =
-        messages.iter().zip(carriers).filter(|(message, _)| message.place.is_none()).map(|(_, at)| at).collect();
-    results.into_iter().enumerate().filter(|(at, _)| !added.contains(at)).map(|(_, result)| result).collect()
+        let added: BTreeSet<usize> =
+            messages.iter().zip(carriers).filter(|(message, _)| message.place.is_none()).map(|(_, at)| at).collect();
+        results.into_iter().enumerate().filter(|(at, _)| !added.contains(at)).map(|(_, result)| result).collect()
+    })
 }
 
 /// The updates with a further one for each message that is in no transaction, and the position of the update of each message.

@@ -8,6 +8,7 @@ use ringkv_base::database::Database;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::lanes::Owner;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Traits, Update};
 use ringkv_peer::UpdateResult;
 use ringkv_search::{Definition, Verb};
@@ -258,13 +259,15 @@ pub fn load_indexes(server: &Server, directory: Arc<dyn SmallFiles>) -> Result<(
 }
 
 /// Saves and passes on the definitions, and keeps the indexes up to date, until the future is dropped.
-pub async fn maintain_indexes(server: Arc<Server>) {
-    let indexes = &server.indexes;
-    let share = async {
-        // The users are loaded once the links have been tried.
-        server.users().loaded().await;
-        indexes.catch_up().await;
-        sharing(&indexes.definitions, &server.coordinator).run().await;
-    };
-    tokio::join!(share, follower::run_all(indexes), indexes.idle.run(&indexes.coordinator, &indexes.logs));
+pub fn maintain_indexes(server: Arc<Server>) -> BoxedFuture<'static> {
+    Box::pin(async move {
+        let indexes = &server.indexes;
+        let share = async {
+            // The users are loaded once the links have been tried.
+            server.users().loaded().await;
+            indexes.catch_up().await;
+            sharing(&indexes.definitions, &server.coordinator).run().await;
+        };
+        tokio::join!(share, follower::run_all(indexes), indexes.idle.run(&indexes.coordinator, &indexes.logs));
+    })
 }

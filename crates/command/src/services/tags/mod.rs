@@ -8,20 +8,21 @@ mod steps;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::node::membership::KeyUsers;
 
 use crate::admin::client::progress::Progress;
 use crate::server::Server;
 
 /// Shows the membership who uses keys, and moves keys after each change of the rules, until the future is dropped.
-pub fn follow_rules(server: Arc<Server>) -> impl Future<Output = ()> {
+pub fn follow_rules(server: Arc<Server>) -> BoxedFuture<'static> {
     let mover = Arc::new(Progress::default());
     server
         .node
         .membership
         .tags
         .set_key_users(Box::new(Users { server: Arc::downgrade(&server), mover: Arc::clone(&mover) }));
-    async move { moving::run(&server, &mover).await }
+    Box::pin(async move { moving::run(&server, &mover).await })
 }
 
 /// The clients of a node, and its task that moves keys.

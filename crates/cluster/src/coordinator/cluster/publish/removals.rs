@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringkv_base::pubsub::KeyEvent;
 use ringkv_base::ring::Slot;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::Version;
 use ringkv_peer::{RemovalRequest, RemovedKey, Witness};
 use tokio::time::{Instant, sleep, timeout};
@@ -70,21 +71,23 @@ impl Votes {
 
 impl ConsistentHashingKvStore {
     /// Publishes the events of expired and evicted keys, until it is dropped.
-    pub async fn run_removal_events(&self) {
-        let observers = self.replica.store.observers();
-        let publish_certain = async {
-            loop {
-                observers.has_removed.notified().await;
-                self.publish_certain_removals();
-            }
-        };
-        let forget = async {
-            loop {
-                sleep(self.replica.config.request_timeout() * MEMORY_TIMEOUTS).await;
-                observers.forget_old_removals();
-            }
-        };
-        tokio::join!(publish_certain, forget, self.publish_doubtful_removals());
+    pub fn run_removal_events(&self) -> BoxedFuture<'_> {
+        Box::pin(async move {
+            let observers = self.replica.store.observers();
+            let publish_certain = async {
+                loop {
+                    observers.has_removed.notified().await;
+                    self.publish_certain_removals();
+                }
+            };
+            let forget = async {
+                loop {
+                    sleep(self.replica.config.request_timeout() * MEMORY_TIMEOUTS).await;
+                    observers.forget_old_removals();
+                }
+            };
+            tokio::join!(publish_certain, forget, self.publish_doubtful_removals());
+        })
     }
 
     /// Publishes the removals that need no confirmation.

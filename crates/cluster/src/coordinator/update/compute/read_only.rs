@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkv_base::record::Record;
 use ringkv_base::ring::Slot;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_store::{StoredRecord, detached_record};
 
 use crate::coordinator::update::{Action, ScriptMode, Update, UpdateEngine};
@@ -28,38 +29,41 @@ impl UpdateEngine {
     }
 
     /// The reply to such a script, unless it has to be proposed.
-    pub async fn read_by_script(self: &Arc<Self>, update: &Update) -> Option<Bytes> {
-        let Self { coordinator, replica, .. } = &**self;
-        let now = replica.wall.now();
-        let mut update = update.clone();
-        let mut records: Vec<_> =
-            update.keys.iter().map(|key| replica.likely_record(Slot::of_key(key), key, now)).collect();
-        // A script could run for ever on a wrong guess about a key that it names.
-        let mut may_be_slow = update.slots().into_iter().all(|slot| coordinator.is_replica(slot));
-        let mut are_read = false;
-        for reads_left in (0..=2).rev() {
-            let (run, reply) = self.run_unqueued(&update, &records, now, |run| run.is_too_slow() && may_be_slow).await;
-            let has_ended = run.has_ended() && run.messages.is_empty();
-            if run.is_killed() || has_ended && are_read && run.more_keys.is_empty() {
-                return Some(reply);
+    pub fn read_by_script<'a>(self: &'a Arc<Self>, update: &'a Update) -> BoxedFuture<'a, Option<Bytes>> {
+        Box::pin(async move {
+            let Self { coordinator, replica, .. } = &**self;
+            let now = replica.wall.now();
+            let mut update = update.clone();
+            let mut records: Vec<_> =
+                update.keys.iter().map(|key| replica.likely_record(Slot::of_key(key), key, now)).collect();
+            // A script could run for ever on a wrong guess about a key that it names.
+            let mut may_be_slow = update.slots().into_iter().all(|slot| coordinator.is_replica(slot));
+            let mut are_read = false;
+            for reads_left in (0..=2).rev() {
+                let (run, reply) =
+                    self.run_unqueued(&update, &records, now, |run| run.is_too_slow() && may_be_slow).await;
+                let has_ended = run.has_ended() && run.messages.is_empty();
+                if run.is_killed() || has_ended && are_read && run.more_keys.is_empty() {
+                    return Some(reply);
+                }
+                // A read would load all these values at once, while a prepare leaves them where they are.
+                if run.more_keys.iter().any(|key| replica.store.is_unloaded(key, now)) {
+                    break;
+                }
+                update.keys.extend(run.more_keys);
+                if reads_left == 0 || !coordinator.is_within_transaction_limits(update.keys.len(), 0) {
+                    break;
+                }
+                let version_of = |record: &Option<StoredRecord>| record.as_ref().map(StoredRecord::version);
+                let assumed: Vec<_> = records.iter().map(version_of).chain(run.peeked).collect();
+                records = self.read_at_one_moment(&update.keys).await?;
+                if has_ended && records.iter().map(version_of).eq(assumed) {
+                    return Some(reply);
+                }
+                (are_read, may_be_slow) = (true, true);
             }
-            // A read would load all these values at once, while a prepare leaves them where they are.
-            if run.more_keys.iter().any(|key| replica.store.is_unloaded(key, now)) {
-                break;
-            }
-            update.keys.extend(run.more_keys);
-            if reads_left == 0 || !coordinator.is_within_transaction_limits(update.keys.len(), 0) {
-                break;
-            }
-            let version_of = |record: &Option<StoredRecord>| record.as_ref().map(StoredRecord::version);
-            let assumed: Vec<_> = records.iter().map(version_of).chain(run.peeked).collect();
-            records = self.read_at_one_moment(&update.keys).await?;
-            if has_ended && records.iter().map(version_of).eq(assumed) {
-                return Some(reply);
-            }
-            (are_read, may_be_slow) = (true, true);
-        }
-        None
+            None
+        })
     }
 
     /// The live records of these keys. `None` if one changes meanwhile, cannot be read, or is too large to be sent here.

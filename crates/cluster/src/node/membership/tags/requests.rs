@@ -8,6 +8,7 @@ use ringkv_base::database::name_of;
 use ringkv_base::hash_tags::{HashTags, Library, RuleChange};
 use ringkv_base::ring::{NodeNumber, Slot, has_hash_tag};
 use ringkv_base::topology::{ChangeOptions, ChangeRequest, ClusterState, Topology};
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_peer::Release;
 use tokio::time::{Instant, sleep};
@@ -69,55 +70,59 @@ impl TagRequest {
     ///
     /// # Errors
     /// The error for the client, if it has to be refused.
-    pub async fn check(&self, proposer: Proposer<'_>) -> Result<Vec<String>, String> {
-        let (replica, state) = (&proposer.node.replica, proposer.node.membership.state());
-        let next = state.after(&ChangeRequest::Tags(self.changes.clone()), self.options, None);
-        let Some(next) = next.map_err(|reason| format!("ERR {reason}"))? else {
-            return Ok(vec!["the rules say so already".to_owned()]);
-        };
-        if !replica.all_have(Release::V0_6) {
-            return Err(
+    #[must_use]
+    pub fn check<'a>(&'a self, proposer: Proposer<'a>) -> BoxedFuture<'a, Result<Vec<String>, String>> {
+        Box::pin(async move {
+            let (replica, state) = (&proposer.node.replica, proposer.node.membership.state());
+            let next = state.after(&ChangeRequest::Tags(self.changes.clone()), self.options, None);
+            let Some(next) = next.map_err(|reason| format!("ERR {reason}"))? else {
+                return Ok(vec!["the rules say so already".to_owned()]);
+            };
+            if !replica.all_have(Release::V0_6) {
+                return Err(
                 "ERR a node runs release 0.5.0, which can lose keys in a power cut while they move; upgrade all nodes first"
                     .to_owned(),
             );
-        }
-        let (rules, topology) = (&next.next_settings().hash_tags, &*replica.topology);
-        let forecasts = ask_all(proposer, &state, rules).await?;
-        let round_trip = topology.numbers().filter_map(|node| Some(proposer.peers.status(node)?.round_trip)).max();
-        let pause = forecast::pause(forecasts.iter(), topology.quorum.replicas, round_trip.unwrap_or_default());
-        let (mut all, mut gains) = (MoveForecast::default(), VecMap::<NodeNumber, u64>::new());
-        for forecast in forecasts {
-            all.keys += forecast.keys;
-            all.bytes += forecast.bytes;
-            all.largest_value = all.largest_value.max(forecast.largest_value);
-            for (node, bytes) in forecast.gains {
-                *gains.get_or_insert_default(node) += bytes;
             }
-        }
-        let summary = format!(
-            "{} keys with {} move, and their clients wait for about {:.1} s",
-            all.keys,
-            amount(all.bytes),
-            pause.as_secs_f64()
-        );
-        if all.largest_value > replica.limits.bytes_max.load(Ordering::Relaxed) as u64 {
-            return Err(format!(
-                "ERR a key with {} would have to move; raise transaction_bytes_max, or except its prefix",
-                amount(all.largest_value)
-            ));
-        }
-        if pause > self.pause_max {
-            return Err(format!(
-                "ERR not done: {summary}; wait until there are fewer, or allow that with --max-pause {} (MAXPAUSE)",
-                pause.as_secs() + 1
-            ));
-        }
-        if !self.options.is_forced {
-            check_memory(proposer, &state, &gains, COPIES_IN_TRANSIT * all.largest_value).await?;
-        }
-        let gains =
-            gains.iter().map(|(&node, &bytes)| format!("{} needs up to {} more", topology.name(node), amount(bytes)));
-        Ok(describe_tags(rules, topology).into_iter().chain([summary]).chain(gains).collect())
+            let (rules, topology) = (&next.next_settings().hash_tags, &*replica.topology);
+            let forecasts = ask_all(proposer, &state, rules).await?;
+            let round_trip = topology.numbers().filter_map(|node| Some(proposer.peers.status(node)?.round_trip)).max();
+            let pause = forecast::pause(forecasts.iter(), topology.quorum.replicas, round_trip.unwrap_or_default());
+            let (mut all, mut gains) = (MoveForecast::default(), VecMap::<NodeNumber, u64>::new());
+            for forecast in forecasts {
+                all.keys += forecast.keys;
+                all.bytes += forecast.bytes;
+                all.largest_value = all.largest_value.max(forecast.largest_value);
+                for (node, bytes) in forecast.gains {
+                    *gains.get_or_insert_default(node) += bytes;
+                }
+            }
+            let summary = format!(
+                "{} keys with {} move, and their clients wait for about {:.1} s",
+                all.keys,
+                amount(all.bytes),
+                pause.as_secs_f64()
+            );
+            if all.largest_value > replica.limits.bytes_max.load(Ordering::Relaxed) as u64 {
+                return Err(format!(
+                    "ERR a key with {} would have to move; raise transaction_bytes_max, or except its prefix",
+                    amount(all.largest_value)
+                ));
+            }
+            if pause > self.pause_max {
+                return Err(format!(
+                    "ERR not done: {summary}; wait until there are fewer, or allow that with --max-pause {} (MAXPAUSE)",
+                    pause.as_secs() + 1
+                ));
+            }
+            if !self.options.is_forced {
+                check_memory(proposer, &state, &gains, COPIES_IN_TRANSIT * all.largest_value).await?;
+            }
+            let gains = gains
+                .iter()
+                .map(|(&node, &bytes)| format!("{} needs up to {} more", topology.name(node), amount(bytes)));
+            Ok(describe_tags(rules, topology).into_iter().chain([summary]).chain(gains).collect())
+        })
     }
 }
 
