@@ -28,9 +28,6 @@ START_TRIES=5
 # What a release build takes from scratch; see docs/building.md.
 FIRST_BUILD_MINUTES='4 to 13'
 BUILD_MEMORY_GIB=5
-# From so many cores on, the build of the quick start has one codegen unit for each core, up to the maximum.
-PARALLEL_BUILD_CORES_MIN=4
-CODEGEN_UNITS_MAX=16
 # The release of conda-forge's valkey-server that the benchmarks compare with.
 VALKEY_VERSION=9.1.0
 # The tests with this in their names are the searches of the simulation, which run random seeds.
@@ -230,10 +227,7 @@ warn_of_little_memory() {
 }
 
 # Sets BIN to RINGKV_BIN if that is set, otherwise to a fresh release build.
-# If BUILD_ON_ALL_CORES is set, a first build on many cores has more codegen units. It is quicker, and its binary is a few percent slower.
-# Later builds of that kind keep that number, so that they compile nothing twice.
 find_or_build_binary() {
-    local cores units_file options=()
     if [[ -n ${RINGKV_BIN:-} ]]; then
         [[ -f $RINGKV_BIN && -x $RINGKV_BIN ]] || die "RINGKV_BIN is '$RINGKV_BIN', which is no executable file"
         BIN=$(realpath "$RINGKV_BIN")
@@ -241,21 +235,13 @@ find_or_build_binary() {
     fi
     require_to_build
     BIN=$(release_binary)
-    units_file=$BIN.codegen-units
     if [[ ! -x $BIN ]]; then
         say "Building ringkv in release mode. This first build takes $FIRST_BUILD_MINUTES minutes on two cores," \
             "and up to $BUILD_MEMORY_GIB GiB of memory."
-        say "Its last step, 'Compiling ringkv', is by far the longest. To use a binary that you have, set RINGKV_BIN."
+        say "Its last step, 'Compiling ringkv', is the longest. To use a binary that you have, set RINGKV_BIN."
         warn_of_little_memory
-        cores=$(nproc)
-        if ((cores >= PARALLEL_BUILD_CORES_MIN)); then
-            mkdir -p "${BIN%/*}"
-            say $((cores < CODEGEN_UNITS_MAX ? cores : CODEGEN_UNITS_MAX)) >"$units_file"
-        fi
     fi
-    [[ -n ${BUILD_ON_ALL_CORES:-} ]] || rm -f "$units_file"
-    if [[ -f $units_file ]]; then options=(--config "profile.release.package.ringkv.codegen-units=$(<"$units_file")"); fi
-    run_interruptible env -C "$ROOT" cargo build --release --locked "${options[@]}" 9>&- || die "the build failed, see above"
+    run_interruptible env -C "$ROOT" cargo build --release --locked 9>&- || die "the build failed, see above"
     [[ -x $BIN ]] || die "the build left no binary at $BIN"
 }
 

@@ -29,8 +29,6 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-BUILD_ON_ALL_CORES=1
-
 # Longest wait for a node to reply, see its peers and catch up.
 READY_SECONDS_MAX=60
 LOG_TAIL_LINES=15
