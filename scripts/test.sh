@@ -1,15 +1,18 @@
 #!/usr/bin/env bash
 # Runs the tests. With --quick it needs only Rust, a C compiler and make. Without arguments it is the gate, which a change has to pass,
-# locally and in CI: first `scripts/test.sh --quick`, and then all other stages. docs/development.md describes them.
+# locally and in CI: its three jobs, one after the other. docs/development.md describes them.
 # Stops at the first stage that fails, and prints the command that goes on from there.
 #
-# Usage: scripts/test.sh [STAGE...] [--from STAGE] [--quick] [--list] [--help]
+# Usage: scripts/test.sh [STAGE...] [--job JOB] [--from STAGE] [--quick] [--list] [--help]
 #
 #   STAGE         run only these stages, in their usual order. Each builds what it needs.
 #                 Without --quick, naming tests runs node-tests, live-conformance, load-tests and simulated-tests, too.
+#   --job JOB     run one job of the gate: source (lints and unit tests), debug (the build with assertions, and the simulation)
+#                 or release (the release build with real clients)
 #   --from STAGE  run this stage and all that follow it
-#   --quick       test real nodes and clusters, and compare them with recorded replies of Redis. A test that needs a tool
-#                 which the machine lacks is left out. Those tests and the other stages are listed at the end.
+#   --quick       run the unit tests of the ring and the codec, and test real nodes and clusters of the binary that
+#                 scripts/start_cluster.sh has built. Builds that binary if it is missing or outdated, unless RINGKV_BIN names one.
+#                 A test that needs a tool which the machine lacks is left out. All that is left out is listed at the end.
 #   --list        print the names of the stages that would run
 #
 # The gate leaves out no test. Before it builds anything, it names all tools that are missing, or installs them as root on Debian.
@@ -27,24 +30,31 @@ STAGE_SECONDS_MAX=3000
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
 
-# The unit tests compile the whole library a second time. Optimising that takes much longer than it saves.
-UNIT_TESTS=(cargo test --locked --lib --config profile.dev.package.ringkv.opt-level=0)
+UNIT_TESTS=(env RUSTC_WRAPPER="$ROOT/scripts/rustc_unit_tests.sh" cargo test --locked --lib)
+# These two packages need neither the server nor its optimised dependencies.
+QUICK_TESTS=(cargo test --locked --profile quick --package ringkv-node-tests --package ringkv-base)
 
-# The test binaries that --quick does not build.
+# The test binaries that have stages of their own.
 LONG_TESTS=(under_load quorum simulation memory)
 # Tests of real nodes spend much of their time waiting, so two can share a core. The maximum bounds the memory of their clusters.
 NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 
-QUICK_STAGES=(test-build tests node-tests doc-tests)
-LATER_STAGES=(
-    format lints fuzz-lock script-lints docs unit-tests rdb-samples live-conformance tagged-tests long-test-build cold-tests load-tests
-    earlier-releases release-build image smoke manual upgrade clients job-queue workers growth rules backlog trouble dashboard
-    simulated-tests seeds budget
+JOBS=(source debug release)
+# The stages of the gate in their order, each with its job. The stage quick runs this script with --quick. The simulation runs in the
+# background, so the whole gate awaits it as late as it can.
+GATE=(
+    source:{format,lints,fuzz-lock,script-lints,docs,unit-tests,rdb-samples,doc-tests}
+    debug:{test-build,tests,node-tests,live-conformance,tagged-tests,long-test-build,cold-tests,load-tests}
+    release:{earlier-releases,release-build,quick,image,smoke,manual,upgrade,clients}
+    release:{job-queue,workers,growth,rules,backlog,trouble,dashboard}
+    debug:{simulated-tests,seeds}
+    release:budget
 )
-# The stage quick runs this script with --quick.
-ALL_STAGES=(quick "${QUICK_STAGES[@]}" "${LATER_STAGES[@]}")
+ALL_STAGES=("${GATE[@]#*:}")
+# With --quick, these stages have smaller forms.
+QUICK_STAGES=(test-build tests node-tests)
 
-QUICK='' FROM='' LIST='' STAGE=''
+QUICK='' JOB='' FROM='' LIST='' STAGE=''
 # The process of each stage that runs in the background.
 declare -A BACKGROUND_PIDS
 # The stages on the command line, and those that have still to pass.
@@ -67,16 +77,21 @@ is_pending() {
 parse_arguments() {
     local word previous='' options=()
     for word; do
-        if [[ $word == -* || $previous == --from ]]; then options+=("$word"); else NAMED+=("$word"); fi
+        if [[ $word == -* || $previous == --from || $previous == --job ]]; then options+=("$word"); else NAMED+=("$word"); fi
         previous=$word
     done
-    read_options --quick:QUICK --list:LIST --from=FROM -- "${options[@]}"
+    read_options --quick:QUICK --list:LIST --job=JOB --from=FROM -- "${options[@]}"
 }
 
 # Sets PENDING to the stages that the command line asks for.
 choose_stages() {
     local name first=$FROM
     [[ -z $FROM || ${#NAMED[@]} == 0 ]] || usage_error "name stages or give --from, but not both"
+    if [[ -n $JOB ]]; then
+        is_among "$JOB" "${JOBS[@]}" || usage_error "there is no job '$JOB'; the jobs are: ${JOBS[*]}"
+        [[ -z $QUICK && ${#NAMED[@]} == 0 ]] || usage_error "--job goes with neither --quick nor the names of stages"
+        [[ -z $FROM ]] || is_among "$JOB:$FROM" "${GATE[@]}" || usage_error "the job $JOB has no stage '$FROM'"
+    fi
     for name in "${NAMED[@]}" ${FROM:+"$FROM"}; do
         is_among "$name" "${ALL_STAGES[@]}" || usage_error "there is no stage '$name'; the stages are: ${ALL_STAGES[*]}"
     done
@@ -85,7 +100,7 @@ choose_stages() {
         [[ $name != "$first" ]] || first=''
         if [[ -n $first ]] || ! is_among "$name" "${NAMED[@]:-$name}"; then continue; fi
         if [[ -n $QUICK ]] && ! is_among "$name" "${QUICK_STAGES[@]}" "${NAMED[@]}" "$FROM"; then continue; fi
-        if is_pending quick && is_among "$name" "${QUICK_STAGES[@]}"; then continue; fi
+        if [[ -n $JOB ]] && ! is_among "$JOB:$name" "${GATE[@]}"; then continue; fi
         PENDING+=("$name")
     done
 }
@@ -94,7 +109,7 @@ choose_stages() {
 command_to_go_on() {
     local rest="--from $STAGE"
     ((${#NAMED[@]} == 0)) || rest=${PENDING[*]}
-    printf 'scripts/test.sh %s%s' "${QUICK:+--quick }" "$rest"
+    printf 'scripts/test.sh %s%s' "${QUICK:+--quick }${JOB:+--job $JOB }" "$rest"
 }
 
 # stage NAME COMMAND...: prints a heading, runs COMMAND, and prints how long it took. Exits with an error if COMMAND fails.
@@ -158,20 +173,11 @@ test_binaries_except() {
     local name
     while read -r name; do
         is_among "$name" "$@" || printf -- '--test=%s\n' "$name"
-    done < <(sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml)
+    done < <(sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml tests/Cargo.toml)
 }
 
-run_quick_stages() {
-    local others
-    mapfile -t others < <(test_binaries_except nodes "${LONG_TESTS[@]}")
-    stage test-build cargo test --locked "${others[@]}" --test=nodes --no-run
-    stage tests cargo test --locked "${others[@]}"
-    stage node-tests cargo test --locked --test nodes -- --test-threads "$NODE_TEST_THREADS"
-    stage doc-tests cargo test --locked --doc
-}
-
-run_later_stages() {
-    stage format cargo fmt --check
+run_source_stages() {
+    stage format cargo fmt --all --check
     # The targets include the examples, the load generators and fuzz/src.
     stage lints cargo clippy --all-targets --locked -- -D warnings
     stage fuzz-lock cargo fetch --locked --quiet --manifest-path fuzz/Cargo.toml --target host-tuple
@@ -179,6 +185,24 @@ run_later_stages() {
     stage docs env RUSTDOCFLAGS='-D warnings --cfg internal_docs' cargo doc --no-deps --locked
     stage unit-tests "${UNIT_TESTS[@]}"
     test_rdb_samples
+    stage doc-tests cargo test --locked --doc
+}
+
+run_quick_stages() {
+    if is_pending node-tests; then find_or_build_binary; fi
+    stage test-build "${QUICK_TESTS[@]}" --lib --test nodes --no-run
+    stage tests "${QUICK_TESTS[@]}" --lib -- ring:: codec::
+    stage node-tests env RINGKV_BIN="${BIN:-}" "${QUICK_TESTS[@]}" --test nodes -- --test-threads "$NODE_TEST_THREADS"
+}
+
+run_debug_stages() {
+    local others
+    # Without this variable, the tests of real nodes start the build with assertions, and each script brings the release build up to date.
+    unset RINGKV_BIN
+    mapfile -t others < <(test_binaries_except nodes "${LONG_TESTS[@]}")
+    stage test-build cargo test --locked "${others[@]}" --test=nodes --no-run
+    stage tests cargo test --locked "${others[@]}"
+    stage node-tests cargo test --locked --test nodes -- --test-threads "$NODE_TEST_THREADS"
     # Clusters have matched the recorded cases. A single node matches both those and the live server, so clusters need no second run.
     stage live-conformance env RINGKV_REFERENCE="${RINGKV_REFERENCE:-live}" cargo test --locked --test nodes conformance:: -- \
         --skip a_cluster_answers_as_redis --skip more_nodes_than_replicas --test-threads "$NODE_TEST_THREADS"
@@ -188,9 +212,10 @@ run_later_stages() {
     stage cold-tests env RINGKV_TEST_COLD=1 RINGKV_SIM_SEEDS=20 RINGKV_SCHEDULE_SEEDS=4 cargo test --locked --test nodes --test simulation -- \
         as_redis_in_resp2 more_nodes_than_replicas_answer promises_hold small_histories_hold
     stage load-tests cargo test --locked --test under_load
+}
+
+run_release_stages() {
     stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only
-    # Without this variable, each script brings the release build up to date itself.
-    unset RINGKV_BIN
     if is_pending release-build; then
         stage release-build cargo build --release --locked
         RINGKV_BIN=$(release_binary)
@@ -198,6 +223,7 @@ run_later_stages() {
     fi
     start_background_tests simulated-tests --test quorum --test simulation --test memory -- --skip "$SEARCH_TESTS"
     start_background_tests seeds --test simulation "$SEARCH_TESTS"
+    stage quick env -u RINGKV_BIN "$ROOT/scripts/test.sh" --quick
     stage image "$ROOT/scripts/image.sh"
     stage smoke "$ROOT/scripts/smoke.sh"
     stage manual "$ROOT/scripts/manual.sh"
@@ -222,8 +248,9 @@ print_left_out() {
         printf '\n==== %d tests were left out, because this machine lacks what they need:\n' "$(wc -l <"$RINGKV_LEFT_OUT")"
         sort "$RINGKV_LEFT_OUT"
     fi
-    printf '\n==== --quick leaves out these stages; scripts/test.sh STAGE runs one:\n'
-    fold -s -w 100 <<<"${LATER_STAGES[*]}"
+    printf '\n==== --quick leaves out the other unit tests, the simulated clusters, the tests under load, and the assertions in the server.\n'
+    printf 'The gate has them all. scripts/test.sh STAGE runs one of its stages:\n'
+    fold -s -w 100 <<<"${ALL_STAGES[*]}"
 }
 
 main() {
@@ -245,9 +272,10 @@ main() {
     fi
     # The stage release-build waits for this build, and then runs the same command, which shows any error.
     if is_pending release-build; then in_idle_time /dev/null cargo build --release --locked; fi
-    stage quick "$ROOT/scripts/test.sh" --quick
-    run_quick_stages
-    run_later_stages
+    run_source_stages
+    if [[ -n $QUICK ]]; then run_quick_stages; fi
+    run_debug_stages
+    run_release_stages
     if [[ -n $QUICK ]]; then print_left_out; fi
     if (($#)); then
         printf '\n==== these stages passed; the gate is scripts/test.sh without arguments\n'
