@@ -6,7 +6,7 @@
 //! is a RENAME in several steps, which may have deleted what its destination held.
 //!
 //! Bytes of a client are sanitized before they appear in a text, as in Redis: they end at a NUL, CR and LF become
-//! spaces, and at most [`QUOTE_BYTES_MAX`] of them are repeated. (Redis has that limit only for names and arguments of
+//! spaces, and at most `QUOTE_BYTES_MAX` of them are repeated. (Redis has that limit only for names and arguments of
 //! unknown commands; here it holds everywhere.) Bytes that are not UTF-8 appear as U+FFFD.
 
 use std::borrow::Cow;
@@ -373,7 +373,7 @@ pub enum CommandError {
         "NOPERM the '{0}' command is for nodes of this cluster; a connection has to introduce itself by RHELLO first"
     )]
     HandshakeRequired(&'static str),
-    /// A slow command (`CommandSpec::is_slow`) with more than [`SLOW_REQUEST_BYTES_MAX`] bytes. Redis accepts any
+    /// A slow command (`CommandSpec::is_slow`) with more than `SLOW_REQUEST_BYTES_MAX` bytes. Redis accepts any
     /// length.
     #[error("ERR the '{0}' command is too long: at most {SLOW_REQUEST_BYTES_MAX} bytes")]
     TooLong(&'static str),

@@ -3,7 +3,7 @@
 //! A command never sees a socket. It gets a request, and either appends its reply to the [`RequestBatch`] or queues
 //! operations from whose outcomes the reply is made; then it says how the session continues. A request is first
 //! resolved against the [`catalog::table`], which checks name, subcommand and number of arguments. Its arguments are parsed by
-//! [`integer`], [`data::key::expiry`] and [`glob`](ringkv_base::util::glob). Any mistake in it becomes a [`errors::CommandError`] with exactly the text of
+//! [`integer`], `data::key::expiry` and [`glob`](ringkv_base::util::glob). Any mistake in it becomes a [`errors::CommandError`] with exactly the text of
 //! Redis, since client libraries match on it. COMMAND and HELP are served from the same table by [`catalog::introspect`] and
 //! [`catalog::help`], so they cannot disagree with the commands that exist.
 //!

@@ -28,7 +28,7 @@ pub use view::View;
 /// How many rows each table of a report or a view has.
 const ROWS_MAX: usize = 10;
 
-/// Keeps the [`ROWS_MAX`] rows with the largest weights, the largest first.
+/// Keeps the `ROWS_MAX` rows with the largest weights, the largest first.
 pub fn keep_largest<T>(rows: &mut Vec<T>, weight: impl Fn(&T) -> u64) {
     keep_largest_of_each(rows, weight, |_, _| false);
 }

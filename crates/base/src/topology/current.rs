@@ -145,7 +145,7 @@ impl CurrentTopology {
         }
     }
 
-    /// A generation that [`Self::advance_generation`] reaches only after all permits that exist now were returned. This
+    /// A generation that `advance_generation` reaches only after all permits that exist now were returned. This
     /// lets a caller wait for the operations in flight without pausing the node.
     pub fn generation_after_present_permits(&self) -> u64 {
         // Each step finds one half of the count empty. The next step may have looked at its half already.

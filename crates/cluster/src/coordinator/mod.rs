@@ -1,9 +1,9 @@
 //! The coordinator: sends a client's operations to the replicas of their keys, and turns the replies into outcomes.
 //!
 //! There is no leader, so every node does this for every key. All that one batch of a client's pipeline needs from a
-//! peer is sent as one message and gets one response ([`PendingBatch`]). Mostly replies are only counted; otherwise
+//! peer is sent as one message and gets one response (`PendingBatch`). Mostly replies are only counted; otherwise
 //! plain state machines determine whether they make a quorum (`write.rs`, `read.rs`). What needs no peer does not get
-//! this far: [`ConsistentHashingKvStore::read_local`] and [`ConsistentHashingKvStore::write_local`] serve it at once.
+//! this far: `ConsistentHashingKvStore::read_local` and [`ConsistentHashingKvStore::write_local`] serve it at once.
 
 mod batch;
 mod claims;
@@ -187,7 +187,7 @@ impl ConsistentHashingKvStore {
         self.read_local_with(self.quorum(), slot, key, now, found)
     }
 
-    /// As [`Self::read_local`], for a client with this quorum.
+    /// As `read_local`, for a client with this quorum.
     #[inline]
     pub fn read_local_with<T>(
         &self,

@@ -92,7 +92,7 @@ impl ReadResults {
         marks.get(position) == Some(&b'1')
     }
 
-    /// Appends a key in the form that [`Self::encode_request`] takes.
+    /// Appends a key in the form that `encode_request` takes.
     pub fn encode_key(key: &[u8], keys: &mut Vec<u8>) {
         reply::bulk(keys, key);
     }

@@ -306,7 +306,7 @@ impl<'a> PeerRequest<'a> {
     ///
     /// # Errors
     ///
-    /// When it is no peer request: see [`ParseError`].
+    /// When it is no peer request: see `ParseError`.
     pub fn parse(request: &Request<'a>) -> Result<Self, ParseError> {
         let args: SmallVec<[&[u8]; 6]> = request.args().collect();
         Self::parse_args(&args)
@@ -316,7 +316,7 @@ impl<'a> PeerRequest<'a> {
     ///
     /// # Errors
     ///
-    /// When it is no peer request: see [`ParseError`].
+    /// When it is no peer request: see `ParseError`.
     pub fn parse_args(args: &[&'a [u8]]) -> Result<Self, ParseError> {
         let (&word, rest) = args.split_first().ok_or_else(|| ParseError::UnknownCommand(String::new()))?;
         let mut buffer = [0; NAME_BYTES_MAX];

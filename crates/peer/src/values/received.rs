@@ -46,7 +46,7 @@ impl ConnectionValues {
     ///
     /// # Errors
     ///
-    /// See [`ChunkError`].
+    /// See `ChunkError`.
     pub fn put(&mut self, number: u64, bytes: usize, chunk: &[u8]) -> Result<(), ChunkError> {
         let maps = self.maps.get_or_insert_default();
         let mut incoming = maps.incoming.remove(&number).map_or_else(|| IncomingValue::new(bytes), Ok)?;

@@ -142,7 +142,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// Starts a client's batch. Before this returns, its writes are stamped and stored here where this node is a
-    /// replica, and all requests are queued on the links; with a large value or a claimed key, only [`PendingBatch::wait`] does that.
+    /// replica, and all requests are queued on the links; with a large value or a claimed key, only `PendingBatch::wait` does that.
     #[must_use]
     pub fn start(&self, operations: impl Into<Operations>, now: UnixMs) -> PendingBatch<'_> {
         let configured = self.quorum();

@@ -250,7 +250,7 @@ impl Memory {
         self.usage_after(|census| census.get_or_insert_with(Census::new).update(&self.replica.store))
     }
 
-    /// Keeps the [`Usage`] and its peak up to date. Call it ten times a second.
+    /// Keeps the `Usage` and its peak up to date. Call it ten times a second.
     pub fn follow_usage(&self) {
         self.usage_after(|census| {
             if let Some(census) = census {

@@ -10,7 +10,7 @@ use ringkv_base::version::Version;
 use crate::replica::Replica;
 
 impl Replica {
-    /// As [`Self::count_keys`], for one database.
+    /// As `count_keys`, for one database.
     pub fn count_keys_in(&self, alive: &[NodeNumber], database: Database) -> u64 {
         self.counted_slots(alive).map(|slot| self.store.live_keys_in(slot, database) as u64).sum()
     }

@@ -11,7 +11,7 @@ use super::pause::PauseScope;
 use super::state::SessionState;
 
 impl PauseScope {
-    /// Whether `request` has to wait: the pause [applies to](Self::applies_to) its command, and is one of all commands or
+    /// Whether `request` has to wait: the pause applies to its command, and is one of all commands or
     /// the request may write.
     #[cold]
     pub fn holds(self, request: &Request<'_>, server: &Server, state: &SessionState) -> bool {

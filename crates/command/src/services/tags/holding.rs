@@ -90,7 +90,7 @@ pub(crate) fn refusal(server: &Server) -> Option<QuorumError> {
     })
 }
 
-/// Waits until this hold has ended, or a [`refusal`] may be due.
+/// Waits until this hold has ended, or a `refusal` may be due.
 pub async fn wait(server: &Server, hold: Option<Hold>) {
     _ = timeout(server.replica.config.request_timeout(), server.node.membership.tags.until_other_than(hold)).await;
 }
