@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::{Command, Output};
 
 use super::command_line::setting;
-use crate::harness::{Cluster, Layout, NodeProcess, Reply, TIMEOUT, poll, ringkv_binary, ringkv_command};
+use crate::harness::{Cluster, Layout, NodeProcess, Reply, TIMEOUT, poll, ringkv_binary, ringkv_command, wait_until};
 
 /// What Kubernetes sets in every container beside a service that is called `ringkv`, and `docker --link`.
 const SERVICE: [(&str, &str); 5] = [
@@ -116,6 +116,18 @@ fn an_unknown_log_level_is_refused_and_filters_of_other_programs_are_accepted() 
         let (_, text) = refusal(&[("RUST_LOG", filter)]);
         assert!(text.contains("cannot listen"), "{filter}: {text}");
     }
+}
+
+#[test]
+fn a_log_filter_selects_a_module_by_its_documented_path() {
+    let mut cluster = Cluster::configure(Layout::of(2));
+    cluster.spawn(1);
+    let mut command = ringkv_command(None);
+    command.env("RINGKV_LOG", "off,ringkv::peer=info");
+    let node = NodeProcess::spawn_with(command, &cluster.config, "node-1", cluster.ports[0]);
+    wait_until("the link is logged", || node.log().contains("ringkv::peer::transport::link_status: link is up"));
+    let log = node.log();
+    assert!(!log.contains("ringkv::server"), "{log}");
 }
 
 #[test]
