@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Counts the instructions that a node executes per operation, with callgrind, and compares them with the budgets in bench/budget.txt.
-# Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about a minute.
+# Fails if a measure is more than 3 % above its budget, and reports it if one is more than 3 % below. Takes about a minute.
 # The top of bench/drivers/budget.py describes what exactly is counted.
 #
 # Usage: scripts/budget.sh [--update] [--profile MEASURE] [--rows COUNT] [--keep DIR]

@@ -70,7 +70,7 @@ UPDATE_KEYS = UPDATE_ROUNDS * BATCH_OPERATIONS
 SLOTS = 16384
 FILL_BATCH = 1000
 # How far a measure may differ from its budget: memcpy depends on the processor, and the generated code on the compiler.
-TOLERANCE = 0.05
+TOLERANCE = 0.03
 # Timeout of every wait. A node under valgrind is some 50 times slower than without it.
 SECONDS_MAX = 60
 # The longest that a node accepts. It trims its ledger ten times in this time, which costs the updates after it up to a tenth more
