@@ -26,8 +26,8 @@ REDIS_SECONDS_MAX=20
 # Attempts to start a server: another process may take a port between the check and the start.
 START_TRIES=5
 # What a release build takes from scratch; see docs/building.md.
-FIRST_BUILD_MINUTES='4 to 13'
-BUILD_MEMORY_GIB=5
+FIRST_BUILD_MINUTES='5 to 13'
+BUILD_MEMORY_GIB=3
 # The release of conda-forge's valkey-server that the benchmarks compare with.
 VALKEY_VERSION=9.1.0
 # The tests with this in their names are the searches of the simulation, which run random seeds.
@@ -221,8 +221,8 @@ warn_of_little_memory() {
     limit=$(cat /sys/fs/cgroup/memory.max 2>/dev/null) || limit=max
     if [[ $limit != max ]] && ((limit < bytes)); then bytes=$limit; fi
     if ((bytes < BUILD_MEMORY_GIB << 30)); then
-        warn "only $((bytes >> 20)) MiB of memory are free, and the build takes up to $BUILD_MEMORY_GIB GiB."
-        warn "If the compiler is killed, add memory or swap space and try again."
+        warn "only $((bytes >> 20)) MiB of memory are free, and the build takes about $BUILD_MEMORY_GIB GiB."
+        warn "If the compiler is killed, set CARGO_BUILD_JOBS=1 or add memory, and try again."
     fi
 }
 
@@ -237,7 +237,7 @@ find_or_build_binary() {
     BIN=$(release_binary)
     if [[ ! -x $BIN ]]; then
         say "Building ringkv in release mode. This first build takes $FIRST_BUILD_MINUTES minutes on two cores," \
-            "and up to $BUILD_MEMORY_GIB GiB of memory."
+            "and about $BUILD_MEMORY_GIB GiB of memory."
         say "Its last step, 'Compiling ringkv', is the longest. To use a binary that you have, set RINGKV_BIN."
         warn_of_little_memory
     fi
