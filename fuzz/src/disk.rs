@@ -1,7 +1,7 @@
 //! Logs and snapshots. An input is a directory: for each file `RKVF`, its name, a line feed and its bytes.
 //!
 //! Each block gets the length and the checksums that fit it, unless the last byte of its length is 0xFF. That one stays as
-//! it is, and so is damaged. crates/cluster/src/disk/block.rs of the crate has the format.
+//! it is, and so is damaged. crates/cluster/src/disk/block.rs has the format.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The target of `crates/cluster/src/disk.rs`.
+//! The target of `src/disk.rs`.
 
 #![no_main]
 

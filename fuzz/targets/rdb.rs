@@ -1,4 +1,4 @@
-//! The target of `crates/base/src/rdb.rs`.
+//! The target of `src/rdb.rs`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The target of `crates/lua/src.rs`.
+//! The target of `src/script.rs`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The target of `crates/search/src.rs`.
+//! The target of `src/search.rs`.
 
 #![no_main]
 

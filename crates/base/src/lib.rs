@@ -12,7 +12,7 @@
 //! * Versions are totally ordered, and the [`clock`] of a node never gives out the same one twice.
 //! * The [`codec`] allocates no memory for bytes that have not arrived.
 //! * Only [`time`] reads the wall clock, so that a test can set it.
-//! * A release build cannot break rules on purpose ([`mutation`]).
+//! * A release build cannot break rules on purpose ([`mutation`]), unless it has the feature `mutations`.
 
 pub mod activity;
 pub mod binary;

@@ -5,7 +5,7 @@
 //! every *uncommitted* one, serves the newest of all, and remembers which were read. Coordinators' watermarks, a
 //! timeout and a memory bound commit records, so only a few are uncommitted at a time.
 //!
-//! The store has no network access and reads no clock. Each of the 16384 slots has its own lock. Only what changes several
+//! The store has no network access and reads no wall clock. Each of the 16384 slots has its own lock. Only what changes several
 //! keys in one step holds two of them (`edit.rs`), and a snapshot may begin under all of them. A typical write costs that lock, one lookup, one allocation, and a push to the slot's undo log
 //! (`undo.rs`, which states the invariants) and to the index of uncommitted writes. Reading a record that was read
 //! before writes nothing.

@@ -43,7 +43,7 @@ use ringkv_base::ring::{SLOT_COUNT, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_store::{GcPolicy, GcResult};
 
-/// In units of `request_timeout_ms`: a large value may take ten (see `peer/mod.rs`), and the reply to it one more.
+/// In units of `request_timeout_ms`: a large value may take ten (see `crates/peer/src/lib.rs`), and the reply to it one more.
 const IN_FLIGHT_TIMEOUTS: u64 = 12;
 /// A slot is scanned at most so many times per grace period.
 const CHECKS_PER_GRACE: u64 = 8;
