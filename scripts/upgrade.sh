@@ -80,7 +80,7 @@ full_name() {
 # build_earlier COMMIT: sets EARLIER to the binary of COMMIT, and builds it if it is missing. A lock keeps concurrent runs from building
 # at the same time.
 build_earlier() {
-    local commit dir=$ROOT/target/upgrade begin=$SECONDS
+    local commit dir=$ROOT/target/upgrade begin=$SECONDS package settings=()
     commit=$(full_name "$1")
     EARLIER=$dir/ringkv-$commit
     mkdir -p "$dir"
@@ -94,12 +94,16 @@ build_earlier() {
         # With the commit's own time on its files, cargo could take the build of another commit for up to date.
         # Its .cargo only tunes the allocator, which would then be built again, for it and for the tests.
         git -C "$ROOT" archive "$commit" | tar -x --touch --exclude=.cargo -C "$dir/source"
+        # These settings also keep its crates apart from those of this checkout, which may have the same names and versions.
+        while read -r package; do
+            settings+=("--config=profile.dev.package.$package."{debug,debug-assertions,overflow-checks,incremental}"=false")
+            settings+=("--config=profile.dev.package.$package.opt-level=0")
+        done < <(sed -n 's/^name = "\(ringkv.*\)"/\1/p' "$dir/source/Cargo.lock")
         # The profile and the build directory are those of the tests, so the dependencies that they have in common are built once.
         run_interruptible env -C "$dir/source" CARGO_BUILD_BUILD_DIR="$(target_directory)" \
             CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2 \
             cargo build --locked --bin ringkv --target-dir "$dir/build" --config 'profile.dev.lto="off"' \
-            --config=profile.dev.package.ringkv.{debug,debug-assertions,overflow-checks,incremental}=false \
-            --config=profile.dev.package.ringkv.opt-level=0 6>&- || die "$1 could not be built, see above"
+            "${settings[@]}" 6>&- || die "$1 could not be built, see above"
         cp "$dir/build/debug/ringkv" "$EARLIER.new"
         mv "$EARLIER.new" "$EARLIER"
         rm -rf "$dir/source"
