@@ -34,14 +34,24 @@ fn resolve(name: &Path) -> Result<String, String> {
     }
 }
 
+/// The profile in which to build the server. Cargo puts a test into `deps`, in the folder of its profile.
+fn profile() -> Result<String, String> {
+    let test = env::current_exe().map_err(|error| format!("cannot find this test's file: {error}; set RINGKV_BIN"))?;
+    let folder = test.ancestors().nth(2).and_then(|folder| folder.file_name()?.to_str());
+    let profile = match folder {
+        // A server without optimisation would be too slow for the tests.
+        Some("debug" | "quick") | None => "dev",
+        Some(profile) => profile,
+    };
+    Ok(profile.to_owned())
+}
+
 /// Runs Cargo, since a package cannot depend on the binary of another one.
 fn build() -> Result<String, String> {
     let mut cargo = Command::new(env!("CARGO"));
     // Beside a test, the dependencies have the features of `cargo test`, so nothing is compiled a second time.
     cargo.args(["build", "--locked", "--bin=ringkv", "--test=tail", "--message-format=json-render-diagnostics"]);
-    if !cfg!(debug_assertions) {
-        cargo.arg("--release");
-    }
+    cargo.arg("--profile").arg(profile()?);
     // Cargo has set these for this test. Some build scripts watch them, and would run again.
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
