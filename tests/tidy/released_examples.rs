@@ -1,7 +1,7 @@
 //! The examples in the doc comments of the releases 58a3128 and 6f0afff, as they stood there. The Markdown pages of these releases have no
 //! examples in Rust.
 //!
-//! Programs may have been written from them, so they do not change. If an item moves, its old path goes into `src/deprecated.rs`.
+//! Programs may have been written from them, so they do not change. If an item moves, its old path stays and is deprecated.
 
 #![allow(deprecated, reason = "the old paths are what is tested")]
 

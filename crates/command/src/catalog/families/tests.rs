@@ -24,7 +24,7 @@ const HANDLERS: &[&str] = &[
 const SERVING: &[&str] = &["data/string/serve.rs"];
 /// The names of modules and types by which a handler would reach the cluster or a connection.
 const CLUSTER: &[&str] =
-    &["coordinator", "replica", "peer", "node", "topology", "scope", "server", "Server", "Context"];
+    &["coordinator", "replica", "peer", "ringkv_peer", "node", "topology", "scope", "server", "Server", "Context"];
 
 /// Fails with the names of the commands for which `is_wrong` holds.
 fn assert_none(mistake: &str, is_wrong: impl Fn(&CommandSpec) -> bool) {
