@@ -156,7 +156,10 @@ fn read_frame(reader: &mut impl BufRead, bytes: &mut Vec<u8>) -> io::Result<Fram
             // RESP2's nil array has none.
             let count = frame.number().ok_or_else(|| malformed(&line))?.max(0);
             let count = if kind == b'%' { count * 2 } else { count };
-            frame.children = (0..count).map(|_| read_frame(reader, bytes)).collect::<io::Result<_>>()?;
+            // Scripts nest their replies deeply. Without optimisation, `collect` takes too much stack for each level.
+            for _ in 0..count {
+                frame.children.push(read_frame(reader, bytes)?);
+            }
         }
         _ => return Err(malformed(&line)),
     }
