@@ -33,6 +33,15 @@ impl<'a> CurrentValue<'a> {
     pub fn of(record: &'a StoredRecord) -> Option<Self> {
         Some(Self { value: record.value()?, expires_at: record.expires_at(), version: record.version() })
     }
+
+    /// The same for an update that only asks whether its keys exist. An empty value stands for one that is on the disk.
+    #[cold]
+    pub(crate) fn without_loading(record: &'a StoredRecord) -> Option<Self> {
+        if record.unloaded().is_none() {
+            return Self::of(record);
+        }
+        Some(Self { value: ValueRef::String(b""), expires_at: record.expires_at(), version: record.version() })
+    }
 }
 
 /// How an update changes a key.

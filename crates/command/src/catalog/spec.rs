@@ -181,10 +181,16 @@ impl CommandSpec {
         self.names_one_key() && self.flags.contains(Flags::WRITE) && !self.uses_unnamed_keys
     }
 
-    /// Whether its handler asks only whether its keys exist.
+    /// Whether its handler and its keyspace events ask only whether its keys exist.
     #[inline]
     pub(crate) fn ignores_values(&self) -> bool {
         matches!(self.id, CommandId::MSet | CommandId::Del | CommandId::Unlink | CommandId::Exists | CommandId::Touch)
+    }
+
+    /// Whether it ignores values and stores none, so that a transaction or a script needs no memory for them.
+    #[inline]
+    pub(crate) fn passes_over_values(&self) -> bool {
+        self.ignores_values() && !self.flags.contains(Flags::DENYOOM)
     }
 
     /// Whether its first argument is the only key that it names.

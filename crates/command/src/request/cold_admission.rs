@@ -16,11 +16,13 @@ pub(super) fn hold_back(context: &mut Context<'_>, spec: &'static CommandSpec) -
     if resume_at > 0 || spec.is_internal() {
         return None;
     }
-    let adds_data = spec.flags.contains(Flags::DENYOOM) || spec.group == Group::Scripting || spec.id == CommandId::Exec;
+    let is_program = spec.group == Group::Scripting || spec.id == CommandId::Exec;
+    let adds_data = spec.flags.contains(Flags::DENYOOM) || is_program;
     let values = || values_of(server, context.state, spec, request, slot, now);
     // The request that was meant may have been rejected for another reason before it came here.
     if context.batch.cold.take_refusal() && values().bytes() > 0 {
-        return Some(refuse(context, spec));
+        // A script or a transaction may not need all its values at once. It is refused later if it does.
+        return if is_program { None } else { Some(refuse(context, spec)) };
     }
     (!context.batch.cold.admits(server, adds_data, values)).then_some(Flow::Barrier)
 }
@@ -37,9 +39,6 @@ pub(super) fn admits_peer(context: &mut Context<'_>, request: &PeerRequest<'_>) 
 
 #[cold]
 fn refuse(context: &mut Context<'_>, spec: &'static CommandSpec) -> Flow {
-    if context.state.transaction.take().is_some() {
-        context.state.unwatch();
-    }
     context.server.metrics.add_rejection(Some(spec.id), NO_ROOM.as_bytes());
     context.batch.timer.pressure.note_error(Some(spec), "OOM");
     reply::error(&mut context.batch.out, NO_ROOM);

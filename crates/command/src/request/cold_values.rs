@@ -149,7 +149,9 @@ pub(super) fn values_of(
     match &state.transaction {
         Some(transaction) if spec.id == CommandId::Exec => {
             for words in transaction.commands() {
-                if let Ok(spec) = table::resolve(words.iter().copied()) {
+                if let Ok(spec) = table::resolve(words.iter().copied())
+                    && !spec.passes_over_values()
+                {
                     add_named(spec, &words);
                 }
             }
@@ -159,13 +161,13 @@ pub(super) fn values_of(
     values
 }
 
-/// Whether a command looks at the values of its keys. Keyspace events are made by comparing with them.
+/// Whether a command looks at the values of its keys. With keyspace events, a SET is an update, which is given its value.
 #[inline]
 fn needs_values(server: &Server, spec: &CommandSpec, request: &Request<'_>, now: UnixMs) -> bool {
     use CommandId as Id;
     match spec.id {
         Id::Get => true,
-        Id::Exists | Id::Touch => false,
+        _ if spec.ignores_values() => false,
         Id::Set
             if request.len() > 3
                 && parse_set_options(request.args().skip(3), now)
@@ -173,9 +175,7 @@ fn needs_values(server: &Server, spec: &CommandSpec, request: &Request<'_>, now:
         {
             true
         }
-        Id::Set | Id::SetEx | Id::PSetEx | Id::MSet | Id::Del | Id::Unlink => {
-            server.node.subscriptions.events.active().is_some()
-        }
+        Id::Set | Id::SetEx | Id::PSetEx => server.node.subscriptions.events.active().is_some(),
         _ if let Some(parse) = spec.read => {
             parse(&request.args().collect::<SmallVec<[&[u8]; 8]>>(), now).is_ok_and(|query| !query.is_brief())
         }

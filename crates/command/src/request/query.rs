@@ -35,7 +35,7 @@ impl Context<'_> {
         }
         if spec.uses_unnamed_keys && server.replica.topology.is_single_node() {
             // Only an update sees all keys as they are at one moment.
-            let query = UpdateRef { slot, keys: &keys, args, action: None, protocol };
+            let query = UpdateRef { slot, keys: &keys, args, action: None, protocol, ignores_values: false };
             let local = server.updates.update_local(&query, self.now, &mut self.batch.out);
             return if self.has_ended(local) {
                 Flow::Next

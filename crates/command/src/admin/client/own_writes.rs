@@ -125,7 +125,7 @@ impl OwnWrites {
         let report = if is_array { REPORT_OF_TRANSACTION } else { REPORT };
         transaction.push_command(report.iter().copied().map(Bytes::from_static));
         update.action = Action::Transaction(Arc::new(transaction));
-        update.traits -= Traits::IN_PLACE | Traits::IGNORES_VALUES;
+        update.traits -= Traits::IN_PLACE;
         Some(Report { wanted, is_array, keys })
     }
 

@@ -84,7 +84,8 @@ impl Context<'_> {
         let local = match route {
             Route::NextBatch => return Ok(Flow::Barrier),
             Route::Now => {
-                let update = UpdateRef { slot, keys: &keys(), args: &args, action: None, protocol };
+                let ignores_values = spec.ignores_values();
+                let update = UpdateRef { slot, keys: &keys(), args: &args, action: None, protocol, ignores_values };
                 server.updates.update_local(&update, self.now, &mut self.batch.out)
             }
             Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
@@ -115,7 +116,8 @@ impl Context<'_> {
             return false;
         }
         let in_place_bytes = if spec.in_place { in_place_bytes_max(self.request.frame_len()) } else { 0 };
-        let update = UpdateRef { slot, keys: &args[1..2], args, action: None, protocol: self.state.protocol };
+        let protocol = self.state.protocol;
+        let update = UpdateRef { slot, keys: &args[1..2], args, action: None, protocol, ignores_values: false };
         self.server.updates.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
     }
 

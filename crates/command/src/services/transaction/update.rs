@@ -29,11 +29,13 @@ const FEW_KEYS: usize = 8;
 pub(crate) fn describe(transaction: &Transaction) -> (Keys, Traits) {
     let mut traits = Traits::empty();
     let mut named = DistinctKeys::default();
+    let mut ignores_values = !transaction.steps.is_empty();
     transaction.watched.iter().for_each(|watched| named.add((&watched.key).into()));
     for step in transaction.steps() {
         match step {
             StepRef::Script(call) => {
                 traits |= Traits::OPEN | Traits::PUSH;
+                ignores_values = false;
                 call.keys().iter().for_each(|key| named.add(key.into()));
             }
             StepRef::Command(words) => {
@@ -41,6 +43,7 @@ pub(crate) fn describe(transaction: &Transaction) -> (Keys, Traits) {
                 if let Ok(spec) = table::resolve(words.iter().map(|word| word.bytes))
                     && !is_message(spec.id)
                 {
+                    ignores_values = ignores_values && (spec.passes_over_values() || spec.id == CommandId::RTrack);
                     if spec.pushes() {
                         traits |= Traits::PUSH;
                     }
@@ -49,6 +52,7 @@ pub(crate) fn describe(transaction: &Transaction) -> (Keys, Traits) {
             }
         }
     }
+    traits.set(Traits::IGNORES_VALUES, ignores_values);
     (named.keys, traits)
 }
 

@@ -4,6 +4,8 @@
 //! that is slow, or does not get such a lock, runs without any lock on shared records; then its slots are locked, and it
 //! takes effect if no version has changed.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use ringkv_base::record::Record;
 use ringkv_base::ring::Slot;
@@ -116,12 +118,22 @@ impl UpdateEngine {
     ) -> LocalResult {
         let (listings, reply_at, mut more_keys) = (&KeyListings::default(), out.len(), Vec::<Bytes>::new());
         let mut more_slots = Vec::new();
+        let mut given = update.keys;
+        let keys_in_memory;
+        if self.replica.store.cold().has_any() && self.has_many_cold_values(update, now) {
+            if !may_block {
+                return LocalResult::NotHere;
+            }
+            more_slots.extend(update.keys.iter().map(|key| Slot::of_key(key)));
+            keys_in_memory = self.keys_to_give(update, now);
+            given = &keys_in_memory;
+        }
         let deadline = may_block.then(|| Instant::now() + 2 * self.replica.config.request_timeout());
         let mut run = usize::from(may_block || update.keys.is_empty());
         while deadline.map_or(run < QUICK_RUNS_MAX, |deadline| run <= RUNS_PER_LOCKED_RUN || Instant::now() < deadline)
         {
-            let keys = with_more_keys(update.keys, &more_keys);
-            let first = update.keys.first().map(|_| update.slot);
+            let keys = with_more_keys(given, &more_keys);
+            let first = given.first().map(|_| update.slot);
             let others = keys.iter().skip(first.iter().len()).map(|key| Slot::of_key(key));
             let mut slots = ascending_slots(first.into_iter().chain(others));
             if !more_slots.is_empty() {
@@ -158,8 +170,8 @@ impl UpdateEngine {
             if dropped.is_too_slow() || !self.replica.topology.is_unreplicated() {
                 return LocalResult::NotHere;
             }
-            if update.action.is_some_and(Action::has_script) {
-                // The values that a run is given are all read at once. A script finds these again, one after the other.
+            if update.action.is_some_and(Action::is_program) {
+                // The values that a run is given are all read at once. It finds these again, one after the other.
                 let unloaded = dropped.more_keys.extract_if(.., |key| store.is_unloaded(key, now));
                 more_slots.extend(unloaded.map(|key| Slot::of_key(&key)));
             }
@@ -177,6 +189,22 @@ impl UpdateEngine {
         LocalResult::Failed(Box::new(failed(&error, Reason::Contended)))
     }
 
+    /// Whether it is a transaction or a script whose cold values are too many to be read before it runs.
+    #[inline(never)]
+    fn has_many_cold_values(&self, update: &UpdateRef<'_>, now: UnixMs) -> bool {
+        update.action.is_some_and(Action::is_program)
+            && !update.ignores_values
+            && Unloaded::of(&self.replica.store, &mut update.keys.iter().copied(), now).are_many()
+    }
+
+    /// The keys that such an update is given. It finds the others as a script finds the keys that it computes.
+    #[cold]
+    fn keys_to_give<'k>(&self, update: &UpdateRef<'k>, now: UnixMs) -> Vec<&'k [u8]> {
+        let watched: BTreeSet<&[u8]> = update.action.into_iter().flat_map(Action::watched).map(|it| &*it.key).collect();
+        let is_given = |key: &&[u8]| watched.contains(key) || !self.replica.store.is_unloaded(key, now);
+        update.keys.iter().copied().filter(is_given).collect()
+    }
+
     /// Runs an update under the locks of its slots.
     #[inline]
     fn run_locked(
@@ -190,7 +218,7 @@ impl UpdateEngine {
         let mut further = FurtherSlots::new(&self.replica.store, slots, now);
         let result = {
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
-                update.keys.iter().map(|key| editor.look_up(key).live().and_then(CurrentValue::of)).collect();
+                update.keys.iter().map(|key| update.value_of(editor.look_up(key).live()?)).collect();
             self.run_on(update, &current, RunScope { locks: Some(&further.reader(editor)), ..scope }, now, out)
         };
         // Once a change of the cluster has begun, a round may have read the keys.

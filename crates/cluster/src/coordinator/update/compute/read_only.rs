@@ -13,6 +13,7 @@ use ringkv_store::{StoredRecord, detached_record};
 
 use crate::coordinator::update::{Action, ScriptMode, Update, UpdateEngine};
 use crate::coordinator::{Operation, OperationKind, Outcome, StrictReads};
+use crate::node::Unloaded;
 
 /// So many keys that are read count as one that is proposed.
 const READS_PER_OPEN_KEY: usize = 8;
@@ -33,6 +34,10 @@ impl UpdateEngine {
         Box::pin(async move {
             let Self { coordinator, replica, .. } = &**self;
             let now = replica.wall.now();
+            // Its proposer reads them one after the other.
+            if Unloaded::of(&replica.store, &mut update.keys.iter().map(|key| &key[..]), now).are_many() {
+                return None;
+            }
             let mut update = update.clone();
             let mut records: Vec<_> =
                 update.keys.iter().map(|key| replica.likely_record(Slot::of_key(key), key, now)).collect();

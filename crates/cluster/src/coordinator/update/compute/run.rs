@@ -123,7 +123,7 @@ impl UpdateEngine {
     ) -> (RunResult, Vec<Option<Version>>) {
         let records: Vec<_> =
             update.keys.iter().map(|key| scope.replica.store.peek(Slot::of_key(key), key, now)).collect();
-        let current: Vec<_> = records.iter().map(|record| CurrentValue::of(record.as_ref()?)).collect();
+        let current: Vec<_> = records.iter().map(|record| update.value_of(record.as_ref()?)).collect();
         let versions = records.iter().map(|record| record.as_ref().map(StoredRecord::version)).collect();
         (self.run_on(update, &current, scope, now, out), versions)
     }

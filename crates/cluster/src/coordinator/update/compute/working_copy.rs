@@ -11,15 +11,8 @@ use triomphe::Arc;
 use super::content::{KeyContent, SharedContent};
 use super::executor::RunScope;
 use super::run::RunResult;
-use crate::coordinator::update::{Action, Traits, Update, UpdateEngine};
+use crate::coordinator::update::{Traits, Update, UpdateEngine};
 use crate::handler::{Change, CurrentValue, UpdateContext};
-
-/// Whether an update looks at the values of its keys. Keyspace events are made by comparing with them.
-#[cold]
-pub(in crate::coordinator::update) fn needs_values(engine: &UpdateEngine, update: &Update) -> bool {
-    let has_events = engine.coordinator.node.subscriptions.events.active().is_some();
-    update.action != Action::Settle && (has_events || !update.traits.contains(Traits::IGNORES_VALUES))
-}
 
 /// A key's value after the updates so far.
 pub(in crate::coordinator::update) struct WorkingCopy {
@@ -49,9 +42,9 @@ impl WorkingCopy {
 
     /// The same for this update. If it ignores values, an empty one stands for one that is on disk.
     #[inline]
-    pub(super) fn current_for(&self, engine: &UpdateEngine, update: &Update, now: UnixMs) -> Option<CurrentValue<'_>> {
+    pub(super) fn current_for(&self, update: &Update, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.content {
-            SharedContent::Record(record) if record.unloaded().is_some() && !needs_values(engine, update) => {
+            SharedContent::Record(record) if record.unloaded().is_some() && update.ignores_values() => {
                 let (value, expires_at) = (ValueRef::String(b""), record.expires_at());
                 record.is_live(now).then_some(CurrentValue { value, expires_at, version: self.shown_version() })
             }
@@ -128,7 +121,7 @@ impl WorkingCopy {
                 engine.executor.run(None, &mut context, None);
                 return context.into();
             }
-            engine.run_on(borrowed, &[self.current_for(engine, update, now)], scope, now, out)
+            engine.run_on(borrowed, &[self.current_for(update, now)], scope, now, out)
         })
     }
 }

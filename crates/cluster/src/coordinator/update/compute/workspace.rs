@@ -431,7 +431,7 @@ impl Workspace {
         }
         let names: SmallVec<[&[u8]; 4]> = positions.iter().map(|&key| &*self.keys[key].name).collect();
         let current: SmallVec<[_; 4]> =
-            positions.iter().map(|&key| self.keys[key].copy.current_for(engine, update, self.now)).collect();
+            positions.iter().map(|&key| self.keys[key].copy.current_for(update, self.now)).collect();
         update.with_keys(&names, |update| engine.run_on(update, &current, scope, self.now, out))
     }
 

@@ -4,7 +4,6 @@ use ringkv_base::ring::Slot;
 use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::phases::Phase;
 
-use crate::coordinator::update::compute::working_copy::needs_values;
 use crate::coordinator::update::request::result::{refused_with, too_much_at_once};
 use crate::coordinator::update::{Action, UpdateEngine};
 use crate::node::{Loaded, Unloaded};
@@ -25,13 +24,11 @@ impl ColdGroups {
         let (mut loads, now) = (Vec::<Self>::new(), engine.replica.wall.now());
         for mut group in std::mem::replace(groups, Vec::with_capacity(groups.len())) {
             let mut values = Unloaded::default();
-            // A slow script has a thread of its own, on which it reads only the values that it looks at.
-            let updates = group
-                .updates
-                .iter()
-                .filter(|update| update.company != Company::Slow || !update.command.action.has_script());
+            // A slow script or transaction has a thread of its own, on which it reads only the values that it looks at.
+            let updates =
+                group.updates.iter().filter(|update| update.company != Company::Slow || !update.command.is_program());
             let members = updates.flat_map(|update| update.command.members());
-            for key in members.filter(|update| needs_values(engine, update)).flat_map(|update| &update.keys) {
+            for key in members.filter(|update| !update.ignores_values()).flat_map(|update| &update.keys) {
                 values.add(&engine.replica.store, Slot::of_key(key), key, now);
             }
             if values.try_load(&engine.coordinator.node.memory) {
@@ -50,7 +47,8 @@ impl ColdGroups {
         loads
     }
 
-    /// Returns the groups once their values are loaded. `None` if they were refused, because these do not fit into memory.
+    /// Returns the groups once their values are loaded. `None` if these do not fit into memory at once: the updates
+    /// are then queued again or refused.
     pub(in crate::coordinator::update) async fn load(
         self,
         engine: &UpdateEngine,
@@ -63,6 +61,9 @@ impl ColdGroups {
             // Each member may fit alone.
             if group.updates.len() > 1 {
                 group.updates.iter_mut().for_each(|update| update.company = Company::Alone);
+                engine.queues.put_back(group.updates.drain(..));
+            } else if group.updates[0].command.is_program() {
+                group.updates[0].company = Company::Slow;
                 engine.queues.put_back(group.updates.drain(..));
             } else if let Some(update) = group.updates.pop() {
                 let is_series = matches!(update.command.action, Action::Series(_));

@@ -16,9 +16,10 @@ use ringkv_base::ledger::Doubt;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::script_digest::ScriptDigest;
 use ringkv_base::version::Version;
-use ringkv_store::ascending_slots;
+use ringkv_store::{StoredRecord, ascending_slots};
 use smallvec::{SmallVec, smallvec};
 
+use crate::handler::CurrentValue;
 use watched::WatchedKey;
 use word_list::{WordList, Words};
 
@@ -228,6 +229,12 @@ impl Action {
         }
     }
 
+    /// Whether it is a script or a transaction.
+    #[inline]
+    pub(super) fn is_program(&self) -> bool {
+        matches!(self, Self::Script(_) | Self::Transaction(_))
+    }
+
     /// The keys that it watches, if it is a transaction.
     #[inline]
     pub(super) fn watched(&self) -> &[WatchedKey] {
@@ -384,7 +391,12 @@ impl Update {
 
     /// Whether it is a script or a transaction.
     pub(super) fn is_program(&self) -> bool {
-        matches!(self.action, Action::Script(_) | Action::Transaction(_))
+        self.action.is_program()
+    }
+
+    /// Whether it leaves cold values on the disk, since it depends only on which of its keys exist.
+    pub(super) fn ignores_values(&self) -> bool {
+        self.traits.contains(Traits::IGNORES_VALUES) || matches!(self.action, Action::Settle)
     }
 
     /// Whether it names one key, if perhaps several times.
@@ -410,7 +422,8 @@ impl Update {
     #[inline]
     pub(super) fn with_keys<T>(&self, keys: &[&[u8]], act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
         let (slot, action, protocol) = (self.slot, Some(&self.action), self.protocol);
-        with_slices(self.words(), |args| act(&UpdateRef { slot, keys, args, action, protocol }))
+        let ignores_values = self.traits.contains(Traits::IGNORES_VALUES);
+        with_slices(self.words(), |args| act(&UpdateRef { slot, keys, args, action, protocol, ignores_values }))
     }
 }
 
@@ -447,4 +460,14 @@ pub struct UpdateRef<'a> {
     pub action: Option<&'a Action>,
     /// The version of RESP for the reply.
     pub protocol: Protocol,
+    /// Whether it has [`Traits::IGNORES_VALUES`].
+    pub ignores_values: bool,
+}
+
+impl UpdateRef<'_> {
+    /// What it is given of a key's live record.
+    #[inline]
+    pub(super) fn value_of<'r>(&self, record: &'r StoredRecord) -> Option<CurrentValue<'r>> {
+        if self.ignores_values { CurrentValue::without_loading(record) } else { CurrentValue::of(record) }
+    }
 }

@@ -34,13 +34,13 @@ pub(super) struct ColdValues {
 }
 
 impl TransactionContext<'_> {
-    /// `None` if the node has no cold values. Keyspace events are made by comparing with the old value.
+    /// `None` if the node has no cold values.
     #[inline]
     pub(super) fn access_of(&self, spec: &CommandSpec) -> Option<Access> {
-        self.has_cold_values.then(|| match spec.ignores_values() && !spec.flags.contains(Flags::DENYOOM) {
-            true if self.events.is_none() => Access::Skip,
-            false if !spec.flags.contains(Flags::READONLY) => Access::Keep,
-            _ => Access::Read,
+        self.has_cold_values.then(|| match spec.flags.contains(Flags::READONLY) {
+            _ if spec.passes_over_values() => Access::Skip,
+            true => Access::Read,
+            false => Access::Keep,
         })
     }
 
