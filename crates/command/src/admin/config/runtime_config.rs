@@ -3,7 +3,7 @@
 //! They begin with the configured values. Each is loaded where it is needed, for example when a client connects, and
 //! none on the path of a GET or SET.
 
-mod open_files;
+pub(super) mod open_files;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,12 +47,6 @@ impl RuntimeConfig {
     #[must_use]
     pub fn max_clients(&self) -> usize {
         self.settings.lock().max_clients
-    }
-
-    /// Lets no more than `count` clients connect from now on.
-    fn set_max_clients(&self, count: usize) {
-        let _only_change = self.begin_change();
-        self.settings.lock().max_clients = count;
     }
 
     /// The maximum size of a value from a client that connects now.

@@ -16,6 +16,7 @@ use ringkv_cluster::node::{Memory, Node};
 use crate::server::Server;
 
 use super::live_settings;
+use super::runtime_config::open_files;
 
 pub(in crate::admin) const NO_DIRECTORY: &str =
     "this node keeps its data in memory alone: restart it with a directory (dir, --dir)";
@@ -60,12 +61,13 @@ impl<'a> SettingsChange<'a> {
             return if setting.show(&next) == setting.show(&self.new) { Ok(()) } else { Err(obstacle.to_owned()) };
         }
         if setting.effect == Effect::OpenFiles {
-            let granted = self.reserve_files(next.server.max_clients);
+            let granted = open_files::raise_limit(&next.server, self.peers());
             if granted < next.server.max_clients {
                 return Err(format!("{TOO_MANY_CLIENTS}, try with {granted}"));
             }
         }
         self.check_cold_values(&next.server)?;
+        self.reserve_files(&mut next.server)?;
         self.new = next;
         self.effects.push(setting.effect);
         Ok(())
@@ -79,14 +81,11 @@ impl<'a> SettingsChange<'a> {
         }
         let mut next = self.new.clone();
         setting.copy(&LoadedConfig { cluster: replica.config.first().clone(), server: settings.clone() }, &mut next);
-        if let Err(reason) = self.check_cold_values(&next.server) {
+        if let Err(reason) = self.check_cold_values(&next.server).and_then(|()| self.reserve_files(&mut next.server)) {
             log::error!(reason, "{} keeps its value at this node", setting.key);
             return;
         }
         self.new = next;
-        if setting.effect == Effect::OpenFiles {
-            self.new.server.max_clients = self.reserve_files(settings.max_clients);
-        }
         self.effects.push(setting.effect);
     }
 
@@ -173,10 +172,15 @@ impl<'a> SettingsChange<'a> {
         None
     }
 
-    /// For how many of these `clients` the system grants the open files.
-    fn reserve_files(&self, clients: usize) -> usize {
-        let peers = self.server.replica.topology.members().len() - 1;
-        self.server.runtime_config.raise_file_limit(clients, peers).min(clients)
+    /// Gets the open files for the `next` settings as a start does, if they need more than the present ones.
+    fn reserve_files(&self, next: &mut ServerConfig) -> Result<(), String> {
+        let needed =
+            |settings: &ServerConfig| settings.max_clients + open_files::reserved_files(settings, self.peers());
+        if needed(next) > needed(&self.new.server) { open_files::reserve(next, self.peers()) } else { Ok(()) }
+    }
+
+    fn peers(&self) -> usize {
+        self.server.replica.topology.members().len() - 1
     }
 
     /// The settings of TLS, if any of them changes. They are applied together, since a certificate needs its key.

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use ringkv_base::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, SENTINEL_CONNECTIONS_MAX};
+use ringkv_base::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, SENTINEL_CONNECTIONS_MAX, ServerConfig};
 use ringkv_base::log;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -29,27 +29,10 @@ impl RuntimeConfig {
     /// # Errors
     /// If there is no room for a single client.
     pub fn reserve_open_files(&self, peers: usize) -> io::Result<()> {
-        let wanted = self.max_clients();
-        let granted = self.raise_file_limit(wanted, peers);
-        let (limit, needed) = (soft_limit(), wanted + self.reserved_files(peers));
-        if granted == 0 {
-            let least = 1 + self.reserved_files(peers);
-            return Err(io::Error::other(format!(
-                "the limit of open files is {limit}, and this node needs {least} at least, {needed} for {wanted} clients: raise it \
-                 with `ulimit -n`, or LimitNOFILE= under systemd"
-            )));
-        }
-        if granted < wanted {
-            self.set_max_clients(granted);
-            log::warn!(
-                open_files = limit,
-                needed,
-                configured = wanted,
-                max_clients = granted,
-                "fewer clients than configured may connect: the limit of open files is too low; raise it with `ulimit -n`, or \
-                 LimitNOFILE= under systemd, or configure fewer"
-            );
-        }
+        let _only_change = self.begin_change();
+        let mut settings = self.settings();
+        reserve(&mut settings, peers).map_err(io::Error::other)?;
+        self.replace(settings);
         Ok(())
     }
 
@@ -65,37 +48,59 @@ impl RuntimeConfig {
     pub fn sentinel_connections_max() -> usize {
         files_for_other_port(SENTINEL_CONNECTIONS_MAX)
     }
+}
 
-    /// Raises the soft limit for `clients` clients and `peers` other nodes. Returns how many clients can connect.
-    pub(crate) fn raise_file_limit(&self, clients: usize, peers: usize) -> usize {
-        let (limit, reserved) = (getrlimit(Resource::Nofile), self.reserved_files(peers));
-        let wanted = (clients + reserved) as u64;
-        if limit.current.is_some_and(|soft| soft < wanted) {
-            let soft = limit.maximum.map_or(wanted, |hard| hard.min(wanted));
-            // Some systems grant less than their hard limit says, so the result is read below.
-            let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(soft), ..limit });
-        }
-        soft_limit().saturating_sub(reserved).min(clients)
+/// Gets the open files that a node with these settings needs, at its start or when they change. If the system does not grant as
+/// many, lowers `max_clients`. Fails if there is no room for a single client.
+pub(in crate::admin::config) fn reserve(settings: &mut ServerConfig, peers: usize) -> Result<(), String> {
+    let wanted = settings.max_clients;
+    let granted = raise_limit(settings, peers);
+    let limit = soft_limit();
+    let reserved = reserved_files(settings, peers);
+    let needed = wanted + reserved;
+    if granted == 0 {
+        let least = 1 + reserved;
+        return Err(format!(
+            "the limit of open files is {limit}, and this node needs {least} at least, {needed} for {wanted} clients: raise it \
+             with `ulimit -n`, or LimitNOFILE= under systemd"
+        ));
     }
+    if granted < wanted {
+        settings.max_clients = granted;
+        log::warn!(
+            open_files = limit,
+            needed,
+            configured = wanted,
+            max_clients = granted,
+            "fewer clients than configured may connect: the limit of open files is too low; raise it with `ulimit -n`, or \
+             LimitNOFILE= under systemd, or configure fewer"
+        );
+    }
+    Ok(())
+}
 
-    /// Files that are not available to clients, with `peers` other nodes.
-    fn reserved_files(&self, peers: usize) -> usize {
-        let settings = self.settings();
-        // A session of the HTTP port takes two files.
-        let http = if settings.http.is_some() {
-            files_for_other_port(HTTP_CONNECTIONS_MAX + 2 * HTTP_SESSIONS_MAX)
-        } else {
-            0
-        };
-        let sentinel = if settings.sentinel_port.is_some() { Self::sentinel_connections_max() } else { 0 };
-        let cold = if settings.cold_bytes_max > 0 { COLD_FILES } else { 0 };
-        OWN_FILES
-            + cold
-            + http
-            + sentinel
-            + FILES_PER_PEER * peers
-            + FILES_PER_THREAD * settings.worker_threads.saturating_sub(1)
+/// Raises the soft limit for a node with these settings and `peers` other nodes. Returns how many clients can connect.
+pub(in crate::admin::config) fn raise_limit(settings: &ServerConfig, peers: usize) -> usize {
+    let limit = getrlimit(Resource::Nofile);
+    let reserved = reserved_files(settings, peers);
+    let wanted = (settings.max_clients + reserved) as u64;
+    if limit.current.is_some_and(|soft| soft < wanted) {
+        let soft = limit.maximum.map_or(wanted, |hard| hard.min(wanted));
+        // Some systems grant less than their hard limit says, so the result is read below.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(soft), ..limit });
     }
+    soft_limit().saturating_sub(reserved).min(settings.max_clients)
+}
+
+/// Files that are not available to clients, with `peers` other nodes.
+pub(in crate::admin::config) fn reserved_files(settings: &ServerConfig, peers: usize) -> usize {
+    // A session of the HTTP port takes two files.
+    let http =
+        if settings.http.is_some() { files_for_other_port(HTTP_CONNECTIONS_MAX + 2 * HTTP_SESSIONS_MAX) } else { 0 };
+    let sentinel = if settings.sentinel_port.is_some() { RuntimeConfig::sentinel_connections_max() } else { 0 };
+    let cold = if settings.cold_bytes_max > 0 { COLD_FILES } else { 0 };
+    let threads = FILES_PER_THREAD * settings.worker_threads.saturating_sub(1);
+    OWN_FILES + cold + http + sentinel + FILES_PER_PEER * peers + threads
 }
 
 /// Files for the HTTP or the Sentinel port. A low hard limit is left to the Redis port for the most part.
@@ -111,26 +116,24 @@ fn soft_limit() -> usize {
 
 #[cfg(test)]
 mod tests {
-    use ringkv_base::config::ServerConfig;
-
     use super::*;
 
-    fn config(worker_threads: usize) -> RuntimeConfig {
-        RuntimeConfig::new(&ServerConfig { worker_threads, ..ServerConfig::default() })
+    fn config(worker_threads: usize) -> ServerConfig {
+        ServerConfig { worker_threads, max_clients: 1, ..ServerConfig::default() }
     }
 
     #[test]
     fn a_node_keeps_files_for_itself_for_every_peer_and_for_every_thread() {
         // redis-server 7.0.15 keeps 32 for itself.
         for (threads, peers, reserved) in [(1, 0, 32), (1, 2, 38), (2, 2, 43), (8, 0, 67)] {
-            assert_eq!(config(threads).reserved_files(peers), reserved, "{threads} threads, {peers} peers");
+            assert_eq!(reserved_files(&config(threads), peers), reserved, "{threads} threads, {peers} peers");
         }
     }
 
     #[test]
     fn what_the_system_grants_already_is_not_asked_for_again() {
         let before = soft_limit();
-        assert_eq!(config(1).raise_file_limit(1, 0), 1);
+        assert_eq!(raise_limit(&config(1), 0), 1);
         assert_eq!(soft_limit(), before);
     }
 }
