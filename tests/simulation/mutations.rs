@@ -61,6 +61,13 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::MoveOverwritesNewer
         | Mutation::StubBeforeSync
         | Mutation::ChecksumIsIgnored => &["disks"],
+        // The search over all features has no themes.
+        Mutation::FullDiskEvictsColdKeys
+        | Mutation::SnapshotKeepsLoadedValue
+        | Mutation::AllKeysCanMoveToDisk
+        | Mutation::SweepForgetsReads
+        | Mutation::StartIgnoresLock
+        | Mutation::RestoreDropsRules => &[],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],

@@ -451,6 +451,18 @@ mutations! {
     StubBeforeSync,
     /// A value is believed as the disk returns it.
     ChecksumIsIgnored,
+    /// A node whose disk takes no more values evicts its cold keys like any others, although they free almost no memory.
+    FullDiskEvictsColdKeys,
+    /// A snapshot for a backup keeps a replaced cold value in memory if that was loaded.
+    SnapshotKeepsLoadedValue,
+    /// A change of the members or the rules takes it that all keys can move to the disk.
+    AllKeysCanMoveToDisk,
+    /// The sweep of cold values clears the mark of a read by which LRU keeps a key.
+    SweepForgetsReads,
+    /// A node that starts serves clients before it knows whether a restore has locked the cluster, and its peers answer it.
+    StartIgnoresLock,
+    /// A restore leaves out the rules for hash tags.
+    RestoreDropsRules,
     /// An index follows only its own node's store.
     PeersAreNotAsked,
     /// A changed key is indexed as the own store has it, without a strict read.

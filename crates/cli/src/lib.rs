@@ -58,7 +58,7 @@ use output::{FAILURE, Failure, USAGE_ERROR, print, warn, write_final};
 pub(crate) use arguments::{CheckArguments, Cli, Command, ServeArguments};
 pub(crate) use join::JoinedNode;
 pub use serve::ServeOptions;
-pub use transfer::chain;
+pub use transfer::{chain, command_to_restore_rules};
 
 /// The file that `check` and `ring` read where none is named.
 const DEFAULT_FILE: &str = "cluster.toml";

@@ -34,9 +34,9 @@ use super::Failure;
 use super::output::failure;
 
 pub(crate) use arguments::{ExportArguments, ImportArguments};
-pub use backup::chain;
 pub(crate) use backup::{BackupArguments, RestoreArguments};
 pub(super) use backup::{backup, restore};
+pub use backup::{chain, command_to_restore_rules};
 pub(super) use export::export;
 pub(super) use import::import;
 

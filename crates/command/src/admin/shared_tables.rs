@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_cluster::coordinator::ConsistentHashingKvStore;
 use ringkv_peer::LinkState;
 use tokio::time::sleep;
@@ -19,6 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) async fn load<T>(server: &Server, ask_for_settings: impl Future<Output = T>) {
     while !has_tried_links(&server.coordinator) {
         sleep(POLL_INTERVAL).await;
+    }
+    if is_on(Mutation::StartIgnoresLock) {
+        server.users().finish_loading();
     }
     tokio::join!(ask_for_settings, ask_for_classes(server));
     server.users().finish_loading();

@@ -5,6 +5,7 @@
 //! `lock_keeper.rs` has what each node does before it confirms a step.
 
 use ringkv_base::codec::reply;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::timeouts::RESTORE_LEASE;
 use ringkv_cluster::node::LogReports;
@@ -84,7 +85,7 @@ fn check_peer(context: &Context<'_>, spec: &CommandSpec) -> Result<(), CommandEr
     let uses_data = spec.flags.intersects(Flags::WRITE | Flags::READONLY) && spec.id != CommandId::RRevert
         || matches!(spec.id, CommandId::RCas | CommandId::RSteps);
     let is_uninformed = |peer| !runtime_config.restore_lock.admits(peer, replica.last_incarnation_of(peer));
-    if uses_data && context.state.peer.is_some_and(is_uninformed) {
+    if uses_data && context.state.peer.is_some_and(is_uninformed) && !is_on(Mutation::StartIgnoresLock) {
         Err(CommandError::text(UNINFORMED))
     } else {
         Ok(())

@@ -31,6 +31,7 @@ use store::Store;
 
 pub(crate) use arguments::{BackupArguments, RestoreArguments};
 pub use continuous::chain;
+pub use restore::command_to_restore_rules;
 pub(crate) use restore::restore;
 pub(super) use store::is_note;
 

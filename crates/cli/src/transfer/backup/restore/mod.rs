@@ -15,6 +15,8 @@ mod rules;
 mod settings;
 mod standby;
 
+pub use rules::command_to_restore_rules;
+
 use std::path::Path;
 
 use ringkv_base::time::UnixMs;

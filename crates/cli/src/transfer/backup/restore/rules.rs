@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringkv_base::hash_tags::{HashTags, RuleChange};
+use ringkv_base::mutation::{Mutation, is_on};
 
 use super::members::wait_for_members;
 use crate::transfer::backup::setup::rules_of;
@@ -40,7 +41,7 @@ impl Plan {
         }
         for (&tag, prefixes) in wanted.iter().filter(|(tag, prefixes)| had.get(*tag) != Some(prefixes)) {
             let rule = format!("{tag}={prefixes}");
-            if own.contains(tag) {
+            if own.contains(tag) || is_on(Mutation::RestoreDropsRules) {
                 plan.left_out.push(format!("the rule {rule}: this cluster has its own"));
             } else {
                 plan.push(RuleChange::add(&rule), Some(format!("the rule {rule}")));
@@ -60,8 +61,8 @@ impl Plan {
         }
     }
 
-    /// Sends CLUSTER TAGS with further `options`. Returns the reason if the cluster refuses.
-    fn request(&self, cluster: &mut Client, options: &[&str]) -> Result<Option<String>, Failure> {
+    /// The words of the CLUSTER TAGS that makes its changes.
+    fn command(&self) -> Vec<String> {
         let mut words = vec!["CLUSTER".to_owned(), "TAGS".to_owned()];
         for change in &self.changes {
             match change {
@@ -73,10 +74,24 @@ impl Plan {
                 RuleChange::Add(tag, _) => words.extend(["ADD".to_owned(), format!("{tag}=")]),
             }
         }
-        let words = words.iter().map(String::as_str).chain(PAUSE_MAX).chain(options.iter().copied());
+        words.extend(PAUSE_MAX.map(str::to_owned));
+        words
+    }
+
+    /// Sends that command with further `options`. Returns the reason if the cluster refuses.
+    fn request(&self, cluster: &mut Client, options: &[&str]) -> Result<Option<String>, Failure> {
+        let words = self.command();
+        let words = words.iter().map(String::as_str).chain(options.iter().copied());
         let reply = cluster.call(0, &words.map(str::as_bytes).collect::<Vec<_>>())?;
         Ok(reply.error().map(str::to_owned))
     }
+}
+
+/// The command by which a first restore gives a cluster the rules of a `backup`; `None` if it needs none. The simulation sends it.
+#[must_use]
+pub fn command_to_restore_rules(backup: &HashTags, present: &HashTags) -> Option<Vec<String>> {
+    let plan = Plan::new(backup, present, &mut None);
+    if plan.changes.is_empty() { None } else { Some(plan.command()) }
 }
 
 /// The rules that a cluster is going to have once it is emptied and given those of a `backup`. It changes nothing.
