@@ -175,10 +175,10 @@ impl Sweep {
         }
         let is_used = match table.extras.frequencies() {
             Some(sketch) => sketch.borrow().is_read_often(record.key(), now),
-            None => record.was_read(),
+            None => record.was_read_since_sweep(),
         };
         if !self.choice.takes(is_young, is_used) {
-            record.forget_read();
+            record.note_sweep();
             return false;
         }
         step.room = step.room.saturating_sub(record.value_bytes());

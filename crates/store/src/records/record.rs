@@ -38,7 +38,7 @@ use crate::cold::stub::{Checksum, Stub};
 
 /// There is no value: the key was deleted.
 const TOMBSTONE: u8 = 1;
-/// The record was read, or was committed from the start: it cannot be reverted.
+/// The record was read, or was committed from the start: it cannot be reverted. See [`USE`].
 const OBSERVED: u8 = 1 << 1;
 /// The record arrived as an uncommitted write, so the slot may have an undo entry for it.
 const ARRIVED_UNCOMMITTED: u8 = 1 << 2;
@@ -50,8 +50,18 @@ const TIMED: u8 = 1 << 4;
 const COLLECTION: u8 = 1 << 5;
 /// The key has the prefix of a database.
 const PREFIXED: u8 = 1 << 6;
-/// The record was read lately, so eviction should keep it. Only together with [`OBSERVED`].
+/// The record was read lately, so eviction should keep it. See [`USE`].
 const READ: u8 = 1 << 7;
+/// Eviction and the sweep of cold values each have to know whether a record was read since their own last round. No flag is left
+/// for the sweep, so two flags have four states:
+///
+/// | flags | can be reverted | read since the last round of eviction | and since that of the sweep |
+/// |---|---|---|---|
+/// | none | yes | no | no |
+/// | `OBSERVED` | no | no | no |
+/// | `READ` | no | yes | no |
+/// | both | no | yes | yes |
+const USE: u8 = OBSERVED | READ;
 /// The flags that tell of a record's history, not of its content.
 const HISTORY: u8 = OBSERVED | ARRIVED_UNCOMMITTED | NEVER_NEWEST;
 
@@ -199,9 +209,9 @@ impl StoredRecord {
         let inline = (!self.is_tombstone()).then(|| &self.0.slice[self.header().key_end()..]);
         let content = Record { key: self.key(), value: inline, expires_at: self.time() };
         match self.external_value() {
-            None if self.has_flag(COLLECTION) => Self::with_flags(content, version, self.flags()).into_flat(),
-            None => Self::with_flags(content, version, self.flags()),
-            Some(value) => Self::with_flags(content, version, self.flags()).with_external_value(value.clone()),
+            None if self.has_flag(COLLECTION) => Self::with_flags(content, version, self.history()).into_flat(),
+            None => Self::with_flags(content, version, self.history()),
+            Some(value) => Self::with_flags(content, version, self.history()).with_external_value(value.clone()),
         }
     }
 
@@ -310,7 +320,7 @@ impl StoredRecord {
     /// The tombstone that an expired record turns into at `now`: same version, same history, no value.
     pub(super) fn to_tombstone(&self, now: UnixMs) -> Self {
         let content = Record { key: self.key(), value: None, expires_at: Some(now) };
-        Self::with_flags(content, self.version(), self.flags())
+        Self::with_flags(content, self.version(), self.history())
     }
 
     /// The key.
@@ -527,28 +537,53 @@ impl StoredRecord {
 
     /// Marks the record as read. Writes nothing if it was read before.
     pub(crate) fn mark_observed(&self) {
-        if !self.has_flag(OBSERVED) {
+        if !self.is_observed() {
             self.set_flag(OBSERVED);
         }
     }
 
     /// As [`Self::mark_observed`], for a lookup of its key.
     pub(crate) fn mark_read(&self) {
-        if !self.has_flag(READ) {
-            self.set_flag(OBSERVED | READ);
+        if !self.was_read_since_sweep() {
+            self.set_flag(USE);
         }
     }
 
+    /// Whether it was read since the last call of [`Self::forget_read`].
     pub(crate) fn was_read(&self) -> bool {
         self.has_flag(READ)
     }
 
     pub(crate) fn forget_read(&self) {
-        self.header().flags.store(self.flags() & !READ, Ordering::Relaxed);
+        if self.was_read() {
+            self.set_use(OBSERVED);
+        }
+    }
+
+    /// Whether it was read since the last call of that, and of [`Self::note_sweep`].
+    #[inline]
+    pub(crate) fn was_read_since_sweep(&self) -> bool {
+        self.flags() & USE == USE
+    }
+
+    /// Notes that the sweep of cold values has passed it. Eviction still knows that it was read.
+    pub(crate) fn note_sweep(&self) {
+        if self.was_read() {
+            self.set_use(if is_on(Mutation::SweepForgetsReads) { OBSERVED } else { READ });
+        }
+    }
+
+    fn set_use(&self, flags: u8) {
+        self.header().flags.store(self.flags() & !USE | flags, Ordering::Relaxed);
     }
 
     pub(crate) fn is_observed(&self) -> bool {
-        self.has_flag(OBSERVED)
+        self.has_flag(USE)
+    }
+
+    /// Its flags of [`HISTORY`], as a record has them that was not read lately.
+    fn history(&self) -> u8 {
+        self.flags() & HISTORY | if self.is_observed() { OBSERVED } else { 0 }
     }
 
     pub(crate) fn arrived_uncommitted(&self) -> bool {
@@ -557,7 +592,7 @@ impl StoredRecord {
 
     /// Adds the history flags of another record of this version.
     pub(crate) fn inherit_history(&self, other: &Self) {
-        self.set_flag(other.flags() & HISTORY);
+        self.set_flag(other.history());
     }
 
     /// Notes that the record lies below an uncommitted newer one and has never been the newest here.

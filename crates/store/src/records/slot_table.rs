@@ -44,7 +44,7 @@ impl SlotTable {
     #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
     pub(crate) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
         let Some(record) = self.newest(key) else { return self.missing(key.bytes) };
-        if !record.was_read() {
+        if !record.was_read_since_sweep() {
             if self.extras.frequencies().is_some() {
                 return self.count_read(record, now);
             }
