@@ -193,6 +193,15 @@ impl StoredRecord {
         self.stub().filter(|stub| stub.loaded().is_none())
     }
 
+    /// A clone for an owner that keeps it for long. That of a cold record has a stub of its own, in which no value is loaded: the
+    /// sweep frees only the values of records that are still in the store.
+    pub(crate) fn clone_unloaded(&self) -> Self {
+        match self.stub() {
+            Some(stub) if !is_on(Mutation::SnapshotKeepsLoadedValue) => self.to_stub(stub.location(), stub.checksum),
+            _ => self.clone(),
+        }
+    }
+
     /// The type, size and form of its value, which never take a read. `None` if this is a tombstone.
     #[must_use]
     #[inline]

@@ -220,8 +220,12 @@ impl OldRecords {
         let position = Position::of_key(key);
         let count = self.by_key.len();
         if position >= self.from {
-            // The record will be read, so it must not be reverted any more.
-            let kept = || OldRecord { record: before.inspect(|record| record.mark_observed()).cloned(), bytes: 0 };
+            let keep = |record: &StoredRecord| {
+                // The record will be read, so it must not be reverted any more.
+                record.mark_observed();
+                record.clone_unloaded()
+            };
+            let kept = || OldRecord { record: before.map(keep), bytes: 0 };
             let old = self.by_key.entry((position, Bytes::copy_from_slice(key))).or_insert_with(kept);
             self.bytes += old.count_change(after);
         }
