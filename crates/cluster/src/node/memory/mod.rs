@@ -28,6 +28,7 @@ use ringkv_peer::PeerReply;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use crate::node::membership::{MOVE_BYTES_MAX, MOVES_AT_ONCE};
 use crate::replica::{Charge, Replica};
 
 use budget::{ALLOWANCE_BYTES_MIN, AtLimit, Budget, allowance};
@@ -51,6 +52,9 @@ const EVICTION_WAIT_MAX: Duration = Duration::from_millis(100);
 const LONG_WRITES_BYTES: u32 = 16 << 20;
 /// The values of a long write are also in its commit record, and in the message that brings this to a replica.
 const VALUE_COPIES: usize = 3;
+/// A transaction moves this fraction of the allowance at most. Its values are stored twice more: as copies, and in its commit record.
+const MOVE_DIVISOR: usize = 128;
+const MOVE_COPIES: usize = 2;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
 const PROCESS_BYTES: usize = 20 << 20;
 /// The process is reported as this much at least, which its slots take, or as this fraction of a small limit.
@@ -373,10 +377,24 @@ impl Memory {
         let limit = self.key_limit();
         (limit > 0).then(|| {
             let working = self.replica.working_memory.bytes() + self.intent_bytes();
+            let limit = if self.replica.topology.tagging.former.is_some() { self.with_moves(limit) } else { limit };
             let budget =
                 Budget { limit, allowance: self.allowance(), stored: self.stored_bytes(), coolable: 0, working };
             if self.replica.store.cold().is_in_use() { self.with_cold_values(budget) } else { budget }
         })
+    }
+
+    /// The most bytes of keys and values that one transaction moves to other hash tags, unless a single record is larger.
+    pub fn move_bytes_max(&self) -> usize {
+        MOVE_BYTES_MAX.min(self.allowance() / MOVE_DIVISOR)
+    }
+
+    /// The limit while keys move to other hash tags. The copies and commit records of the moves in flight are stored as keys are,
+    /// but they are work in progress. So they take a part of the allowance, and neither refuse a write nor evict a key.
+    #[cold]
+    fn with_moves(&self, limit: usize) -> usize {
+        let in_flight = self.replica.topology.members().len() * MOVES_AT_ONCE * self.move_bytes_max() * MOVE_COPIES;
+        limit.saturating_add(in_flight.min(self.allowance() / 2))
     }
 
     fn at_limit(&self) -> AtLimit {

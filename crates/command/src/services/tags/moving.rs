@@ -11,9 +11,7 @@ use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::timeouts::EXTENDED_TIMEOUTS_MAX;
-use ringkv_cluster::node::membership::{
-    Hold, MOVE_BYTES_MAX, MOVE_KEYS_MAX, MOVES_AT_ONCE, MoveProgress, OwnRecords, Proposer,
-};
+use ringkv_cluster::node::membership::{Hold, MOVE_KEYS_MAX, MOVES_AT_ONCE, MoveProgress, OwnRecords, Proposer};
 use ringkv_store::RecordMeta;
 use tokio::time::{Instant, sleep};
 
@@ -204,6 +202,7 @@ impl Mover<'_> {
 
     /// Takes the keys of the next transactions from the end of the list.
     fn take_parts(&self, records: &mut Vec<RecordMeta>) -> Vec<Vec<RecordMeta>> {
+        let bytes_max = self.server.node.memory.move_bytes_max();
         let mut parts = Vec::new();
         while parts.len() < MOVES_AT_ONCE && !records.is_empty() {
             let mut keys = 0;
@@ -211,7 +210,7 @@ impl Mover<'_> {
             let fits = |record: &&RecordMeta| {
                 keys += 2;
                 bytes += record.key.len() + record.value_bytes;
-                bytes <= MOVE_BYTES_MAX && self.server.coordinator.is_within_transaction_limits(keys, bytes)
+                bytes <= bytes_max && self.server.coordinator.is_within_transaction_limits(keys, bytes)
             };
             let fitting = records.iter().rev().take(self.pace.keys()).take_while(fits).count();
             parts.push(records.split_off(records.len() - fitting.max(1)));
