@@ -9,7 +9,7 @@ use ringkv_base::health::verdict::UNSUPPORTED_RELEASE;
 use ringkv_base::tls::{Connector, Tls};
 use ringkv_base::topology::{TopologyFile, join_proof};
 use ringkv_cluster::disk::{Directory, LockedDirectory};
-use ringkv_cluster::node::Memory;
+use ringkv_cluster::node::Limits;
 
 use super::connection::Access;
 use super::membership::{ask, block_on};
@@ -121,10 +121,7 @@ impl JoinArguments {
         let has_only_secret = !has_file && self.serve.secret_file.is_some();
         let flags = [("CONFIGURED", has_file), ("WITHSECRET", has_only_secret), ("ANYWAY", self.anyway)];
         words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
-        words.extend([
-            "MAXMEMORY".to_owned(),
-            Memory::capacity(own.server.maxmemory, own.server.cold_bytes_max).to_string(),
-        ]);
+        words.extend(["MAXMEMORY".to_owned(), Limits::of(&own.server).sum().to_string()]);
         let proof = join_proof(own.cluster.secret.as_ref(), &words[0], &words[1]);
         words.extend(["SECRETPROOF".to_owned(), proof]);
         let tls = own.server.tls().filter(|tls| tls.replication).map(|tls| Connector::of_node(&tls));

@@ -5,6 +5,7 @@
 
 pub(super) mod at_once;
 pub(super) mod file;
+pub(super) mod footprint;
 pub(super) mod stub;
 pub(super) mod sweep;
 
@@ -114,9 +115,9 @@ impl ColdValues {
         }
     }
 
-    /// How much of the memory of all `movable` values is going to be freed, if that is needed and the disk works.
-    pub fn room_for(&self, movable: usize) -> usize {
-        movable.saturating_sub(self.indexed_bytes.load(Relaxed)).min(self.room())
+    /// The memory of the values that could move, if search indexes did not hold them.
+    pub(crate) fn indexed_bytes(&self) -> usize {
+        self.indexed_bytes.load(Relaxed)
     }
 
     fn room(&self) -> usize {

@@ -187,6 +187,15 @@ impl Sweep {
     }
 }
 
+impl LocalKvStore {
+    /// The memory that the sweep is expected to free on demand: the loaded values, and those for which the disk has room.
+    pub fn coolable_bytes(&self) -> usize {
+        let cold = self.cold();
+        let movable = if cold.has_failed() { 0 } else { self.footprint().movable_within(cold.bytes_max()) };
+        movable + cold.loaded_bytes()
+    }
+}
+
 /// Writes the values of these records to the spill file, and puts stubs in their places.
 fn move_values(store: &LocalKvStore, spill: &Arc<ColdFile>, records: Vec<(Slot, StoredRecord)>) -> io::Result<()> {
     let (cold, file) = (store.cold(), &spill.file);

@@ -14,7 +14,6 @@ use ringkv_base::value::{TreeValue, Value, ValueRef};
 use ringkv_base::version::Version;
 
 use super::field_times;
-use super::memory::{movable_bytes, used_bytes};
 use super::record::{StoredRecord, arriving};
 use super::slot_table::SlotTable;
 use crate::LocalKvStore;
@@ -76,13 +75,6 @@ impl StoredRecord {
     #[must_use]
     pub fn detached(record: NewRecord<'_>, version: Version) -> Self {
         build_record(record, UnixMs(0), |content| Self::committed(content, version))
-    }
-
-    /// The memory that it takes in a store, and how much of that is freed if its value moves to the disk.
-    #[must_use]
-    pub fn memory(&self) -> (usize, usize) {
-        let used = used_bytes(self);
-        (used, movable_bytes(self, used))
     }
 }
 

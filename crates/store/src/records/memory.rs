@@ -46,15 +46,16 @@ pub(crate) fn used_bytes(record: &StoredRecord) -> usize {
     record_memory(record.key().len(), value, record.expires_at().is_some())
 }
 
-/// The same together with what it has on disk.
-pub(crate) fn data_bytes(record: &StoredRecord) -> usize {
-    used_bytes(record) + record.stub().map_or(0, Stub::encoded_bytes)
-}
-
 #[inline(never)]
 fn stub_memory(record: &StoredRecord) -> usize {
     record_memory(record.key().len(), ValueRef::String(b""), record.expires_at().is_some())
         + allocated(size_of::<Stub>())
+}
+
+/// About how much of a value of this size stays in memory if it moves to the disk when it can.
+#[must_use]
+pub fn unmovable_value_bytes(value_bytes: usize) -> usize {
+    if COLD_BYTES.contains(&value_bytes) { allocated(size_of::<Stub>()) } else { value_bytes }
 }
 
 /// Whether a stub can take the place of a record. Those that the node itself looks at stay whole.

@@ -13,11 +13,11 @@ use ringkv_base::value::ValueRef;
 use ringkv_base::version::Version;
 
 use super::frequency::FrequencySketch;
-use crate::LocalKvStore;
-use crate::records::memory::{data_bytes, movable_bytes, record_memory, used_bytes};
+use crate::records::memory::{movable_bytes, record_memory, used_bytes};
 use crate::records::record::StoredRecord;
 use crate::records::slot_records::Page;
 use crate::records::slot_table::SlotTable;
+use crate::{Footprint, LocalKvStore};
 
 /// The memory of all keys.
 #[derive(Default)]
@@ -106,7 +106,7 @@ pub struct Candidate {
     pub record: StoredRecord,
     /// The version of `record`.
     pub version: Version,
-    /// The memory that is counted for `record`.
+    /// The size of `record`, with what it has on disk.
     pub bytes: usize,
     /// How much it is read here. For LFU that is its counter. Otherwise it is 1 if the key was read since it was
     /// written, or since that was last forgotten.
@@ -219,13 +219,23 @@ impl LocalKvStore {
         self.commit_rules.tombstone_bytes.load(Ordering::Relaxed)
     }
 
-    /// The memory of the keys of a slot, with their cold values. A node that has never had a limit estimates it from a few of them.
-    pub fn slot_bytes(&self, slot: Slot) -> usize {
+    /// What all keys take; nothing if the node has never had a limit. The documents of search indexes cannot move.
+    #[inline]
+    pub fn footprint(&self) -> Footprint {
+        let movable = self.movable_bytes().saturating_sub(self.cold().indexed_bytes());
+        Footprint { memory: self.used_bytes(), movable, cold: self.cold().bytes() }
+    }
+
+    /// What the keys of a slot take, as if no index held any. A node that has never had a limit estimates it from a few of them.
+    pub fn slot_footprint(&self, slot: Slot) -> Footprint {
         const SAMPLES: usize = 8;
         let table = &mut *self.slots[slot.as_usize()].lock();
-        let (counted, records) = (table.extras.usage().map(|usage| usage.bytes + usage.cold_bytes), &table.records);
-        let sampled = || records.iter().take(SAMPLES).map(data_bytes).sum::<usize>();
-        counted.unwrap_or_else(|| sampled() * records.len() / records.len().clamp(1, SAMPLES))
+        if let Some(usage) = table.extras.usage() {
+            return Footprint { memory: usage.bytes, movable: usage.movable_bytes, cold: usage.cold_bytes };
+        }
+        let sample: Footprint = table.records.iter().take(SAMPLES).map(Footprint::of).sum();
+        let scale = |bytes: usize| bytes * table.records.len() / table.records.len().clamp(1, SAMPLES);
+        Footprint { memory: scale(sample.memory), movable: scale(sample.movable), cold: scale(sample.cold) }
     }
 
     /// The number of keys in a slot, and a digest that changes with each of them.
@@ -272,7 +282,7 @@ impl LocalKvStore {
                 && (takes_tombstones || !record.is_tombstone())
                 && Database::of(record.key()) != Database::INTERNAL
             {
-                let bytes = if record.is_tombstone() { tombstone_bytes(record) } else { data_bytes(record) };
+                let bytes = if record.is_tombstone() { tombstone_bytes(record) } else { Footprint::of(record).total() };
                 let (version, reads) = (record.version(), Self::reads(&table, record, now));
                 found.push(Candidate { slot, record: record.clone(), version, bytes, reads });
             }

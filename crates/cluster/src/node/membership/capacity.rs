@@ -3,29 +3,64 @@
 use std::collections::BTreeMap;
 
 use ringkv_base::config::MaxmemoryPolicy;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot, cached_ring};
 use ringkv_base::topology::{ClusterState, Role};
 use ringkv_base::util::vec_map::VecMap;
+use ringkv_store::Footprint;
 
-use crate::node::{Memory, Node};
+use super::messages::Status;
+use super::progress::Statuses;
+use crate::node::{Limits, Node};
 
-/// What one node knows of the memory that a change takes, in bytes: what it holds itself, and its part of what others get.
-pub(super) type Forecast = BTreeMap<NodeNumber, u64>;
+/// So many bytes for each node.
+pub(super) type BytesByNode = BTreeMap<NodeNumber, u64>;
+
+/// What one node knows of the memory that a change takes: what it holds itself, and its part of what others get.
+#[derive(Default)]
+pub(super) struct Forecast {
+    pub(super) total: BytesByNode,
+    /// The part of that which cannot move to a disk.
+    pub(super) unmovable: BytesByNode,
+}
 
 /// This node's forecast for the change that `next` would begin. Keys that may be evicted do not count.
 pub(super) fn forecast(node: &Node, next: &ClusterState) -> Forecast {
-    let (replica, kept_percent) = (&*node.replica, kept_percent(node));
-    let (topology, after) = (&*replica.topology, cached_ring(next.switched(0).layout()));
+    let replica = &*node.replica;
+    let topology = &*replica.topology;
+    let kept_percent = kept_percent(node);
+    let indexed_percent = indexed_percent(node);
+    let after = cached_ring(next.switched(0).layout());
     let is_asked = |node: &&NodeNumber| next.member(**node).is_some_and(|member| member.process.is_some());
-    let mut forecast = Forecast::new();
+    let mut forecast = Forecast::default();
     for slot in Slot::all().filter(|&slot| topology.replicas(slot).contains(replica.number)) {
-        let (replicas, bytes) = (topology.replicas(slot), replica.store.slot_bytes(slot) as u64 * kept_percent / 100);
-        *forecast.entry(replica.number).or_default() += bytes;
+        let keys = replica.store.slot_footprint(slot);
+        let unmovable = keys.unmovable() + keys.movable * indexed_percent / 100;
+        let mut add = |node: NodeNumber, reporters: usize| {
+            let share = |bytes: usize| bytes as u64 * kept_percent / 100 / reporters as u64;
+            *forecast.total.entry(node).or_default() += share(keys.total());
+            *forecast.unmovable.entry(node).or_default() += share(unmovable);
+        };
+        add(replica.number, 1);
+        let replicas = topology.replicas(slot);
         for &node in after.preference_list(slot).iter().filter(|&&node| !replicas.contains(node)) {
-            *forecast.entry(node).or_default() += bytes / replicas.iter().filter(is_asked).count().max(1) as u64;
+            add(node, replicas.iter().filter(is_asked).count().max(1));
         }
     }
     forecast
+}
+
+/// The share of this node's large values in memory that search indexes keep there.
+fn indexed_percent(Node { replica, .. }: &Node) -> usize {
+    let large = replica.store.movable_bytes();
+    100 * large.saturating_sub(replica.store.footprint().movable) / large.max(1)
+}
+
+/// The footprint of so many bytes, as other nodes have reported them.
+pub(super) fn footprint(total: u64, unmovable: u64) -> Footprint {
+    let [memory, unmovable] = [total, unmovable].map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+    let unmovable = if is_on(Mutation::AllKeysCanMoveToDisk) { 0 } else { unmovable };
+    Footprint { memory, movable: memory.saturating_sub(unmovable), cold: 0 }
 }
 
 /// The share of this node's keys that its policy cannot evict.
@@ -54,27 +89,29 @@ pub(super) fn may_exceed(state: &ClusterState, node: NodeNumber) -> bool {
     change.is_forced || only_grows && state.member(node).is_some_and(|member| member.role == Role::Active)
 }
 
-/// Checks the `maxmemory` of some members against the forecasts of all, and the `further` bytes that each gets.
+/// Checks the limits of some members against the forecasts of all, and the `further` keys that each gets.
 ///
 /// # Errors
 ///
 /// The error for the client, with the figures of each node that would get too much.
 pub(super) fn check(
     next: &ClusterState,
-    limits: &VecMap<NodeNumber, u64>,
-    forecasts: &VecMap<NodeNumber, Forecast>,
-    further: impl Fn(NodeNumber) -> u64,
+    limits: &VecMap<NodeNumber, Limits>,
+    statuses: &Statuses,
+    further: impl Fn(NodeNumber) -> Footprint,
 ) -> Result<(), String> {
-    let excess = |(node, &limit): (&NodeNumber, &u64)| {
-        let held = forecasts.get(node).and_then(|own| own.get(node)).copied().unwrap_or(0);
-        let needed = forecasts
-            .values()
-            .filter_map(|forecast| forecast.get(node).copied())
-            .fold(further(*node), u64::saturating_add);
-        let process = Memory::process_share(usize::try_from(limit).unwrap_or(usize::MAX)) as u64;
-        let [held, needed] = [held, needed].map(|bytes| bytes.saturating_add(process));
-        let name = &next.member(*node).filter(|_| needed > limit.max(held))?.name;
-        let [held, needed, limit] = [held, needed, limit].map(amount);
+    let excess = |(node, limits): (&NodeNumber, &Limits)| {
+        let reported = |status: &Status| {
+            let [total, unmovable] = [&status.forecast, &status.unmovable].map(|bytes| bytes.get(node).copied());
+            footprint(total.unwrap_or(0), unmovable.unwrap_or(0))
+        };
+        let held = limits.needed(statuses.get(node).map(reported).unwrap_or_default());
+        let needed = limits.needed(statuses.values().map(reported).sum::<Footprint>() + further(*node));
+        if needed <= limits.maxmemory.max(held) {
+            return None;
+        }
+        let name = &next.member(*node)?.name;
+        let [held, needed, limit] = [held, needed, limits.maxmemory].map(amount);
         Some(format!("{name} would go from {held} to {needed}, above its maxmemory of {limit}"))
     };
     match limits.iter().filter_map(excess).collect::<Vec<_>>().join("; ").as_str() {

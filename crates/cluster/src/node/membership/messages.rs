@@ -2,6 +2,8 @@
 //!
 //! Requests and replies carry the sender's whole state. That is all the gossip there is.
 
+use std::num::NonZeroU64;
+
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::{Acceptor, Ballot, ClusterState};
@@ -9,15 +11,14 @@ use ringkv_peer::{PeerMessage, PeerReply, PeerRequest};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::capacity::{Forecast, forecast};
+use super::capacity::{BytesByNode, Forecast, forecast};
 use super::feeds::{Pull, serve_pull};
 use super::speed::Speed;
 use super::stage::Stage;
 use super::state::to_json;
 use super::tags::forecast::{MoveForecast, Question};
 use super::tags::state::{KeyUsers, MoveProgress};
-use crate::node::Memory;
-use crate::node::Node;
+use crate::node::{Limits, Node};
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -60,11 +61,17 @@ pub(super) struct Status {
     pub(super) stage: Stage,
     /// Its hybrid clock.
     pub(super) clock: u64,
-    /// 0 is no limit.
+    /// The sum of its limits; 0 is no limit.
     #[serde(default)]
-    pub(super) maxmemory: u64,
-    #[serde(default, skip_serializing_if = "Forecast::is_empty")]
-    pub(super) forecast: Forecast,
+    maxmemory: u64,
+    /// The part of that sum which is on its disk. A node of 0.5.0 does not report it, so all counts as memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cold_bytes_max: Option<NonZeroU64>,
+    #[serde(default, skip_serializing_if = "BytesByNode::is_empty")]
+    pub(super) forecast: BytesByNode,
+    /// The part of that which cannot move to a disk. A node of 0.5.0 does not report it, so all is taken to move.
+    #[serde(default, skip_serializing_if = "BytesByNode::is_empty")]
+    pub(super) unmovable: BytesByNode,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) speed: Option<Speed>,
     /// The numbers of the other members to which it has a link.
@@ -84,6 +91,13 @@ pub(super) struct Status {
     /// Whether it cannot write to that disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_disk_unwell: bool,
+}
+
+impl Status {
+    pub(super) fn limits(&self) -> Limits {
+        let cold_bytes_max = self.cold_bytes_max.map_or(0, NonZeroU64::get);
+        Limits { maxmemory: self.maxmemory.saturating_sub(cold_bytes_max), cold_bytes_max }
+    }
 }
 
 impl Request {
@@ -119,7 +133,8 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
         Step::Pause => _ = view.paused_at.get_or_insert_with(Instant::now),
         Step::Finish => view.is_finishing = view.paused_at.is_some(),
     });
-    let forecast = if let Step::Forecast(next) = step { forecast(local, next) } else { Forecast::new() };
+    let forecast = if let Step::Forecast(next) = step { forecast(local, next) } else { Forecast::default() };
+    let limits = local.memory.limits();
     let others = local.replica.topology.numbers().filter(|&node| node != local.replica.number);
     let linked = others.filter(|&node| local.replica.is_linked(node)).map(|node| node.0).collect();
     let tags = &local.membership.tags;
@@ -150,8 +165,10 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
         vote,
         stage,
         clock: local.replica.clock.last().0,
-        maxmemory: Memory::capacity(local.memory.limit() as u64, local.replica.store.cold().bytes_max() as u64),
-        forecast,
+        maxmemory: limits.sum(),
+        cold_bytes_max: NonZeroU64::new(limits.cold_bytes_max),
+        forecast: forecast.total,
+        unmovable: forecast.unmovable,
         speed: view.speed,
         linked,
     }

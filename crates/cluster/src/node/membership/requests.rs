@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringkv_base::ring::Overrides;
 use ringkv_base::topology::{ChangeOptions, ChangeRequest, ClusterState, Quorum};
 use ringkv_base::util::vec_map::VecMap;
+use ringkv_store::Footprint;
 use tokio::time::{Instant, sleep};
 
 use super::capacity;
@@ -13,6 +14,7 @@ use super::messages::Step;
 use super::progress::{self, Statuses};
 use super::proposer::Proposer;
 use super::state::to_json;
+use crate::node::Limits;
 
 /// How long a request is tried, in `request_timeout`s.
 const REQUEST_TIMEOUTS: u32 = 3;
@@ -122,19 +124,20 @@ impl Proposer<'_> {
         request: &ChangeRequest,
         statuses: &Statuses,
     ) -> Result<(), String> {
-        let mut limits: VecMap<_, _> = statuses.iter().map(|(&node, status)| (node, status.maxmemory)).collect();
+        let mut limits: VecMap<_, _> = statuses.iter().map(|(&node, status)| (node, status.limits())).collect();
         if let ChangeRequest::Join(new) = request {
-            limits.extend(next.named(&new.name).map(|member| (member.number(), new.maxmemory)));
+            let of_new = Limits { maxmemory: new.maxmemory, cold_bytes_max: 0 };
+            limits.extend(next.named(&new.name).map(|member| (member.number(), of_new)));
         }
-        limits.retain(|&node, limit| *limit > 0 && !capacity::may_exceed(next, node));
+        limits.retain(|&node, limits| limits.maxmemory > 0 && !capacity::may_exceed(next, node));
         let is_checked = next.change.as_ref().is_some_and(|change| change.began == next.epoch);
         if limits.is_empty() || !is_checked {
             return Ok(());
         }
         let replies =
             self.ask(state, Step::Forecast(Box::new(next.clone())), Instant::now() + self.timeout(), |_| false).await;
-        let forecasts = replies.into_iter().map(|(node, status)| (node, status.forecast)).collect();
-        capacity::check(next, &limits, &forecasts, |_| 0).inspect_err(|error| self.node.membership.note_refusal(error))
+        capacity::check(next, &limits, &replies, |_| Footprint::default())
+            .inspect_err(|error| self.node.membership.note_refusal(error))
     }
 
     /// One line about the change that is under way. It begins with `stable` if there is none.

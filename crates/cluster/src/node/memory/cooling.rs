@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringkv_base::util::task::spawn_blocking;
 use ringkv_base::util::working_memory::{PATIENCE, POLL_INTERVAL};
-use ringkv_store::{Sweep, SweepGoal};
+use ringkv_store::{Footprint, Sweep, SweepGoal};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Memory;
@@ -58,17 +58,13 @@ pub async fn run_cooling(node: Arc<Node>) {
 }
 
 impl Memory {
-    /// The budget of a node that has cold values. Those beyond `cold_bytes_max`, as after that was lowered, count as memory.
+    /// The budget of a node that has cold values. While its disk fails, no further value can move.
     #[inline(never)]
     pub(super) fn with_cold_values(&self, budget: Budget) -> Budget {
-        let (store, cold) = (&self.replica.store, self.replica.store.cold());
-        let movable = if cold.has_failed() { 0 } else { cold.room_for(store.movable_bytes()) };
-        let beyond_limit = cold.bytes().saturating_sub(cold.bytes_max());
-        Budget {
-            stored: budget.stored.saturating_sub(movable) + beyond_limit,
-            coolable: movable + cold.loaded_bytes(),
-            ..budget
-        }
+        let cold = self.replica.store.cold();
+        let movable = if cold.has_failed() { 0 } else { self.replica.store.footprint().movable };
+        let stored = Footprint { memory: budget.stored, movable, cold: cold.bytes() };
+        Budget { stored: stored.counted(cold.bytes_max()), coolable: self.replica.store.coolable_bytes(), ..budget }
     }
 
     /// How much has to be freed now. If it `retries`, values count that could not move at the last attempt.

@@ -8,6 +8,7 @@ mod census;
 mod cooling;
 mod indexes;
 mod keeping;
+mod limits;
 mod loading;
 mod machine;
 mod peer_rooms;
@@ -37,6 +38,7 @@ pub use cooling::run_cooling;
 use indexes::IndexMemory;
 pub use indexes::{IndexCharge, IndexStage};
 use keeping::Keeping;
+pub use limits::Limits;
 pub use loading::{Loaded, Unloaded};
 use machine::Machine;
 pub use machine::memory_limit_of_machine;
@@ -195,10 +197,9 @@ impl Memory {
         key_limit / LEDGER_DIVISOR
     }
 
-    /// The limit by which a change of the members judges a node with these settings; 0 is no limit.
-    #[must_use]
-    pub fn capacity(maxmemory: u64, cold_bytes_max: u64) -> u64 {
-        if maxmemory == 0 { 0 } else { maxmemory.saturating_add(cold_bytes_max) }
+    /// The limits that are in force.
+    pub(crate) fn limits(&self) -> Limits {
+        Limits { maxmemory: self.limit() as u64, cold_bytes_max: self.replica.store.cold().bytes_max() as u64 }
     }
 
     /// What happens at the limit.

@@ -11,7 +11,7 @@ use ringkv_base::config::{
 use ringkv_base::log;
 use ringkv_base::tls::Tls;
 use ringkv_base::util::task;
-use ringkv_cluster::node::{Memory, Node};
+use ringkv_cluster::node::{Limits, Node};
 
 use crate::server::Server;
 
@@ -95,9 +95,12 @@ impl<'a> SettingsChange<'a> {
         if next.cold_bytes_max > before && self.server.node.persistence.disk().is_none() {
             return Err(NO_DIRECTORY.to_owned());
         }
-        let needed = (store.used_bytes() + store.cold().bytes()) as u64;
-        let room = (Memory::key_share(next.maxmemory) as u64).saturating_add(next.cold_bytes_max);
-        if next.cold_bytes_max < before && next.maxmemory > 0 && store.cold().has_any() && needed > room {
+        let keys = store.footprint();
+        let excess = Limits::of(next).excess(keys);
+        let excess_before = Limits::of(&self.new.server).excess(keys);
+        if next.cold_bytes_max < before && store.cold().has_any() && excess > excess_before {
+            let needed = keys.total();
+            let room = needed - excess;
             return Err(format!(
                 "the keys take {needed} bytes, and this would leave {room}: delete keys or raise maxmemory first"
             ));

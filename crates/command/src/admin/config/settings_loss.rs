@@ -8,7 +8,8 @@ use std::time::Duration;
 use ringkv_base::config::{LoadedConfig, MaxmemoryPolicy, ServerConfig, TlsAuthClients};
 use ringkv_base::database::Database;
 use ringkv_base::ring::Slot;
-use ringkv_cluster::node::Memory;
+use ringkv_cluster::node::Limits;
+use ringkv_store::Footprint;
 
 use crate::admin::client::registry::Client;
 use crate::server::Server;
@@ -37,14 +38,10 @@ fn of_memory(server: &Server, old: &LoadedConfig, new: &LoadedConfig) -> Option<
     if limit < MEMORY_BYTES_MIN {
         return Some(format!("a maxmemory of {limit} bytes has no room for keys (a unit such as gb may be missing)"));
     }
-    let store = &server.replica.store;
-    let on_disk = usize::try_from(new.server.cold_bytes_max)
-        .unwrap_or(usize::MAX)
-        .min(store.cold().bytes() + store.movable_bytes());
-    let room = Memory::key_share(limit).saturating_add(on_disk);
-    let held: usize = Slot::all().map(|slot| server.replica.store.slot_bytes(slot)).sum();
-    is_most(held.saturating_sub(room), held)
-        .then(|| format!("maxmemory would leave {room} bytes for keys that take {held} bytes"))
+    let keys: Footprint = Slot::all().map(|slot| server.replica.store.slot_footprint(slot)).sum();
+    let held = keys.total();
+    let lost = Limits::of(&new.server).excess(keys);
+    is_most(lost, held).then(|| format!("maxmemory would leave {} bytes for keys that take {held} bytes", held - lost))
 }
 
 fn of_databases(server: &Server, old: &ServerConfig, new: &ServerConfig) -> Option<String> {

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use ringkv_base::database::name_of;
 use ringkv_base::hash_tags::HashTags;
 use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_store::unmovable_value_bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -46,6 +47,9 @@ pub(in crate::node::membership) struct MoveForecast {
     pub(super) largest_value: u64,
     /// How many bytes each node would get.
     pub(super) gains: BTreeMap<NodeNumber, u64>,
+    /// The part of these that cannot move to a disk. A node of 0.5.0 does not report it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) unmovable_gains: BTreeMap<NodeNumber, u64>,
     /// How long it has taken to look at these slots.
     listing_time: Duration,
 }
@@ -134,8 +138,10 @@ async fn count(replica: &Replica, rules: &HashTags) -> MoveForecast {
             // A node that has the value already keeps a tombstone of the former key.
             let holders = topology.replicas(Slot::of_key(&record.key));
             for &node in topology.replicas(rules.slot_of(name_of(&record.key))).iter() {
-                *forecast.gains.entry(node).or_default() +=
-                    RECORD_BYTES + key_bytes + if holders.contains(node) { 0 } else { value_bytes };
+                let gained_value = if holders.contains(node) { 0 } else { record.value_bytes };
+                let gain = |value_bytes: usize| RECORD_BYTES + key_bytes + value_bytes as u64;
+                *forecast.gains.entry(node).or_default() += gain(gained_value);
+                *forecast.unmovable_gains.entry(node).or_default() += gain(unmovable_value_bytes(gained_value));
             }
         }
     }

@@ -11,6 +11,7 @@ use ringkv_base::topology::{ChangeOptions, ChangeRequest, ClusterState, Topology
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_peer::Release;
+use ringkv_store::Footprint;
 use tokio::time::{Instant, sleep};
 
 use super::forecast::{self, MoveForecast};
@@ -88,13 +89,15 @@ impl TagRequest {
             let forecasts = ask_all(proposer, &state, rules).await?;
             let round_trip = topology.numbers().filter_map(|node| Some(proposer.peers.status(node)?.round_trip)).max();
             let pause = forecast::pause(forecasts.iter(), topology.quorum.replicas, round_trip.unwrap_or_default());
-            let (mut all, mut gains) = (MoveForecast::default(), VecMap::<NodeNumber, u64>::new());
+            let (mut all, mut gains) = (MoveForecast::default(), VecMap::<NodeNumber, Footprint>::new());
             for forecast in forecasts {
                 all.keys += forecast.keys;
                 all.bytes += forecast.bytes;
                 all.largest_value = all.largest_value.max(forecast.largest_value);
                 for (node, bytes) in forecast.gains {
-                    *gains.get_or_insert_default(node) += bytes;
+                    let unmovable = forecast.unmovable_gains.get(&node).copied().unwrap_or(0);
+                    let gain = gains.get_or_insert_default(node);
+                    *gain = *gain + capacity::footprint(bytes, unmovable);
                 }
             }
             let summary = format!(
@@ -118,9 +121,9 @@ impl TagRequest {
             if !self.options.is_forced {
                 check_memory(proposer, &state, &gains, COPIES_IN_TRANSIT * all.largest_value).await?;
             }
-            let gains = gains
-                .iter()
-                .map(|(&node, &bytes)| format!("{} needs up to {} more", topology.name(node), amount(bytes)));
+            let gains = gains.iter().map(|(&node, gain)| {
+                format!("{} needs up to {} more", topology.name(node), amount(gain.total() as u64))
+            });
             Ok(describe_tags(rules, topology).into_iter().chain([summary]).chain(gains).collect())
         })
     }
@@ -153,14 +156,14 @@ async fn ask_all(proposer: Proposer<'_>, state: &ClusterState, rules: &HashTags)
 async fn check_memory(
     proposer: Proposer<'_>,
     state: &ClusterState,
-    gains: &VecMap<NodeNumber, u64>,
+    gains: &VecMap<NodeNumber, Footprint>,
     in_transit: u64,
 ) -> Result<(), String> {
     let statuses = proposer
         .ask(state, Step::Forecast(Box::new(state.clone())), Instant::now() + proposer.timeout(), |_| false)
         .await;
-    let limits =
-        statuses.iter().map(|(&node, status)| (node, status.maxmemory)).filter(|&(_, limit)| limit > 0).collect();
-    let held = statuses.into_iter().map(|(node, status)| (node, status.forecast)).collect();
-    capacity::check(state, &limits, &held, |node| gains.get(&node).map_or(0, |bytes| bytes + in_transit))
+    let mut limits: VecMap<_, _> = statuses.iter().map(|(&node, status)| (node, status.limits())).collect();
+    limits.retain(|_, limits| limits.maxmemory > 0);
+    let further = |node| gains.get(&node).map(|&gain| gain + capacity::footprint(in_transit, 0)).unwrap_or_default();
+    capacity::check(state, &limits, &statuses, further)
 }

@@ -11,7 +11,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::Value;
 use ringkv_search::{Definition, Index};
-use ringkv_store::StoredRecord;
+use ringkv_store::{Footprint, StoredRecord};
 
 /// The memory of the documents that are indexed here, for all indexes together.
 const SAMPLE_BYTES: u64 = 32 << 20;
@@ -53,7 +53,7 @@ impl IndexSize {
 
     /// Adds a document that these nodes keep, and that stands for `count` such documents.
     pub(super) fn add(&mut self, record: &StoredRecord, replicas: &[NodeNumber], count: u64) {
-        let bytes = record.memory().0 as u64;
+        let bytes = Footprint::of(record).memory as u64;
         self.total += count * bytes;
         for &node in replicas {
             *self.by_node.entry(node).or_default() += count * bytes;

@@ -15,7 +15,7 @@ use ringkv_base::util::working_memory::capacity_for_request;
 use ringkv_base::value::{Kind, Value};
 use ringkv_base::version::Version;
 use ringkv_cluster::node::Memory;
-use ringkv_store::{ColdValues, NewValue, StoredRecord};
+use ringkv_store::{ColdValues, Footprint, NewValue, StoredRecord};
 
 use super::index_size::{IndexSize, scale};
 use crate::transfer::nodes::NodeInfo;
@@ -89,9 +89,12 @@ impl Room {
 
     /// The memory that counts toward its limit under this load.
     fn needed(&self, load: Load) -> u64 {
-        let room = self.cold_bytes_max.saturating_sub(self.cold_bytes).min(load.movable_on_disk);
-        let moved = scale(load.movable, room, load.movable_on_disk);
-        (self.held + load.memory).saturating_sub(moved + load.freed)
+        // A large collection takes less on disk than in memory, so the room on the disk is converted into memory.
+        let room_on_disk = self.cold_bytes_max.saturating_sub(self.cold_bytes).min(load.movable_on_disk);
+        let room = scale(load.movable, room_on_disk, load.movable_on_disk);
+        let [memory, movable, room] =
+            [self.held + load.memory, load.movable, room].map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        (Footprint { memory, movable, cold: 0 }.counted(room) as u64).saturating_sub(load.freed)
     }
 
     /// Why it cannot take this load, if it cannot.
@@ -179,7 +182,7 @@ impl Forecast {
             index.add(&record, &replicas, count);
             is_indexed = true;
         }
-        let (memory, movable) = record.memory();
+        let Footprint { memory, movable, .. } = Footprint::of(&record);
         // An index keeps its documents in memory.
         let movable = if is_indexed { 0 } else { movable as u64 };
         let value_bytes = record.value_bytes().min(memory) as u64;
