@@ -35,7 +35,7 @@ pub struct ColdValues {
     spill_bytes: AtomicU64,
     /// Whether the last attempt to create or write that file has failed.
     has_failed: AtomicBool,
-    /// What the last round of the sweep has had to leave: the documents of indexes, and loaded values that were in use.
+    /// The documents of indexes, which the last round of the sweep has had to leave in memory.
     indexed_bytes: AtomicUsize,
     held_bytes: AtomicUsize,
     moves_at_once: AtomicBool,
@@ -72,9 +72,9 @@ impl ColdValues {
         self.counts.loaded_bytes.load(Relaxed)
     }
 
-    /// The part of that which requests have lately kept from being freed.
+    /// What the sweep has lately failed to free although it could move or was loaded, since requests or transactions hold it.
     pub fn held_bytes(&self) -> usize {
-        self.held_bytes.load(Relaxed).min(self.loaded_bytes())
+        self.held_bytes.load(Relaxed)
     }
 
     /// The reads of these values.

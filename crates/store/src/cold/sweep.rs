@@ -75,7 +75,6 @@ pub struct Sweep {
     choice: Choice,
     found_bytes: usize,
     indexed_bytes: usize,
-    held_bytes: usize,
 }
 
 /// What a step has found so far.
@@ -102,6 +101,11 @@ impl Sweep {
         }
         self.found_bytes += step.found_bytes;
         let is_in_vain = Slot::new(self.slot).is_none() && self.end_round(store, goal);
+        if is_in_vain {
+            cold.held_bytes.store(store.coolable_bytes().saturating_sub(step.found_bytes), Relaxed);
+        } else if step.found_bytes >= goal.bytes {
+            cold.held_bytes.store(0, Relaxed);
+        }
         let Some(spill) = spill.filter(|_| !step.to_move.is_empty()) else { return !is_in_vain };
         let moved = move_values(store, &spill, step.to_move);
         cold.note_attempt(moved.as_ref().err());
@@ -111,7 +115,6 @@ impl Sweep {
     /// Begins the next round. Returns whether this one has found little, although it took any value.
     fn end_round(&mut self, store: &LocalKvStore, goal: SweepGoal) -> bool {
         store.cold().indexed_bytes.store(self.indexed_bytes, Relaxed);
-        store.cold().held_bytes.store(self.held_bytes, Relaxed);
         let (choice, has_found_enough) = (self.choice, self.found_bytes >= goal.bytes / 2);
         *self = Self { choice: choice.next(has_found_enough), ..Self::default() };
         choice == Choice::Any && !has_found_enough
@@ -143,9 +146,8 @@ impl Sweep {
         (self.slot, self.position) = next.map_or((self.slot + 1, 0), |position| (self.slot, position));
     }
 
-    fn takes_loaded(&mut self, record: &StoredRecord, content: &StoredRecord, step: &mut Step) -> bool {
+    fn takes_loaded(&self, record: &StoredRecord, content: &StoredRecord, step: &mut Step) -> bool {
         if record.is_shared() {
-            self.held_bytes += used_bytes(content);
             return false;
         }
         let is_taken = self.choice.takes(false, content.was_read());

@@ -83,7 +83,7 @@ impl Memory {
     pub fn wake_cooling(&self) -> bool {
         let Some(budget) = self.budget().filter(|budget| budget.bytes_to_cool() > 0) else { return false };
         self.cooling_is_due.notify_one();
-        // To wait is of no use against a stalled client that holds loaded values.
+        // To wait is of no use against a stalled client or transaction that holds values.
         Budget { coolable: budget.coolable.saturating_sub(self.replica.store.cold().held_bytes()), ..budget }
             .is_cooling_behind()
     }
