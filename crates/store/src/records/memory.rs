@@ -14,6 +14,9 @@ use crate::cold::stub::Stub;
 /// third more than on average.
 const TABLE_BYTES: usize = ITEM_BYTES * 4 / 3;
 
+/// The memory of a cold key beside its name and its expiry.
+pub(crate) const STUB_BYTES_MIN: usize = HEAD_BYTES + TABLE_BYTES + size_of::<Stub>();
+
 /// The sizes of the values that may become cold. A stub would save little of a smaller one, and a larger one takes too long to load.
 const COLD_BYTES: RangeInclusive<usize> = 256..=16 << 20;
 

@@ -7,17 +7,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringkv_base::database::Database;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::ValueRef;
 use ringkv_base::version::Version;
 
 use super::frequency::FrequencySketch;
-use crate::records::memory::{movable_bytes, record_memory, used_bytes};
+use crate::records::memory::{STUB_BYTES_MIN, movable_bytes, record_memory, used_bytes};
 use crate::records::record::StoredRecord;
 use crate::records::slot_records::Page;
 use crate::records::slot_table::SlotTable;
 use crate::{Footprint, LocalKvStore};
+
+/// While the disk fails, cold keys leave at least this fraction of the memory to the others.
+const UNSPARED_DIVISOR: usize = 16;
 
 /// The memory of all keys.
 #[derive(Default)]
@@ -122,6 +126,11 @@ pub enum Selection {
     WithTombstones,
     /// Those with an expiry.
     Volatile,
+    /// Those whose values are not cold.
+    InMemory {
+        /// Only those with an expiry.
+        is_volatile: bool,
+    },
     /// Those up to a version whose [`Candidate::reads`] are above a number.
     ReadUpTo {
         /// The highest version that is selected.
@@ -226,6 +235,19 @@ impl LocalKvStore {
         Footprint { memory: self.used_bytes(), movable, cold: self.cold().bytes() }
     }
 
+    /// Whether eviction has to pass over the cold keys, because their deletion would free almost no room.
+    ///
+    /// Deleting a cold key frees its stub, and room on the disk for a value from the memory. While the disk fails, no value can take
+    /// that room. Cold keys then go only once their stubs fill nearly all of the memory.
+    pub fn spares_cold_keys(&self) -> bool {
+        let used = self.used_bytes();
+        let beside_stubs = used.saturating_sub(self.cold().keys() * STUB_BYTES_MIN);
+        self.cold().has_failed()
+            && self.cold().has_any()
+            && beside_stubs > used / UNSPARED_DIVISOR
+            && !is_on(Mutation::FullDiskEvictsColdKeys)
+    }
+
     /// What the keys of a slot take, as if no index held any. A node that has never had a limit estimates it from a few of them.
     pub fn slot_footprint(&self, slot: Slot) -> Footprint {
         const SAMPLES: usize = 8;
@@ -272,6 +294,8 @@ impl LocalKvStore {
             let is_selected = match selection {
                 Selection::All | Selection::WithTombstones => true,
                 Selection::Volatile => record.expires_at().is_some(),
+                Selection::InMemory { .. } if record.stub().is_some() => return,
+                Selection::InMemory { is_volatile } => !is_volatile || record.expires_at().is_some(),
                 Selection::ReadUpTo { up_to, reads, is_volatile } => {
                     record.version() <= up_to
                         && (!is_volatile || record.expires_at().is_some())

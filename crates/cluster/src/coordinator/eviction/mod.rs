@@ -9,6 +9,8 @@
 //!   the clock algorithm: a key that was read since the last round stays. Other replicas do not know of these reads, so there
 //!   only the oldest keys go, and those that were read are written again before they are that old.
 //!
+//! While its disk takes no more cold values, a node evicts by deletes under every policy, since it has to pass over the cold keys.
+//!
 //! Keys are written again by the nodes at which they were read: see `keeping.rs`.
 
 mod choice;
@@ -84,7 +86,7 @@ pub fn run(engine: Arc<UpdateEngine>, mut source: Box<dyn PolicySource>) -> Boxe
 }
 
 async fn evict(mut evictor: Evictor, source: &mut dyn PolicySource) {
-    let (node, replica) = (Arc::clone(&evictor.coordinator.node), Arc::clone(&evictor.coordinator.replica));
+    let node = Arc::clone(&evictor.coordinator.node);
     loop {
         evictor.apply_horizon().await;
         let (memory, policy) = (&node.memory, node.memory.policy());
@@ -92,10 +94,9 @@ async fn evict(mut evictor: Evictor, source: &mut dyn PolicySource) {
             memory.changed.notified().await;
             continue;
         }
-        let has_succeeded = match policy.covers_all_keys() {
-            true if replica.topology.quorum.replicas > 1 => evictor.raise_horizon(policy, source).await,
-            true => evictor.delete_keys(Selection::All, policy, source).await,
-            false => evictor.delete_keys(Selection::Volatile, policy, source).await,
+        let has_succeeded = match evictor.goes_by_horizon(policy) {
+            true => evictor.raise_horizon(policy, source).await,
+            false => evictor.delete_keys(policy, source).await,
         };
         memory.is_exhausted.store(!has_succeeded, Ordering::Relaxed);
         let _ =
@@ -173,25 +174,39 @@ impl Evictor {
         seems_due() && source.refresh().await && seems_due()
     }
 
+    /// Whether all keys go that are older than some version.
+    fn goes_by_horizon(&self, policy: MaxmemoryPolicy) -> bool {
+        let replica = &self.coordinator.replica;
+        policy.covers_all_keys() && replica.topology.quorum.replicas > 1 && !replica.store.spares_cold_keys()
+    }
+
     /// Deletes keys if the limit is reached. False if that is needed and not possible.
-    async fn delete_keys(
-        &mut self,
-        selection: Selection,
-        policy: MaxmemoryPolicy,
-        source: &mut dyn PolicySource,
-    ) -> bool {
-        let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
-        let goes_by_age = replica.topology.quorum.replicas > 1
-            && matches!(policy, MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLfu);
+    async fn delete_keys(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> bool {
+        let node = Arc::clone(&self.coordinator.node);
+        let replica = Arc::clone(&self.coordinator.replica);
+        let is_volatile = !policy.covers_all_keys();
         // Little room is made at a time, so that new records get blocks that are still in the cache.
         loop {
+            let spares_cold_keys = replica.store.spares_cold_keys();
+            // To write the cold keys again that are in use would bring their values into a memory that they cannot leave.
+            let goes_by_age = replica.topology.quorum.replicas > 1
+                && matches!(policy, MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLfu)
+                && !spares_cold_keys;
             if goes_by_age {
                 self.keep_from_deletes().await;
             }
-            if !self.is_due(policy, source).await {
+            if self.goes_by_horizon(policy) || !self.is_due(policy, source).await {
                 return true;
             }
-            let mut sample = self.sample((selection, !goes_by_age), DELETE_SAMPLE * self.urgency()).await;
+            let count = DELETE_SAMPLE * self.urgency();
+            let mut sample = Vec::new();
+            if spares_cold_keys {
+                sample = self.sample((Selection::InMemory { is_volatile }, true), count).await;
+            }
+            if sample.is_empty() {
+                let selection = if is_volatile { Selection::Volatile } else { Selection::All };
+                sample = self.sample((selection, !goes_by_age), count).await;
+            }
             if sample.is_empty() {
                 return false;
             }
