@@ -34,6 +34,8 @@ pub(super) const NODE: &[Mapping] = &[
     ("cold_keys", "ringkv_cold_keys", "Keys whose values are on disk."),
     ("cold_bytes", "ringkv_cold_bytes", "The size of the values on disk."),
     ("cold_bytes_max", "ringkv_cold_max_bytes", "The limit of that size."),
+    ("cold_spill_bytes", "ringkv_cold_spill_bytes", "The size of the spill files, which no listing shows."),
+    ("cold_disk_bytes", "ringkv_cold_disk_bytes", "The size of the snapshot, the logs and the spill files together."),
     ("cold_loaded_bytes", "ringkv_cold_loaded_bytes", "Memory of the cold values that are loaded."),
     ("cold_reads", "ringkv_cold_reads_total", "Cold values that were loaded."),
     (

@@ -64,20 +64,23 @@ fn a_snapshot_frees_the_files_before_it() {
         };
         open.filter(is_removed).filter_map(|path| Some(fs::metadata(path).ok()?.len())).sum()
     };
-    let cold_bytes = || -> u64 {
-        let Reply::Bulk(info) = machine.ask(0, &["INFO", "memory"]) else { panic!("no INFO") };
+    let field = |name: &str| -> u64 {
+        let Reply::Bulk(info) = machine.ask(0, &["INFO", "memory", "persistence"]) else { panic!("no INFO") };
         String::from_utf8_lossy(&info)
             .lines()
-            .find_map(|line| line.strip_prefix("cold_bytes:"))
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
             .unwrap()
             .parse()
             .unwrap()
     };
-    wait_until("the values have moved", || cold_bytes() > 17 << 20);
+    wait_until("the values have moved", || field("cold_bytes") > 17 << 20);
     assert!(removed_bytes() > 17 << 20);
+    assert!(field("cold_spill_bytes") > 17 << 20);
+    wait_until("the log and the spill file are counted", || field("cold_disk_bytes") > 34 << 20);
     for _ in 0..2 {
         assert!(ask(&machine, "SAVE").contains("OK"));
         wait_until("the older files are closed", || removed_bytes() < 3 << 20);
+        assert!(field("cold_spill_bytes") < 3 << 20);
         assert_filled(&machine, 0);
     }
 }

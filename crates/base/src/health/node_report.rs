@@ -91,6 +91,8 @@ pub struct NodeReport {
     pub(crate) is_near_system_limit: bool,
     /// Whether its values stay in memory because its disk is full or has failed.
     pub(crate) cannot_cool: bool,
+    /// Its disk, if it has cold values and reports that.
+    pub cold_disk: Option<ColdDisk>,
     /// How many of its search indexes do not fit into its memory.
     pub(crate) dropped_indexes: u64,
     /// The settings that it uses, and the cluster-wide values that it cannot use.
@@ -180,6 +182,27 @@ pub(crate) struct Convergence {
     pub(crate) agreed_age_ms: Option<u64>,
 }
 
+/// The disk of a node that has cold values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ColdDisk {
+    /// The size of the node's files, with those that no listing shows.
+    pub used_bytes: u64,
+    /// The room that is left.
+    pub free_bytes: u64,
+    /// The node's setting.
+    pub cold_bytes_max: u64,
+}
+
+impl ColdDisk {
+    fn of(fields: &BTreeMap<&str, &str>) -> Option<Self> {
+        Some(Self {
+            used_bytes: number(fields, "cold_disk_bytes")?,
+            free_bytes: number(fields, "disk_free_bytes")?,
+            cold_bytes_max: number(fields, "cold_bytes_max")?,
+        })
+    }
+}
+
 impl NodeReport {
     /// Reads the text of INFO.
     ///
@@ -224,6 +247,7 @@ impl NodeReport {
             is_full: number(&fields, "maxmemory_reached") == Some(1),
             is_near_system_limit: number(&fields, "system_memory_limit_near") == Some(1),
             cannot_cool: number(&fields, "cold_disk_failed") == Some(1),
+            cold_disk: ColdDisk::of(&fields),
             dropped_indexes: number(&fields, "search_indexes_out_of_memory").unwrap_or(0),
             settings: ReportedSettings::of(&fields, sanitize),
             backups: fields.get("last_backup_status").map(|status| Backups {

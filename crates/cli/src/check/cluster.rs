@@ -1,9 +1,10 @@
 //! The check of a running cluster, which also shows what no file can: backups, clocks, and the limits of the machines.
 
-use ringkv_base::health::node_report::NodeReport;
+use ringkv_base::health::node_report::{ColdDisk, NodeReport};
 use ringkv_base::health::settings::Safeguard;
 use ringkv_base::health::verdict::{Assessment, Verdict, assess};
 use ringkv_base::health::warnings::{DAILY_BACKUP_SECONDS, NO_BACKUP};
+use ringkv_store::ColdValues;
 
 use super::Checked;
 use super::checklist::{self, Facts, is_weak};
@@ -60,6 +61,7 @@ pub(super) fn check(addresses: &[String], access: &Access) -> Result<Checked, Fa
         lacking(Safeguard::MemoryMargin)
             .map(|id| format!("`maxmemory` and its margin exceed the memory of {id}; lower it with `ringkv set`")),
     );
+    findings.extend(reports.iter().filter_map(|report| small_disk_finding(&report.id, report.cold_disk?)));
     let astray =
         rows.iter().filter(|row| row.clock_offset_ms.is_some_and(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX));
     findings.extend(
@@ -79,4 +81,33 @@ pub(super) fn check(addresses: &[String], access: &Access) -> Result<Checked, Fa
         text: format!("cluster {cluster}: {state}\n{}", checklist::lines(&findings)),
         is_clean: findings.is_empty(),
     })
+}
+
+/// The finding for a node whose disk is too small for as many cold values as it may get.
+fn small_disk_finding(id: &str, disk: ColdDisk) -> Option<String> {
+    let advised = ColdValues::advised_disk_bytes(disk.cold_bytes_max);
+    let room = disk.used_bytes.saturating_add(disk.free_bytes);
+    // The file system and the small files take a little of a disk that has exactly the advised size.
+    if room >= advised - advised / 16 {
+        return None;
+    }
+    let [used, free, advised] = [disk.used_bytes, disk.free_bytes, advised].map(|bytes| bytes >> 20);
+    Some(format!(
+        "{id} has {used} MiB on its disk and {free} MiB free, but its `cold_bytes_max` needs {advised} MiB; enlarge the disk, or lower that"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_needs_room_for_three_times_the_cold_values() {
+        let disk = |free: u64| ColdDisk { used_bytes: 500 << 20, free_bytes: free << 20, cold_bytes_max: 400 << 20 };
+        assert_eq!(small_disk_finding("a", disk(690)), None);
+        let finding = small_disk_finding("a", disk(300)).unwrap();
+        assert!(
+            finding.starts_with("a has 500 MiB on its disk and 300 MiB free, but its `cold_bytes_max` needs 1200 MiB")
+        );
+    }
 }

@@ -7,6 +7,7 @@ use ringkv_base::health::warnings::certificate_warning;
 use ringkv_base::time::WallClock;
 use ringkv_base::tls::Tls;
 use ringkv_command::Users;
+use ringkv_store::ColdValues;
 
 use super::Checked;
 use super::checklist::{self, Facts, is_weak};
@@ -146,7 +147,10 @@ fn optional_features(LoadedConfig { cluster, server }: &LoadedConfig) -> Option<
     let tls = server.tls_port.map(|port| format!("TLS on port {port}"));
     let http = server.http.as_ref().map(|address| format!("HTTP on {address}"));
     let socket = server.unixsocket.as_ref().map(|path| format!("Unix socket {}", path.display()));
-    let cold = (server.cold_bytes_max > 0).then(|| format!("up to {} bytes of cold values", server.cold_bytes_max));
+    let cold = (server.cold_bytes_max > 0).then(|| {
+        let advised = ColdValues::advised_disk_bytes(server.cold_bytes_max);
+        format!("up to {} bytes of cold values, which need {advised} on the disk", server.cold_bytes_max)
+    });
     [disk, memory, cold, tls, http, socket].into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
 }
 

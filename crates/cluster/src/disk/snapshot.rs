@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::block::{BlockWriter, HEAD_BYTES, LargeBlock};
 use super::header::{FileName, Header};
 use super::schedule::{PACE, SinceSnapshot, is_snapshot_due, retry_delay};
+use super::spill::Compaction;
 use super::{NodeState, Writer};
 
 /// A block ends with this many bytes, or after this many records and slots.
@@ -161,6 +162,7 @@ impl Writer {
         if self.awaits_catch_up(node) {
             return Ok(());
         }
+        let is_compaction_due = node.store.cold().is_in_use() && self.plan_compaction(node);
         let mut result = Ok(());
         if self.snapshots.is_running() {
             let due_bytes = PACE * self.log_end().map_or(0, |log| log.bytes.saturating_sub(BLOCK_BYTES as u64));
@@ -183,7 +185,7 @@ impl Writer {
                     advanced => advanced.map(|_| self.snapshots.running = Some(snapshot)),
                 };
             }
-        } else if self.take_due_snapshot(node) {
+        } else if self.take_due_snapshot(is_compaction_due, node) {
             let number = self.replace_log(node)?;
             result = self.begin_snapshot(number, node);
         }
@@ -193,8 +195,18 @@ impl Writer {
         Ok(())
     }
 
+    /// Tells the store whether a snapshot is going to free its spill file. Returns whether one has to begin for that.
+    fn plan_compaction(&self, node: &NodeState<'_>) -> bool {
+        let status = self.disk.status();
+        let replaced_bytes = if status.is_logging { status.snapshot_bytes } else { 0 };
+        let compaction = Compaction::of(node.store, replaced_bytes);
+        let is_expected = status.snapshot_error.is_none() && (self.snapshots.is_running() || compaction.is_possible());
+        node.store.cold().expect_snapshot(is_expected.then(|| compaction.needed_bytes(self.snapshots.written_bytes)));
+        compaction.is_due()
+    }
+
     /// Whether a snapshot is due. If so, it counts as begun.
-    fn take_due_snapshot(&self, node: &NodeState<'_>) -> bool {
+    fn take_due_snapshot(&self, is_compaction_due: bool, node: &NodeState<'_>) -> bool {
         let (instant, cold) = (node.instant, node.store.cold());
         let Snapshots { saved_at, logs, delta_cost, retry_at, .. } = self.snapshots;
         self.disk.update(|shared| {
@@ -204,6 +216,7 @@ impl Writer {
             let is_due = std::mem::take(&mut shared.status.is_snapshot_requested)
                 || instant >= retry_at
                     && (shared.must_set_aside
+                        || is_compaction_due
                         || self.spill_files.is_marker_outdated(cold)
                         || is_snapshot_due(shared, since));
             shared.status.snapshots_begun += u64::from(is_due);

@@ -19,6 +19,57 @@ const REPLACED_BYTES_MIN: u64 = 16 << 20;
 /// While a directory is loaded, this fraction of the memory is freed at a time.
 const FREED_DIVISOR: usize = 8;
 
+/// Where the disk is short of room, a snapshot is worth its cost from this fraction of the cold bytes in the spill file on.
+const WORTHWHILE_DIVISOR: u64 = 8;
+
+/// The figures that decide when a snapshot frees the spill file, beside the size at which it replaces a log.
+#[derive(Clone, Copy)]
+#[expect(clippy::struct_field_names, reason = "each names its unit")]
+pub(super) struct Compaction {
+    spill_bytes: u64,
+    cold_bytes: u64,
+    /// About the size of the next snapshot.
+    data_bytes: u64,
+    /// The size of the parts that it removes while it is written. Without a log, the old snapshot stays until the end.
+    replaced_bytes: u64,
+    /// The room on the disk, if the spill file is worth a snapshot.
+    free_bytes: Option<u64>,
+}
+
+impl Compaction {
+    pub(super) fn of(store: &LocalKvStore, replaced_bytes: u64) -> Self {
+        let cold = store.cold();
+        let spill_bytes = cold.spill_bytes();
+        let cold_bytes = cold.bytes() as u64;
+        let is_worthwhile = spill_bytes >= REPLACED_BYTES_MIN.max(cold_bytes / WORTHWHILE_DIVISOR);
+        Self {
+            spill_bytes,
+            cold_bytes,
+            data_bytes: store.footprint().total() as u64,
+            replaced_bytes,
+            free_bytes: if is_worthwhile { cold.free_disk_bytes() } else { None },
+        }
+    }
+
+    /// The room that a snapshot still needs once it has written so much.
+    pub(super) fn needed_bytes(self, written_bytes: u64) -> u64 {
+        let growth = self.data_bytes.saturating_sub(self.replaced_bytes);
+        growth.min(self.data_bytes.saturating_sub(written_bytes))
+    }
+
+    /// Whether a snapshot would free much, and has room.
+    pub(super) fn is_possible(self) -> bool {
+        self.free_bytes.is_some_and(|free| free >= self.needed_bytes(0))
+    }
+
+    /// Whether the disk is about to be short of room, or most values of the spill file have been deleted.
+    pub(super) fn is_due(self) -> bool {
+        let reserve = self.needed_bytes(0) + ColdValues::disk_reserve(self.cold_bytes);
+        let is_short = self.free_bytes.is_some_and(|free| free < reserve);
+        self.is_possible() && (is_short || self.spill_bytes > 2 * self.data_bytes)
+    }
+}
+
 /// Which of these files a directory has.
 #[derive(Default)]
 pub(super) struct SpillFiles {
@@ -139,5 +190,32 @@ impl<'a> LoadLimit<'a> {
 
     fn memory(&self) -> usize {
         self.store.used_bytes() + self.store.cold().loaded_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_frees_the_spill_file_before_the_disk_is_full_and_after_deletions() {
+        for (data, replaced, free, is_due) in [
+            (400, 400, Some(328), false),
+            (400, 400, Some(327), true),
+            // Without a log, the disk holds two snapshots.
+            (400, 0, Some(727), true),
+            (400, 0, Some(399), false),
+            (400, 400, None, false),
+            (49, 400, Some(9999), true),
+        ] {
+            let compaction = Compaction {
+                spill_bytes: 100 << 20,
+                cold_bytes: data << 20,
+                data_bytes: data << 20,
+                replaced_bytes: replaced << 20,
+                free_bytes: free.map(|free| free << 20),
+            };
+            assert_eq!(compaction.is_due(), is_due, "{data} MiB, of which {replaced} are saved, and {free:?} free");
+        }
     }
 }

@@ -259,6 +259,7 @@ impl<'a> Report<'a> {
             self.field("cold_keys", cold.keys());
             self.field("cold_bytes", cold.bytes());
             self.field("cold_bytes_max", cold.bytes_max());
+            self.field("cold_spill_bytes", cold.all_spill_bytes());
             self.field("cold_loaded_bytes", cold.loaded_bytes());
             self.counter("cold_reads", &cold.reads().all);
             self.counter("cold_reads_in_place", &cold.reads().in_place);

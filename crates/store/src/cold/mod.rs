@@ -9,8 +9,8 @@ pub(super) mod footprint;
 pub(super) mod stub;
 pub(super) mod sweep;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use ringkv_base::log;
@@ -22,6 +22,31 @@ use file::{ColdFile, Reads};
 /// The log and the next snapshot matter more. So many bytes stay free for them, and this fraction of the cold bytes.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 const FREE_DIVISOR: u64 = 2;
+/// The same beside what a snapshot needs that is about to free the spill file.
+const LAST_FREE_BYTES_MIN: u64 = 32 << 20;
+const LAST_FREE_DIVISOR: u64 = 16;
+
+/// Whether the disk has room for more cold values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum DiskRoom {
+    Enough,
+    /// It has once a snapshot has freed the spill file. Until then writers wait, as for a slow disk.
+    AfterSnapshot,
+    Full,
+}
+
+impl DiskRoom {
+    /// `snapshot_bytes` is what such a snapshot still needs, if one runs or can begin.
+    fn of(free_bytes: u64, cold_bytes: u64, snapshot_bytes: Option<u64>) -> Self {
+        let last_reserve = LAST_FREE_BYTES_MIN + cold_bytes / LAST_FREE_DIVISOR;
+        match snapshot_bytes {
+            _ if free_bytes >= ColdValues::disk_reserve(cold_bytes) => Self::Enough,
+            Some(needed) if free_bytes >= needed + last_reserve => Self::Enough,
+            Some(_) => Self::AfterSnapshot,
+            None => Self::Full,
+        }
+    }
+}
 
 /// The cold values of one store, and the room for more.
 #[derive(Default)]
@@ -33,7 +58,11 @@ pub struct ColdValues {
     /// The *spill file*, to which values are appended, and its size.
     spill: Mutex<Option<Arc<ColdFile>>>,
     spill_bytes: AtomicU64,
-    /// Whether the last attempt to create or write that file has failed.
+    /// The earlier spill files, with their sizes. Each stays on the disk until its last stub is gone.
+    earlier_spills: Mutex<Vec<(Weak<ColdFile>, u64)>>,
+    /// The room that a snapshot still needs which frees the spill file, if one runs or can begin.
+    snapshot_bytes: Mutex<Option<u64>>,
+    /// Whether the last attempt to create or write the spill file has failed.
     has_failed: AtomicBool,
     /// The documents of indexes, which the last round of the sweep has had to leave in memory.
     indexed_bytes: AtomicUsize,
@@ -130,6 +159,12 @@ impl ColdValues {
         FREE_BYTES_MIN + cold_bytes / FREE_DIVISOR
     }
 
+    /// The room that the manual advises for a disk with this `cold_bytes_max`: a snapshot, the logs, and the spill files.
+    #[must_use]
+    pub fn advised_disk_bytes(cold_bytes_max: u64) -> u64 {
+        cold_bytes_max.saturating_mul(3)
+    }
+
     /// A file at which stubs may point.
     pub fn file(&self, name: String, file: Arc<dyn File>) -> Arc<ColdFile> {
         Arc::new(ColdFile { name, file, counts: Arc::clone(&self.counts) })
@@ -137,19 +172,62 @@ impl ColdValues {
 
     /// Has values appended to this empty file from now on. The one before it is closed with its last stub.
     pub fn set_spill_file(&self, file: Arc<dyn File>) {
-        let mut spill = self.spill.lock();
-        *spill = Some(self.file("the spill file".to_owned(), file));
-        self.spill_bytes.store(0, Relaxed);
+        self.replace_spill_file(Some(self.file("the spill file".to_owned(), file)));
     }
 
     /// Has no further value appended to the spill file.
     pub fn end_spill_file(&self) {
-        *self.spill.lock() = None;
-        self.spill_bytes.store(0, Relaxed);
+        self.replace_spill_file(None);
     }
 
-    /// The size of the spill file.
+    fn replace_spill_file(&self, next: Option<Arc<ColdFile>>) {
+        let mut spill = self.spill.lock();
+        let bytes = self.spill_bytes.swap(0, Relaxed);
+        let mut earlier = self.earlier_spills.lock();
+        earlier.retain(|(file, _)| file.strong_count() > 0);
+        earlier.extend(spill.as_ref().map(|file| (Arc::downgrade(file), bytes)));
+        drop(earlier);
+        *spill = next;
+    }
+
+    /// How much room the disk of the spill file has left; `None` if there is no such file, or the sweep is going to meet an error.
+    pub fn free_disk_bytes(&self) -> Option<u64> {
+        let spill = self.spill.lock().clone()?;
+        spill.file.free_bytes().ok()
+    }
+
+    /// Says how much room a snapshot still needs that frees the spill file; `None` if none runs or can begin.
+    pub fn expect_snapshot(&self, needed_bytes: Option<u64>) {
+        *self.snapshot_bytes.lock() = needed_bytes;
+    }
+
+    /// The size of all spill files that are on the disk. They have no names, so no listing shows them.
+    pub fn all_spill_bytes(&self) -> u64 {
+        let earlier = self.earlier_spills.lock();
+        let open = earlier.iter().filter(|(file, _)| file.strong_count() > 0);
+        self.spill_bytes() + open.map(|(_, bytes)| bytes).sum::<u64>()
+    }
+
+    /// The size of the present spill file.
     pub fn spill_bytes(&self) -> u64 {
         self.spill_bytes.load(Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_full_only_if_no_snapshot_can_free_room() {
+        for (free, needed, room) in [
+            (328, None, DiskRoom::Enough),
+            (327, None, DiskRoom::Full),
+            (57, Some(0), DiskRoom::Enough),
+            (56, Some(0), DiskRoom::AfterSnapshot),
+            (156, Some(100), DiskRoom::AfterSnapshot),
+        ] {
+            assert_eq!(DiskRoom::of(free << 20, 400 << 20, needed.map(|needed| needed << 20)), room, "{free} MiB");
+        }
     }
 }

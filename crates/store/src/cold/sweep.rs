@@ -13,9 +13,9 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::util::prefetch::prefetch;
 use ringkv_base::value::Kind;
 
-use super::ColdValues;
 use super::file::{ColdFile, Location};
 use super::stub::{Checksum, Stub};
+use super::{ColdValues, DiskRoom};
 use crate::records::memory::{movable_bytes, used_bytes};
 use crate::records::slot_table::SlotTable;
 use crate::{LocalKvStore, StoredRecord};
@@ -107,7 +107,11 @@ impl Sweep {
             cold.held_bytes.store(0, Relaxed);
         }
         let Some(spill) = spill.filter(|_| !step.to_move.is_empty()) else { return !is_in_vain };
-        let moved = move_values(store, &spill, step.to_move);
+        let moved = match has_room(cold, &spill) {
+            Ok(true) => move_values(store, &spill, step.to_move),
+            Ok(false) => return false,
+            Err(error) => Err(error),
+        };
         cold.note_attempt(moved.as_ref().err());
         moved.is_ok() && !is_in_vain
     }
@@ -198,16 +202,24 @@ impl LocalKvStore {
     }
 }
 
+/// Whether values may be written now. Fails if the disk is full for good.
+fn has_room(cold: &ColdValues, spill: &ColdFile) -> io::Result<bool> {
+    let cold_bytes = cold.bytes() as u64;
+    // It is read first, since a snapshot frees its room before it ends.
+    let snapshot_bytes = *cold.snapshot_bytes.lock();
+    match DiskRoom::of(spill.file.free_bytes()?, cold_bytes, snapshot_bytes) {
+        DiskRoom::Enough => Ok(true),
+        DiskRoom::AfterSnapshot => Ok(false),
+        DiskRoom::Full => Err(io::Error::other(format!(
+            "less than {} MiB are free, which the log and the snapshots need",
+            ColdValues::disk_reserve(cold_bytes) >> 20
+        ))),
+    }
+}
+
 /// Writes the values of these records to the spill file, and puts stubs in their places.
 fn move_values(store: &LocalKvStore, spill: &Arc<ColdFile>, records: Vec<(Slot, StoredRecord)>) -> io::Result<()> {
     let (cold, file) = (store.cold(), &spill.file);
-    let reserve = ColdValues::disk_reserve(cold.bytes() as u64);
-    if file.free_bytes()? < reserve {
-        return Err(io::Error::other(format!(
-            "less than {} MiB are free, which the log and the snapshots need",
-            reserve >> 20
-        )));
-    }
     // A write that has failed may have left some bytes.
     let mut end = file.size()?;
     let (mut piece, mut written) = (Vec::new(), Vec::with_capacity(records.len()));

@@ -68,6 +68,10 @@ impl Report<'_> {
             self.field("disk_free_bytes", free);
             // The log grows to the size of a snapshot, and both stay until the next snapshot is written.
             self.field("disk_space_low", u8::from(free < 2 * status.snapshot_bytes + FREE_BYTES_MIN));
+            let cold = replica.store.cold();
+            if cold.bytes_max() > 0 {
+                self.field("cold_disk_bytes", status.snapshot_bytes + status.log_bytes + cold.all_spill_bytes());
+            }
         }
         if let Health::Failed(error) = status.health {
             self.field("disk_error", error);
