@@ -202,6 +202,19 @@ impl LocalKvStore {
     }
 }
 
+impl ColdValues {
+    /// Tries whether a disk that has failed can be written again. It blocks.
+    pub fn probe_disk(&self) {
+        let Some(spill) = self.spill.lock().clone() else { return };
+        let write = || {
+            has_room(self, &spill)?;
+            spill.file.append(&vec![0; PIECE_BYTES])?;
+            spill.file.sync()
+        };
+        self.note_attempt(write().err().as_ref());
+    }
+}
+
 /// Whether values may be written now. Fails if the disk is full for good.
 fn has_room(cold: &ColdValues, spill: &ColdFile) -> io::Result<bool> {
     let cold_bytes = cold.bytes() as u64;

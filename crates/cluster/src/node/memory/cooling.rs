@@ -33,6 +33,11 @@ pub async fn run_cooling(node: Arc<Node>) {
         if retries {
             retry_at = began + RETRY_INTERVAL;
         }
+        // No value may be about to move, as when `cold_bytes_max` is reached. So the disk is tried without one.
+        if retries && cold.has_failed() {
+            let replica = Arc::clone(&node.replica);
+            let Some(()) = run_blocking(move || replica.store.cold().probe_disk()).await else { return };
+        }
         let bytes @ 1.. = memory.bytes_to_cool(retries) else {
             match cold.is_in_use() && memory.limit() > 0 {
                 true => _ = timeout(CHECK_INTERVAL, memory.cooling_is_due.notified()).await,
@@ -41,19 +46,24 @@ pub async fn run_cooling(node: Arc<Node>) {
             continue;
         };
         let has_indexes = memory.indexes.bytes() + memory.indexes.tentative_bytes() > 0;
-        let goal =
-            SweepGoal { bytes, may_write: retries || !cold.has_failed(), has_indexes, now: node.replica.wall.now() };
+        let goal = SweepGoal { bytes, may_write: !cold.has_failed(), has_indexes, now: node.replica.wall.now() };
         let replica = Arc::clone(&node.replica);
-        let goes_on;
-        (goes_on, sweep) = match spawn_blocking(move || (sweep.step(&replica.store, goal), sweep)).await {
-            Ok(ended) => ended,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime is stopping.
-            Err(_) => return,
+        let Some((goes_on, next)) = run_blocking(move || (sweep.step(&replica.store, goal), sweep)).await else {
+            return;
         };
+        sweep = next;
         if !goes_on {
             sleep((began.elapsed() * REST_FACTOR).clamp(POLL_INTERVAL, CHECK_INTERVAL)).await;
         }
+    }
+}
+
+/// `None` if the runtime is stopping.
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    match spawn_blocking(work).await {
+        Ok(result) => Some(result),
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => None,
     }
 }
 
