@@ -2,13 +2,14 @@
 # Runs every search of the simulation with many seeds, in the build of `cargo test`. Most searches use all cores.
 #
 # Usage: scripts/sim.sh [SEEDS] [FIRST_SEED]
-#        scripts/sim.sh --minutes MINUTES [--first SEED]
+#        scripts/sim.sh --minutes MINUTES [--first SEED] [--only WORD]
 #
 #   SEEDS              run so many seeds of each search (default: 5000), from FIRST_SEED on (default: 0). The searches of power
-#                      cuts and of overlapping intents get fewer, since one of their seeds uses several clusters.
+#                      cuts, of combinations and of overlapping intents get fewer, since one of their seeds uses several clusters.
 #   --minutes MINUTES  share this time equally among the searches. The build does not count. Each search gets at least one seed
 #                      for each core, and a seed that has begun runs to its end, so a run can take a few minutes longer.
 #   --first SEED       begin with this seed (default: a random one, so that each run tries fresh seeds)
+#   --only WORD        run only the searches that have this word in their names, such as combinations
 #
 # If a seed fails, prints it with its complete event log and the command that replays it. The other searches still run, and the
 # script then exits with 1.
@@ -18,15 +19,17 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 # A batch has at most so many times the seeds that have run, because the time of a few seeds predicts little.
 BATCH_GROWTH_MAX=4
+# It prints which pairs of features some seeds of the search of combinations have.
+PAIRS_TEST=combinations::coverage::a_thousand_seeds_have_every_pair_of_features
 
-MINUTES='' FIRST='' SEEDS=5000
+MINUTES='' FIRST='' ONLY='' SEEDS=5000
 # The test binary of the simulation, and the names of its searches.
 SIMULATION='' SEARCHES=()
 
 parse_arguments() {
     local number
     if [[ ${1:-} == -* ]]; then
-        read_options --minutes=MINUTES --first=FIRST -- "$@"
+        read_options --minutes=MINUTES --first=FIRST --only=ONLY -- "$@"
         require_number --minutes "$MINUTES" 1 100000
         FIRST=${FIRST:-$((RANDOM << 15 | RANDOM))}
     else
@@ -50,8 +53,8 @@ build_simulation() {
     built=$(sed -n '/"name":"simulation"/s/.*"executable":"\([^"]*\)".*/\1/p' "$TEMP/build")
     SIMULATION=$TEMP/simulation
     cp "$built" "$SIMULATION"
-    mapfile -t SEARCHES < <("$SIMULATION" --list "$SEARCH_TESTS" | sed -n 's/: test$//p')
-    ((${#SEARCHES[@]})) || die "no test of the simulation has '$SEARCH_TESTS' in its name"
+    mapfile -t SEARCHES < <("$SIMULATION" --list "$SEARCH_TESTS" | sed -n 's/: test$//p' | grep -F -- "$ONLY")
+    ((${#SEARCHES[@]})) || die "no test of the simulation has '$SEARCH_TESTS'${ONLY:+ and \'$ONLY\'} in its name"
 }
 
 # run_seeds SEARCH FIRST COUNT
@@ -64,6 +67,7 @@ run_seeds() {
 run_by_count() {
     local divisor=1
     case $1 in
+        *_combinations) divisor=10 ;;
         *_overlaps) divisor=13 ;;
         *_power_cuts) divisor=30 ;;
         *_overlaps_on_slow_links) divisor=100 ;;
@@ -88,6 +92,7 @@ run_for() {
         if ((batch > passed * BATCH_GROWTH_MAX)); then batch=$((passed * BATCH_GROWTH_MAX)); fi
     done
     say "sim.sh: $1: $passed seeds hold, in $elapsed s"
+    if [[ $1 == *_combinations ]]; then run_seeds "$PAIRS_TEST" "$FIRST" "$passed" 2>&1 | grep -o 'these seeds cover.*'; fi
 }
 
 main() {

@@ -104,7 +104,7 @@ impl SimClient {
         if let Some(model) = &self.simulation.model {
             self.written += 1;
             let name = format!("c{}t{:02}", self.number, self.written);
-            return model.ask(&self.simulation, self.rng.fork(), node, name).await;
+            return model.ask(self.rng.fork(), node, name).await;
         }
         if let Some(shared_keys) = &self.simulation.shared_keys {
             self.written += 1;

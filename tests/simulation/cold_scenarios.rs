@@ -190,6 +190,37 @@ async fn values_stay_in_memory_while_the_disk_takes_none() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_works_again_is_noticed_although_no_value_has_to_move() {
+    let cluster = setup(1).start().await;
+    let device = Device::of(&cluster, 0).await;
+    device.fails.store(true, Relaxed);
+    fill_until_refused(&cluster, 0).await;
+    assert_eq!(ask(&cluster, 0, "FLUSHALL").await, "+OK");
+    for has_failed in [1, 0] {
+        cluster.sleep_ms(2500).await;
+        assert!(ask(&cluster, 0, "INFO memory").await.contains(&format!("cold_disk_failed:{has_failed}")));
+        device.fails.store(false, Relaxed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writers_do_not_wait_for_values_that_others_keep_from_moving() {
+    let cluster = Setup { maxmemory: 16 * MEMORY, allowance_bytes_min: Some(256 << 10), ..setup(1) }.start().await;
+    fill(&cluster, 0..KEYS).await;
+    let node = cluster.node(0);
+    let record = |key: String| node.replica().store.peek(slot(&key), key.as_bytes(), node.replica().wall.now());
+    let held: Vec<_> = (0..KEYS).map(|key| record(format!("k{key}"))).collect();
+    assert_eq!(ask(&cluster, 0, &format!("CONFIG SET maxmemory {}", 4 * MEMORY)).await, "+OK");
+    let began = tokio::time::Instant::now();
+    for _ in 0..3 {
+        assert_eq!(ask(&cluster, 0, "SET small 1").await, "+OK");
+    }
+    assert!(began.elapsed() < Duration::from_millis(500), "{:?}", began.elapsed());
+    drop(held);
+    cluster.wait_until("the values have moved", |cluster| unloaded_keys(cluster, 0).len() > 100).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_damaged_value_is_never_returned_and_comes_back() {
     let cluster = setup(3).start().await;
     let device = Device::of(&cluster, 0).await;

@@ -42,6 +42,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         waits::scenario_of,
         crate::chains::scenario_of,
         crate::cold_scenarios::scenario_of,
+        crate::combinations::scenario_of,
         crate::blocking_scenarios::scenario_of,
         crate::starvation_scenarios::scenario_of,
         crate::round_trips::scenario_of,

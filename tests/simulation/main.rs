@@ -20,6 +20,7 @@ mod checker;
 mod clients;
 mod cold_scenarios;
 mod collections;
+mod combinations;
 mod disk_scenarios;
 mod distant_nodes;
 mod exclusion_scenarios;
@@ -85,6 +86,8 @@ const SEEDS_PER_FAULTY_LINKS_SEED: u64 = 10;
 const SEEDS_PER_WAITS_SEED: u64 = 4;
 /// The same for the clients of distant nodes.
 const SEEDS_PER_DISTANT_NODES_SEED: u64 = 10;
+/// The same for the search over all features.
+const SEEDS_PER_COMBINATIONS_SEED: u64 = 32;
 /// The seeds of the search of schedules, unless `RINGKV_SCHEDULE_SEEDS` gives their number.
 const SCHEDULE_SEEDS: u64 = 60;
 /// The seeds of each family of themes that run twice, unless `RINGKV_SIM_REPEATS` asks for more.
@@ -197,6 +200,30 @@ fn rule_changes_hold_under_random_schedules() {
 fn saved_values_hold_under_random_power_cuts() {
     let divisor = SEEDS / power_cuts::SEEDS_OF_EACH_KIND;
     search_or_replay(Search::PowerCuts, share_of_seeds(divisor), "saved_values_hold");
+}
+
+#[test]
+fn features_hold_under_random_combinations() {
+    let features = std::env::var("RINGKV_SIM_FEATURES").ok().map(|list| list.parse().unwrap());
+    let search = Search::Combinations(features);
+    if let Some(seed) = env_number("RINGKV_SIM_SEED") {
+        return replay(search, seed);
+    }
+    let (first, count) = share_of_seeds(SEEDS_PER_COMBINATIONS_SEED);
+    let progress = runner::print_progress(count);
+    if let Some(failure) = runner::first_failure(search, first, count, mutations::set_from_environment, progress) {
+        mutations::set_from_environment();
+        let (needed, SeedResult { seed, history, verdict }) = combinations::shrink(failure, features);
+        let replay =
+            format!("RINGKV_SIM_FEATURES={needed} RINGKV_SIM_SEED={seed} cargo test --test simulation features_hold");
+        panic!(
+            "seed {seed}, shrunk to {needed}: {}\nits history:\n{history}\nreplay it: {replay}",
+            verdict.unwrap_err()
+        );
+    }
+    if features.is_none() {
+        runner::print(&combinations::describe_pairs(first..first + count));
+    }
 }
 
 /// The first seed, and one seed for so many of those of the random faults, unless `RINGKV_SEARCH_SEEDS` gives their number.

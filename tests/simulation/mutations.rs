@@ -270,6 +270,8 @@ fn search_of(mutation: Mutation) -> Search {
         Search::HeavyNeighbours
     } else if LOSSES_IN_POWER_CUTS.contains(&mutation) {
         Search::PowerCuts
+    } else if themes_of(mutation).is_empty() {
+        Search::Combinations(None)
     } else {
         Search::Faults
     }

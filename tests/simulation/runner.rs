@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use ringkv::mutation;
 
 use crate::checker::Violation;
+use crate::combinations::{self, Features};
 use crate::simulation::Simulation;
 use crate::support::cluster::transfers::with_names_of_scripts;
 use crate::support::history::History;
@@ -52,6 +53,8 @@ pub(crate) enum Search {
     SchedulesOfRuleChanges,
     /// A power cut at every step of some maintenance.
     PowerCuts,
+    /// Settings, the operator's work, faults and workloads in any combination: these, or else those that the seed draws.
+    Combinations(Option<Features>),
 }
 
 /// The result of one seed.
@@ -90,6 +93,7 @@ fn run_here(search: Search, seed: u64, history: &Arc<History>) -> SeedResult {
                 runtime.block_on(schedules::run_amid_rule_changes(seed, Arc::clone(history)))
             }
             Search::PowerCuts => runtime.block_on(crate::power_cuts::run(seed, history)),
+            Search::Combinations(features) => runtime.block_on(combinations::run(seed, features, Arc::clone(history))),
             Search::Schedules => runtime.block_on(schedules::run(seed, Arc::clone(history))),
         }
     }));

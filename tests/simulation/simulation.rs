@@ -16,7 +16,7 @@ use crate::checker::{self, Violation};
 use crate::clients::SimClient;
 use crate::fault_injector::FaultInjector;
 use crate::fault_injector::eviction::despite_eviction;
-use crate::model::{Model, Workload};
+use crate::model::{Environment, Model, Workload};
 use crate::scenario::Scenario;
 use crate::sessions::Sessions;
 use crate::shared_keys::{self, SharedKeys};
@@ -59,7 +59,7 @@ pub(crate) struct Simulation {
     /// What clients were told in the themes of sessions.
     pub(crate) sessions: Option<Sessions>,
     /// What clients were told in the themes of the model.
-    pub(crate) model: Option<Model>,
+    pub(crate) model: Option<Arc<Model>>,
     /// Whether keyspace events are on.
     pub(crate) has_events: bool,
     /// Whether keys are deleted by plain writes of values that have expired. DEL is an update with most quorums.
@@ -122,13 +122,22 @@ impl Simulation {
             ["transactions", "disks and transfers"].iter().any(|start| scenario.theme.name.starts_with(start));
         let workload = scenario.theme.workload();
         let tests_events = scenario.theme.tests_sessions() || workload == Some(Workload::Notifications);
+        let has_events = if tests_events { seed % 2 == 1 } else { seed % 29 < 2 };
+        let environment = Environment {
+            cluster: Arc::clone(&cluster),
+            history: Arc::clone(&history),
+            description: scenario.describe(),
+            is_healthy: scenario.theme.is_healthy(),
+            has_events,
+            evicts: scenario.theme.evicts(),
+        };
         let simulation = Arc::new(Self {
             collections: (has_transactions && seed % 2 == 1).then(|| Collections::new(seed % 8 == 7)),
             has_two_databases: seed % 3 == 1 && scenario.theme.mix.flushes > 0,
             shared_keys: scenario.theme.shares_keys().then(SharedKeys::default),
             sessions: if scenario.theme.tests_sessions() { Some(Sessions::new().await) } else { None },
-            model: workload.map(|workload| Model::new(workload, &mut rng)),
-            has_events: if tests_events { seed % 2 == 1 } else { seed % 29 < 2 },
+            model: workload.map(|workload| Model::new(environment, workload, &mut rng)),
+            has_events,
             has_plain_deletes: seed % 31 < 20,
             blocks_links: seed % 37 < 12,
             scenario,
@@ -168,7 +177,7 @@ impl Simulation {
             sessions.check(&simulation).await?;
         }
         if let Some(model) = &simulation.model {
-            model.check(&simulation.cluster).await?;
+            model.check().await?;
         }
         crate::quiet::check(&simulation.cluster).await
     }
@@ -184,7 +193,7 @@ impl Simulation {
             collections.fill(self).await;
         }
         if let Some(model) = &self.model {
-            model.prepare(&self.cluster).await;
+            model.prepare().await;
         }
         if self.scenario.theme.takes_backups() {
             crate::sessions::create_groups(&self.cluster).await;

@@ -202,8 +202,14 @@ impl History {
     /// The time of an event, in milliseconds since the first.
     pub(crate) fn millis(&self, event: u64) -> u128 {
         let events = self.events.lock().expect("no test panics with it");
-        let at = |event: usize| events.get(event).copied();
-        let (first, event) = (at(0), usize::try_from(event).ok().and_then(at));
-        event.zip(first).map_or(0, |(event, first)| event.duration_since(first).as_millis())
+        let time = usize::try_from(event).ok().and_then(|event| events.get(event).copied());
+        drop(events);
+        time.map_or(0, |time| self.millis_at(time))
+    }
+
+    /// The milliseconds from the first event to `time`.
+    pub(crate) fn millis_at(&self, time: Instant) -> u128 {
+        let events = self.events.lock().expect("no test panics with it");
+        events.first().map_or(0, |&first| time.duration_since(first).as_millis())
     }
 }

@@ -58,7 +58,7 @@ impl FaultInjector {
     /// Crashes a member that the quorums can do without, and declares it dead.
     pub(crate) fn lose_for_good(&mut self) {
         let (node, state) = (self.member(), self.cluster().state());
-        if state.is_stable() && state.members.len() > 3 && self.are_all_others_sound(node) {
+        if state.is_stable() && state.members.len() > 3 && self.cluster().are_all_others_sound(node) {
             self.simulation.history.log(format!("{node} is lost"));
             self.cluster().crash(node);
             self.request(recover(&[node]));
@@ -79,7 +79,7 @@ impl FaultInjector {
             }
             cluster.sleep_ms(rng.within(0..25)).await;
             let mut injector = Self::new(Arc::clone(&simulation), rng.fork());
-            if rng.happens(50) && injector.are_all_others_sound(node) {
+            if rng.happens(50) && cluster.are_all_others_sound(node) {
                 simulation.history.log(format!("{node} restarts in a pause"));
                 return cluster.start(node);
             }
@@ -88,17 +88,6 @@ impl FaultInjector {
             cluster.sleep_ms(rng.within(10..600)).await;
             injector.heal();
         });
-    }
-
-    /// Whether all other nodes that keep slots run, are in sync, and have the same placement. Dead ones keep theirs until
-    /// the switch.
-    pub(super) fn are_all_others_sound(&self, node: usize) -> bool {
-        let (cluster, state) = (self.cluster(), self.cluster().state());
-        state.dead().is_empty()
-            && cluster.indices().filter(|&other| other != node && !cluster.has_left(other)).all(|other| {
-                cluster.find(other).is_some_and(|process| process.replica().topology.epoch == state.switched_at)
-                    && !cluster.is_syncing(other)
-            })
     }
 
     fn add_member(&mut self, replaces: Option<usize>) {

@@ -365,7 +365,7 @@ impl FaultInjector {
     fn can_lose(&self, node: usize) -> bool {
         let theme = self.simulation.scenario.theme;
         if theme.changes_members() || theme.tests_sessions() || theme.workload().is_some() {
-            return self.are_all_others_sound(node);
+            return self.cluster().are_all_others_sound(node);
         }
         let cluster = self.cluster();
         let (n, w) = (cluster.config.replication_factor, cluster.config.write_quorum);

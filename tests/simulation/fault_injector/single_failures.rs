@@ -21,7 +21,7 @@ impl FaultInjector {
     pub(crate) fn fail_one(&mut self) {
         let node = self.any_node();
         let mut outages = self.simulation.outages.lock().unwrap();
-        let is_sound = self.cluster().is_running(node) && self.are_all_others_sound(node);
+        let is_sound = self.cluster().is_running(node) && self.cluster().are_all_others_sound(node);
         if is_sound && outages.iter().all(|outage| outage.ended.is_some()) {
             outages.push(Outage { node, began: Instant::now(), ended: None });
             self.tasks.spawn(Self::new(Arc::clone(&self.simulation), self.rng.fork()).fail_and_return(node));

@@ -97,7 +97,7 @@ impl Caches {
 impl CachedKey {
     async fn add_client(&mut self, key: &str, rng: &mut SeededRng) -> Option<()> {
         let mode = rng.pick(&[Mode::Default, Mode::Broadcast, Mode::BroadcastWithPool]);
-        let node = rng.pick(&self.trial.simulation.cluster.running());
+        let node = self.trial.any_node(rng)?;
         let mut listener = self.trial.connect(node).await?;
         let broadcast = format!("CLIENT TRACKING ON BCAST PREFIX {key}");
         let (tracking, pool) = match mode {

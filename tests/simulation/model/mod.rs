@@ -15,8 +15,8 @@ use std::sync::{Arc, OnceLock};
 
 use crate::checker::Violation;
 use crate::checker::one_redis::{Command, Form, Order};
-use crate::simulation::Simulation;
 use crate::support::cluster::TestCluster;
+use crate::support::history::History;
 use crate::support::rng::SeededRng;
 
 use commands::CommandMix;
@@ -45,8 +45,23 @@ pub(crate) enum Workload {
     Searches,
 }
 
+/// The cluster in which trials run, and what they may expect of it.
+pub(crate) struct Environment {
+    pub(crate) cluster: Arc<TestCluster>,
+    pub(crate) history: Arc<History>,
+    /// How the report of a violation describes it.
+    pub(crate) description: String,
+    /// Whether messages only take their time, so that no request may fail.
+    pub(crate) is_healthy: bool,
+    /// Whether keyspace events are on.
+    pub(crate) has_events: bool,
+    /// Whether keys may vanish for lack of memory.
+    pub(crate) evicts: bool,
+}
+
 /// What the trials of a seed share.
 pub(crate) struct Model {
+    environment: Environment,
     workload: Workload,
     mix: CommandMix,
     histories: histories::Histories,
@@ -84,27 +99,28 @@ impl Workload {
 }
 
 impl Model {
-    pub(crate) fn new(workload: Workload, rng: &mut SeededRng) -> Self {
-        Self {
+    pub(crate) fn new(environment: Environment, workload: Workload, rng: &mut SeededRng) -> Arc<Self> {
+        Arc::new(Self {
+            environment,
             workload,
             mix: CommandMix::draw(workload, rng),
             histories: histories::Histories::default(),
             caches: caches::Caches::default(),
             searches: (workload == Workload::Searches).then(|| searches::Searches::new(rng.happens(30))),
             first_violation: OnceLock::new(),
-        }
+        })
     }
 
     /// Makes what all trials share.
-    pub(crate) async fn prepare(&self, cluster: &TestCluster) {
+    pub(crate) async fn prepare(&self) {
         if let Some(searches) = &self.searches {
-            searches.create_index(cluster).await;
+            searches.create_index(&self.environment.cluster).await;
         }
     }
 
     /// Runs a trial, whose name no other has.
-    pub(crate) async fn ask(&self, simulation: &Arc<Simulation>, mut rng: SeededRng, node: usize, name: String) {
-        let trial = Trial::new(Arc::clone(simulation), name);
+    pub(crate) async fn ask(self: &Arc<Self>, mut rng: SeededRng, node: usize, name: String) {
+        let trial = Trial::new(Arc::clone(self), name);
         let rng = &mut rng;
         // A trial ends early at an error, which its connection reports if no fault explains it.
         let _: Option<()> = match self.workload {
@@ -122,7 +138,8 @@ impl Model {
     }
 
     /// Checks all trials after the last fault.
-    pub(crate) async fn check(&self, cluster: &TestCluster) -> Result<(), Violation> {
+    pub(crate) async fn check(&self) -> Result<(), Violation> {
+        let cluster = &*self.environment.cluster;
         let is_settled = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
         cluster.wait_until("all transactions are decided", |_| cluster.running().into_iter().all(is_settled)).await;
         let histories = self.histories.check().await;

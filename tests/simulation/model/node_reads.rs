@@ -99,7 +99,7 @@ impl Expectation {
 /// Clients of `node` and of other nodes raise one counter at the same time, and read it by second connections.
 pub(super) async fn count_together(trial: &Arc<Trial>, rng: &mut SeededRng, node: usize) -> Option<()> {
     let mut clients = Vec::new();
-    for node in [node, node, rng.pick(&trial.simulation.cluster.running())] {
+    for node in [node, node, trial.any_node(rng)?] {
         clients.push((trial.connect(node).await?, trial.connect(node).await?));
     }
     let mut generator = trial.model().mix.generator(&trial.name, rng.fork());

@@ -48,7 +48,7 @@ pub(super) async fn read_when_told(trial: &Arc<Trial>, rng: &mut SeededRng, node
     let write = trial.model().mix.generator(&trial.name, rng.fork()).fill(template).remove(0);
     let key = write.keys()[0];
     let mut readers = Vec::new();
-    for node in trial.simulation.cluster.running() {
+    for node in trial.environment().cluster.running() {
         readers.push(trial.connect(node).await?);
     }
     let mut writer = trial.connect_anywhere(rng).await?;
@@ -97,7 +97,7 @@ impl Way {
     fn draw(trial: &Trial, rng: &mut SeededRng) -> Self {
         let mut ways =
             vec![Self::PipelinedMessage, Self::MessageInTransaction, Self::PipelinedPush, Self::PushInTransaction];
-        if trial.simulation.has_events {
+        if trial.environment().has_events {
             ways.extend([Self::Event; 2]);
         }
         // Under faults, an attempt that is reverted may cause an invalidation. `caches.rs` checks what holds even then.

@@ -76,7 +76,7 @@ impl Searches {
         self.trials.lock().unwrap().push(Arc::clone(&trial));
         let mut tasks = JoinSet::new();
         for client in 0..2 + rng.index(3) {
-            let node = rng.pick(&trial.trial.simulation.cluster.running());
+            let Some(node) = trial.trial.any_node(rng) else { break };
             let Some(connection) = trial.trial.connect(node).await else { break };
             tasks.spawn(Arc::clone(&trial).send(connection, (client, node), rng.fork()));
         }
@@ -193,7 +193,7 @@ impl SearchTrial {
         let reply = connection.reply().await;
         let is_expected = |error: &str| {
             !self.trial.is_healthy()
-                && ["-NOQUORUM", "-INDETERMINATE", "-OOM"].iter().any(|code| error.starts_with(code))
+                && ["-NOQUORUM", "-INDETERMINATE", "-OOM", "-MISCONF"].iter().any(|code| error.starts_with(code))
         };
         if let Some(error) = reply.as_ref().filter(|reply| reply.starts_with('-') && !is_expected(reply)) {
             self.trial.fail("no fault explains an error", &format!("{command}: {error}"));
@@ -212,7 +212,7 @@ impl SearchTrial {
         let mut requests = self.history.requests();
         let with_context = |violation: Violation| self.trial.with_context(&violation);
         checker::no_reverted_reads(&requests).map_err(with_context)?;
-        if self.trial.simulation.scenario.theme.evicts() {
+        if self.trial.environment().evicts {
             requests = requests.into_iter().map(despite_eviction).collect();
         }
         checker::by_key(&requests)

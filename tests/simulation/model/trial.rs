@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::Model;
+use super::{Environment, Model};
 use crate::checker::Violation;
 use crate::checker::one_redis::{Command, LONG, Moment, Operation, Outcome, Reply};
 use crate::clients::PADDING;
-use crate::simulation::Simulation;
 use crate::support::cluster::client::Client;
 use crate::support::equality;
 use crate::support::rng::SeededRng;
@@ -20,7 +19,7 @@ use crate::support::rng::SeededRng;
 const REPLY_TIMEOUT: Duration = Duration::from_mins(5);
 
 pub(super) struct Trial {
-    pub(super) simulation: Arc<Simulation>,
+    model: Arc<Model>,
     pub(super) name: String,
     connections: AtomicUsize,
     operations: Mutex<Vec<Operation>>,
@@ -34,16 +33,26 @@ pub(super) struct Connection {
 }
 
 impl Trial {
-    pub(super) fn new(simulation: Arc<Simulation>, name: String) -> Arc<Self> {
-        Arc::new(Self { simulation, name, connections: AtomicUsize::new(0), operations: Mutex::default() })
+    pub(super) fn new(model: Arc<Model>, name: String) -> Arc<Self> {
+        Arc::new(Self { model, name, connections: AtomicUsize::new(0), operations: Mutex::default() })
     }
 
     pub(super) fn model(&self) -> &Model {
-        self.simulation.model.as_ref().expect("a theme of the model")
+        &self.model
+    }
+
+    pub(super) fn environment(&self) -> &Environment {
+        &self.model.environment
+    }
+
+    /// A random node; `None` while none runs.
+    pub(super) fn any_node(&self, rng: &mut SeededRng) -> Option<usize> {
+        let running = self.environment().cluster.running();
+        if running.is_empty() { None } else { Some(rng.pick(&running)) }
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        self.simulation.scenario.theme.is_healthy()
+        self.environment().is_healthy
     }
 
     /// A connection with the read quorum of the workload.
@@ -52,11 +61,11 @@ impl Trial {
     }
 
     pub(super) async fn connect_anywhere(self: &Arc<Self>, rng: &mut SeededRng) -> Option<Connection> {
-        self.connect(rng.pick(&self.simulation.cluster.running())).await
+        self.connect(self.any_node(rng)?).await
     }
 
     async fn connect_with(self: &Arc<Self>, node: usize, read_quorum: u16) -> Option<Connection> {
-        let cluster = &self.simulation.cluster;
+        let cluster = &self.environment().cluster;
         let number = self.connections.fetch_add(1, Ordering::Relaxed);
         let mut connection = Connection { client: cluster.connect(node), trial: Arc::clone(self), number, node };
         if cluster.config.read_quorum < read_quorum.min(cluster.config.replication_factor) {
@@ -67,7 +76,7 @@ impl Trial {
 
     /// Reads with R = 2 after the last fault, once the replicas are equal.
     pub(super) async fn read_finally(self: &Arc<Self>, read: &Command) -> Result<Reply, Violation> {
-        let cluster = &self.simulation.cluster;
+        let cluster = &self.environment().cluster;
         let key = read.keys()[0];
         equality::until_equal(cluster, &[key.to_owned()]).await?;
         let reply = async { self.connect_with(cluster.replicas_of(key)[0], 2).await?.call(read).await };
@@ -98,9 +107,9 @@ impl Trial {
         keys.retain(|key| violation.contains(key));
         keys.sort_unstable();
         keys.dedup();
-        let Simulation { cluster, scenario, .. } = &*self.simulation;
+        let Environment { cluster, description, .. } = self.environment();
         let places: Vec<_> = keys.iter().map(|key| format!("{key} is on {:?}", cluster.replicas_of(key))).collect();
-        format!("{violation}\n{}\ntrial {} of {}", places.join(", "), self.name, scenario.describe())
+        format!("{violation}\n{}\ntrial {} of {description}", places.join(", "), self.name)
     }
 }
 
@@ -177,7 +186,7 @@ impl Connection {
     }
 
     fn log(&self, line: &str) -> Moment {
-        let history = &self.trial.simulation.history;
+        let history = &self.trial.environment().history;
         let event = history.log_event(format!("{}: {self} {line}", self.trial.name));
         Moment { event, millis: history.millis(event) }
     }

@@ -19,8 +19,8 @@ pub(crate) struct Client {
     node: usize,
     connected_at: Instant,
     quorum_errors: Arc<Mutex<Vec<QuorumErrorReply>>>,
-    /// Whether it has chosen its own quorum, which may need every replica.
-    has_own_quorum: AtomicBool,
+    /// Whether its requests may need every replica, as they do if it has chosen its own quorum.
+    may_lack_quorum: AtomicBool,
 }
 
 /// A NOQUORUM or INDETERMINATE that a client with the cluster's quorums has got.
@@ -37,13 +37,18 @@ impl Client {
         let mut out = Vec::new();
         for command in commands {
             let words = words_of(command.as_ref());
-            self.has_own_quorum.fetch_or(words.first() == Some(&"QUORUM"), Ordering::Relaxed);
+            self.may_lack_quorum.fetch_or(words.first() == Some(&"QUORUM"), Ordering::Relaxed);
             reply::array(&mut out, words.len());
             for word in words {
                 reply::bulk(&mut out, word.as_bytes());
             }
         }
         self.send_bytes(&out);
+    }
+
+    /// Keeps its errors out of `quorum_errors`. The requests of an operator may need all nodes, and are repeated.
+    pub(crate) fn expect_quorum_errors(&self) {
+        self.may_lack_quorum.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn send_bytes(&self, bytes: &[u8]) {
@@ -116,7 +121,7 @@ impl Client {
                 let bytes = self.input.split_to(end).freeze();
                 let frame = text(&bytes[..end - 2]);
                 if (frame.contains("NOQUORUM") || frame.contains("INDETERMINATE"))
-                    && !self.has_own_quorum.load(Ordering::Relaxed)
+                    && !self.may_lack_quorum.load(Ordering::Relaxed)
                 {
                     let error = QuorumErrorReply {
                         node: self.node,
@@ -169,7 +174,7 @@ impl TestCluster {
             node,
             connected_at: Instant::now(),
             quorum_errors: Arc::clone(&self.quorum_errors),
-            has_own_quorum: AtomicBool::new(false),
+            may_lack_quorum: AtomicBool::new(false),
         }
     }
 

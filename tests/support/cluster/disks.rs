@@ -18,7 +18,7 @@ const STEP: Duration = Duration::from_millis(25);
 /// How often the log's own thread appends meanwhile.
 const WRITES_PER_STEP: u32 = 5;
 /// Parts of snapshots have a few keys.
-const PART_BYTES: u64 = 100;
+pub(super) const PART_BYTES: u64 = 100;
 
 /// The disk of one machine.
 #[derive(Default)]
@@ -42,9 +42,9 @@ impl TestDisk {
     }
 
     /// Drives the writer of a process, if it has one.
-    pub(super) fn start(self: &Arc<Self>, node: &ClusterNode, mut writer: Option<Writer>) {
+    pub(super) fn start(self: &Arc<Self>, node: &ClusterNode, mut writer: Option<Writer>, part_bytes: u64) {
         if let Some(writer) = &mut writer {
-            writer.set_part_bytes(PART_BYTES);
+            writer.set_part_bytes(part_bytes);
             tokio::spawn(Arc::clone(self).run(node.clone()));
         }
         *self.writer.lock().unwrap() = writer;
@@ -95,6 +95,7 @@ impl DiskImages {
         let cluster = setup.build();
         for (node, directory) in self.directories.into_iter().enumerate() {
             directory.cut_power(seed.wrapping_add(node as u64));
+            directory.fail_after(None);
             cluster.saved_states.lock().unwrap().extend(saved_state(&directory).map(|state| (node, state)));
             cluster.set_directory(node, Some(directory));
             cluster.set_skew_ms(node, i64::try_from(self.elapsed_ms).unwrap() + 1);

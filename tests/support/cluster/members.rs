@@ -83,6 +83,17 @@ impl TestCluster {
         self.state().has_left(index(node))
     }
 
+    /// Whether all other nodes that keep slots run, are in sync, and have the same placement. Dead ones keep theirs until
+    /// the switch.
+    pub(crate) fn are_all_others_sound(&self, node: usize) -> bool {
+        let state = self.state();
+        state.dead().is_empty()
+            && self.indices().filter(|&other| other != node && !self.has_left(other)).all(|other| {
+                self.find(other).is_some_and(|process| process.replica().topology.epoch == state.switched_at)
+                    && !self.is_syncing(other)
+            })
+    }
+
     /// Asks `node` for a change, and starts the node that joins by it.
     pub(crate) async fn request(&self, node: usize, request: &ChangeRequest) -> Result<(), String> {
         self.request_with(node, request, ChangeOptions::default()).await

@@ -91,6 +91,8 @@ pub(crate) struct TestCluster {
     refusing: Mutex<Option<usize>>,
     part_keys: &'static [usize],
     large_value_bytes: usize,
+    allowance_bytes_min: Option<usize>,
+    snapshot_part_bytes: u64,
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
     disk_config: DiskConfig,
@@ -138,6 +140,9 @@ impl TestCluster {
         };
         process.replica().limits.large_value_bytes.store(self.large_value_bytes, Ordering::Relaxed);
         process.replica().limits.part_keys.store(self.part_keys[node % self.part_keys.len()], Ordering::Relaxed);
+        if let Some(bytes) = self.allowance_bytes_min {
+            process.local().memory.set_allowance_min(bytes);
+        }
         let instance = Arc::downgrade(&process.instance);
         let refuses_writes = *self.refusing.lock().unwrap() == Some(node);
         self.network.listen(index(node), move || {
@@ -145,7 +150,7 @@ impl TestCluster {
             Some(if refuses_writes { refusals::refusing_writes(socket) } else { socket })
         });
         process.instance.start();
-        self.disks[node].start(&process, writer);
+        self.disks[node].start(&process, writer, self.snapshot_part_bytes);
         self.nodes.lock().expect("no test panics with it")[node] = Some(process);
     }
 

@@ -13,7 +13,7 @@ use ringkv::task::run_threads_in_lockstep;
 use ringkv::time::SimulatedClock;
 use tokio::time::Instant;
 
-use super::disks::{TestDisk, disk_config};
+use super::disks::{PART_BYTES, TestDisk, disk_config};
 use super::members::{SPARE_MACHINES, config_of};
 use super::{TestCluster, epoch};
 
@@ -26,6 +26,12 @@ pub(crate) struct Setup {
     pub(crate) tombstone_bytes_max: usize,
     pub(crate) maxmemory: u64,
     pub(crate) cold_bytes_max: u64,
+    /// The settings of a node that have no field here.
+    pub(crate) other_settings: ServerConfig,
+    /// The least allowance of working memory, unless it is that of a real node.
+    pub(crate) allowance_bytes_min: Option<usize>,
+    /// From which size on a part of a snapshot ends.
+    pub(crate) snapshot_part_bytes: u64,
     /// How far each node's clock is off, in milliseconds.
     pub(crate) skews_ms: Vec<i64>,
     /// Nodes that act as the release before this one.
@@ -69,6 +75,9 @@ impl Setup {
             tombstone_bytes_max: ServerConfig::default().tombstone_bytes_max,
             maxmemory: 0,
             cold_bytes_max: 0,
+            other_settings: ServerConfig::default(),
+            allowance_bytes_min: None,
+            snapshot_part_bytes: PART_BYTES,
             skews_ms,
             old_release: BTreeSet::new(),
             fast_paths: FastPaths::ALL,
@@ -158,7 +167,7 @@ impl Setup {
                 maxmemory: self.maxmemory,
                 cold_bytes_max: self.cold_bytes_max,
                 anti_entropy_interval_ms: self.anti_entropy.unwrap_or_default().as_millis().try_into().unwrap(),
-                ..ServerConfig::default()
+                ..self.other_settings
             },
             origin,
             clocks: self.skews_ms.iter().map(|&skew_ms| SimulatedClock::new(epoch(skew_ms), origin)).collect(),
@@ -167,6 +176,8 @@ impl Setup {
             executor: self.executor,
             refusing: Mutex::new(self.refusing),
             part_keys: self.part_keys,
+            allowance_bytes_min: self.allowance_bytes_min,
+            snapshot_part_bytes: self.snapshot_part_bytes,
             large_value_bytes: self.large_value_bytes,
             nodes: Mutex::new(nodes),
         })

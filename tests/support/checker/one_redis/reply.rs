@@ -60,7 +60,7 @@ impl Reply {
 impl Outcome {
     /// What a frame says, or the end of the connection.
     pub(crate) fn of(frame: Option<&str>) -> Self {
-        const REFUSALS: [&str; 3] = ["-NOQUORUM", "-TRYAGAIN", "-LOADING"];
+        const REFUSALS: [&str; 6] = ["-NOQUORUM", "-TRYAGAIN", "-LOADING", "-OOM", "-MISCONF", "-EXECABORT"];
         match frame {
             None => Self::Unknown("no reply".to_owned()),
             Some(error) if error.starts_with("-INDETERMINATE") => Self::Unknown(error.to_owned()),

@@ -1,0 +1,132 @@
+//! Watches the memory of the nodes: it stays within its margin, and about as much is evicted as is written.
+
+use std::time::Duration;
+
+use ringkv::ring::Slot;
+use tokio::time::Instant;
+
+use super::excuses::{Begun, Excuse};
+use super::features::Feature;
+use super::plan::ALLOWANCE_BYTES;
+use super::site::Site;
+use crate::checker::Violation;
+use crate::support::cluster::ClusterNode;
+
+const LOOK_MS: u64 = 50;
+/// The pages of the cache are counted at each such look.
+const LOOKS_PER_COUNT: u64 = 10;
+/// A node may exceed its limit by so many allowances, as a real one by 192 MiB.
+const MARGIN_ALLOWANCES: usize = 3;
+/// From this percentage of its limit on, a node may refuse writes: the ledger and the requests in flight need the rest.
+const FULL_PERCENT: usize = 88;
+/// Only keys that fill a node for so many looks count, so that a peak of work in progress excuses no `OOM`.
+const FULL_LOOKS: u32 = 12;
+/// Loaded values may fill the whole memory of a node for fewer than so many looks.
+const LOADED_LOOKS: u32 = 20;
+/// At rest, no node is above this percentage of its limit.
+const REST_PERCENT: usize = 103;
+/// The pages have one size, so a cache that is written to keeps their number. It may shrink to this percentage, and by so
+/// many pages more for the other workloads.
+const KEPT_PERCENT: usize = 70;
+const DISPLACED_PAGES: usize = 30;
+/// A node that has got more keys has evicted pages for them after this time.
+const SHRINKING_TIME: Duration = Duration::from_secs(2);
+
+/// Runs until it is dropped.
+pub(super) async fn watch(site: &Site) {
+    let mut full_looks = 0;
+    let mut fullness: Option<Begun> = None;
+    let mut most_pages = 0;
+    let mut loaded_looks = 0;
+    for look in 0.. {
+        let nodes: Vec<_> = site.cluster.running().into_iter().map(|node| (node, site.cluster.node(node))).collect();
+        for (node, process) in &nodes {
+            check_margin(site, *node, process);
+        }
+        loaded_looks = if nodes.iter().any(|(_, process)| is_filled_by_loads(process)) { loaded_looks + 1 } else { 0 };
+        if loaded_looks == LOADED_LOOKS {
+            site.fail("loaded values stay in memory".to_owned());
+        }
+        let is_full = !site.plan.has(Feature::EvictsAllKeys) && nodes.iter().any(|(_, process)| is_full(process));
+        full_looks = if is_full { full_looks + 1 } else { 0 };
+        if full_looks == FULL_LOOKS {
+            site.log("a node is full".to_owned());
+            fullness = Some(site.excuses.begin(Excuse::FullMemory));
+        } else if let Some(begun) = fullness.take_if(|_| !is_full) {
+            site.excuses.end(begun);
+        }
+        if look % LOOKS_PER_COUNT == 0 && site.plan.features.evicts() && !nodes.is_empty() {
+            most_pages = check_cache(site, &nodes, most_pages);
+        }
+        drop(nodes);
+        site.cluster.sleep_ms(LOOK_MS).await;
+    }
+}
+
+/// The memory of the keys, their indexes and their tombstones; 0 if the node has no limit.
+fn key_bytes(process: &ClusterNode) -> usize {
+    let memory = &process.local().memory;
+    if memory.limit() == 0 { 0 } else { memory.usage().total - memory.working_bytes() }
+}
+
+fn check_margin(site: &Site, node: usize, process: &ClusterNode) {
+    let memory = &process.local().memory;
+    let bytes = key_bytes(process) + memory.working_bytes();
+    if memory.limit() > 0 && bytes > memory.limit() + MARGIN_ALLOWANCES * ALLOWANCE_BYTES {
+        let working = memory.working_bytes();
+        site.fail(format!("a node exceeds its margin:\nnode {node} has {bytes} bytes, {working} of them for work"));
+    }
+}
+
+fn is_filled_by_loads(process: &ClusterNode) -> bool {
+    process.replica().store.cold().loaded_bytes() > process.local().memory.limit()
+}
+
+/// Whether the keys that cannot move to the disk nearly fill a node.
+fn is_full(process: &ClusterNode) -> bool {
+    let store = &process.replica().store;
+    let memory = &process.local().memory;
+    let cold = store.cold();
+    let room = if cold.has_failed() { 0 } else { cold.bytes_max().saturating_sub(cold.bytes()) };
+    let bytes = key_bytes(process).saturating_sub(cold.loaded_bytes() + store.movable_bytes().min(room));
+    100 * bytes > FULL_PERCENT * memory.limit()
+}
+
+/// Returns the most pages that the cache has had since the operator has last had a reason to shrink it.
+fn check_cache(site: &Site, nodes: &[(usize, ClusterNode)], most_pages: usize) -> usize {
+    let is_kept = |name: &String| {
+        let key = site.cluster.key_of(name);
+        let mut replicas = nodes.iter().map(|(_, process)| process.replica());
+        replicas.any(|replica| replica.store.peek(Slot::of_key(&key), &key, replica.wall.now()).is_some())
+    };
+    let names = site.writes().keys();
+    let pages = names.iter().filter(|name| name.starts_with("page:") && is_kept(name)).count();
+    let now = Instant::now();
+    let excuses = site.excuses.at(&(now - SHRINKING_TIME..=now));
+    if [Excuse::ChangeOfMembers, Excuse::ChangeOfRules, Excuse::Lock].iter().any(|excuse| excuses.contains(excuse)) {
+        return 0;
+    }
+    if pages + DISPLACED_PAGES < most_pages * KEPT_PERCENT / 100 {
+        site.fail(format!("far more is evicted than was written:\n{pages} of {most_pages} pages are left"));
+    }
+    most_pages.max(pages)
+}
+
+/// Waits until each node of a cluster without clients is within its limit.
+pub(super) async fn check_at_rest(site: &Site) -> Result<(), Violation> {
+    let excess = |node: usize| {
+        let process = site.cluster.node(node);
+        let limit = process.local().memory.limit();
+        let percent = (100 * key_bytes(&process)).checked_div(limit)?;
+        (percent > REST_PERCENT).then(|| format!("a node stays above its limit:\nnode {node} is at {percent} %"))
+    };
+    let mut violation = None;
+    for _ in 0..100 {
+        violation = site.cluster.running().into_iter().find_map(excess);
+        if violation.is_none() {
+            break;
+        }
+        site.cluster.sleep_ms(LOOK_MS).await;
+    }
+    violation.map_or(Ok(()), Err)
+}

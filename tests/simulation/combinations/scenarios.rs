@@ -1,0 +1,69 @@
+//! The combinations in which the search has found a fault, shrunk to the features that the fault needs.
+
+use std::ops::Range;
+
+use ringkv::mutation::Mutation;
+
+use crate::runner::{self, Search};
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    match mutation {
+        Mutation::FullDiskEvictsColdKeys => Some(a_full_disk_evicts_about_as_much_as_is_written),
+        Mutation::SnapshotKeepsLoadedValue => Some(a_stalled_backup_keeps_no_loaded_values),
+        Mutation::AllKeysCanMoveToDisk => Some(a_node_leaves_only_if_the_others_have_memory_for_its_small_keys),
+        Mutation::SweepForgetsReads => Some(lru_keeps_the_keys_in_use_beside_cold_values),
+        Mutation::StartIgnoresLock => Some(a_node_without_its_data_serves_nobody_during_a_restore),
+        Mutation::RestoreDropsRules => Some(a_standby_gets_the_rules_that_were_added),
+        _ => None,
+    }
+}
+
+fn assert_holds(features: &str, seeds: Range<u64>) {
+    let search = Search::Combinations(Some(features.parse().unwrap()));
+    for seed in seeds {
+        assert_eq!(runner::run(search, seed).verdict, Ok(()), "seed {seed} with {features}");
+    }
+}
+
+#[test]
+fn a_full_disk_evicts_about_as_much_as_is_written() {
+    assert_holds("MemoryLimit,EvictsAllKeys,ColdValues,FullDisk,Cache", 0..1);
+}
+
+#[test]
+fn a_stalled_backup_keeps_no_loaded_values() {
+    assert_holds("SingleNode,MemoryLimit,ColdValues,StalledBackup,Backlog", 0..2);
+}
+
+#[test]
+fn a_node_leaves_only_if_the_others_have_memory_for_its_small_keys() {
+    assert_holds("FiveNodes,MemoryLimit,ColdValues,Leave,SmallKeys", 1..4);
+}
+
+#[test]
+fn lru_keeps_the_keys_in_use_beside_cold_values() {
+    assert_holds("SingleNode,MemoryLimit,EvictsAllKeys,ColdValues,SmallColdLimit,HotKeys", 1..4);
+}
+
+#[test]
+fn a_node_without_its_data_serves_nobody_during_a_restore() {
+    assert_holds("Restore,LostDisk", 0..4);
+}
+
+#[test]
+fn a_standby_gets_the_rules_that_were_added() {
+    assert_holds("ChangeOfRules,Standby", 0..1);
+}
+
+#[test]
+fn deleting_needs_no_room_for_the_values() {
+    for others in ["Events", "Transactions", "Scripts", "SingleNode,Transactions", "SingleNode,Scripts"] {
+        assert_holds(&format!("MemoryLimit,ColdValues,MassDeletion,{others}"), 0..3);
+    }
+}
+
+#[test]
+fn a_change_of_rules_takes_no_memory_from_the_writers() {
+    assert_holds("MemoryLimit,ColdValues,ChangeOfRules,Cache,SmallKeys,Indexes", 13..14);
+}
