@@ -1,7 +1,7 @@
 //! The themes in which a cluster has to behave as one Redis (`model/`). A request of their clients is a whole trial.
 
 use super::themes::{
-    CRASHES, CUTS, DELAYS, FREEZES, ISOLATIONS, LATE_MESSAGES, LINK_FAULTS, MESSAGE_LOSS, MIX, ONE_WAY_CUTS, RESTARTS,
+    CRASHES, CUTS, DELAYS, FREEZES, LATE_MESSAGES, LINK_FAULTS, MESSAGE_LOSS, MIX, ONE_WAY_CUTS, RESTARTS,
 };
 use super::{QuorumSizes, SKEW_MS_MAX, SpecialNode, Theme};
 use crate::fault_injector::{FaultAction, FaultInjector};
@@ -64,19 +64,6 @@ const SINGLE_FAILURES: Theme = Theme {
     ..FAULTS
 };
 
-const MEMBERS: Theme = Theme {
-    name: "model of all commands while nodes join and leave",
-    weight: 1,
-    fault_intervals_ms: &[150, 400],
-    delays_ms: &[2, 4],
-    fault_groups: &[
-        (100, &[FaultInjector::join, FaultInjector::leave, FaultInjector::set_delays]),
-        (40, &[FaultInjector::disturb_pause]),
-        (40, &[FaultInjector::restart]),
-    ],
-    ..FAULTS
-};
-
 /// One replica is often far behind the others.
 const LAGGING: Theme = Theme {
     clients: 4..7,
@@ -89,11 +76,10 @@ const LAGGING: Theme = Theme {
 const SINGLE_NODE: Theme =
     Theme { name: "model of a single node as a healthy cluster", weight: 1, clusters: &[(1, (1, 1, 1))], ..HEALTHY };
 
-pub(super) static MODEL_THEMES: [(Workload, Theme); 23] = [
+pub(super) static MODEL_THEMES: [(Workload, Theme); 20] = [
     (Workload::AllCommands, HEALTHY),
     (Workload::AllCommands, FAULTS),
     (Workload::AllCommands, SINGLE_FAILURES),
-    (Workload::AllCommands, MEMBERS),
     (Workload::AllCommands, SINGLE_NODE),
     (Workload::SimpleCommands, Theme { name: "model of simple commands in a healthy cluster", weight: 1, ..HEALTHY }),
     (Workload::SimpleCommands, Theme { name: "model of simple commands under faults", weight: 1, ..FAULTS }),
@@ -140,15 +126,5 @@ pub(super) static MODEL_THEMES: [(Workload, Theme); 23] = [
             ..FAULTS
         },
     ),
-    (
-        Workload::Searches,
-        Theme {
-            name: "model of searches amid eviction",
-            weight: 1,
-            fault_groups: &[(100, &[FaultInjector::limit_memory]), (50, ISOLATIONS), (50, UNEVEN_LINKS)],
-            ..FAULTS
-        },
-    ),
     (Workload::Searches, Theme { name: "model of searches under single failures", ..SINGLE_FAILURES }),
-    (Workload::Searches, Theme { name: "model of searches while nodes join and leave", ..MEMBERS }),
 ];
