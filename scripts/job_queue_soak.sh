@@ -3,6 +3,7 @@
 # and hung, one at a time. Fails on any error or warning of a library, and if a job is lost, fails or runs twice.
 #
 # Usage: scripts/job_queue_soak.sh [--faults COUNT | --outage | --growth | --sentinel] [--nodes COUNT]
+#        scripts/job_queue_soak.sh --seed SEED [--faults COUNT] [--nodes COUNT]
 #
 #   --faults COUNT  how often a node is killed or hung (default: 100, which takes about seven minutes)
 #   --outage        instead, all other nodes fail at once for ten seconds, the node has `quorum_errors = "close"`, and Sidekiq takes part.
@@ -10,7 +11,9 @@
 #   --growth        instead, the cluster gets the libraries' rules for hash tags, and grows to nine nodes. Fails also if a job then
 #                   needs a distributed transaction.
 #   --sentinel      instead, each library and Sidekiq use the Sentinel name of their rule, whose master is killed. Errors are allowed then.
-#   --nodes COUNT   the size of the cluster (default: 3)
+#   --seed SEED     draw the settings, and COUNT steps of the operator, each with or without a fault: changes of settings and rules,
+#                   backups, joins and leaves, snapshots. Most seeds have cold values, and more data than memory.
+#   --nodes COUNT   the size of the cluster (default: 3, or 5 with an odd seed)
 #   --help          this text
 #
 # Celery and RQ are installed into target/job_queues, BullMQ into target/bullmq, and Sidekiq from its Debian package.
@@ -19,7 +22,7 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-FAULTS='' OUTAGE='' GROWTH='' SENTINEL='' NODES=3
+FAULTS='' OUTAGE='' GROWTH='' SENTINEL='' SEED='' NODES=''
 
 # start_cluster BASE_PORT: the Sentinel ports follow the data ports.
 start_cluster() {
@@ -33,9 +36,14 @@ print_logs() {
 }
 
 main() {
-    read_options --faults=FAULTS --outage:OUTAGE --growth:GROWTH --sentinel:SENTINEL --nodes=NODES -- "$@"
-    local scenario=${FAULTS:+faults}${OUTAGE:+outage}${GROWTH:+growth}${SENTINEL:+sentinel}
-    [[ ${scenario:=faults} =~ ^(faults|outage|growth|sentinel)$ ]] || usage_error "give only one of --faults, --outage, --growth and --sentinel"
+    read_options --faults=FAULTS --outage:OUTAGE --growth:GROWTH --sentinel:SENTINEL --seed=SEED --nodes=NODES -- "$@"
+    local scenario=${FAULTS:+faults}
+    if [[ -n $SEED ]]; then scenario=combinations; fi
+    scenario+=${OUTAGE:+outage}${GROWTH:+growth}${SENTINEL:+sentinel}
+    [[ ${scenario:=faults} =~ ^(faults|combinations|outage|growth|sentinel)$ ]] \
+        || usage_error "--outage, --growth and --sentinel go neither with each other nor with --faults or --seed"
+    if [[ -n $SEED ]]; then require_number --seed "$SEED" 1 999999999; fi
+    NODES=${NODES:-$((${SEED:-0} % 2 ? 5 : 3))}
     require_number --faults "${FAULTS:=100}" 1 1000
     require_number --nodes "$NODES" 3 9
     clean_up_at_exit
@@ -47,7 +55,7 @@ main() {
     TEMP=$(mktemp -d)
     start_on_free_ports $((2 * NODES)) start_cluster
     run_interruptible env PYTHONPATH="$ROOT/scripts:$ROOT/bench/drivers" "$PYTHON" -m job_queues \
-        --state "$TEMP/state" --faults "$FAULTS" --scenario "$scenario"
+        --state "$TEMP/state" --faults "$FAULTS" --scenario "$scenario" --seed "${SEED:-0}"
 }
 
 main "$@"

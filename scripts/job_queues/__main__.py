@@ -15,6 +15,8 @@ from pathlib import Path
 from measure.faults import nodes_of
 
 from job_queues.application import Application, Library
+from job_queues.combinations import Operator
+from job_queues.plan import draw
 from job_queues.scenario import WAIT_SECONDS_MAX, Scenario, sentinel_ports, tool
 
 HERE = Path(__file__).resolve().parent
@@ -31,7 +33,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--state", type=Path, required=True)
     parser.add_argument("--faults", type=int, required=True)
-    parser.add_argument("--scenario", choices=["faults", "outage", "growth", "sentinel"], required=True)
+    parser.add_argument("--scenario", choices=["faults", "outage", "growth", "sentinel", "combinations"], required=True)
+    parser.add_argument("--seed", type=int, default=0)
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     nodes = nodes_of(arguments.state)
@@ -52,6 +55,8 @@ def main() -> None:
                     scenario.grow(stack)
                 case "sentinel":
                     scenario.kill_masters()
+                case "combinations":
+                    Operator(scenario, stack).follow(draw(arguments.seed, arguments.faults, len(scenario.others), len(libraries)))
                 case _:
                     scenario.fail_in_turn(arguments.faults)
             scenario.finish(has_lost_quorum=arguments.scenario == "outage")
