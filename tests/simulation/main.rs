@@ -213,6 +213,8 @@ fn features_hold_under_random_combinations() {
     let progress = runner::print_progress(count);
     if let Some(failure) = runner::first_failure(search, first, count, mutations::set_from_environment, progress) {
         mutations::set_from_environment();
+        // Shrinking runs the seed once for each of its features, which can take minutes.
+        runner::print(&format!("seed {} fails, and is being shrunk: {:?}", failure.seed, failure.verdict));
         let (needed, SeedResult { seed, history, verdict }) = combinations::shrink(failure, features);
         let replay =
             format!("RINGKV_SIM_FEATURES={needed} RINGKV_SIM_SEED={seed} cargo test --test simulation features_hold");
