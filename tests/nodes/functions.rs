@@ -92,7 +92,10 @@ fn libraries_and_deletions_survive_restarts() {
     cluster.spawn(1);
     cluster.wait_all_ready();
     wait_until("the deletion", || count(cluster.node(2)) == "1");
-    assert_returns(&mut connect(&cluster, 2), "kept", 2);
+    // A deletion arrives with a peer's first request, and the source of a library only with its second.
+    let mut client = connect(&cluster, 2);
+    wait_until("the new version", || client.ask(&["FCALL", "kept", "1", "kept"]) != Reply::Integer(1));
+    assert_returns(&mut client, "kept", 2);
     assert!(connect(&cluster, 1).ask(&["FCALL", "gone", "0"]).is_error("ERR Function not found"));
 
     cluster.kill(0);
