@@ -62,3 +62,19 @@ fn a_soft_limit_is_raised_and_a_hard_one_limits_maxclients() {
     let mut clients: Vec<RawClient> = (0..200).map(|_| node.client()).collect();
     assert!(clients.iter_mut().all(|client| client.ask(&["PING"]) == Reply::Simple("PONG".to_owned())));
 }
+
+#[test]
+fn cold_values_get_their_files_at_the_start_and_at_run_time() {
+    for (at_start, later) in [("cold_bytes_max = '1gb'", None), ("", Some(["CLUSTER", "SET", "cold_bytes_max", "1gb"]))]
+    {
+        let data = tempfile::tempdir().unwrap();
+        let server = format!("dir = '{}'\n{at_start}", data.path().display());
+        let cluster = Cluster::start(&Layout { open_files: Some(600), server, ..Layout::of(1) });
+        let mut client = cluster.node(0).client();
+        if let Some(command) = later {
+            assert_eq!(clients_max(&mut client), Reply::bulk("563"));
+            assert!(!client.ask(&command).is_error(""));
+        }
+        wait_until("256 files are reserved", || clients_max(&mut client) == Reply::bulk("307"));
+    }
+}
