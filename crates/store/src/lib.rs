@@ -37,7 +37,7 @@ mod writes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 use parking_lot::Mutex;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
@@ -149,7 +149,7 @@ pub struct LocalKvStore {
     /// The keys that blocked clients wait for.
     pub awaited_keys: AwaitedKeys,
     commit_rules: CommitRules,
-    hash_state: RandomState,
+    hash_state: SeedableRandomState,
     flushes: FlushTracker,
     /// Memory of the pending writes in all slots, in bytes.
     uncommitted_bytes: AtomicUsize,
@@ -180,7 +180,7 @@ impl LocalKvStore {
             awaited_keys: AwaitedKeys::default(),
             key_memory: Arc::clone(&commit_rules.cold.key_memory),
             commit_rules,
-            hash_state: RandomState::default(),
+            hash_state: SeedableRandomState::random(),
             flushes: FlushTracker::default(),
             uncommitted_bytes: AtomicUsize::new(0),
             uncommitted_bytes_max: options.uncommitted_bytes_max,
@@ -193,6 +193,13 @@ impl LocalKvStore {
     pub fn with_clock(mut self, last_step: LastClockStep) -> Self {
         self.commit_rules.monotonic_since = last_step;
         self
+    }
+
+    /// The same empty store with a fixed seed for its tables, so that their order is the same in each run. Only for simulations:
+    /// a client that knows the seed can make its keys collide.
+    #[must_use]
+    pub fn with_fixed_order(self) -> Self {
+        Self { hash_state: SeedableRandomState::fixed(), ..self }
     }
 
     /// Calls `f` with what a key holds at `now`, under the slot's lock: `f` should be quick, or clone the record. The

@@ -25,7 +25,10 @@ mod site;
 mod workloads;
 mod writes;
 
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
+
+use foldhash::quality::FixedState;
 
 use crate::checker::Violation;
 use crate::runner::{self, Search, SeedResult};
@@ -110,9 +113,11 @@ async fn check_at_rest(site: &Site) -> Result<(), Violation> {
     let now = site.tick();
     let found = site.read_strictly(&keys).await;
     let found = found.map_err(|error| format!("a read fails although all is well:\n{error}"))?;
-    if let Some((key, found)) = keys.iter().zip(found).find(|&(key, found)| !site.explains(key, found, &(now..=now))) {
+    if let Some((key, &found)) = keys.iter().zip(&found).find(|&(key, &found)| !site.explains(key, found, &(now..=now)))
+    {
         return Err(format!("an acknowledged write is lost:\n{}", site.describe_mismatch(key, found, &(now..=now))));
     }
+    site.log(format!("at rest, the keys have the digest {:x}", FixedState::default().hash_one(&found)));
     equality::until_equal(&site.cluster, &keys).await?;
     crate::quiet::check(&site.cluster).await?;
     site.verdict()

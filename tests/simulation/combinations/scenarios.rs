@@ -64,6 +64,14 @@ fn deleting_needs_no_room_for_the_values() {
 }
 
 #[test]
+fn a_seed_that_evicts_thousands_of_keys_is_reproducible() {
+    let features = "SingleNode,MemoryLimit,EvictsAllKeys,Backup,Cache,HotKeys,Indexes";
+    let search = Search::Combinations(Some(features.parse().unwrap()));
+    let [once, again] = [0; 2].map(|seed| runner::run(search, seed).history);
+    assert_eq!(once, again);
+}
+
+#[test]
 fn a_change_of_rules_takes_no_memory_from_the_writers() {
     assert_holds("MemoryLimit,ColdValues,ChangeOfRules,Cache,SmallKeys,Indexes", 13..14);
 }

@@ -150,6 +150,7 @@ impl Replica {
     pub fn new(config: ClusterConfig, index: NodeNumber, machine: WallClock) -> Self {
         let topology = CurrentTopology::new(Topology::from_config(&config));
         let numbers = config.nodes.len();
+        let is_simulated = matches!(machine, WallClock::Simulated(_));
         let clocks = Clocks::new(machine, config.max_clock_drift_ms);
         let wall = clocks.wall();
         let replicated = config.replication_factor > 1;
@@ -160,6 +161,7 @@ impl Replica {
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
         })
         .with_clock(clocks.last_step().clone());
+        let store = if is_simulated { store.with_fixed_order() } else { store };
         let own = |slot: &Slot| replicated && topology.replicas(*slot).contains(index);
         let syncing = SyncingSlots::new(Slot::all().filter(own));
         let incarnation = Incarnation::new(wall.now().0).max(Incarnation::FIRST);

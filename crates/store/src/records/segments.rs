@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 use ringkv_base::ring::ScanPosition;
 use ringkv_base::time::UnixMs;
 
@@ -46,7 +46,7 @@ pub(crate) struct Segments {
     records: usize,
     /// The [`Segment::due_at`] of each segment that has one, with its index.
     by_due_time: BTreeSet<(UnixMs, usize)>,
-    hash_state: RandomState,
+    hash_state: SeedableRandomState,
     pub(super) live_keys: KeysDigest,
 }
 
@@ -76,7 +76,7 @@ impl ExpiryPass {
 
 impl Segments {
     /// Divides the table of a slot.
-    pub(super) fn new(table: HashTable<StoredRecord>, hash_state: &RandomState) -> Self {
+    pub(super) fn new(table: HashTable<StoredRecord>, hash_state: &SeedableRandomState) -> Self {
         let mut segments = Self {
             all: vec![Segment::default()],
             records: table.len(),

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 use ringkv_base::time::UnixMs;
 
 use super::record::StoredRecord;
@@ -99,7 +99,7 @@ impl SlotRecords {
 
     /// Adds the record of a key that has none. Its expiry, or that it is a tombstone, has to be noted.
     #[inline]
-    pub(crate) fn insert(&mut self, key: HashedKey<'_>, record: StoredRecord, hash_state: &RandomState) {
+    pub(crate) fn insert(&mut self, key: HashedKey<'_>, record: StoredRecord, hash_state: &SeedableRandomState) {
         match self {
             Self::Whole(table) if table.len() < WHOLE_RECORDS_MAX => table.insert(key.hash, record, hasher(hash_state)),
             Self::Whole(_) | Self::Split(_) => self.insert_into_segment(key, record, hash_state),
@@ -107,7 +107,7 @@ impl SlotRecords {
     }
 
     #[cold]
-    fn insert_into_segment(&mut self, key: HashedKey<'_>, record: StoredRecord, hash_state: &RandomState) {
+    fn insert_into_segment(&mut self, key: HashedKey<'_>, record: StoredRecord, hash_state: &SeedableRandomState) {
         if let Self::Whole(table) = self {
             *self = Self::Split(Box::new(Segments::new(std::mem::take(table), hash_state)));
         }
@@ -123,7 +123,7 @@ impl SlotRecords {
     }
 
     /// Gives memory back if far more is held than the records need. Segments do that when they merge.
-    pub(crate) fn shrink(&mut self, hash_state: &RandomState) {
+    pub(crate) fn shrink(&mut self, hash_state: &SeedableRandomState) {
         if let Self::Whole(table) = self {
             table.shrink(hasher(hash_state));
         }
@@ -210,7 +210,7 @@ impl SlotRecords {
     pub(super) fn extract_page(
         &mut self,
         from: u32,
-        hash_state: &RandomState,
+        hash_state: &SeedableRandomState,
         is_unwanted: impl Fn(&StoredRecord) -> bool,
     ) -> Page<StoredRecord> {
         let mut page = Page::at(from);
@@ -230,7 +230,7 @@ impl SlotRecords {
         &mut self,
         pass: ExpiryPass,
         budget: usize,
-        hash_state: &RandomState,
+        hash_state: &SeedableRandomState,
         mut keep: impl FnMut(&mut StoredRecord) -> bool,
     ) -> ExpiryStep {
         let mut retain = |table: &mut HashTable<StoredRecord>| {
@@ -311,6 +311,6 @@ impl<'a> Page<&'a StoredRecord> {
     }
 }
 
-fn hasher(hash_state: &RandomState) -> impl Fn(&StoredRecord) -> u64 {
+fn hasher(hash_state: &SeedableRandomState) -> impl Fn(&StoredRecord) -> u64 {
     |record| hash(hash_state, record.key())
 }

@@ -3,7 +3,7 @@
 //! The table holds the newest record of each key; the pending writes own the records below newer uncommitted ones.
 //! Writing is in `write.rs`, copying in `copy.rs`, reverting in `revert.rs`, statistics in `stats.rs`.
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 use ringkv_base::database::Database;
 use ringkv_base::flush::FlushMarker;
 use ringkv_base::time::UnixMs;
@@ -229,7 +229,7 @@ impl SlotTable {
         &mut self,
         marker: FlushMarker,
         max_hlc: &MaxHlc,
-        hash_state: &RandomState,
+        hash_state: &SeedableRandomState,
         dropped: &mut DroppedRecords,
     ) {
         if !self.extras.min_versions_mut().flush_markers.insert(marker) {
@@ -261,7 +261,7 @@ impl SlotTable {
     pub(crate) fn evict_page(
         &mut self,
         horizon: Version,
-        hash_state: &RandomState,
+        hash_state: &SeedableRandomState,
         dropped: &mut DroppedRecords,
     ) -> usize {
         let begun = self.extras.min_versions_mut().partial_horizon.take();
@@ -289,7 +289,7 @@ impl SlotTable {
         &mut self,
         up_to: Version,
         max_hlc: &MaxHlc,
-        hash_state: &RandomState,
+        hash_state: &SeedableRandomState,
         dropped: &mut DroppedRecords,
     ) {
         self.pending.flush(up_to.into(), &mut dropped.records);
@@ -301,7 +301,7 @@ impl SlotTable {
         &mut self,
         up_to: Version,
         max_hlc: &MaxHlc,
-        hash_state: &RandomState,
+        hash_state: &SeedableRandomState,
         dropped: &mut DroppedRecords,
     ) {
         let are_all_older = || self.records.iter().all(|record| record.version() <= up_to);
@@ -316,7 +316,7 @@ impl SlotTable {
         self.drop_covered(up_to.into(), hash_state, dropped);
     }
 
-    fn drop_covered(&mut self, marker: FlushMarker, hash_state: &RandomState, dropped: &mut DroppedRecords) {
+    fn drop_covered(&mut self, marker: FlushMarker, hash_state: &SeedableRandomState, dropped: &mut DroppedRecords) {
         let mut next = Some(0);
         while let Some(from) = next {
             let page =

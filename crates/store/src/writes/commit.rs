@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use foldhash::fast::RandomState;
+use foldhash::fast::SeedableRandomState;
 use ringkv_base::time::{LastClockStep, UnixMs};
 use ringkv_base::version::{Hlc, Version};
 
@@ -46,7 +46,7 @@ pub(crate) struct CommitRules {
 pub(crate) struct SlotContext<'a> {
     pub(crate) now: UnixMs,
     pub(crate) commit_rules: &'a CommitRules,
-    pub(crate) hash_state: &'a RandomState,
+    pub(crate) hash_state: &'a SeedableRandomState,
     /// Whether the store has memory for one more abort marker.
     pub(crate) has_room: bool,
     /// The largest timestamp in the slot.
@@ -145,7 +145,7 @@ impl SlotContext<'_> {
 }
 
 /// The table hash of a key: seeded, since clients choose the keys.
-pub(crate) fn hash(state: &RandomState, key: &[u8]) -> u64 {
+pub(crate) fn hash(state: &SeedableRandomState, key: &[u8]) -> u64 {
     let mut hasher = state.build_hasher();
     hasher.write(key);
     hasher.finish()
