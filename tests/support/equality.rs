@@ -51,13 +51,13 @@ pub(crate) fn difference(cluster: &TestCluster, keys: &[String]) -> Option<Strin
     })
 }
 
-/// The live record that `node` holds of a key. Counts as a read there.
+/// The live record that `node` holds of a key. Counts as a read there, but a cold value does not stay loaded.
 fn live_record(cluster: &TestCluster, node: usize, key: &str) -> Option<(Version, Value)> {
     let node = cluster.node(node);
     let replica = node.replica();
     let key = cluster.key_of(key);
     replica.store.read(Slot::of_key(&key), &key, replica.wall.now(), |lookup| match lookup {
-        Lookup::Live(record) => record.value().map(|value| (record.version(), value.to_value())),
+        Lookup::Live(record) => record.to_value_once().map(|value| (record.version(), value)),
         Lookup::Missing | Lookup::Tombstone { .. } => None,
     })
 }

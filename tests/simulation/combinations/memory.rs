@@ -109,15 +109,20 @@ fn check_cache(site: &Site, nodes: &[(usize, ClusterNode)], most_pages: usize) -
     if pages + DISPLACED_PAGES < most_pages * KEPT_PERCENT / 100 {
         site.fail(format!("far more is evicted than was written:\n{pages} of {most_pages} pages are left"));
     }
-    most_pages.max(pages)
+    // The pages that a burst of writes has added beyond the limit have still to be evicted.
+    let is_evicting = nodes.iter().any(|(_, process)| percent_of_limit(process) > REST_PERCENT);
+    if is_evicting { most_pages } else { most_pages.max(pages) }
+}
+
+/// How much of its limit the keys of a node take; 0 if it has none.
+fn percent_of_limit(process: &ClusterNode) -> usize {
+    (100 * key_bytes(process)).checked_div(process.local().memory.limit()).unwrap_or(0)
 }
 
 /// Waits until each node of a cluster without clients is within its limit.
 pub(super) async fn check_at_rest(site: &Site) -> Result<(), Violation> {
     let excess = |node: usize| {
-        let process = site.cluster.node(node);
-        let limit = process.local().memory.limit();
-        let percent = (100 * key_bytes(&process)).checked_div(limit)?;
+        let percent = percent_of_limit(&site.cluster.node(node));
         (percent > REST_PERCENT).then(|| format!("a node stays above its limit:\nnode {node} is at {percent} %"))
     };
     let mut violation = None;
