@@ -64,6 +64,11 @@ fn deleting_needs_no_room_for_the_values() {
 }
 
 #[test]
+fn a_transaction_that_deletes_the_keys_of_five_nodes_needs_no_room_either() {
+    assert_holds("FiveNodes,MemoryLimit,ColdValues,SmallKeys,MassDeletion,Transactions", 5..6);
+}
+
+#[test]
 fn a_seed_that_evicts_thousands_of_keys_is_reproducible() {
     let features = "SingleNode,MemoryLimit,EvictsAllKeys,Backup,Cache,HotKeys,Indexes";
     let search = Search::Combinations(Some(features.parse().unwrap()));

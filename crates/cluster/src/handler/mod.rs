@@ -76,6 +76,7 @@ impl Change {
 pub(crate) type Changes = SmallVec<[(usize, Change); 1]>;
 
 /// What the handler of a command works with.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct UpdateContext<'a> {
     /// The command's arguments, its name first.
     pub args: &'a [&'a [u8]],
@@ -108,6 +109,8 @@ pub struct UpdateContext<'a> {
     pub is_nested: bool,
     /// Whether a script has called the command.
     pub is_in_script: bool,
+    /// Whether the update only asks if its keys exist, so that no other node sends their values.
+    pub ignores_values: bool,
     /// The keyspace events that are wanted, if any.
     pub events: Option<EventClasses>,
     /// The memory of the node. Without it, nothing is refused for its size.
@@ -147,6 +150,7 @@ impl<'a> UpdateContext<'a> {
             is_interruptible: false,
             is_nested: false,
             is_in_script: false,
+            ignores_values: false,
             events: None,
             memory: None,
             reserved_len: out.len() + SMALL_BYTES,

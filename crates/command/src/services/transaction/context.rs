@@ -86,6 +86,8 @@ pub(crate) struct TransactionContext<'a> {
     /// Whether its node uses cold values.
     has_cold_values: bool,
     cold: ColdValues,
+    /// Whether all its commands only ask if their keys exist.
+    ignores_values: bool,
     /// It runs since the first script began.
     stopwatch: Option<Stopwatch>,
     /// By which SCRIPT KILL ends its scripts.
@@ -135,6 +137,7 @@ impl<'a> TransactionContext<'a> {
             produced_bytes: 0,
             has_cold_values: scope.is_some_and(|scope| scope.replica.store.cold().is_in_use()),
             cold: ColdValues::default(),
+            ignores_values: update.ignores_values,
             stopwatch: None,
             kill_switch: None,
             has_read_clock: false,

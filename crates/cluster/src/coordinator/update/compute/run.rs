@@ -103,6 +103,7 @@ impl UpdateEngine {
         (context.events, context.is_interruptible) =
             (self.coordinator.node.subscriptions.events.active(), !scope.may_block);
         context.memory = Some(&self.replica.working_memory);
+        context.ignores_values = update.ignores_values;
         match update.action {
             Some(Action::Repair) => reply::ok(context.out),
             // Its proposal replaces this reply by what it finds in the ledgers.

@@ -99,10 +99,11 @@ impl TransactionContext<'_> {
 
     /// Whether the update needs no memory for a value that its commands no longer look at.
     ///
-    /// A quick run is given its values when it is repeated. And other nodes send the values that only they keep. Nobody knows their
-    /// size beforehand, so if the keys are spread over the cluster, this node's share of them has to fit.
+    /// A quick run is given its values when it is repeated. And other nodes send the values that only they keep, unless the update
+    /// ignores values. Nobody knows their size beforehand, so if the keys are spread over the cluster, this node's share of them has to fit.
     fn may_free(&self, key: &[u8]) -> bool {
         let has_all_keys = self.scope.is_some_and(|scope| scope.replica.topology.is_fully_replicated());
-        self.may_block() && (has_all_keys || Slot::of_key(key) == Slot::of_key(self.keys[0].name()))
+        let is_in_first_slot = || Slot::of_key(key) == Slot::of_key(self.keys[0].name());
+        self.may_block() && (self.ignores_values || has_all_keys || is_in_first_slot())
     }
 }
