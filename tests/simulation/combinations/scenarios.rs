@@ -69,6 +69,12 @@ fn a_transaction_that_deletes_the_keys_of_five_nodes_needs_no_room_either() {
 }
 
 #[test]
+fn the_pages_of_a_backup_take_no_memory_from_the_writers() {
+    let features = "SingleNode,SyncAlways,MemoryLimit,ColdValues,Backup,Cache,Backlog,SmallKeys,MassDeletion";
+    assert_holds(features, 7_000_379..7_000_380);
+}
+
+#[test]
 fn a_seed_that_evicts_thousands_of_keys_is_reproducible() {
     let features = "SingleNode,MemoryLimit,EvictsAllKeys,Backup,Cache,HotKeys,Indexes";
     let search = Search::Combinations(Some(features.parse().unwrap()));

@@ -57,6 +57,8 @@ const VALUE_COPIES: usize = 3;
 /// A transaction moves this fraction of the allowance at most. Its values are stored twice more: as copies, and in its commit record.
 const MOVE_DIVISOR: usize = 128;
 const MOVE_COPIES: usize = 2;
+/// A page of a backup or an export takes about this fraction of the least allowance, which is 4 MiB.
+const CAPTURE_PAGE_DIVISOR: usize = 16;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
 const PROCESS_BYTES: usize = 20 << 20;
 /// The process is reported as this much at least, which its slots take, or as this fraction of a small limit.
@@ -372,6 +374,11 @@ impl Memory {
             limit.saturating_sub(stored + coolable).saturating_add(allowance / 2)
         };
         self.budget().map_or(usize::MAX, room)
+    }
+
+    /// A reply to a backup or an export ends with the value that brings it to so many bytes.
+    pub fn capture_page_bytes(&self) -> usize {
+        self.allowance_bytes_min.load(Ordering::Relaxed) / CAPTURE_PAGE_DIVISOR
     }
 
     fn budget(&self) -> Option<Budget> {

@@ -14,9 +14,6 @@ use super::member::LEASE;
 use super::merge::{Located, Merged};
 use super::messages::{Answer, Dumped, Step};
 
-/// A reply ends with the value that brings it to so many bytes.
-const REPLY_BYTES: usize = 4 << 20;
-
 /// A key for the client.
 pub(super) struct Entry {
     pub(super) key: Bytes,
@@ -35,7 +32,7 @@ pub(super) async fn page(
     let mut keys: Vec<_> = merged.keys().map(|key| (Position::of_key(key), key)).collect();
     sort::by_key(&mut keys, |(position, _)| *position);
     let mut located: Vec<_> = keys.iter().map(|(_, key)| merged.locate(key)).collect();
-    if let Some(last) = last_of_reply(&located) {
+    if let Some(last) = last_of_reply(cluster, &located) {
         end = end.min(Position(keys[last].0.0 + 1));
     }
     located.truncate(keys.partition_point(|(position, _)| *position < end));
@@ -51,7 +48,7 @@ pub(super) async fn read(
 ) -> Result<Vec<Entry>, CaptureError> {
     let (merged, _) = list(cluster, &Step::Find(keys.to_vec()), chain).await?;
     let mut located: Vec<_> = keys.iter().map(|key| merged.locate(key)).collect();
-    if let Some(last) = last_of_reply(&located) {
+    if let Some(last) = last_of_reply(cluster, &located) {
         located.truncate(last + 1);
     }
     fetch(cluster, &located).await
@@ -81,11 +78,12 @@ async fn list<'a>(
 }
 
 /// The index of the key that fills a reply, if any does.
-fn last_of_reply(located: &[Located]) -> Option<usize> {
+fn last_of_reply(cluster: Cluster<'_>, located: &[Located]) -> Option<usize> {
+    let page_bytes = cluster.server.node.memory.capture_page_bytes();
     let mut bytes = 0_usize;
     located.iter().position(|located| {
         bytes = bytes.saturating_add(located.value_bytes);
-        bytes >= REPLY_BYTES
+        bytes >= page_bytes
     })
 }
 
