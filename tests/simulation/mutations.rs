@@ -65,6 +65,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::FullDiskEvictsColdKeys
         | Mutation::SnapshotKeepsLoadedValue
         | Mutation::AllKeysCanMoveToDisk
+        | Mutation::ForecastOmitsLedger
         | Mutation::SweepForgetsReads
         | Mutation::StartIgnoresLock
         | Mutation::RestoreDropsRules => &[],

@@ -457,6 +457,8 @@ mutations! {
     SnapshotKeepsLoadedValue,
     /// A change of the members or the rules takes it that all keys can move to the disk.
     AllKeysCanMoveToDisk,
+    /// Such a change takes it that the keys may fill the whole limit, and leaves no room for the ledger.
+    ForecastOmitsLedger,
     /// The sweep of cold values clears the mark of a read by which LRU keeps a key.
     SweepForgetsReads,
     /// A node that starts serves clients before it knows whether a restore has locked the cluster, and its peers answer it.

@@ -125,6 +125,19 @@ async fn a_cache_shrinks_by_evicting_and_any_other_cluster_reports_the_refusal()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_member_needs_room_only_for_its_keys() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.node(0).local().memory.set_limit(1 << 20);
+    set_all(&cluster, 0, Some(&"v".repeat(10_000))).await;
+    let key_bytes = cluster.node(0).replica().store.used_bytes() as u64;
+    let replacement = join_with(3, |new| {
+        new.replaces = Some("node-3".to_owned());
+        new.maxmemory = key_bytes + key_bytes / 100;
+    });
+    assert_eq!(cluster.request(0, &replacement).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_change_that_takes_a_node_above_its_maxmemory_needs_anyway() {
     let (cluster, value) = (filled(4, (3, 2, 1)).await, "v".repeat(10_000));
     set_all(&cluster, 0, Some(&value)).await;
@@ -133,7 +146,7 @@ async fn a_change_that_takes_a_node_above_its_maxmemory_needs_anyway() {
     cluster.node(1).local().memory.set_limit(380 << 10);
     for request in [leave(3), set("replication_factor=4")] {
         let refusal = cluster.request(0, &request).await.unwrap_err();
-        assert!(refusal.contains(" to 400.") && refusal.contains("above its maxmemory of 380.0 KiB"), "{refusal}");
+        assert!(refusal.contains(" to 412.") && refusal.contains("above its maxmemory of 380.0 KiB"), "{refusal}");
     }
     assert_eq!(cluster.state().epoch, 0);
     cluster.request_with(0, &leave(3), ChangeOptions { is_forced: true, drain_seconds: None }).await.unwrap();

@@ -12,6 +12,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::FullDiskEvictsColdKeys => Some(a_full_disk_evicts_about_as_much_as_is_written),
         Mutation::SnapshotKeepsLoadedValue => Some(a_stalled_backup_keeps_no_loaded_values),
         Mutation::AllKeysCanMoveToDisk => Some(a_node_leaves_only_if_the_others_have_memory_for_its_small_keys),
+        Mutation::ForecastOmitsLedger => Some(a_leave_that_is_accepted_fills_no_node),
         Mutation::SweepForgetsReads => Some(lru_keeps_the_keys_in_use_beside_cold_values),
         Mutation::StartIgnoresLock => Some(a_node_without_its_data_serves_nobody_during_a_restore),
         Mutation::RestoreDropsRules => Some(a_standby_gets_the_rules_that_were_added),
@@ -39,6 +40,11 @@ fn a_stalled_backup_keeps_no_loaded_values() {
 #[test]
 fn a_node_leaves_only_if_the_others_have_memory_for_its_small_keys() {
     assert_holds("FiveNodes,MemoryLimit,ColdValues,Leave,SmallKeys", 1..4);
+}
+
+#[test]
+fn a_leave_that_is_accepted_fills_no_node() {
+    assert_holds("FiveNodes,MemoryLimit,Leave,PowerCutOfOne,SmallKeys,Notifications,Indexes", 680_969_410..680_969_411);
 }
 
 #[test]

@@ -30,15 +30,17 @@ pub(super) fn forecast(node: &Node, next: &ClusterState) -> Forecast {
     let topology = &*replica.topology;
     let kept_percent = kept_percent(node);
     let indexed_percent = indexed_percent(node);
+    let index_bytes_of = index_share(node);
     let after = cached_ring(next.switched(0).layout());
     let is_asked = |node: &&NodeNumber| next.member(**node).is_some_and(|member| member.process.is_some());
     let mut forecast = Forecast::default();
     for slot in Slot::all().filter(|&slot| topology.replicas(slot).contains(replica.number)) {
         let keys = replica.store.slot_footprint(slot);
-        let unmovable = keys.unmovable() + keys.movable * indexed_percent / 100;
+        let index_bytes = index_bytes_of(keys.total());
+        let unmovable = keys.unmovable() + keys.movable * indexed_percent / 100 + index_bytes;
         let mut add = |node: NodeNumber, reporters: usize| {
             let share = |bytes: usize| bytes as u64 * kept_percent / 100 / reporters as u64;
-            *forecast.total.entry(node).or_default() += share(keys.total());
+            *forecast.total.entry(node).or_default() += share(keys.total() + index_bytes);
             *forecast.unmovable.entry(node).or_default() += share(unmovable);
         };
         add(replica.number, 1);
@@ -54,6 +56,13 @@ pub(super) fn forecast(node: &Node, next: &ClusterState) -> Forecast {
 fn indexed_percent(Node { replica, .. }: &Node) -> usize {
     let large = replica.store.movable_bytes();
     100 * large.saturating_sub(replica.store.footprint().movable) / large.max(1)
+}
+
+/// The memory of the search indexes that belongs to so many bytes of this node's keys, on average.
+fn index_share(Node { replica, memory, .. }: &Node) -> impl Fn(usize) -> usize {
+    let indexes = memory.indexes.bytes();
+    let all_keys = Slot::all().map(|slot| replica.store.slot_footprint(slot).total()).sum::<usize>().max(1);
+    move |keys| usize::try_from(indexes as u128 * keys as u128 / all_keys as u128).unwrap_or(indexes)
 }
 
 /// The footprint of so many bytes, as other nodes have reported them.
@@ -105,12 +114,16 @@ pub(super) fn check(
             let [total, unmovable] = [&status.forecast, &status.unmovable].map(|bytes| bytes.get(node).copied());
             footprint(total.unwrap_or(0), unmovable.unwrap_or(0))
         };
-        let held = limits.needed(statuses.get(node).map(reported).unwrap_or_default());
-        let needed = limits.needed(statuses.values().map(reported).sum::<Footprint>() + further(*node));
+        let member = next.member(*node)?;
+        // A new member takes no writes until the switch. So it can replace a full node that has the same limit.
+        let needed_for =
+            |keys| if member.role == Role::Joining { limits.needed(keys) } else { limits.needed_in_use(keys) };
+        let held = needed_for(statuses.get(node).map(reported).unwrap_or_default());
+        let needed = needed_for(statuses.values().map(reported).sum::<Footprint>() + further(*node));
         if needed <= limits.maxmemory.max(held) {
             return None;
         }
-        let name = &next.member(*node)?.name;
+        let name = &member.name;
         let [held, needed, limit] = [held, needed, limits.maxmemory].map(amount);
         Some(format!("{name} would go from {held} to {needed}, above its maxmemory of {limit}"))
     };

@@ -1,6 +1,7 @@
 //! Whether some keys would fit into a node, before a change gives it these keys or these limits.
 
 use ringkv_base::config::ServerConfig;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_store::Footprint;
 
 use super::Memory;
@@ -32,6 +33,12 @@ impl Limits {
         let [maxmemory, cold_bytes_max] =
             [self.maxmemory, self.cold_bytes_max].map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
         keys.counted(cold_bytes_max).saturating_add(Memory::process_share(maxmemory)) as u64
+    }
+
+    /// The same while clients write. Then the ledger may take its share, too.
+    pub(crate) fn needed_in_use(self, keys: Footprint) -> u64 {
+        let ledger = Memory::ledger_share(Memory::key_share(self.maxmemory)) as u64;
+        self.needed(keys).saturating_add(if is_on(Mutation::ForecastOmitsLedger) { 0 } else { ledger })
     }
 
     /// By how many bytes these keys would exceed `maxmemory`; 0 if they fit.
