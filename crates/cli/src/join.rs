@@ -121,7 +121,7 @@ impl JoinArguments {
         let has_only_secret = !has_file && self.serve.secret_file.is_some();
         let flags = [("CONFIGURED", has_file), ("WITHSECRET", has_only_secret), ("ANYWAY", self.anyway)];
         words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
-        words.extend(["MAXMEMORY".to_owned(), Limits::of(&own.server).sum().to_string()]);
+        let limits = Limits::of(&own.server);
         let proof = join_proof(own.cluster.secret.as_ref(), &words[0], &words[1]);
         words.extend(["SECRETPROOF".to_owned(), proof]);
         let tls = own.server.tls().filter(|tls| tls.replication).map(|tls| Connector::of_node(&tls));
@@ -129,7 +129,7 @@ impl JoinArguments {
         let access = Access { user: self.user.clone(), password, tls: tls.transpose().map_err(failure)? };
         let mut errors = Vec::new();
         for seed in &self.serve.seeds {
-            match block_on(ask(seed, &access, "JOIN", &words)) {
+            match ask_to_join(seed, &access, &words, limits) {
                 Ok(json) => {
                     let topology = TopologyFile::parse(json.as_bytes()).map_err(failure)?;
                     // The user may lack the permission for the advice.
@@ -141,7 +141,7 @@ impl JoinArguments {
                     return Ok(topology);
                 }
                 // Every supported release knows all of these options.
-                Err(error) if error.message.ends_with("syntax error") => {
+                Err(error) if has_unknown_option(&error) => {
                     errors.push(format!("{seed} {UNSUPPORTED_RELEASE}"));
                 }
                 Err(error) => errors.push(error.message),
@@ -149,6 +149,25 @@ impl JoinArguments {
         }
         Err(Failure { exit_code: FAILURE, message: errors.join("\n") })
     }
+}
+
+/// Sends CLUSTER JOIN with these words and the limits of the new node. A seed of 0.5.0 knows only one limit, and gets their sum.
+fn ask_to_join(seed: &str, access: &Access, words: &[String], limits: Limits) -> Result<String, Failure> {
+    let ask_with = |options: &[(&str, u64)]| {
+        let options = options.iter().flat_map(|&(option, bytes)| [option.to_owned(), bytes.to_string()]);
+        block_on(ask(seed, access, "JOIN", &words.iter().cloned().chain(options).collect::<Vec<_>>()))
+    };
+    if limits.cold_bytes_max > 0 {
+        match ask_with(&[("MAXMEMORY", limits.maxmemory), ("COLDBYTESMAX", limits.cold_bytes_max)]) {
+            Err(error) if has_unknown_option(&error) => {}
+            outcome => return outcome,
+        }
+    }
+    ask_with(&[("MAXMEMORY", limits.sum())])
+}
+
+fn has_unknown_option(error: &Failure) -> bool {
+    error.message.ends_with("syntax error")
 }
 
 /// Checks that `topology` is that of `node`. Returns the address that it has there.

@@ -53,6 +53,25 @@ fn they_are_switched_off_only_if_the_data_fit() {
 }
 
 #[test]
+fn a_node_joins_only_if_its_memory_takes_the_values_that_cannot_move() {
+    let machine = Machine::new();
+    let _first = machine.first("");
+    let mut client = RawClient::connect(machine.port(0));
+    for thousand in 0..12 {
+        let pairs = (0..1000).flat_map(|key| [format!("small:{thousand}:{key}"), "v".repeat(200)]);
+        let words: Vec<_> = ["MSET".to_owned()].into_iter().chain(pairs).collect();
+        assert_eq!(client.ask(&words.iter().map(String::as_str).collect::<Vec<_>>()), Reply::ok());
+    }
+    let log = machine.failure(1, machine.join(1, 0, COLD));
+    assert!(log.contains("above its maxmemory of 2.0 MiB"), "{log}");
+
+    assert_eq!(client.ask(&["FLUSHALL"]), Reply::ok());
+    fill(&machine);
+    let _second = machine.join(1, 0, COLD);
+    machine.wait_for(1, &["READY"], "READY");
+}
+
+#[test]
 fn a_snapshot_frees_the_files_before_it() {
     let machine = Machine::new();
     let node = machine.first(COLD);

@@ -1,6 +1,5 @@
 //! The operator changes the members, the settings and the rules, and restarts nodes: one step after the other, in a random order.
 
-use ringkv::node::Limits;
 use ringkv::topology::ChangeRequest;
 
 use super::excuses::Excuse;
@@ -72,7 +71,8 @@ async fn add_member(site: &Site, replaced: Option<usize>) -> Result<(), Violatio
     let new = cluster.indices().end;
     let mut request = join(new, replaced);
     if let ChangeRequest::Join(member) = &mut request {
-        member.maxmemory = Limits::of(&cluster.settings).sum();
+        member.maxmemory = cluster.settings.maxmemory;
+        member.cold_bytes_max = cluster.settings.cold_bytes_max;
     }
     let concerned: Vec<_> = replaced.into_iter().chain([new]).collect();
     change_members(site, &request, &concerned).await

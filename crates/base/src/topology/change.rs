@@ -29,6 +29,8 @@ pub struct NewMember {
     pub zone: Option<String>,
     /// Its `maxmemory`; 0 is no limit.
     pub maxmemory: u64,
+    /// Its `cold_bytes_max`.
+    pub cold_bytes_max: u64,
 }
 
 /// A request of an operator.

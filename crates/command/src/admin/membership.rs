@@ -22,9 +22,9 @@ use crate::catalog::spec::CommandId;
 use crate::errors::CommandError;
 use crate::request::context::{Context, Flow};
 
-/// `CLUSTER JOIN name address [TLS address] [REPLACE member] [ZONE zone] [MAXMEMORY bytes] [CONFIGURED | WITHSECRET]
-/// [SECRETPROOF proof] [ANYWAY]`: replies with what the new node needs to start. It says whether it has the file of the
-/// cluster, or only its secret.
+/// `CLUSTER JOIN name address [TLS address] [REPLACE member] [ZONE zone] [MAXMEMORY bytes] [COLDBYTESMAX bytes]
+/// [CONFIGURED | WITHSECRET] [SECRETPROOF proof] [ANYWAY]`: replies with what the new node needs to start. It says whether it has the
+/// file of the cluster, or only its secret.
 pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let mut words = words(context)?.into_iter();
     let (name, address) = words.next().zip(words.next()).ok_or(CommandError::Syntax)?;
@@ -36,6 +36,7 @@ pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             "REPLACE" => member.replaces = Some(words.next().ok_or(CommandError::Syntax)?),
             "ZONE" => member.zone = Some(words.next().ok_or(CommandError::Syntax)?),
             "MAXMEMORY" => member.maxmemory = number(&words.next().ok_or(CommandError::Syntax)?)?,
+            "COLDBYTESMAX" => member.cold_bytes_max = number(&words.next().ok_or(CommandError::Syntax)?)?,
             "ANYWAY" => options.is_forced = true,
             "WITHSECRET" => has_secret = true,
             "SECRETPROOF" => proof = Some(words.next().ok_or(CommandError::Syntax)?),

@@ -126,7 +126,7 @@ impl Proposer<'_> {
     ) -> Result<(), String> {
         let mut limits: VecMap<_, _> = statuses.iter().map(|(&node, status)| (node, status.limits())).collect();
         if let ChangeRequest::Join(new) = request {
-            let of_new = Limits { maxmemory: new.maxmemory, cold_bytes_max: 0 };
+            let of_new = Limits { maxmemory: new.maxmemory, cold_bytes_max: new.cold_bytes_max };
             limits.extend(next.named(&new.name).map(|member| (member.number(), of_new)));
         }
         limits.retain(|&node, limits| limits.maxmemory > 0 && !capacity::may_exceed(next, node));
