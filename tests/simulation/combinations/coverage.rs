@@ -67,7 +67,7 @@ const EXCEPTED_COMMANDS: &[(&str, &[&str])] = &[
     ("it only starts a node, and joins or leaves for it", &["pod"]),
     ("it needs a real Redis, and is a client that reads or writes", &["import", "export"]),
     ("it gives up acknowledged writes, and the themes of members draw it", &["recover"]),
-    ("the themes of members draw it", &["cancel"]),
+    ("it is used only for a change that waits for memory, and the themes of members draw it", &["cancel"]),
 ];
 
 fn pairs_of(seeds: Range<u64>) -> BTreeSet<(Feature, Feature)> {

@@ -1,6 +1,7 @@
 //! The operator changes the members, the settings and the rules, and restarts nodes: one step after the other, in a random order.
 
 use ringkv::topology::ChangeRequest;
+use tokio::time::Instant;
 
 use super::excuses::Excuse;
 use super::faults::{bring_back, choose_victim, excuse_outage};
@@ -10,6 +11,8 @@ use super::site::Site;
 use crate::checker::Violation;
 use crate::support::cluster::members::{join, leave};
 use crate::support::rng::SeededRng;
+
+const PROGRESS_PAUSE_MS: u64 = 2000;
 
 const STEPS: [Feature; 6] = [
     Feature::Join,
@@ -90,14 +93,37 @@ async fn remove_members(site: &Site, rng: &mut SeededRng) -> Result<(), Violatio
 async fn change_members(site: &Site, request: &ChangeRequest, concerned: &[usize]) -> Result<(), Violation> {
     let excuses = concerned.iter().map(|&node| Excuse::NodeIsDown(node)).chain([Excuse::ChangeOfMembers]);
     let begun: Vec<_> = excuses.map(|excuse| site.excuses.begin(excuse)).collect();
+    let asked_at = Instant::now();
     let attempt = async |node| accept_lack_of_memory(site, site.cluster.request(node, request).await);
     site.persist(&format!("{request:?}"), attempt).await?;
+    // A node that could not be asked was not checked, and may lack the memory.
+    let may_fill_a_node = site
+        .excuses
+        .at(&(asked_at..=Instant::now()))
+        .iter()
+        .any(|excuse| matches!(excuse, Excuse::Trouble | Excuse::NoQuorum));
     site.set_distances();
-    site.cluster.until_stable().await;
+    tokio::select! {
+        biased;
+        () = site.cluster.until_stable() => {}
+        cancelled = cancel_once_a_node_is_full(site), if may_fill_a_node => cancelled?,
+    }
     site.cluster.until_in_sync().await;
     for begun in begun {
         site.excuses.end(begun);
     }
+    Ok(())
+}
+
+/// Does what the manual advises for a change that waits for memory, and returns once the cluster is stable.
+async fn cancel_once_a_node_is_full(site: &Site) -> Result<(), Violation> {
+    let is_waiting = |progress: String| progress.contains("has reached its maxmemory");
+    while !site.call(site.members()[0], "CLUSTER PROGRESS").await.is_ok_and(is_waiting) {
+        site.cluster.sleep_ms(PROGRESS_PAUSE_MS).await;
+    }
+    site.log("the change is cancelled".to_owned());
+    site.persist("the cancellation", async |node| site.cluster.request(node, &ChangeRequest::Cancel).await).await?;
+    site.cluster.until_stable().await;
     Ok(())
 }
 
