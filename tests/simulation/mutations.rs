@@ -187,6 +187,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::DecisionWaitsBehindClaim
         | Mutation::DeadlineIgnoresProgress
         | Mutation::RulesChangeUnderRequests
+        | Mutation::WelcomeOmitsEpoch
         | Mutation::MovingKeysAreServed
         | Mutation::ScriptMissesFormerKey
         | Mutation::QueueKeepsFormerKeys

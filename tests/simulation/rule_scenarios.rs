@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringkv::config::AppendFsync;
 use ringkv::mutation::Mutation;
+use tokio::time::Instant;
 
 use crate::support::cluster::client::Client;
 use crate::support::cluster::members::{join, leave, tags};
@@ -14,6 +15,7 @@ use crate::support::cluster::{Setup, TestCluster};
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::RulesChangeUnderRequests => Some(a_command_of_many_batches_ends_before_the_switch),
+        Mutation::WelcomeOmitsEpoch => Some(a_node_that_has_missed_the_change_serves_its_first_clients_at_once),
         Mutation::MovingKeysAreServed | Mutation::ScriptMissesFormerKey => Some(only_the_clients_of_moving_keys_wait),
         Mutation::QueueKeepsFormerKeys | Mutation::WaiterKeepsFormerKeys | Mutation::ScanIgnoresNewRules => {
             Some(what_connections_have_begun_goes_on)
@@ -85,6 +87,20 @@ async fn a_command_of_many_batches_ends_before_the_switch() {
     };
     (0..10).map(read).collect::<tokio::task::JoinSet<_>>().join_all().await;
     cluster.until_stable().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_missed_the_change_serves_its_first_clients_at_once() {
+    let cluster = filled(Setup::new(3, (3, 2, 1))).await;
+    until_switch(&cluster).await;
+    cluster.until_stable().await;
+    // Without a directory, it starts with the rules of its configuration. By then its peers dial it only now and then.
+    cluster.crash(2);
+    cluster.sleep_ms(2000).await;
+    cluster.start(2);
+    let began = Instant::now();
+    assert_eq!(ask(&mut cluster.connect(2), "INCR a:1").await, ":8");
+    assert!(began.elapsed() < cluster.config.request_timeout(), "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

@@ -273,6 +273,8 @@ mutations! {
     DeadlineIgnoresProgress,
     /// The rules for hash tags change while requests still use keys of the former ones.
     RulesChangeUnderRequests,
+    /// A node learns of a later epoch only when a peer dials it, and lets its clients in before that.
+    WelcomeOmitsEpoch,
     /// Requests do not wait for keys that move to another hash tag.
     MovingKeysAreServed,
     /// A script does not look under the former key of a name that it computes.

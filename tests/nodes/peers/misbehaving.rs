@@ -16,6 +16,7 @@ fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
     HelloReply {
         cluster_id: None,
         horizons: ringkv_peer::Horizons::default(),
+        topology: None,
         node: NodeId::from(name),
         incarnation: caller.incarnation.next(),
         known_incarnation: Incarnation::default(),

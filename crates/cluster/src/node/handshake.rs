@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use ringkv_base::clock::latest_possible;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeId, NodeNumber};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::ClusterState;
 use ringkv_peer::{
-    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, Horizons, LinkState, LocalNode, PeerResponse, Watermark,
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, Horizons, LinkState, LocalNode, PeerResponse, Release, Watermark,
     check_compatible,
 };
 use tokio::time::Instant;
 
 use super::Node;
+use super::membership::parse_state;
 use crate::replica::MissedWrites;
 
 impl LocalNode for Node {
@@ -67,7 +69,11 @@ impl LocalNode for Node {
             replica.set_peer_sync_state(peer, theirs.sync_state);
         }
         self.password_change.note_handshake(peer, theirs.secret.as_deref());
-        Ok((peer, replica.welcome(peer, remembered, history.cluster_id(), horizons)))
+        let is_told = state.epoch < membership.state().epoch
+            && replica.capabilities().release.min(theirs.capabilities.release) >= Release::V0_6
+            && !is_on(Mutation::WelcomeOmitsEpoch);
+        let topology = is_told.then(|| membership.state_for_hello()).flatten();
+        Ok((peer, replica.welcome(peer, remembered, history.cluster_id(), horizons, topology)))
     }
 
     fn finish_handshake(&self, peer: NodeNumber, hello_reply: &HelloReply) -> Result<(), HandshakeError> {
@@ -79,7 +85,8 @@ impl LocalNode for Node {
         replica.check_release(peer, hello_reply.capabilities.release)?;
         // This node may have taken writes since it sent its `Hello`.
         let state = membership.state();
-        history.check_own(&state, hello_reply.cluster_id, &state)?;
+        let later = hello_reply.topology.as_deref().map(parse_state).transpose()?;
+        history.check_own(&state, hello_reply.cluster_id, later.as_ref().unwrap_or(&state))?;
         history.adopt_cluster_id(hello_reply.cluster_id)?;
         let now = replica.wall.now();
         replica.note_hello_reply(peer, hello_reply, now)?;
@@ -87,6 +94,10 @@ impl LocalNode for Node {
         replica.set_peer_sync_state(peer, hello_reply.sync_state);
         if !compare_horizons(self, peer, &hello_reply.horizons)? {
             return Err(HandshakeError::Horizons(hello_reply.node.clone()));
+        }
+        // A former member of the same name may answer at that address.
+        if let Some(later) = later.filter(|later| later.member(peer).is_some()) {
+            membership.learn(peer, hello_reply.incarnation.get(), &later);
         }
         Ok(())
     }

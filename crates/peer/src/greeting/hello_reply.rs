@@ -24,10 +24,11 @@ const PROTOCOL_5_PARTS: usize = 9;
 const USERS_PART: usize = PROTOCOL_5_PARTS + 2;
 const CLUSTER_ID_PART: usize = USERS_PART + 1;
 const HORIZONS_PART: usize = CLUSTER_ID_PART + 1;
+const TOPOLOGY_PART: usize = HORIZONS_PART + 1;
 
 /// The reply to an accepted [`Hello`](crate::Hello): an array of bulk strings, `WELCOME` and the fields in order. The
 /// capabilities take two elements, like `speaks` and `features`.
-/// The changes of users may follow, then the cluster's id or 0, and then the horizons. Further elements are ignored.
+/// The changes of users may follow, then the cluster's id or 0, the horizons, and the topology. Further elements are ignored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HelloReply {
     /// The node that replies. The connecting node checks that it is the expected one.
@@ -51,6 +52,9 @@ pub struct HelloReply {
     pub cluster_id: Option<ClusterId>,
     /// The horizons that the connecting node must have acted on, and no others.
     pub horizons: Horizons,
+    /// The replying node's [`ClusterState`](ringkv_base::topology::ClusterState) as JSON, if its epoch is later than that of the
+    /// connecting node. A node of 0.5.0 gets none, since it cannot read the empty horizons that may precede it.
+    pub topology: Option<Vec<u8>>,
 }
 
 impl HelloReply {
@@ -61,10 +65,11 @@ impl HelloReply {
 
     /// The same with the changes of users as a further element, if there are any.
     pub(super) fn encode_with_users(&self, users: &[u8], out: &mut Vec<u8>) {
-        let has_horizons = !self.horizons.is_empty();
+        let has_topology = self.topology.is_some();
+        let has_horizons = !self.horizons.is_empty() || has_topology;
         let has_id = self.cluster_id.is_some() || has_horizons;
         let has_users = !users.is_empty() || has_id;
-        let further = usize::from(has_users) + usize::from(has_id) + usize::from(has_horizons);
+        let further = [has_users, has_id, has_horizons, has_topology].map(usize::from).iter().sum::<usize>();
         reply::array(out, USERS_PART + further);
         reply::bulk(out, WELCOME);
         reply::bulk(out, self.node.as_str().as_bytes());
@@ -85,6 +90,9 @@ impl HelloReply {
         }
         if has_horizons {
             reply::bulk(out, self.horizons.to_text().as_bytes());
+        }
+        if let Some(topology) = &self.topology {
+            reply::bulk(out, topology);
         }
     }
 
@@ -126,10 +134,11 @@ impl HelloReply {
             sync_state: SyncState::parse(sync_state)?,
             flush_markers: FlushMarkers::parse(started, committed)?,
             cluster_id: parts.get(CLUSTER_ID_PART).and_then(|id| ClusterId::parse(id)),
-            horizons: match parts.get(HORIZONS_PART) {
+            horizons: match parts.get(HORIZONS_PART).filter(|text| !text.is_empty()) {
                 Some(text) => Horizons::parse(text)?,
                 None => Horizons::default(),
             },
+            topology: parts.get(TOPOLOGY_PART).map(|json| json.to_vec()),
             capabilities: match further {
                 [] => Capabilities::UNSTATED,
                 [speaks, further @ ..] => Capabilities {
@@ -173,6 +182,7 @@ mod tests {
             state_index in 0_usize..3,
             markers in [versions(), versions()],
             newest_protocol in any::<u32>(),
+            topology in any::<Option<Vec<u8>>>(),
         ) {
             let sent = HelloReply {
                 node: NodeId::from(node.as_str()),
@@ -185,6 +195,7 @@ mod tests {
                 capabilities: Capabilities { newest_protocol, release: Release::CURRENT },
                 cluster_id: ClusterId::new(numbers[0] % 3),
                 horizons: (0..).map(ringkv_base::ring::NodeNumber).zip(numbers.map(Hlc)).take(state_index).collect(),
+                topology,
             };
             let mut bytes = Vec::new();
             sent.encode(&mut bytes);

@@ -267,6 +267,7 @@ fn hello_replies() -> Vec<(&'static str, HelloReply)> {
     let hello_reply = HelloReply {
         cluster_id: None,
         horizons: crate::Horizons::default(),
+        topology: None,
         node: NodeId::from("node-2"),
         incarnation: Incarnation::new(7),
         known_incarnation: Incarnation::new(6),

@@ -112,6 +112,7 @@ impl LocalNode for TestNode {
         let hello_reply = HelloReply {
             cluster_id: None,
             horizons: crate::Horizons::default(),
+            topology: None,
             node: self.hello.node.clone(),
             incarnation: self.hello.incarnation,
             known_incarnation: Incarnation::default(),

@@ -29,7 +29,7 @@ pub(super) use messages::serve;
 pub use proposer::Proposer;
 pub use requests::CANCELLED;
 pub(crate) use state::Membership;
-pub(super) use state::other_epoch;
+pub(super) use state::{other_epoch, parse_state};
 pub use tags::forecast::{MOVE_BYTES_MAX, MOVE_GROWTH_MAX, MOVE_KEYS_FIRST, MOVE_KEYS_MAX, MOVES_AT_ONCE};
 pub use tags::records::OwnRecords;
 pub use tags::requests::{PAUSE_DEFAULT, TagRequest, describe_tags, tag_advice};

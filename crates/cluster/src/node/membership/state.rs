@@ -221,10 +221,9 @@ impl Membership {
     pub(in crate::node) fn identify(&self, theirs: &Hello) -> Result<(NodeNumber, ClusterState), HandshakeError> {
         let name = || theirs.node.clone();
         let state = match &theirs.topology {
-            Some(json) => serde_json::from_slice(json).map_err(|error| HandshakeError::Malformed(error.to_string()))?,
+            Some(json) => parse_state(json)?,
             None => ClusterState::initial(&self.replica.config),
         };
-        state.check().map_err(HandshakeError::Malformed)?;
         let peer = state.named(theirs.node.as_str()).ok_or_else(|| HandshakeError::UnknownNode(name()))?.number();
         // It may have been admitted by members that were declared dead, and so have a number that is not its own here.
         let ours = self.state();
@@ -265,6 +264,14 @@ async fn wait<T>(changes: &Notify, find: impl Fn() -> Option<T>) -> T {
         }
         changed.await;
     }
+}
+
+/// The epoch in either message of a handshake.
+pub(in crate::node) fn parse_state(json: &[u8]) -> Result<ClusterState, HandshakeError> {
+    let state: ClusterState =
+        serde_json::from_slice(json).map_err(|error| HandshakeError::Malformed(error.to_string()))?;
+    state.check().map_err(HandshakeError::Malformed)?;
+    Ok(state)
 }
 
 pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {

@@ -71,6 +71,7 @@ impl Replica {
         known_incarnation: Incarnation,
         cluster_id: Option<ClusterId>,
         horizons: Horizons,
+        topology: Option<Vec<u8>>,
     ) -> HelloReply {
         let incarnation = self.incarnation();
         if is_on(Mutation::DialledProcessKeepsIncarnation) {
@@ -87,6 +88,7 @@ impl Replica {
             capabilities: self.capabilities,
             cluster_id,
             horizons,
+            topology,
         }
     }
 
