@@ -1,10 +1,12 @@
 //! Tombstones are dropped while node 2 is absent. Nothing deleted returns with it, and nothing else is lost.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use ringkv::config::AppendFsync;
+use ringkv::config::{AppendFsync, SaveRule, SaveRules};
 use ringkv::mutation::Mutation;
 use ringkv::peer::LocalNode;
+use tokio::time::timeout;
 
 use crate::support::cluster::members::{join, recover};
 use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
@@ -18,6 +20,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::AbsenceIsNotCovered => Some(a_write_that_the_absent_node_has_acknowledged_is_copied_first),
         Mutation::CopiesOfExcludedNodeStay => Some(an_empty_node_discards_what_it_has_fetched_from_the_excluded_one),
         Mutation::AbsentNodeIsServed => Some(an_excluded_node_is_not_served_without_a_new_handshake),
+        Mutation::LockAwaitsCatchUp => Some(an_excluded_node_of_a_standby_catches_up_without_a_log),
         _ => None,
     }
 }
@@ -87,6 +90,25 @@ async fn a_node_that_was_cut_off_or_paused_copies_anew_each_time() {
         trial.cluster.network.thaw(index(2));
         trial.heal_and_check().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_excluded_node_of_a_standby_catches_up_without_a_log() {
+    let without_log = Some(SaveRules(vec![SaveRule { seconds: 3600, changes: 1 }]));
+    let trial = Trial::new(Setup { disks: Some(AppendFsync::EverySec), without_log, ..setup(3) }).await;
+    let cluster = &trial.cluster;
+    cluster.stop(2);
+    trial.delete_and_exclude().await;
+    let mut restore = cluster.connect(0);
+    let token = restore.last_reply(&["CAPTURE RESTORE LOCK"]).await;
+    let use_token = format!("CAPTURE RESTORE USE {}", token.lines().last().unwrap());
+    assert!(!restore.last_reply(&[&use_token, "CAPTURE RESTORE NOTE whole 1"]).await.starts_with('-'));
+
+    cluster.start(2);
+    let first_reply = cluster.connect(2).last_reply(&["GET key"]).await;
+    assert!(first_reply.starts_with("-LOADING this cluster is a standby"), "{first_reply}");
+    timeout(Duration::from_secs(10), cluster.until_in_sync()).await.expect("it catches up");
+    assert!(cluster.value_at(2, &trial.kept).is_some());
 }
 
 #[tokio::test(start_paused = true)]

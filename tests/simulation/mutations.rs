@@ -68,6 +68,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ForecastOmitsLedger
         | Mutation::SweepForgetsReads
         | Mutation::StartIgnoresLock
+        | Mutation::LockAwaitsCatchUp
         | Mutation::RestoreDropsRules => &[],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],

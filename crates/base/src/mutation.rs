@@ -465,6 +465,8 @@ mutations! {
     SweepForgetsReads,
     /// A node that starts serves clients before it knows whether a restore has locked the cluster, and its peers answer it.
     StartIgnoresLock,
+    /// A node confirms the step of a restore only with its data on its disk, even if that has to wait for its catch-up.
+    LockAwaitsCatchUp,
     /// A restore leaves out the rules for hash tags.
     RestoreDropsRules,
     /// An index follows only its own node's store.

@@ -92,4 +92,9 @@ impl Disk {
     pub(crate) fn note_discard(&self) {
         self.request(|shared| shared.has_discarded = true);
     }
+
+    /// Whether the files keep such records, so that no snapshot may replace them while the node catches up.
+    pub(crate) fn keeps_discarded_records(&self) -> bool {
+        self.read(|shared| shared.has_discarded && !shared.config.appendonly)
+    }
 }

@@ -184,7 +184,7 @@ impl Writer {
 
     /// Whether a snapshot would replace the only files that have records which the node has yet to fetch again.
     pub(super) fn awaits_catch_up(&self, node: &NodeState<'_>) -> bool {
-        !node.is_in_sync && self.disk.read(|shared| shared.has_discarded && !shared.config.appendonly)
+        !node.is_in_sync && self.disk.keeps_discarded_records()
     }
 
     /// Begins a new log when the node has learned more of its origin, such as the id of its cluster, so that a header has it.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::timeouts::{DEADLINE_TIMEOUTS, EXTENDED_TIMEOUTS_MAX};
 use ringkv_base::version::Incarnation;
@@ -54,7 +55,11 @@ async fn keep_settling(server: &Server) {
             end_requests(server).await;
         }
         if has_changed(SYNC) || has_changed(TIME) {
-            save_data(server).await;
+            tokio::select! {
+                biased;
+                () = save_data(server) => {}
+                () = until_saving_awaits_catch_up(server), if !is_on(Mutation::LockAwaitsCatchUp) => {}
+            }
         }
         table.settle(generation, entries);
         applied.changed().await.expect("the table has the sender");
@@ -97,6 +102,14 @@ async fn save_data(server: &Server) {
     while let Err(error) = server.node.persistence.make_durable().await {
         note_obstacle(server, format!("its data cannot be saved: {error}"), patience(server));
         sleep(SAVE_RETRY).await;
+    }
+}
+
+/// Such a node has to confirm without its data, since its peers let it catch up only afterwards. Until then it counts toward no
+/// quorum, and then it saves what it has fetched.
+async fn until_saving_awaits_catch_up(server: &Server) {
+    while !server.node.persistence.awaits_catch_up() {
+        sleep(patience(server)).await;
     }
 }
 

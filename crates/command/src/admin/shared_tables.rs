@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_cluster::coordinator::ConsistentHashingKvStore;
 use ringkv_peer::LinkState;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::server::Server;
 use crate::services::notifications::ask_for_classes;
@@ -18,7 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Waits for the links, asks the peers, and then lets the clients in.
 pub(super) async fn load<T>(server: &Server, ask_for_settings: impl Future<Output = T>) {
-    while !has_tried_links(&server.coordinator) {
+    let retries_until = Instant::now() + server.replica.config.request_timeout();
+    while !has_tried_links(&server.coordinator, Instant::now() < retries_until) {
         sleep(POLL_INTERVAL).await;
     }
     if is_on(Mutation::StartIgnoresLock) {
@@ -28,9 +29,14 @@ pub(super) async fn load<T>(server: &Server, ask_for_settings: impl Future<Outpu
     server.users().finish_loading();
 }
 
-/// Whether a peer that has been running has answered, or each peer has been dialled once.
-fn has_tried_links(coordinator: &ConsistentHashingKvStore) -> bool {
-    let mut links = coordinator.replica.topology.numbers().filter_map(|node| coordinator.peers.status(node));
+/// Whether a peer that has been running has answered, or each peer has been dialled once. The first handshakes of an excluded node
+/// only tell it so, and do not count while it `awaits_retries`.
+fn has_tried_links(coordinator: &ConsistentHashingKvStore, awaits_retries: bool) -> bool {
+    let has_tried = |node| {
+        let has_failed =
+            |error: &str| !(error.is_empty() || awaits_retries && coordinator.node.membership.is_barred(node));
+        coordinator.peers.status(node).is_none_or(|link| link.state == LinkState::Up || has_failed(&link.last_error))
+    };
     coordinator.linked_nodes().any(|node| !coordinator.replica.is_peer_syncing(node))
-        || links.all(|link| link.state == LinkState::Up || !link.last_error.is_empty())
+        || coordinator.replica.topology.numbers().all(has_tried)
 }

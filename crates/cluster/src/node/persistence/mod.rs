@@ -100,6 +100,11 @@ impl Persistence {
         }
     }
 
+    /// Whether nothing becomes durable until this node has caught up. It has no log, and has discarded records that its files still have.
+    pub fn awaits_catch_up(&self) -> bool {
+        self.replica.syncing.count() > 0 && self.disk.as_deref().is_some_and(Disk::keeps_discarded_records)
+    }
+
     /// What the replies to requests that were served since `began` have to wait for, if anything.
     #[inline]
     pub fn hold_replies(&self, began: Instant) -> Option<ReplyHold> {
