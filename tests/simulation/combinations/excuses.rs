@@ -11,7 +11,7 @@ use super::plan::REQUEST_TIMEOUT_MS;
 /// How long a bystander may wait while nothing fails or changes.
 const WAIT_MAX: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS);
 /// How long it may wait otherwise. A failure has to be noticed, and its requests decided and repeated.
-const DISTURBED_WAIT_MAX: Duration = Duration::from_millis(5 * REQUEST_TIMEOUT_MS);
+pub(super) const DISTURBED_WAIT_MAX: Duration = Duration::from_millis(5 * REQUEST_TIMEOUT_MS);
 /// Nodes take this long at most to learn that a peer is no longer full.
 const FULLNESS_LAG: Duration = Duration::from_secs(2);
 

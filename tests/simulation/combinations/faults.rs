@@ -1,13 +1,15 @@
 //! Faults strike one node at a time, at a random moment or soon after the operator has begun a step.
 
 use ringkv::disk::SimulatedDirectory;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::excuses::Excuse;
+use super::excuses::{DISTURBED_WAIT_MAX, Excuse};
 use super::features::Feature;
 use super::site::Site;
-use crate::support::cluster::index;
+use crate::support::cluster::{ClientReply, index};
 use crate::support::rng::SeededRng;
+
+const FIRST_CLIENT_PAUSE_MS: u64 = 100;
 
 const FAULTS: [Feature; 11] = [
     Feature::Crash,
@@ -65,12 +67,33 @@ pub(super) async fn excuse_outage(site: &Site, excuse: Excuse, outage: impl Futu
     site.excuses.during(excuse, site.excuses.during(of_others, outage)).await;
 }
 
-/// Starts a node, for which a client has been waiting, and waits until it has caught up.
+/// Starts a node, for which a client has been waiting, and waits until it has caught up. One that has left meanwhile stays down.
 pub(super) async fn bring_back(site: &Site, node: usize) {
     site.log(format!("start {node}"));
     site.cluster.start(node);
-    site.read(node, &["lasting:0".to_owned()]).await;
+    if site.cluster.is_running(node) {
+        let keys = ["lasting:0".to_owned()];
+        tokio::join!(biased; site.read(node, &keys), check_first_client(site, node));
+    }
     site.cluster.until_in_sync().await;
+}
+
+/// A node that starts has to serve soon. Its client tries again after an error, as while the node's links come up.
+async fn check_first_client(site: &Site, node: usize) {
+    let began = Instant::now();
+    let is_excused =
+        || site.excuses.at(&(began..=Instant::now())).contains(&Excuse::Lock) || !site.members().contains(&node);
+    while !is_excused() && began.elapsed() <= DISTURBED_WAIT_MAX {
+        let reply = site.request(node, &["GET bystander:absent".to_owned()]).await.remove(0);
+        if reply == ClientReply::nil() {
+            break;
+        }
+        site.log(format!("the first client of {node} gets {reply:?}"));
+        site.cluster.sleep_ms(FIRST_CLIENT_PAUSE_MS).await;
+    }
+    if !is_excused() && began.elapsed() > DISTURBED_WAIT_MAX {
+        site.fail(format!("a node that starts does not serve:\nnode {node}, for {:?}", began.elapsed()));
+    }
 }
 
 /// Returns once the fault is over, and the nodes have recovered.
