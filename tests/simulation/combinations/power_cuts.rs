@@ -17,6 +17,8 @@ const LOOK_MS: u64 = 10;
 const WEIGHT_OF_MOVES: u64 = 50;
 /// The same for the other moments of a change.
 const WEIGHT_OF_CHANGES: u64 = 4;
+/// In so many of a hundred cuts, one disk loses nothing.
+const COMPLETE_DISK_PERCENT: u64 = 70;
 
 /// The disks at some moments, each with the number of its event.
 #[derive(Default)]
@@ -46,7 +48,10 @@ impl PowerCuts {
             }
             for cut in &mut *self.0.lock().unwrap() {
                 if rng.within(0..total_weight) < weight {
-                    *cut = Some((site.cluster.disk_images(), site.tick()));
+                    let mut disks = site.cluster.disk_images();
+                    // The latest writes are nearly always lost. The worst case is that only one disk has them.
+                    disks.complete_disk = rng.happens(COMPLETE_DISK_PERCENT).then(|| site.any_member(&mut rng));
+                    *cut = Some((disks, site.tick()));
                 }
             }
         }

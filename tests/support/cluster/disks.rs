@@ -74,6 +74,8 @@ pub(crate) fn disk_config(appendfsync: AppendFsync) -> DiskConfig {
 pub(crate) struct DiskImages {
     directories: Vec<SimulatedDirectory>,
     elapsed_ms: u64,
+    /// A disk that has stored all that was written, synced or not.
+    pub(crate) complete_disk: Option<usize>,
 }
 
 impl DiskImages {
@@ -94,7 +96,9 @@ impl DiskImages {
         setup.seed = seed;
         let cluster = setup.build();
         for (node, directory) in self.directories.into_iter().enumerate() {
-            directory.cut_power(seed.wrapping_add(node as u64));
+            if self.complete_disk != Some(node) {
+                directory.cut_power(seed.wrapping_add(node as u64));
+            }
             directory.fail_after(None);
             cluster.saved_states.lock().unwrap().extend(saved_state(&directory).map(|state| (node, state)));
             cluster.set_directory(node, Some(directory));
@@ -147,7 +151,7 @@ impl TestCluster {
 
     pub(crate) fn disk_images(&self) -> DiskImages {
         let directories = (0..self.disks.len()).map(|node| self.directory(node).copy()).collect();
-        DiskImages { directories, elapsed_ms: self.elapsed_ms() }
+        DiskImages { directories, elapsed_ms: self.elapsed_ms(), complete_disk: None }
     }
 
     /// Gives `node` another directory, or none, from its next start on.
