@@ -37,6 +37,7 @@ mod writes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use foldhash::SharedSeed;
 use foldhash::fast::SeedableRandomState;
 use parking_lot::Mutex;
 use ringkv_base::mutation::{Mutation, is_on};
@@ -195,11 +196,11 @@ impl LocalKvStore {
         self
     }
 
-    /// The same empty store with a fixed seed for its tables, so that their order is the same in each run. Only for simulations:
+    /// The same empty store with this seed for its tables, so that their order is the same in each run. Only for simulations:
     /// a client that knows the seed can make its keys collide.
     #[must_use]
-    pub fn with_fixed_order(self) -> Self {
-        Self { hash_state: SeedableRandomState::fixed(), ..self }
+    pub fn with_seed(self, seed: u64) -> Self {
+        Self { hash_state: SeedableRandomState::with_seed(seed, SharedSeed::global_fixed()), ..self }
     }
 
     /// Calls `f` with what a key holds at `now`, under the slot's lock: `f` should be quick, or clone the record. The

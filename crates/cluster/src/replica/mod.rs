@@ -161,7 +161,8 @@ impl Replica {
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
         })
         .with_clock(clocks.last_step().clone());
-        let store = if is_simulated { store.with_fixed_order() } else { store };
+        // Each node has an order of its own, as a real one has.
+        let store = if is_simulated { store.with_seed(index.0.into()) } else { store };
         let own = |slot: &Slot| replicated && topology.replicas(*slot).contains(index);
         let syncing = SyncingSlots::new(Slot::all().filter(own));
         let incarnation = Incarnation::new(wall.now().0).max(Incarnation::FIRST);
