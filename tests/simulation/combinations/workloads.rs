@@ -150,7 +150,11 @@ async fn use_hot_keys(site: &Site) -> Result<(), Violation> {
     let keeps_read_keys = site.plan.policy().ends_with("-lru") || site.plan.policy().ends_with("-lfu");
     store(site, &hot, ICON_BYTES).await;
     for others in names("icon:", HOT_ICONS..site.plan.keys_in_all(ICONS_PER_NODE)).chunks(ICONS_PER_READ) {
-        let lost = site.read(0, &hot).await.into_iter().filter(|found| *found == Some(None)).count();
+        let mut lost = site.read(0, &hot).await.into_iter().filter(|found| *found == Some(None)).count();
+        if keeps_read_keys && lost > 0 {
+            // With R = 1, a replica that has missed the write which has saved a key shows it as missing until it is repaired.
+            lost = site.read_strictly(&hot).await?.iter().filter(|found| found.is_none()).count();
+        }
         if keeps_read_keys && lost > 0 {
             return Err(format!(
                 "keys that are in use are evicted:\n{lost} of {HOT_ICONS}, before {} is written",
