@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests of crates/base/src/util/prefetch.rs, and of some modules that use it, under Miri, which detects undefined behaviour. The only other
-# `unsafe` code, crates/base/src/util/allocator.rs and crates/lua/src/c_api/, calls C, which Miri cannot run; in test builds Lua checks each of its calls.
+# `unsafe` code, crates/base/src/memory/allocator.rs and crates/lua/src/c_api/, calls C, which Miri cannot run; in test builds Lua checks each of its calls.
 #
 # Usage: scripts/miri.sh
 #

@@ -33,8 +33,8 @@ use std::time::Duration;
 
 use ringkv_base::codec::{ProtocolError, Request, reply};
 use ringkv_base::config::QuorumErrors;
+use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::time::UnixMs;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::phases::PhaseTimer;
 use ringkv_cluster::coordinator::SpeculativeRetry;
 use ringkv_command::Purpose;

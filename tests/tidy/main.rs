@@ -27,6 +27,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["binary", "hash_tags"],
             &["version", "value", "database", "record"],
             &["ring"],
+            &["memory"],
             &["time", "timeouts", "util"],
             &["log", "mutation"],
         ],

@@ -25,6 +25,7 @@ pub mod hash_tags;
 pub mod health;
 pub mod ledger;
 pub mod log;
+pub mod memory;
 pub mod mutation;
 pub mod pubsub;
 pub mod rdb;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{Error, FromLua, Lua};
-use ringkv_base::util::job::{self, Use};
+use ringkv_base::memory::job::{self, Use};
 use ringkv_base::util::stopwatch::{Counted, Stopwatch};
 
 use super::c_api::{self, Builder};

@@ -2,8 +2,8 @@
 
 use mlua::{Lua, LuaString, Table, Value};
 use ringkv_base::codec::{Protocol, reply};
-use ringkv_base::util::job::{self, Use};
-use ringkv_base::util::working_memory::SMALL_BYTES;
+use ringkv_base::memory::job::{self, Use};
+use ringkv_base::memory::working::SMALL_BYTES;
 
 use super::ScriptOutcome;
 use super::numbers::{self, EXACT_DIGITS};

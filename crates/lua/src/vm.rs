@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use ringkv_base::codec::{Protocol, reply};
-use ringkv_base::util::job;
+use ringkv_base::memory::job;
 
 use super::c_api::{self, Callbacks};
 use super::compiled::{COMPILER_TIME_MIN, CompileError, CompiledScripts, LoadedLibraries, compile_library};

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use ringkv_base::util::job::{Halt, NO_ROOM};
+use ringkv_base::memory::job::{Halt, NO_ROOM};
 
 /// How many bytes of a client's word an error repeats.
 const QUOTED_BYTES_MAX: usize = 64;

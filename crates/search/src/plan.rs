@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringkv_base::util::job;
+use ringkv_base::memory::job;
 use ringkv_base::util::sort;
 use ringkv_base::value::Kind;
 

@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use ringkv_base::util::job::{self, Use};
-use ringkv_base::util::working_memory::SMALL_BYTES;
+use ringkv_base::memory::job::{self, Use};
+use ringkv_base::memory::working::SMALL_BYTES;
 
 use super::cell::Cell;
 use super::error::{Result, invalid};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::database::name_of;
-use ringkv_base::util::job;
+use ringkv_base::memory::job;
 use ringkv_base::value::Kind;
 use ringkv_base::value::json::JsonError;
 use roaring::RoaringBitmap;

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::{RdbError, lzf};
-use crate::util::job;
+use crate::memory::job;
 
 /// The longest string that is accepted, as in Redis.
 const STRING_BYTES_MAX: u64 = 512 << 20;

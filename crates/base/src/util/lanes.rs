@@ -43,7 +43,7 @@ pub enum Lane {
 
 impl Lane {
     /// The lane in which its work goes on once it has turned out to be long.
-    pub(super) fn for_long_work(self) -> Self {
+    pub(crate) fn for_long_work(self) -> Self {
         match self {
             Self::Updates | Self::LongUpdates => Self::LongUpdates,
             Self::Reads | Self::LongReads => Self::LongReads,
@@ -115,7 +115,7 @@ impl Permit {
         Self { _of_lane: of_lane, _of_share: of_share, _share: share }
     }
 
-    pub(super) fn try_acquire(lane: Lane, owner: Owner) -> Option<Self> {
+    pub(crate) fn try_acquire(lane: Lane, owner: Owner) -> Option<Self> {
         let share = Share::of(lane, owner);
         let of_share = Arc::clone(&share.threads).try_acquire_owned().ok()?;
         Some(Self { _of_lane: LANES[lane as usize].try_acquire().ok()?, _of_share: of_share, _share: share })

@@ -1,7 +1,6 @@
 //! Small general helpers, which know nothing of keys, nodes or commands.
 
 pub mod admission;
-pub mod allocator;
 pub mod byte_order_mark;
 pub mod checksum;
 pub mod earth;
@@ -9,7 +8,6 @@ pub mod exit;
 pub mod file;
 pub mod fsync;
 pub mod glob;
-pub mod job;
 pub mod lanes;
 pub mod name_index;
 pub mod phases;
@@ -24,4 +22,3 @@ pub mod threads;
 pub mod url;
 pub mod vec_map;
 pub mod window;
-pub mod working_memory;

@@ -54,7 +54,7 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     }
 }
 
-/// Does slow `work` on a thread that serves no clients. Work that may take much memory or time is a [`Job`](super::job::Job) instead.
+/// Does slow `work` on a thread that serves no clients. Work that may take much memory or time is a job (`memory/job.rs`) instead.
 pub async fn off_thread<T: Send + 'static>(lane: Lane, work: impl FnOnce() -> T + Send + 'static) -> T {
     in_lane(lane, Owner::current(), |_permit| work()).await
 }

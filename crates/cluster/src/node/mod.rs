@@ -21,11 +21,11 @@ mod steps;
 use std::sync::Arc;
 
 use ringkv_base::config::DiskConfig;
+use ringkv_base::memory::working::Room;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::pubsub::Subscriptions;
 use ringkv_base::topology::TopologyFile;
 use ringkv_base::util::threads::Threads;
-use ringkv_base::util::working_memory::Room;
 use tokio::time::Instant;
 
 use crate::disk::{Directory, Disk, NodeState, OpenError, Writer};

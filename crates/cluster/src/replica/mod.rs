@@ -51,7 +51,7 @@ pub(crate) use repair::whole_slot;
 pub(crate) use requests::payloads::Trees;
 pub(crate) use requests::writes::listed;
 
-pub use ringkv_base::util::working_memory::{Charge, WorkingMemory};
+pub use ringkv_base::memory::working::{Charge, WorkingMemory};
 pub(crate) use update::assignments::Upkeep;
 pub(crate) use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub(crate) use update::forwarded::{PendingForward, Repair, SettleCause, TimedResult};

@@ -1,7 +1,7 @@
 //! Decides whether a command is served, queued for EXEC or refused. Only restricted connections pass all of it.
 
 use ringkv_base::codec::reply;
-use ringkv_base::util::working_memory::SMALL_BYTES;
+use ringkv_base::memory::working::SMALL_BYTES;
 
 use crate::admin::standby;
 

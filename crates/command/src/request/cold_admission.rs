@@ -1,7 +1,7 @@
 //! Keeps a request from being served before its cold values are loaded (`cold_values.rs`).
 
 use ringkv_base::codec::reply;
-use ringkv_base::util::job::NO_ROOM;
+use ringkv_base::memory::job::NO_ROOM;
 use ringkv_peer::PeerRequest;
 
 use super::cold_values::values_of;

@@ -3,8 +3,8 @@
 //! A quick run takes little, so it only checks that the node has room. If it has none, the run is repeated as a job, which
 //! reserves, and may wait. After an error of these functions the executor decides the reply.
 
-use ringkv_base::util::job::{self, Use};
-use ringkv_base::util::working_memory::{Need, SMALL_BYTES, WorkingMemory};
+use ringkv_base::memory::job::{self, Use};
+use ringkv_base::memory::working::{Need, SMALL_BYTES, WorkingMemory};
 use ringkv_cluster::handler::UpdateContext;
 
 use super::work::{Work, interrupt};

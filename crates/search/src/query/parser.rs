@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use ringkv_base::util::job::{self, Use};
+use ringkv_base::memory::job::{self, Use};
 
 use crate::definition::{Definition, Field};
 use crate::error::{Result, invalid, quoted, syntax_error};

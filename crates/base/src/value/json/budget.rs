@@ -3,7 +3,7 @@
 //! The work of a path is not known beforehand, so it is counted while it is done. A *step* is about a nanosecond.
 
 use super::JsonError;
-use crate::util::job::{self, Use};
+use crate::memory::job::{self, Use};
 
 /// What every command may take, and what it may take for each byte of its documents and arguments.
 const BASE_STEPS: u64 = 1 << 28;

@@ -3,7 +3,7 @@
 //! *Working memory* is what transactions, repairs and buffers hold for a while. An *allowance* of it is free, so that ordinary
 //! requests at the limit push no key out, and a full node can still serve them. The rest counts as keys do.
 
-use ringkv_base::util::working_memory::Room;
+use ringkv_base::memory::working::Room;
 
 /// A node is at its limit if it has less room than this, which is too little for a key.
 const ROOM_BYTES_MIN: usize = 32;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::memory::working::{PATIENCE, POLL_INTERVAL};
 use ringkv_base::util::task::spawn_blocking;
-use ringkv_base::util::working_memory::{PATIENCE, POLL_INTERVAL};
 use ringkv_store::{Footprint, Sweep, SweepGoal};
 use tokio::time::{Instant, sleep, timeout};
 

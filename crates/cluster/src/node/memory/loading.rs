@@ -1,11 +1,11 @@
 //! Loads cold values before the work that needs them begins, so that no thread which serves clients waits for the disk.
 
 use bytes::Bytes;
+use ringkv_base::memory::working::Need;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_base::util::task::in_lane;
-use ringkv_base::util::working_memory::Need;
 use ringkv_store::{LocalKvStore, StoredRecord, Stub};
 
 use super::Memory;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use ringkv_base::log;
+use ringkv_base::memory::working::Room;
 use ringkv_base::util::task::spawn_blocking;
-use ringkv_base::util::working_memory::Room;
 
 use super::Memory;
 

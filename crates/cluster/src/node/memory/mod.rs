@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringkv_base::config::MaxmemoryPolicy;
+use ringkv_base::memory::job;
+use ringkv_base::memory::working::{POLL_INTERVAL, Room};
 use ringkv_base::ring::{NodeNumber, NodeTable, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::admission::{Admission, Ticket};
-use ringkv_base::util::job;
-use ringkv_base::util::working_memory::{POLL_INTERVAL, Room};
 use ringkv_base::version::Version;
 use ringkv_peer::PeerReply;
 use tokio::sync::Notify;

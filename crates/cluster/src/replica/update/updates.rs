@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply::encoded_error;
+use ringkv_base::memory::job::NO_ROOM;
+use ringkv_base::memory::working::{Need, SMALL_BYTES};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
-use ringkv_base::util::job::NO_ROOM;
-use ringkv_base::util::working_memory::{Need, SMALL_BYTES};
 use ringkv_base::value::Value;
 use ringkv_base::version::{Hlc, Incarnation, Version};
 use ringkv_peer::{

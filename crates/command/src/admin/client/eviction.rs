@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use ringkv_base::log;
-use ringkv_base::util::working_memory::STALL_TIME;
+use ringkv_base::memory::working::STALL_TIME;
 use tokio::time::{Instant, timeout_at};
 
 use super::registry::Client;

@@ -4,7 +4,7 @@
 //! So they never all wait for each other with a part of their bytes.
 
 use parking_lot::Mutex;
-use ringkv_base::util::working_memory::{PATIENCE, POLL_INTERVAL, STALL_TIME, WorkingMemory};
+use ringkv_base::memory::working::{PATIENCE, POLL_INTERVAL, STALL_TIME, WorkingMemory};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 

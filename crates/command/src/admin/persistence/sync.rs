@@ -7,10 +7,10 @@ use std::io;
 
 use bytes::Bytes;
 use ringkv_base::database::{Database, name_of};
+use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::rdb;
 use ringkv_base::ring::{ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::sort;
 use ringkv_base::util::task::BoxedFuture;

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::database::{Database, name_of};
 use ringkv_base::hash_tags::{HashTags, Tagging};
+use ringkv_base::memory::job::NO_ROOM;
+use ringkv_base::memory::working::{Need, SMALL_BYTES};
 use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
 use ringkv_base::util::glob::Glob;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::lanes::Lane;
 use ringkv_base::util::task::off_thread;
-use ringkv_base::util::working_memory::{Need, SMALL_BYTES};
 use ringkv_base::value::Kind;
 use ringkv_cluster::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys};
 

@@ -1,6 +1,6 @@
 //! Calls the handler of a single command.
 
-use ringkv_base::util::job;
+use ringkv_base::memory::job;
 use ringkv_cluster::handler::UpdateContext;
 
 use crate::catalog::spec::{CommandId, CommandSpec, Flags};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Buf;
 use ringkv_base::codec::is_error;
+use ringkv_base::memory::job::NO_ROOM;
+use ringkv_base::memory::working::{SMALL_BYTES, WorkingMemory};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::task::BoxedFuture;
-use ringkv_base::util::working_memory::{SMALL_BYTES, WorkingMemory};
 use ringkv_cluster::coordinator::{Cost, LocalResult, Traits, Update, UpdateEngine};
 use ringkv_peer::{Reason, UpdateResult};
 

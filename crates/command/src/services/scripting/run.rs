@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringkv_base::codec::{Protocol, is_error, reply};
 use ringkv_base::database::{Database, name_of};
-use ringkv_base::util::job;
+use ringkv_base::memory::job;
 use ringkv_base::util::short_list::collect_short;
 use ringkv_base::util::stopwatch::Counted;
 use ringkv_cluster::coordinator::{ScriptCall, ScriptCode, ScriptMode};

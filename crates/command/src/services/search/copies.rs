@@ -3,9 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ringkv_base::memory::working::Need;
 use ringkv_base::util::lanes::Lane;
 use ringkv_base::util::task::{self, off_thread};
-use ringkv_base::util::working_memory::Need;
 use ringkv_cluster::replica::{Charge, Replica};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::timeout;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use ringkv_base::codec::Protocol;
-use ringkv_base::util::working_memory::Charge;
+use ringkv_base::memory::working::Charge;
 use ringkv_base::version::Version;
 use ringkv_cluster::replica::Replica;
 use ringkv_search::{CursorOptions, Options, Outcome, Row, Verb};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::{Shards, Topology};
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::task::{boxed, join_all};
 use ringkv_cluster::coordinator::{Deadline, QuorumError};

@@ -1,7 +1,7 @@
 //! The memory of the parts of one search, from their arrival at the client's node until all are there.
 
 use parking_lot::Mutex;
-use ringkv_base::util::working_memory::{Charge, Need, SMALL_BYTES, WorkingMemory};
+use ringkv_base::memory::working::{Charge, Need, SMALL_BYTES, WorkingMemory};
 
 /// A part counts so many times, since it becomes a reply.
 const COPIES: usize = 2;

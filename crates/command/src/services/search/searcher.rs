@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::Protocol;
+use ringkv_base::memory::job::{self, Job};
+use ringkv_base::memory::working::Need;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::util::job::{self, Job};
 use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_base::util::phases::{self, Phase};
 use ringkv_base::util::task::block_on;
-use ringkv_base::util::working_memory::Need;
 use ringkv_search::{Definition, Plan, Reduced, Rows, SearchError, Selection, Shard, Statistics, Work};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::timeout;

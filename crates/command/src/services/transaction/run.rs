@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::codec::{Protocol, Requests, reply, split_array};
+use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::ring::Slot;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_cluster::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use ringkv_base::activity::text;
 use ringkv_base::codec::Request;
 use ringkv_base::database::Database;
-use ringkv_base::util::job::NO_ROOM;
+use ringkv_base::memory::job::NO_ROOM;
 use smallvec::SmallVec;
 
 use crate::catalog::spec::{CommandId, CommandSpec};

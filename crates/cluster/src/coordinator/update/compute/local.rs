@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::record::Record;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::short_list::collect_short;
 use ringkv_base::util::task::block_on;
 use ringkv_base::value::ValueRef;

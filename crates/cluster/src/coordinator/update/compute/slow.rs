@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
+use ringkv_base::memory::job::{self, Halt, Job};
 use ringkv_base::time::UnixMs;
-use ringkv_base::util::job::{self, Halt, Job};
 use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_base::util::phases::Phase;
 use ringkv_base::util::task::block_on;

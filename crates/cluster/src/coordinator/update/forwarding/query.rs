@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply::encoded_error;
+use ringkv_base::memory::job::Job;
+use ringkv_base::memory::job::NO_ROOM;
+use ringkv_base::memory::working::WorkingMemory;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
-use ringkv_base::util::job::Job;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::lanes::{Lane, Owner};
-use ringkv_base::util::working_memory::WorkingMemory;
 use ringkv_peer::{ReadRecord, ReadValue, Reason, UpdateResult};
 
 use super::Target;

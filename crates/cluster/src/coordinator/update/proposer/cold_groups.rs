@@ -1,7 +1,7 @@
 //! Groups of updates that name cold values. They keep their keys while these are loaded, and the other groups go ahead.
 
+use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::ring::Slot;
-use ringkv_base::util::job::NO_ROOM;
 use ringkv_base::util::phases::Phase;
 
 use crate::coordinator::update::request::result::{refused_with, too_much_at_once};

@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::Protocol;
+use ringkv_base::memory::job::{self, Halt};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::timeouts::REPLY_TIMEOUTS;
-use ringkv_base::util::job::{self, Halt};
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::phases::{Phase, PhaseTimer, PhaseTimes};
 use ringkv_base::util::task;

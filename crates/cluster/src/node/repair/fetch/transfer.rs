@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::memory::working::POLL_INTERVAL;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::sort;
-use ringkv_base::util::working_memory::POLL_INTERVAL;
 use ringkv_base::version::Hlc;
 use ringkv_peer::{DiskRequest, Exchange, ListedRecord, PeerMessage, PeerReply, PeerRequest};
 use tokio::task::yield_now;

@@ -2,8 +2,8 @@
 //!
 //! A slow run frees those that it has only read as it goes on. So a script can go through more values than fit into memory.
 
+use ringkv_base::memory::job::{self, Use};
 use ringkv_base::ring::Slot;
-use ringkv_base::util::job::{self, Use};
 use ringkv_cluster::node::Unloaded;
 
 use crate::catalog::spec::{CommandSpec, Flags};

@@ -3,8 +3,8 @@
 //! Nothing is stored before the run has ended, so one that does not fit has no effect. One that adds nothing is never refused:
 //! the clients of a full node have to be able to delete.
 
+use ringkv_base::memory::working::{Need, SMALL_BYTES};
 use ringkv_base::time::UnixMs;
-use ringkv_base::util::working_memory::{Need, SMALL_BYTES};
 use ringkv_base::value::ValueRef;
 use ringkv_cluster::handler::CurrentValue;
 use ringkv_cluster::node::Memory;

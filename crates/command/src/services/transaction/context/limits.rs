@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use ringkv_base::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
 use ringkv_base::database::Database;
-use ringkv_base::util::job::{self, Use};
+use ringkv_base::memory::job::{self, Use};
+use ringkv_base::memory::working::{Need, SMALL_BYTES, WorkingMemory};
 use ringkv_base::util::stopwatch::{Counted, Stopwatch};
-use ringkv_base::util::working_memory::{Need, SMALL_BYTES, WorkingMemory};
 use ringkv_cluster::coordinator::RunScope;
 use ringkv_cluster::handler::Interruption;
 

@@ -43,11 +43,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringkv_base::memory::job::Job;
 use ringkv_base::pubsub::OwnedMessage;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::admission::{Admission, Ticket};
-use ringkv_base::util::job::Job;
 use ringkv_base::util::phases::Phase as TimedPhase;
 use ringkv_base::version::Version;
 use ringkv_peer::UpdateResult;

@@ -374,7 +374,7 @@ impl AsRef<[u8]> for ChargedBytes {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::util) fn with_capacity(capacity: usize) -> WorkingMemory {
+    pub(in crate::memory) fn with_capacity(capacity: usize) -> WorkingMemory {
         let memory = WorkingMemory::default();
         memory.limit_by(move || Room { capacity, ..Room::UNLIMITED });
         memory

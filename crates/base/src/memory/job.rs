@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use scoped_tls_hkt::scoped_thread_local;
 use tokio::time::Instant;
 
-use super::lanes::{Lane, Owner, Permit};
-use super::phases::{self, Phase};
-use super::task::in_lane;
-use super::working_memory::{Charge, Need, SMALL_BYTES, WorkingMemory};
+use super::working::{Charge, Need, SMALL_BYTES, WorkingMemory};
+use crate::util::lanes::{Lane, Owner, Permit};
+use crate::util::phases::{self, Phase};
+use crate::util::task::in_lane;
 
 /// After this time, a run counts as long.
 const SHORT_TIME_MAX: Duration = Duration::from_millis(100);
@@ -292,8 +292,8 @@ pub fn reserved_bytes() -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::memory::working::tests::with_capacity;
     use crate::util::task::{block_on, boxed, join_all, run_threads_in_lockstep};
-    use crate::util::working_memory::tests::with_capacity;
 
     const STEP_BYTES: usize = 100 << 10;
 
