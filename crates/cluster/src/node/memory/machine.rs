@@ -1,4 +1,4 @@
-//! The limit at which the system kills the process: that of its cgroup, or the memory of its machine.
+//! The limit at which the system kills or throttles the process: that of its cgroup, or the memory of its machine.
 //!
 //! A node without `maxmemory` does not count its keys while it writes, so it goes by its resident memory. It evicts nothing by this limit.
 
@@ -116,9 +116,11 @@ fn limit_in(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
         let texts = Path::new(own.unwrap_or("")).ancestors().filter_map(|group| read(&root.join(group).join(file)));
         texts.filter_map(|text| text.trim().parse().ok()).min().unwrap_or(usize::MAX)
     };
-    let memory =
-        bytes_after(&machine, "MemTotal:")?.min(least("", "memory.max")).min(least("memory", "memory.limit_in_bytes"));
-    let swap = bytes_after(&machine, "SwapTotal:").unwrap_or(0).min(least("", "memory.swap.max"));
+    // Beyond `memory.high` the kernel slows the process down so much that it serves nobody.
+    let of_group = least("", "memory.max").min(least("", "memory.high")).min(least("memory", "memory.limit_in_bytes"));
+    let memory = bytes_after(&machine, "MemTotal:")?.min(of_group);
+    let swap_of_group = least("", "memory.swap.max").min(least("", "memory.swap.high"));
+    let swap = bytes_after(&machine, "SwapTotal:").unwrap_or(0).min(swap_of_group);
     Some((memory + swap).min(least("memory", "memory.memsw.limit_in_bytes")))
 }
 
@@ -149,6 +151,8 @@ mod tests {
             Some(500)
         );
         assert_eq!(limit("5:cpu:/c\n4:memory:/docker/a", &[("memory/memory.limit_in_bytes", "1000\n")]), Some(2024));
+        assert_eq!(limit("0::/a", &[("a/memory.max", "700\n"), ("a/memory.high", "300\n")]), Some(1324));
+        assert_eq!(limit("0::/a", &[("a/memory.max", "700\n"), ("a/memory.swap.high", "0\n")]), Some(700));
         assert_eq!(limit_in(&|_| None), None);
     }
 
