@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 use tokio_util::task::TaskTracker;
 
-use crate::session::{self, Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
+use crate::session::{self, Admission, MAX_CLIENTS_REPLY, NO_MEMORY_REPLY, PROTECTED_MODE_REPLY};
 
 use incident::Incident;
 use peer_candidates::{NewConnection, PeerCandidates};
@@ -134,10 +134,15 @@ impl Acceptor {
         let Server { runtime_config, clients, statistics, coordinator, .. } = &*self.server;
         Statistics::add(&statistics.connections, 1);
         let is_denied = runtime_config.is_protected() && !is_local(remote_addr);
-        let refusal = if is_denied { PROTECTED_MODE_REPLY } else { MAX_CLIENTS_REPLY };
+        let has_memory = self.server.node.memory.has_room_for_connection();
+        let refusal = match (is_denied, has_memory) {
+            (true, _) => PROTECTED_MODE_REPLY,
+            (false, false) => NO_MEMORY_REPLY,
+            (false, true) => MAX_CLIENTS_REPLY,
+        };
         let tls = self.server.tls.clone().filter(|_| self.server.settings.tls_port == Some(local_addr.port()));
         let connection = NewConnection { socket, remote_addr, local_addr, tls, refusal };
-        if !is_denied && clients.count() < runtime_config.max_clients() + clients.link_count() {
+        if !is_denied && has_memory && clients.count() < runtime_config.max_clients() + clients.link_count() {
             return self.serve(connection, runtime_config.max_clients(), Admission::Open);
         }
         // Without a secret any client could claim to be a node, so a protected node does not wait for an `RHELLO`.
@@ -153,6 +158,10 @@ impl Acceptor {
     fn admit_local(&self, socket: TcpStream) {
         let Server { runtime_config, clients, statistics, settings, replica, .. } = &*self.server;
         Statistics::add(&statistics.connections, 1);
+        if !self.server.node.memory.has_room_for_connection() {
+            Statistics::add(&statistics.rejected_connections, 1);
+            return refuse(&socket, NO_MEMORY_REPLY);
+        }
         let address = format!("{}:0", settings.unixsocket.clone().unwrap_or_default().display());
         match clients.connect(
             address.clone(),

@@ -52,3 +52,33 @@ async fn a_session_that_panics_leaves_nothing_of_its_client() {
     assert_eq!((client.info().is_monitor, server.clients.count()), (false, 0));
     node.stop().await;
 }
+
+#[tokio::test]
+async fn connections_count_and_are_refused_beyond_their_share_of_the_memory() {
+    let node = start().await;
+    let memory = &node.server.node.memory;
+    let ping = async || {
+        let mut client = TcpStream::connect(("127.0.0.1", node.server.port)).await.unwrap();
+        client.write_all(b"PING\r\n").await.unwrap();
+        let mut reply = [0; 4];
+        client.read_exact(&mut reply).await.unwrap();
+        (client, reply)
+    };
+    memory.set_allowance_min(0);
+    memory.set_limit(160 << 10);
+    let used_before = memory.usage().total;
+    let mut clients = Vec::new();
+    for _ in 0..10 {
+        let (client, reply) = ping().await;
+        assert_eq!(&reply, b"+PON");
+        clients.push(client);
+    }
+    assert_eq!(memory.usage().total - used_before, 80 << 10);
+    assert_eq!(&ping().await.1, b"-OOM");
+    drop(clients);
+    while memory.usage().total > used_before {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(&ping().await.1, b"+PON");
+    node.stop().await;
+}

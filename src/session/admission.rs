@@ -18,6 +18,10 @@ const PREAUTH_ARGUMENTS_MAX: usize = 512;
 /// The reply to a client when the maximum number of clients is reached.
 pub const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
 
+/// The reply to a client when the other connections have taken their share of the memory.
+pub const NO_MEMORY_REPLY: &[u8] =
+    b"-OOM the node has no memory for further clients: close some, use other nodes for them, or raise 'maxmemory'.\r\n";
+
 /// The reply to a client of another machine while the node is in protected mode.
 pub const PROTECTED_MODE_REPLY: &[u8] = b"-DENIED Redis is running in protected mode because protected mode is enabled and no password is \
 set for the default user. In this mode connections are only accepted from the loopback interface. If you want to connect \

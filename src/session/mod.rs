@@ -34,6 +34,7 @@ use std::time::Duration;
 use ringkv_base::codec::{ProtocolError, Request, reply};
 use ringkv_base::config::QuorumErrors;
 use ringkv_base::memory::job::NO_ROOM;
+use ringkv_base::memory::working::Charge;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::phases::PhaseTimer;
 use ringkv_cluster::coordinator::SpeculativeRetry;
@@ -55,7 +56,7 @@ use lookahead::Lookahead;
 use read_ahead::InputLimits;
 use transport::Transport;
 
-pub use admission::{Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
+pub use admission::{Admission, MAX_CLIENTS_REPLY, NO_MEMORY_REPLY, PROTECTED_MODE_REPLY};
 pub(crate) use disconnect::ignore_disconnect;
 pub use in_memory::{inject_request, serve_in_memory};
 pub use tls::{refuse_tls, serve_tls};
@@ -86,6 +87,8 @@ struct Session {
     admission: Admission,
     state: SessionState,
     connection: Connection,
+    /// Counts the memory of the connection and of this session, without their buffers.
+    _idle_memory: Charge,
     requests: Lookahead,
     /// Set if the next command has begun, or has to wait: the argument at which it continues.
     resume_at: Option<usize>,
@@ -146,12 +149,14 @@ impl Session {
         let requests = Lookahead::new(decode_limits(&server, &state), is_unauthenticated(&state));
         let mut batch = RequestBatch::default();
         batch.timer.set_turn(TURN);
+        let idle_memory = server.replica.working_memory.charge_connection(transport.idle_bytes());
         Self {
             server,
             client,
             admission,
             state,
             connection: Connection::new(transport),
+            _idle_memory: idle_memory,
             requests,
             resume_at: None,
             batch,

@@ -95,7 +95,9 @@ impl InputLimits<'_> {
             *charge = None;
             self.server.clients.memory.input_turns.end(client.id);
         } else {
-            charge.get_or_insert_with(|| client.account.charge(Purpose::Input, 0, 0)).resize(held, 0);
+            let counted_by_node = state.subscription_bytes();
+            let charge = charge.get_or_insert_with(|| client.account.charge(Purpose::Input, 0, 0));
+            charge.resize(held - counted_by_node, counted_by_node);
         }
         if waiting <= QUERY_BUFFER_BYTES_MIN || state.peer.is_some() {
             return Ok(());

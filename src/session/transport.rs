@@ -11,6 +11,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
+/// What the resident memory of a node grows by for each idle client, and in addition if that uses TLS.
+const SESSION_BYTES: usize = 8 << 10;
+const TLS_BYTES: usize = 11 << 10;
+
 /// The socket of a session.
 pub(super) enum Transport {
     Plain(TcpStream),
@@ -19,6 +23,16 @@ pub(super) enum Transport {
 }
 
 impl Transport {
+    /// About the memory of an idle connection, with its session.
+    pub(super) fn idle_bytes(&self) -> usize {
+        match self {
+            Self::Plain(_) => SESSION_BYTES,
+            Self::Tls(_) => SESSION_BYTES + TLS_BYTES,
+            // Simulated nodes have limits that are far too small for real connections.
+            Self::Memory(_) => 0,
+        }
+    }
+
     /// The socket of the system, if there is one.
     pub(super) fn socket_mut(&mut self) -> Option<&mut TcpStream> {
         match self {

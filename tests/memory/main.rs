@@ -9,6 +9,7 @@ mod allocator;
 mod bulk;
 mod cold;
 mod commands;
+mod connections;
 mod examples;
 mod indexes;
 mod pipelines;

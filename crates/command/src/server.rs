@@ -103,6 +103,7 @@ impl Server {
         let ServerOptions { node_config, settings, config_file, tls, port } = options;
         node.limit_working_memory();
         let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), peers));
+        let scripts = ScriptCache::new(&coordinator.replica.working_memory);
         Self {
             replica: Arc::clone(&node.replica),
             updates: Arc::new(UpdateEngine::new(Arc::clone(&coordinator), executor)),
@@ -126,7 +127,7 @@ impl Server {
             rejected_peers: RejectedPeers::default(),
             sentinel: OnceLock::new(),
             statistics: Statistics::default(),
-            scripts: ScriptCache::default(),
+            scripts,
             libraries: Arc::default(),
             metrics: Metrics::default(),
         }

@@ -10,11 +10,11 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
+use ringkv_base::memory::cache::CacheMemory;
+use ringkv_base::memory::working::WorkingMemory;
 
 use super::ScriptDigest;
 
-/// Bytes of the loaded texts, and again of the evaluated ones, with [`ENTRY_BYTES`] for each.
-const BYTES_MAX: usize = 64 << 20;
 /// What a text takes beside its own bytes.
 const ENTRY_BYTES: usize = 128;
 
@@ -22,11 +22,10 @@ const ENTRY_BYTES: usize = 128;
 #[derive(Debug)]
 pub struct ScriptCache {
     scripts: RwLock<Kinds>,
-    bytes_max: usize,
 }
 
 /// A text that was both loaded and evaluated counts as loaded.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Kinds {
     loaded: Scripts,
     evaluated: Scripts,
@@ -37,18 +36,17 @@ struct Scripts {
     sources: HashMap<ScriptDigest, Bytes, RandomState>,
     /// The oldest first.
     order: VecDeque<ScriptDigest>,
+    /// Those of the texts, with [`ENTRY_BYTES`] for each.
     bytes: usize,
-}
-
-impl Default for ScriptCache {
-    fn default() -> Self {
-        Self::with_limit(BYTES_MAX)
-    }
+    memory: CacheMemory,
 }
 
 impl ScriptCache {
-    fn with_limit(bytes_max: usize) -> Self {
-        Self { scripts: RwLock::default(), bytes_max }
+    /// An empty cache that counts toward this memory, which also limits it.
+    #[must_use]
+    pub fn new(memory: &WorkingMemory) -> Self {
+        let scripts = || Scripts { memory: CacheMemory::new(memory), ..Scripts::default() };
+        Self { scripts: RwLock::new(Kinds { loaded: scripts(), evaluated: scripts() }) }
     }
 
     /// Keeps a text of SCRIPT LOAD and returns its SHA1. A text that alone is too large is not kept.
@@ -56,7 +54,7 @@ impl ScriptCache {
         let digest = ScriptDigest::of(source);
         let mut scripts = self.scripts.write();
         scripts.evaluated.remove(digest);
-        scripts.loaded.insert(digest, source, self.bytes_max);
+        scripts.loaded.insert(digest, source);
         digest
     }
 
@@ -64,7 +62,7 @@ impl ScriptCache {
     pub fn insert_evaluated(&self, source: &[u8]) -> ScriptDigest {
         let digest = ScriptDigest::of(source);
         if !self.contains(digest) {
-            self.scripts.write().evaluated.insert(digest, source, self.bytes_max);
+            self.scripts.write().evaluated.insert(digest, source);
         }
         digest
     }
@@ -83,7 +81,9 @@ impl ScriptCache {
 
     /// Forgets all texts.
     pub fn clear(&self) {
-        *self.scripts.write() = Kinds::default();
+        let Kinds { loaded, evaluated } = &mut *self.scripts.write();
+        loaded.clear();
+        evaluated.clear();
     }
 
     /// How many texts there are, and how many bytes they take.
@@ -101,27 +101,37 @@ impl Kinds {
 }
 
 impl Scripts {
-    fn insert(&mut self, digest: ScriptDigest, source: &[u8], bytes_max: usize) {
-        let bytes = source.len() + ENTRY_BYTES;
-        if bytes > bytes_max || self.sources.contains_key(&digest) {
+    fn insert(&mut self, digest: ScriptDigest, source: &[u8]) {
+        if self.sources.contains_key(&digest) {
             return;
         }
-        // Its own allocation: a slice would keep the whole buffer that the client's request was read into.
-        self.sources.insert(digest, Bytes::copy_from_slice(source));
-        self.order.push_back(digest);
-        self.bytes += bytes;
-        self.remove_oldest(bytes_max);
+        let bytes = source.len() + ENTRY_BYTES;
+        self.memory.count(self.bytes + bytes);
+        if bytes <= self.memory.bytes_max() {
+            // Its own allocation: a slice would keep the whole buffer that the client's request was read into.
+            self.sources.insert(digest, Bytes::copy_from_slice(source));
+            self.order.push_back(digest);
+            self.bytes += bytes;
+            self.remove_oldest();
+        }
+        self.memory.count(self.bytes);
+    }
+
+    fn clear(&mut self) {
+        *self = Self { memory: std::mem::take(&mut self.memory), ..Self::default() };
+        self.memory.count(0);
     }
 
     /// Its place in `order` stays, and counts as [`ENTRY_BYTES`] until it is the oldest.
     fn remove(&mut self, digest: ScriptDigest) {
         if let Some(source) = self.sources.remove(&digest) {
             self.bytes -= source.len();
+            self.memory.count(self.bytes);
         }
     }
 
-    fn remove_oldest(&mut self, bytes_max: usize) {
-        while self.bytes > bytes_max {
+    fn remove_oldest(&mut self) {
+        while self.bytes > self.memory.bytes_max() {
             let Some(oldest) = self.order.pop_front() else { return };
             self.remove(oldest);
             self.bytes -= ENTRY_BYTES;
@@ -131,11 +141,19 @@ impl Scripts {
 
 #[cfg(test)]
 mod tests {
+    use ringkv_base::memory::working::Room;
+
     use super::*;
+
+    fn with_limit(cache_bytes_max: usize) -> ScriptCache {
+        let memory = WorkingMemory::default();
+        memory.limit_by(move || Room { cache_bytes_max, ..Room::UNLIMITED });
+        ScriptCache::new(&memory)
+    }
 
     #[test]
     fn a_script_is_found_by_its_sha1() {
-        let cache = ScriptCache::default();
+        let cache = ScriptCache::new(&WorkingMemory::default());
         let digest = cache.insert(b"return 1");
         assert_eq!(digest.to_string(), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         assert_eq!(cache.get(digest).as_deref(), Some(&b"return 1"[..]));
@@ -147,7 +165,7 @@ mod tests {
 
     #[test]
     fn the_same_text_is_kept_once() {
-        let cache = ScriptCache::default();
+        let cache = ScriptCache::new(&WorkingMemory::default());
         cache.insert(b"return 1");
         let size = cache.size();
         cache.insert(b"return 1");
@@ -156,7 +174,7 @@ mod tests {
 
     #[test]
     fn the_oldest_texts_make_room() {
-        let cache = ScriptCache::with_limit(3 * (ENTRY_BYTES + 10));
+        let cache = with_limit(3 * (ENTRY_BYTES + 10));
         let digests: Vec<_> = (0..5).map(|number| cache.insert(format!("return {number:03}").as_bytes())).collect();
         let known: Vec<bool> = digests.iter().map(|digest| cache.contains(*digest)).collect();
         assert_eq!(known, [false, false, true, true, true]);
@@ -165,7 +183,7 @@ mod tests {
 
     #[test]
     fn texts_of_eval_drive_out_no_loaded_one() {
-        let cache = ScriptCache::with_limit(3 * (ENTRY_BYTES + 10));
+        let cache = with_limit(3 * (ENTRY_BYTES + 10));
         let loaded = cache.insert(b"return 'a'");
         let loaded_later = cache.insert_evaluated(b"return 'b'");
         cache.insert(b"return 'b'");
@@ -178,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_text_above_the_limit_drives_out_no_other() {
-        let cache = ScriptCache::with_limit(1000);
+        let cache = with_limit(1000);
         let small = cache.insert(b"return 1");
         let large = cache.insert(&[b' '; 1000]);
         assert!(cache.contains(small));

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use scoped_tls_hkt::scoped_thread_local;
 use tokio::time::Instant;
 
-use super::working::{Charge, Need, SMALL_BYTES, WorkingMemory};
+use super::working::{Access, Charge, Need, SMALL_BYTES, WorkingMemory};
 use crate::util::lanes::{Lane, Owner, Permit};
 use crate::util::phases::{self, Phase};
 use crate::util::task::in_lane;
@@ -86,6 +86,11 @@ impl Run {
     fn need(&self) -> Need {
         Need { bytes: self.bytes.into_iter().fold(0, usize::saturating_add), growth: self.growth }
     }
+
+    fn access(&self) -> Access {
+        let written = [self.growth, self.bytes[Use::Copies as usize], self.bytes[Use::Changes as usize]];
+        if written == [0; 3] { Access::Read } else { Access::Write }
+    }
 }
 
 impl Job {
@@ -113,15 +118,15 @@ impl Job {
 
     /// Waits for the memory that its latest run has lacked, if any.
     async fn wait_for_room(&self) {
-        let (need, mut reservation) = {
+        let (need, access, mut reservation) = {
             let mut state = self.0.lock();
             state.reservation.resize(0);
             if state.run.lacks_long_lane {
                 return;
             }
-            (state.run.need(), state.reservation.memory().empty_reservation())
+            (state.run.need(), state.run.access(), state.reservation.memory().empty_reservation())
         };
-        let has_got_room = reservation.wait_for(need).await;
+        let has_got_room = reservation.wait_with(need, access).await;
         phases::spent(Phase::Throttle);
         let mut state = self.0.lock();
         state.reservation = reservation;
@@ -177,7 +182,8 @@ impl State {
             self.reservation.memory().release_freed();
             return Ok(());
         }
-        let may_wait = self.has_got_room != Some(false) && self.reservation.memory().room().could_fit(need);
+        let room = self.reservation.memory().room();
+        let may_wait = self.has_got_room != Some(false) && room.could_fit(need, self.run.access());
         Err(if may_wait { Halt::Postponed } else { Halt::Refused })
     }
 }

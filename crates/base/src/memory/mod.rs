@@ -3,5 +3,6 @@
 //! This module does not know how much memory a node has left. The node supplies that as a [`working::Room`].
 
 pub mod allocator;
+pub mod cache;
 pub mod job;
 pub mod working;

@@ -9,10 +9,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::{MutexGuard, Notify};
 use tokio::time::{Instant, timeout};
 
 use super::allocator::release_freed_memory;
+use super::cache::CACHE_BYTES_MAX;
 
 /// A reply or a result of up to this size needs no reservation.
 pub const SMALL_BYTES: usize = 16 << 10;
@@ -20,7 +21,7 @@ pub const SMALL_BYTES: usize = 16 << 10;
 pub const STALL_TIME: Duration = Duration::from_secs(2);
 /// Memory that no running job holds is awaited for so long. By then replies are sent, keys evicted, and stalled clients closed.
 pub const PATIENCE: Duration = Duration::from_secs(3);
-/// The same right after another waiter has given up. The commands of a pipeline would otherwise each wait for its earlier replies.
+/// The patience right after another waiter has given up. The commands of a pipeline would otherwise each wait for its earlier replies.
 const SHORT_PATIENCE: Duration = Duration::from_millis(20);
 /// No wait for memory is longer, even while other jobs are served.
 const WAIT_MAX: Duration = Duration::from_mins(1);
@@ -40,18 +41,32 @@ pub struct Room {
     pub capacity: usize,
     /// How much a request may add to the keys.
     pub growth: usize,
-    /// The same once eviction has caught up.
+    /// How much it may add once eviction has caught up.
     pub growth_soon: usize,
     /// Whether commands that add data are refused.
     pub is_full: bool,
+    /// Whether keys are evicted to make room.
+    pub evicts: bool,
+    /// How much eviction can add to the capacity and the growth for a write that waits.
+    pub evictable: usize,
+    /// The most that one [table of clients](super::cache) may take.
+    pub cache_bytes_max: usize,
     /// How many copies of a new value are made for other replicas and the log.
     pub copies: usize,
 }
 
 impl Room {
     /// No memory limit: every request fits.
-    pub const UNLIMITED: Self =
-        Self { capacity: usize::MAX, growth: usize::MAX, growth_soon: usize::MAX, is_full: false, copies: 0 };
+    pub const UNLIMITED: Self = Self {
+        capacity: usize::MAX,
+        growth: usize::MAX,
+        growth_soon: usize::MAX,
+        is_full: false,
+        evicts: false,
+        evictable: 0,
+        cache_bytes_max: CACHE_BYTES_MAX,
+        copies: 0,
+    };
 
     fn minor_bytes(self) -> usize {
         self.capacity / MINOR_DIVISOR
@@ -63,8 +78,11 @@ impl Room {
     }
 
     /// Whether a request would fit if it were alone.
-    pub(super) fn could_fit(self, need: Need) -> bool {
-        need.bytes <= self.capacity_for(need.bytes) && need.growth <= self.growth_soon
+    pub(super) fn could_fit(self, need: Need, access: Access) -> bool {
+        let evictable = if access == Access::Write { self.evictable } else { 0 };
+        let later = Self { capacity: self.capacity.saturating_add(evictable), ..self };
+        let growth = self.growth_soon.max(self.growth.saturating_add(evictable));
+        need.bytes <= later.capacity_for(need.bytes) && need.growth <= growth
     }
 }
 
@@ -83,6 +101,13 @@ pub struct Need {
     pub growth: usize,
 }
 
+/// Whether a request changes keys. Only then are other keys evicted for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 /// What a charge is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
@@ -94,6 +119,8 @@ enum Kind {
     Forced,
     /// Large values on their way to clients. As a rule the store or another charge has them as well, so they are only shown.
     Shared,
+    /// What connections take while they are idle. It limits requests as forced work does, but is shown by itself.
+    Connection,
 }
 
 /// The sum of a node's charges.
@@ -103,13 +130,16 @@ pub struct WorkingMemory(Arc<Sums>);
 #[derive(Default)]
 struct Sums {
     /// For each [`Kind`].
-    bytes: [AtomicUsize; 4],
+    bytes: [AtomicUsize; 5],
     /// What was given back since the allocator last returned its free memory to the system.
     freed: AtomicUsize,
     /// What was admitted to the keys since [`WorkingMemory::forget_growth`].
     growth: AtomicUsize,
     room: OnceLock<Box<dyn Fn() -> Room + Send + Sync>>,
-    /// Makes one step of a look at the room and the reservation that follows from it.
+    /// The capacity and the growth that the first waiter needs, if that is a write.
+    awaited_capacity: AtomicUsize,
+    awaited_growth: AtomicUsize,
+    /// Makes it one atomic step to check the room and to reserve a part of it.
     deciding: parking_lot::Mutex<()>,
     /// The first waiter holds it, and the others get it in their order.
     queue: tokio::sync::Mutex<()>,
@@ -125,7 +155,7 @@ impl fmt::Debug for WorkingMemory {
 }
 
 impl WorkingMemory {
-    /// Says once where the room is looked up. Until then it has no limit.
+    /// Sets the function that tells the present room. Until then there is no limit, and later calls have no effect.
     pub fn limit_by(&self, room: impl Fn() -> Room + Send + Sync + 'static) {
         self.0.room.get_or_init(|| Box::new(room));
     }
@@ -142,19 +172,25 @@ impl WorkingMemory {
         self.charge_as(Kind::Forced, bytes)
     }
 
-    /// The same for requests and replies.
+    /// Counts `bytes` of requests or replies, until the result is dropped.
     #[must_use]
     pub fn charge_buffer(&self, bytes: usize) -> Charge {
         self.charge_as(Kind::Buffer, bytes)
     }
 
-    /// The same for a value that is sent without a copy.
+    /// Shows `bytes` of a value that is sent without a copy, until the result is dropped.
     #[must_use]
     pub fn charge_shared(&self, bytes: usize) -> Charge {
         self.charge_as(Kind::Shared, bytes)
     }
 
-    /// A charge that grows by [`Charge::try_grow`] and [`Charge::wait_for`].
+    /// Counts the `bytes` of an idle connection, until the result is dropped.
+    #[must_use]
+    pub fn charge_connection(&self, bytes: usize) -> Charge {
+        self.charge_as(Kind::Connection, bytes)
+    }
+
+    /// An empty charge for a job, which grows by [`Charge::try_grow`] and [`Charge::wait_for`].
     #[must_use]
     pub fn empty_reservation(&self) -> Charge {
         self.charge_as(Kind::Job, 0)
@@ -166,7 +202,7 @@ impl WorkingMemory {
         charge
     }
 
-    /// The same reply, which counts until its last clone is dropped, unless it is small.
+    /// Makes a reply count until its last clone is dropped, unless it is small.
     #[inline]
     #[must_use]
     pub fn hold(&self, mut reply: Vec<u8>) -> Bytes {
@@ -176,7 +212,7 @@ impl WorkingMemory {
         self.hold_bytes(reply.into())
     }
 
-    /// As [`Self::hold`].
+    /// Makes a reply that is already shared count until its last clone is dropped, unless it is small.
     #[inline]
     pub fn hold_bytes(&self, reply: Bytes) -> Bytes {
         if reply.len() <= SMALL_BYTES { reply } else { self.charge_buffer(reply.len()).attach_to(reply) }
@@ -190,7 +226,7 @@ impl WorkingMemory {
         }
     }
 
-    /// The same, however little that is.
+    /// Has the allocator return its free memory to the system, however little that is.
     pub fn release_all_freed(&self) {
         self.0.freed.store(0, Ordering::Relaxed);
         if let Err(error) = release_freed_memory() {
@@ -198,13 +234,13 @@ impl WorkingMemory {
         }
     }
 
-    /// The sum of all charges, except those for values that are sent without a copy.
+    /// The sum of all charges, except those for connections and for values that are sent without a copy.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.of(Kind::Job) + self.of(Kind::Buffer) + self.of(Kind::Forced)
     }
 
-    /// The sum of all charges, including those for values that are sent without a copy.
+    /// The sum of all charges, except those for connections.
     #[must_use]
     pub fn bytes_with_shared(&self) -> usize {
         self.bytes() + self.of(Kind::Shared)
@@ -216,6 +252,12 @@ impl WorkingMemory {
         self.of(Kind::Buffer)
     }
 
+    /// The bytes charged for connections, without their buffers.
+    #[must_use]
+    pub fn connection_bytes(&self) -> usize {
+        self.of(Kind::Connection)
+    }
+
     fn of(&self, kind: Kind) -> usize {
         self.0.bytes[kind as usize].load(Ordering::Relaxed)
     }
@@ -223,8 +265,22 @@ impl WorkingMemory {
     /// How much of the capacity is not open to further requests.
     #[must_use]
     pub fn taken(&self, room: Room) -> usize {
-        let forced = self.of(Kind::Forced).min(room.capacity - room.capacity / GUARANTEED_DIVISOR);
-        self.of(Kind::Job) + self.of(Kind::Buffer) + forced
+        let forced = self.of(Kind::Forced) + self.of(Kind::Connection);
+        self.of(Kind::Job) + self.of(Kind::Buffer) + forced.min(room.capacity - room.capacity / GUARANTEED_DIVISOR)
+    }
+
+    /// The capacity and the growth that a write is waiting for. A node that evicts makes that much room.
+    #[must_use]
+    pub fn awaited(&self) -> Need {
+        Need {
+            bytes: self.0.awaited_capacity.load(Ordering::Relaxed),
+            growth: self.0.awaited_growth.load(Ordering::Relaxed),
+        }
+    }
+
+    fn set_awaited(&self, need: Need) {
+        self.0.awaited_capacity.store(need.bytes, Ordering::Relaxed);
+        self.0.awaited_growth.store(need.growth, Ordering::Relaxed);
     }
 
     /// Whether this fits now. It is for quick work, of which each thread does only one piece at a time.
@@ -325,11 +381,17 @@ impl Charge {
     /// Work finds out what it needs while it runs, and begins again after each wait. So it gets twice as much where that is possible,
     /// and all its dropped runs together cost about as much as the last one.
     pub async fn wait_for(&mut self, need: Need) -> bool {
+        self.wait_with(need, Access::Read).await
+    }
+
+    /// Waits as [`Self::wait_for`] does. A write also has keys evicted, if it cannot fit otherwise.
+    pub(super) async fn wait_with(&mut self, need: Need, access: Access) -> bool {
         self.resize(0);
         let memory = self.memory.clone();
         let began = Instant::now();
-        let is_minor = need.bytes <= memory.room().minor_bytes();
-        let _first = if is_minor { None } else { Some(memory.0.queue.lock().await) };
+        let room = memory.room();
+        let is_minor = need.bytes <= room.minor_bytes() && need.growth <= room.growth_soon;
+        let first = if is_minor { None } else { Some(FirstWaiter::wait_in_queue(&memory).await) };
         let is_stuck = memory.0.gave_up_at.lock().is_some_and(|gave_up_at| gave_up_at.elapsed() < 10 * SHORT_PATIENCE);
         let mut deadline = if is_stuck { began + SHORT_PATIENCE } else { Instant::now() + PATIENCE };
         let fits = loop {
@@ -343,8 +405,14 @@ impl Charge {
             if running > room.minor_bytes() {
                 deadline = Instant::now() + PATIENCE;
             }
-            if !room.could_fit(need) || Instant::now() >= deadline.min(began + WAIT_MAX) {
+            if !room.could_fit(need, access) || Instant::now() >= deadline.min(began + WAIT_MAX) {
                 break false;
+            }
+            if let Some(first) = &first
+                && access == Access::Write
+                && room.evicts
+            {
+                first.ask_for_eviction(room, need);
             }
             _ = timeout(POLL_INTERVAL, memory.0.job_ended.notified()).await;
         };
@@ -356,6 +424,31 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.resize(0);
+    }
+}
+
+/// The first place in the queue for memory.
+struct FirstWaiter<'a> {
+    memory: &'a WorkingMemory,
+    _place: MutexGuard<'a, ()>,
+}
+
+impl<'a> FirstWaiter<'a> {
+    async fn wait_in_queue(memory: &'a WorkingMemory) -> Self {
+        Self { memory, _place: memory.0.queue.lock().await }
+    }
+
+    /// Publishes what a write needs once the running jobs have ended.
+    fn ask_for_eviction(&self, room: Room, need: Need) {
+        let staying = self.memory.taken(room).saturating_sub(self.memory.of(Kind::Job));
+        let bytes = need.bytes.saturating_add(staying);
+        self.memory.set_awaited(Need { bytes: bytes.saturating_add(bytes / (MINOR_DIVISOR - 1)), ..need });
+    }
+}
+
+impl Drop for FirstWaiter<'_> {
+    fn drop(&mut self) {
+        self.memory.set_awaited(Need::default());
     }
 }
 

@@ -25,13 +25,13 @@ use super::invalidation::{Redirect, invalidation};
 use super::key_use::{Accesses, KeyState, KeyUse};
 use crate::codec::Protocol;
 use crate::database::{Database, name_of};
+use crate::memory::cache::CacheMemory;
+use crate::memory::working::WorkingMemory;
 use crate::mutation::{Mutation, is_on};
 use crate::version::Version;
 
-/// The memory of the table. Beyond it, keys are invalidated although they have not changed.
-const TABLE_BYTES_MAX: usize = 64 << 20;
-/// What an entry takes beside its name, and for each client.
-const ENTRY_BYTES: usize = 80;
+/// What an entry takes beside its name, in nodes that are half full, and for each client.
+const ENTRY_BYTES: usize = 120;
 const READER_BYTES: usize = size_of::<u64>();
 /// The memory of the changes that a window holds back. The client is told of further ones at once.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -66,6 +66,8 @@ struct Table {
     /// The clients that have read each name, in ascending order. Some may have left.
     readers: BTreeMap<Bytes, SmallVec<[u64; 2]>>,
     bytes: usize,
+    /// Beyond its limit, keys are invalidated although they have not changed.
+    memory: CacheMemory,
     windows: HashMap<u64, Window>,
     history: History,
     /// Whether the cluster's quorums are strict, and the trackers whose own are.
@@ -88,6 +90,11 @@ struct Window {
 }
 
 impl Tracking {
+    /// Has the table count toward this memory, which also limits it.
+    pub fn count_in(&self, memory: &WorkingMemory) {
+        self.0.lock().memory = CacheMemory::new(memory);
+    }
+
     /// Returns whether the client is new.
     pub fn insert(&self, client: u64, tracker: Tracker) -> bool {
         let mut table = self.0.lock();
@@ -103,7 +110,10 @@ impl Tracking {
         table.windows.remove(&client);
         let was_tracking = table.trackers.remove(&client).is_some();
         if table.trackers.is_empty() {
-            *table = Table { delayed: std::mem::take(&mut table.delayed), ..Table::default() };
+            let delayed = std::mem::take(&mut table.delayed);
+            let memory = std::mem::take(&mut table.memory);
+            *table = Table { memory, delayed, ..Table::default() };
+            table.memory.count(0);
         }
         was_tracking
     }
@@ -270,7 +280,9 @@ impl Tracking {
     /// Tells all clients to drop all that they have cached.
     pub fn invalidate_all(&self) {
         let mut table = self.0.lock();
-        (table.readers, table.bytes) = (BTreeMap::new(), 0);
+        table.readers = BTreeMap::new();
+        table.bytes = 0;
+        table.memory.count(0);
         table.trackers.keys().for_each(|&client| table.send(client, None));
     }
 
@@ -308,7 +320,8 @@ impl Table {
             self.bytes += READER_BYTES + if readers.is_empty() { ENTRY_BYTES + name.len() } else { 0 };
             readers.insert(position, client);
         }
-        while self.bytes > TABLE_BYTES_MAX {
+        self.memory.count(self.bytes);
+        while self.bytes > self.memory.bytes_max() {
             let behind = self.readers.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
             let Some(victim) = behind.chain(&self.readers).next().map(|(name, _)| name.clone()) else { break };
             for reader in self.take_readers(&victim) {
@@ -320,6 +333,7 @@ impl Table {
     fn take_readers(&mut self, name: &[u8]) -> SmallVec<[u64; 2]> {
         let Some(mut readers) = self.readers.remove(name) else { return SmallVec::new() };
         self.bytes -= ENTRY_BYTES + name.len() + READER_BYTES * readers.len();
+        self.memory.count(self.bytes);
         readers.retain(|client| !self.broadcast.contains(client));
         readers
     }
@@ -386,6 +400,7 @@ impl Table {
 mod tests {
     use super::*;
     use crate::config::OutputLimit;
+    use crate::memory::cache::CACHE_BYTES_MAX;
     use crate::pubsub::meter::Unmetered;
 
     #[test]
@@ -396,10 +411,10 @@ mod tests {
         );
         tracking
             .insert(1, Tracker { feed: Arc::clone(&feed), redirect: None, prefixes: BTreeSet::new(), no_loop: false });
-        let name = |number: u8| vec![number; TABLE_BYTES_MAX / 8];
+        let name = |number: u8| vec![number; CACHE_BYTES_MAX / 8];
         (0..8).for_each(|number| tracking.add_reader(1, &name(number)));
         let is_first_invalidated = feed.take_all() == [invalidation(Some(&name(0)), Protocol::Resp3)];
-        assert!(is_first_invalidated && tracking.0.lock().bytes <= TABLE_BYTES_MAX);
+        assert!(is_first_invalidated && tracking.0.lock().bytes <= CACHE_BYTES_MAX);
         assert!(tracking.remove(1));
         assert!(tracking.0.lock().readers.is_empty());
     }

@@ -145,6 +145,7 @@ impl Node {
             Room { copies, ..node.memory.room() }
         };
         let node = Arc::downgrade(self);
+        self.replica.store.observers().tracking.count_in(&self.replica.working_memory);
         self.replica.working_memory.limit_by(move || node.upgrade().map_or(Room::UNLIMITED, room_of));
     }
 

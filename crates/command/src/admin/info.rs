@@ -239,6 +239,7 @@ impl<'a> Report<'a> {
         self.field("number_of_libraries", libraries);
         let node = &self.server.node;
         self.field("used_memory_working", node.memory.working_bytes());
+        self.field("used_memory_connections", node.replica.working_memory.connection_bytes());
         self.field("used_memory_indexes", self.server.indexes.memory());
         // The size of the data, which the limit applies to, is counted only while there is a limit.
         if node.memory.limit() > 0 {

@@ -3,7 +3,8 @@
 //! *Working memory* is what transactions, repairs and buffers hold for a while. An *allowance* of it is free, so that ordinary
 //! requests at the limit push no key out, and a full node can still serve them. The rest counts as keys do.
 
-use ringkv_base::memory::working::Room;
+use ringkv_base::memory::cache::CACHE_BYTES_MAX;
+use ringkv_base::memory::working::{Need, Room};
 
 /// A node is at its limit if it has less room than this, which is too little for a key.
 const ROOM_BYTES_MIN: usize = 32;
@@ -14,6 +15,11 @@ const ALLOWANCE_DIVISOR: usize = 4;
 pub(super) const ALLOWANCE_BYTES_MIN: usize = 64 << 20;
 /// Working memory evicts keys up to this fraction of the limit. Otherwise one client's buffer could empty the cluster.
 const DISPLACED_DIVISOR: usize = 4;
+/// For a write that waits, this fraction of the allowance is evicted in addition, since other clients go on writing.
+const SPARE_DIVISOR: usize = 16;
+/// The loaded scripts, the evaluated ones and the tracked keys may each take this fraction of the allowance, and so may
+/// subscriptions before they count as keys do. That leaves half of it to requests.
+const CACHE_DIVISOR: usize = 8;
 
 /// Cooling keeps this fraction of the limit free.
 const COOLED_DIVISOR: usize = 10;
@@ -25,6 +31,11 @@ const COOLING_LAG_DIVISOR: usize = 8;
 /// The working memory that does not count toward `limit`.
 pub(super) fn allowance(limit: usize, bytes_min: usize) -> usize {
     (limit / ALLOWANCE_DIVISOR).max(bytes_min)
+}
+
+/// The most that one table of clients may take under `limit`. It is an eighth of the usual allowance.
+pub(super) fn cache_bytes_max(limit: usize) -> usize {
+    (allowance(limit, ALLOWANCE_BYTES_MIN) / CACHE_DIVISOR).min(CACHE_BYTES_MAX)
 }
 
 /// What a node does at its limit.
@@ -44,12 +55,23 @@ pub(super) struct Budget {
     /// What cooling can free beside that: loaded values, and those for which the disk has room.
     pub(super) coolable: usize,
     pub(super) working: usize,
+    /// The capacity and the growth that a write is waiting for.
+    pub(super) awaited: Need,
 }
 
 impl Budget {
     /// What eviction keeps below the limit.
     pub(super) fn counted(self) -> usize {
-        self.stored + self.excess().min(self.limit / DISPLACED_DIVISOR)
+        self.stored + self.excess().max(self.awaited_room()).min(self.limit / DISPLACED_DIVISOR)
+    }
+
+    /// How far the keys have to be below the limit for the write that waits.
+    fn awaited_room(self) -> usize {
+        let for_capacity = self.awaited.bytes.saturating_sub(self.allowance);
+        match self.awaited.growth.saturating_sub(self.allowance / 2).max(for_capacity) {
+            0 => 0,
+            bytes => bytes.saturating_add(self.allowance / SPARE_DIVISOR),
+        }
     }
 
     pub(super) fn is_at_limit(self) -> bool {
@@ -83,12 +105,17 @@ impl Budget {
     /// What requests may take. A node that is far above its limit, as after that was lowered, still has half of its allowance.
     pub(super) fn room(self, at_limit: AtLimit) -> Room {
         let growth = self.stored_max().saturating_sub(self.stored + self.coolable);
-        let freed_soon = if at_limit == AtLimit::Evicts { usize::MAX } else { growth.saturating_add(self.coolable) };
+        let evicts = at_limit == AtLimit::Evicts;
+        let kept = self.limit - self.limit / DISPLACED_DIVISOR;
+        let freed_soon = if evicts { usize::MAX } else { growth.saturating_add(self.coolable) };
         Room {
             capacity: growth.saturating_add(self.allowance / 2),
             growth,
             growth_soon: growth.max(freed_soon.min(self.allowance / 2)),
             is_full: self.is_full(at_limit),
+            evicts,
+            evictable: if evicts { self.stored.saturating_sub(kept) } else { 0 },
+            cache_bytes_max: cache_bytes_max(self.limit),
             copies: 0,
         }
     }
@@ -130,10 +157,24 @@ mod tests {
                 stored: stored << 20,
                 coolable: 0,
                 working: working << 20,
+                awaited: Need::default(),
             };
             assert_eq!(budget.counted() >> 20, counted, "{budget:?}");
             assert_eq!(budget.room(AtLimit::Refuses).capacity.saturating_sub(budget.working) >> 20, room, "{budget:?}");
             assert_eq!([AtLimit::Refuses, AtLimit::Evicts].map(|mode| budget.is_full(mode)), is_full, "{budget:?}");
+        }
+    }
+
+    #[test]
+    fn a_write_that_waits_has_keys_evicted_until_it_fits_and_a_quarter_at_most() {
+        for (bytes, growth, evicted) in [(160, 80, 0), (200, 1, 50), (1, 130, 60), (250, 130, 100), (900, 900, 200)] {
+            let awaited = Need { bytes: bytes << 20, growth: growth << 20 };
+            let full =
+                Budget { limit: 800 << 20, allowance: 160 << 20, stored: 800 << 20, coolable: 0, working: 0, awaited };
+            assert_eq!((full.counted() - full.limit) >> 20, evicted, "{awaited:?}");
+            let room = Budget { stored: (800 - evicted) << 20, ..full }.room(AtLimit::Evicts);
+            assert_eq!(room.evictable >> 20, 200 - evicted, "{awaited:?}");
+            assert_eq!(room.capacity >= awaited.bytes && room.growth >= awaited.growth, evicted < 200, "{awaited:?}");
         }
     }
 
@@ -153,6 +194,7 @@ mod tests {
                 stored: stored << 20,
                 coolable: coolable << 20,
                 working: 0,
+                awaited: Need::default(),
             };
             let seen = (budget.bytes_to_cool() >> 20, budget.is_cooling_behind(), budget.is_full(AtLimit::Refuses));
             assert_eq!(seen, (to_cool, is_behind, is_full), "{budget:?}");

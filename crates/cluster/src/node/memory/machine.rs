@@ -11,6 +11,7 @@ use ringkv_base::memory::working::Room;
 use ringkv_base::util::task::spawn_blocking;
 
 use super::Memory;
+use super::budget::cache_bytes_max;
 
 /// In percent of the limit: where the node warns, and how far it has to fall before it warns again.
 const WARNING_PERCENT: usize = 85;
@@ -44,7 +45,16 @@ impl Machine {
         let free = self.limit.saturating_sub(self.resident.saturating_sub(self.working).saturating_add(added));
         let growth = free.saturating_sub(self.reserve() / 2);
         let growth_soon = growth.saturating_add(added);
-        Room { capacity: growth.max(self.reserve() / 4), growth, growth_soon, is_full: self.is_full, copies: 0 }
+        Room {
+            capacity: growth.max(self.reserve() / 4),
+            growth,
+            growth_soon,
+            is_full: self.is_full,
+            cache_bytes_max: cache_bytes_max(self.limit),
+            evicts: false,
+            evictable: 0,
+            copies: 0,
+        }
     }
 
     /// What has to stay free for writes to be taken.

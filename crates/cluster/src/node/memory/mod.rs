@@ -12,6 +12,7 @@ mod limits;
 mod loading;
 mod machine;
 mod peer_rooms;
+mod subscriptions;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -43,6 +44,7 @@ pub use loading::{Loaded, Unloaded};
 use machine::Machine;
 pub use machine::memory_limit_of_machine;
 use peer_rooms::PeerRooms;
+use subscriptions::SubscriptionMemory;
 
 /// About what a transaction takes for each key beside the values: at each replica, and in addition at a proposer of several copies.
 const TRANSACTION_KEY_BYTES: usize = 300;
@@ -59,6 +61,8 @@ const MOVE_DIVISOR: usize = 128;
 const MOVE_COPIES: usize = 2;
 /// A page of a backup or an export takes about this fraction of the least allowance, which is 4 MiB.
 const CAPTURE_PAGE_DIVISOR: usize = 16;
+/// Idle connections may take so many times the allowance. That is enough for the default of `maxclients`, and within the margin.
+const CONNECTION_ALLOWANCES: usize = 2;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
 const PROCESS_BYTES: usize = 20 << 20;
 /// The process is reported as this much at least, which its slots take, or as this fraction of a small limit.
@@ -107,6 +111,8 @@ pub struct Memory {
     long_writes: Arc<Admission>,
     /// The memory of the search indexes, which counts as that of keys does.
     pub indexes: Arc<IndexMemory>,
+    /// The memory of all subscriptions.
+    pub subscriptions: SubscriptionMemory,
     /// Kept once somebody has asked for the [`Usage`] of a node without a limit.
     census: Mutex<Option<Census>>,
     peak_bytes: AtomicUsize,
@@ -158,6 +164,7 @@ impl Memory {
             peer_rooms: PeerRooms::default(),
             long_writes: Admission::with_limit(LONG_WRITES_BYTES),
             indexes: Arc::default(),
+            subscriptions: SubscriptionMemory::new(&replica.working_memory),
             census: Mutex::default(),
             peak_bytes: AtomicUsize::new(0),
             replica,
@@ -280,7 +287,8 @@ impl Memory {
             ),
         };
         let keys = keys + self.replica.store.cold().loaded_bytes();
-        let total = process + keys + self.bytes_beside_keys() + self.working_bytes();
+        let connections = self.replica.working_memory.connection_bytes();
+        let total = process + keys + self.bytes_beside_keys() + self.working_bytes() + connections;
         Usage { keys, total, peak: self.peak_bytes.fetch_max(total, Ordering::Relaxed).max(total) }
     }
 
@@ -319,6 +327,18 @@ impl Memory {
                 self.machine.lock().map_or(Room::UNLIMITED, |it| it.room(self.replica.working_memory.recent_growth()))
             }
         }
+    }
+
+    /// Whether subscriptions may take so many bytes more. They may displace half of the keys at most.
+    pub fn has_room_for_subscriptions(&self, bytes: usize) -> bool {
+        let stored = self.subscriptions.stored_bytes_after(bytes);
+        let limit = self.key_limit();
+        stored == 0 || !self.is_full() && bytes <= self.room().growth && (limit == 0 || stored <= limit / 2)
+    }
+
+    /// Whether a further client may connect. A full node accepts clients, since somebody has to delete keys or raise the limit.
+    pub fn has_room_for_connection(&self) -> bool {
+        self.limit() == 0 || self.replica.working_memory.connection_bytes() < CONNECTION_ALLOWANCES * self.allowance()
     }
 
     /// Whether a long write can be a transaction when its turn has come.
@@ -384,10 +404,12 @@ impl Memory {
     fn budget(&self) -> Option<Budget> {
         let limit = self.key_limit();
         (limit > 0).then(|| {
-            let working = self.replica.working_memory.bytes() + self.intent_bytes();
+            let charges = &self.replica.working_memory;
+            let working = charges.bytes() + charges.connection_bytes() + self.intent_bytes();
             let limit = if self.replica.topology.tagging.former.is_some() { self.with_moves(limit) } else { limit };
-            let budget =
-                Budget { limit, allowance: self.allowance(), stored: self.stored_bytes(), coolable: 0, working };
+            let awaited = charges.awaited();
+            let stored = self.stored_bytes();
+            let budget = Budget { limit, allowance: self.allowance(), stored, coolable: 0, working, awaited };
             if self.replica.store.cold().is_in_use() { self.with_cold_values(budget) } else { budget }
         })
     }
@@ -416,6 +438,7 @@ impl Memory {
 
     fn bytes_beside_keys(&self) -> usize {
         self.indexes.bytes()
+            + self.subscriptions.stored_bytes()
             + self.counted_tombstone_bytes()
             + self.replica.store.ledger.bytes().min(Self::ledger_share(self.key_limit()))
     }

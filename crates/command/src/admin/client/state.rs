@@ -143,8 +143,17 @@ impl SessionState {
 
     /// The memory of the names that it watches, tracks or is subscribed to.
     #[inline]
+    #[must_use]
     pub fn name_bytes(&self) -> usize {
-        self.watch.as_ref().map_or(0, |watch| watch.bytes) + self.subscriber.as_deref().map_or(0, Subscriber::bytes)
+        let watched = self.watch.as_ref().map_or(0, |watch| watch.bytes);
+        let Some(subscriber) = self.subscriber.as_deref() else { return watched };
+        watched + subscriber.prefix_bytes() + subscriber.subscription_bytes()
+    }
+
+    /// The part of [`Self::name_bytes`] that the node counts by itself.
+    #[must_use]
+    pub fn subscription_bytes(&self) -> usize {
+        self.subscriber.as_deref().map_or(0, Subscriber::subscription_bytes)
     }
 }
 

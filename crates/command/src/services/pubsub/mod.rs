@@ -13,6 +13,7 @@ pub(crate) mod subscriber;
 
 use bytes::Bytes;
 use ringkv_base::codec::{LARGE_BULK_BYTES, Protocol, reply};
+use ringkv_base::memory::working::SMALL_BYTES;
 use ringkv_base::pubsub::{Message, SubscriptionKind};
 
 use super::scripting::subscribers;
@@ -30,10 +31,12 @@ use crate::server::Server;
 
 use output::{gets_replies, write_messages};
 use query::{PubSubQuery, channels, defer_query, subscriber_counts};
-use subscriber::{Subscriber, SubscriptionCounts};
+use subscriber::{SUBSCRIPTION_BYTES, Subscriber, SubscriptionCounts};
 
 /// How many names a client subscribes to or unsubscribes from before other clients are served.
 const NAMES_PER_BATCH: usize = 1024;
+const NO_ROOM_FOR_SUBSCRIPTIONS: &str = "OOM command not allowed when used memory > 'maxmemory'. \
+    The node has no room for more subscriptions: end some, use other nodes for them, or raise the limit.";
 
 /// A message that waits for the updates before it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,14 +54,14 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &CommandSpec) -> Result<
     match spec.id {
         CommandId::Publish => Ok(publish(context, false)),
         CommandId::SPublish => Ok(publish(context, true)),
-        CommandId::Subscribe => Ok(subscribe(context, Channel)),
+        CommandId::Subscribe => subscribe(context, Channel),
         CommandId::PSubscribe => {
             if context.resume_at == 0 {
                 context.request.args().skip(1).try_for_each(pattern::check_for_channels)?;
             }
-            Ok(subscribe(context, Pattern))
+            subscribe(context, Pattern)
         }
-        CommandId::SSubscribe => Ok(subscribe(context, ShardChannel)),
+        CommandId::SSubscribe => subscribe(context, ShardChannel),
         CommandId::Unsubscribe => Ok(unsubscribe(context, Channel)),
         CommandId::PUnsubscribe => Ok(unsubscribe(context, Pattern)),
         CommandId::SUnsubscribe => Ok(unsubscribe(context, ShardChannel)),
@@ -94,7 +97,8 @@ pub(crate) fn set_protocol(context: &mut Context<'_>, protocol: Protocol) {
 /// Ends all subscriptions of a client, and its tracking.
 pub fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut SessionState) {
     let Some(subscriber) = state.subscriber.take() else { return };
-    let Subscriber { feed, channels, patterns, shard_channels, .. } = *subscriber;
+    let Subscriber { feed, channels, patterns, shard_channels, counted_bytes, .. } = *subscriber;
+    server.node.memory.subscriptions.change(counted_bytes, 0);
     server.replica.store.observers().remove_tracker(client.id);
     feed.set_subscribed(false);
     let subscriptions = &server.node.subscriptions;
@@ -175,17 +179,31 @@ pub(crate) fn take_subscriber(server: &Server, client: &Client, state: &mut Sess
 }
 
 /// Puts back what a client is subscribed to, and shows it to others.
-fn put_subscriber(context: &mut Context<'_>, subscriber: Subscriber) {
+fn put_subscriber(context: &mut Context<'_>, mut subscriber: Subscriber) {
+    context.server.node.memory.subscriptions.change(subscriber.counted_bytes, subscriber.subscription_bytes);
+    subscriber.counted_bytes = subscriber.subscription_bytes;
     subscriber.feed.set_subscribed(subscriber.counts().any());
     context.client.update_info(|client_info| client_info.subscriptions = subscriber.counts());
     context.state.subscriber = Some(Box::new(subscriber));
 }
 
-fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
+/// Fails unless the node has room for all names of the request. A few subscriptions of a client always fit.
+fn check_room(context: &Context<'_>) -> Result<(), CommandError> {
+    let request = context.request;
+    let names = request.len() - 1;
+    let added = request.frame_len() + names * SUBSCRIPTION_BYTES;
+    let fits = context.resume_at > 0
+        || context.state.subscription_bytes() + added <= SMALL_BYTES
+        || context.server.node.memory.has_room_for_subscriptions(added);
+    if fits { Ok(()) } else { Err(CommandError::text(NO_ROOM_FOR_SUBSCRIPTIONS)) }
+}
+
+fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Result<Flow, CommandError> {
     // It must not get the messages that its client has published before.
     if context.batch.has_messages() {
-        return Flow::Barrier;
+        return Ok(Flow::Barrier);
     }
+    check_room(context)?;
     let Context { server, request, .. } = *context;
     let mut subscriber = take_subscriber(server, context.client, context.state);
     let word = match kind {
@@ -207,12 +225,12 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     }
     put_subscriber(context, subscriber);
     if next < request.len() {
-        return Flow::Resume(next);
+        return Ok(Flow::Resume(next));
     }
     if confirm_at.is_some() || subscribers::reported(&server.coordinator).is_some() {
         context.batch.join(request, JoinedCommand::Confirm(confirm_at), context.state.protocol);
     }
-    Flow::Next
+    Ok(Flow::Next)
 }
 
 fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {

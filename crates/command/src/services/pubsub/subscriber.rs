@@ -8,8 +8,8 @@ use ringkv_base::pubsub::{MessageFeed, SubscriptionKind};
 
 use crate::admin::client::tracking_options::TrackingOptions;
 
-/// About what a subscription takes beside its name, here and in the node's table.
-const SUBSCRIPTION_BYTES: usize = 100;
+/// About what a subscription takes beside its name, here and in the node's table, which may be half empty.
+pub(super) const SUBSCRIPTION_BYTES: usize = 300;
 
 /// A client's subscriptions, and the messages for it. Kept until the connection ends or is reset.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,7 +20,9 @@ pub struct Subscriber {
     pub(super) patterns: BTreeSet<Bytes>,
     pub(super) shard_channels: BTreeSet<Bytes>,
     /// The memory of these subscriptions.
-    subscription_bytes: usize,
+    pub(super) subscription_bytes: usize,
+    /// How much of that the node has counted.
+    pub(super) counted_bytes: usize,
     /// Set while it tracks keys.
     pub(crate) tracking: Option<TrackingOptions>,
 }
@@ -53,6 +55,7 @@ impl Subscriber {
             patterns: BTreeSet::new(),
             shard_channels: BTreeSet::new(),
             subscription_bytes: 0,
+            counted_bytes: 0,
             tracking: None,
         }
     }
@@ -84,9 +87,14 @@ impl Subscriber {
         existed
     }
 
-    /// The memory of its subscriptions and of the prefixes that it tracks.
-    pub(crate) fn bytes(&self) -> usize {
-        self.subscription_bytes + self.tracking.as_ref().map_or(0, TrackingOptions::bytes)
+    /// The memory of its subscriptions, which the node counts for all clients together.
+    pub(crate) fn subscription_bytes(&self) -> usize {
+        self.subscription_bytes
+    }
+
+    /// The memory of the prefixes that it tracks.
+    pub(crate) fn prefix_bytes(&self) -> usize {
+        self.tracking.as_ref().map_or(0, TrackingOptions::bytes)
     }
 
     /// Each name that it is subscribed to, and whether that is a pattern.
