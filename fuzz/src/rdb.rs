@@ -33,7 +33,7 @@ fn check_value(value: &Value) {
 fn check_file(mut reader: Reader<&[u8]>) {
     let mut entries = Vec::new();
     while let Ok(Some(item)) = reader.next_item() {
-        if let Item::Entry(Entry { database, key, expires_at, content }) = item {
+        if let Item::Entry(Entry { database, key, expires_at, content, .. }) = item {
             entries.extend(content.value.map(|value| (database, key, expires_at, value)));
         }
     }

@@ -18,6 +18,8 @@
 //! It moves a value to its new key in one step, which a power cut can split. So no change of rules begins beside it
 //! (`node/membership/tags/requests.rs`), and one that has begun ends in its way (`command/services/tags/steps.rs`).
 //!
+//! It does not know the option APPEND of RESTORE, so `INFO server` tells the tools whether all nodes do (`cli/transfer/upload.rs`).
+//!
 //! It does not save its data when a restore asks for that, so its log is synced by a request (`command/admin/standby.rs`).
 //! It cannot be asked for its setting of keyspace events (`command/services/notifications/setting.rs`).
 //!
@@ -77,6 +79,16 @@ impl Release {
 
     /// The only earlier release that this one talks to.
     pub const PREVIOUS: Self = Self::V0_5;
+
+    /// Its major and minor version, as INFO shows them.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Unsupported => "unsupported",
+            Self::V0_5 => "0.5",
+            Self::V0_6 => "0.6",
+        }
+    }
 
     /// The value of the field `features` that a node of this release sends.
     pub(super) fn features(self) -> String {

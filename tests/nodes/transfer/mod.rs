@@ -9,6 +9,7 @@ mod files;
 mod follow;
 mod functions;
 mod indexes;
+mod large_values;
 mod live;
 mod lock;
 mod moment;

@@ -1,9 +1,12 @@
 //! Decodes a value of any record type.
 
+use std::mem::take;
+
 use super::format::{FIRST_VALKEY_VERSION, value_type as types};
 use super::input::{Input, parse};
 use super::packed::Encoding::{self, Intset, Listpack, Ziplist, Zipmap};
 use super::packed::Packed;
+use super::parts::Parts;
 use super::{RdbError, Unsupported, module, skip, stream};
 use crate::time::UnixMs;
 use crate::value::{Hash, List, Set, SortedSet, Value};
@@ -21,28 +24,34 @@ pub struct Decoded {
     pub unsupported: Vec<Unsupported>,
 }
 
-pub(super) fn value(input: &mut Input<'_>, value_type: u8, version: u16) -> Result<Decoded, RdbError> {
+/// Returns the last part of the value.
+pub(super) fn value(
+    input: &mut Input<'_>,
+    value_type: u8,
+    version: u16,
+    parts: &mut Parts<'_>,
+) -> Result<Decoded, RdbError> {
     let is_valkey = version >= FIRST_VALKEY_VERSION;
     let nothing = |what| Ok(Decoded { value: None, unsupported: vec![what] });
     let value = match value_type {
         _ if is_valkey && value_type > types::VALKEY_EXPIRING_HASH => return Err(RdbError::UnknownType(value_type)),
-        types::STRING => Some(input.string()?.into()),
+        types::STRING => Some(input.string_in_parts(parts)?.into()),
         types::LIST | types::LIST_ZIPLIST | types::LIST_OF_ZIPLISTS | types::LIST_OF_LISTPACKS => {
-            list(input, value_type)?
+            list(input, value_type, parts)?
         }
-        types::SET => set(input, None)?,
-        types::SET_INTSET => set(input, Some(Intset))?,
-        types::SET_LISTPACK => set(input, Some(Listpack))?,
-        types::HASH => hash(input, None)?,
-        types::HASH_ZIPMAP => hash(input, Some(Zipmap))?,
-        types::HASH_ZIPLIST => hash(input, Some(Ziplist))?,
-        types::HASH_LISTPACK => hash(input, Some(Listpack))?,
+        types::SET => set(input, None, parts)?,
+        types::SET_INTSET => set(input, Some(Intset), parts)?,
+        types::SET_LISTPACK => set(input, Some(Listpack), parts)?,
+        types::HASH => hash(input, None, parts)?,
+        types::HASH_ZIPMAP => hash(input, Some(Zipmap), parts)?,
+        types::HASH_ZIPLIST => hash(input, Some(Ziplist), parts)?,
+        types::HASH_LISTPACK => hash(input, Some(Listpack), parts)?,
         types::SORTED_SET | types::SORTED_SET_TEXT_SCORES | types::SORTED_SET_ZIPLIST | types::SORTED_SET_LISTPACK => {
-            sorted_set(input, value_type)?
+            sorted_set(input, value_type, parts)?
         }
-        types::EXPIRING_HASH_1..=types::EXPIRING_HASH_LISTPACK_2 => expiring_hash(input, value_type, is_valkey)?,
+        types::EXPIRING_HASH_1..=types::EXPIRING_HASH_LISTPACK_2 => expiring_hash(input, value_type, is_valkey, parts)?,
         types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_4 | types::STREAM_5 => {
-            return stream::decode(input, value_type);
+            return stream::decode(input, value_type, parts);
         }
         types::MODULE => return module::decode(input),
         types::ARRAY => return nothing(skip::array(input)?),
@@ -78,11 +87,16 @@ fn unique(is_new: bool) -> Result<(), RdbError> {
     is_new.then_some(()).ok_or(RdbError::Invalid("repetition of an element"))
 }
 
-fn list(input: &mut Input<'_>, value_type: u8) -> Result<Option<Value>, RdbError> {
+fn list(input: &mut Input<'_>, value_type: u8, parts: &mut Parts<'_>) -> Result<Option<Value>, RdbError> {
     let mut list = List::default();
+    let mut add = |element: &[u8]| {
+        parts.add(element.len(), || take(&mut list).into_value())?;
+        list.push_back(element);
+        Ok(())
+    };
     let mut node = |input: &mut Input<'_>, encoding| match encoding {
-        None => input.string().map(|element| list.push_back(&element)),
-        Some(encoding) => packed(input, encoding, |from| from.string().map(|element| list.push_back(&element))),
+        None => add(&input.string()?),
+        Some(encoding) => packed(input, encoding, |from| add(&from.string()?)),
     };
     match value_type {
         types::LIST => counted(input, |input| node(input, None)),
@@ -97,29 +111,43 @@ fn list(input: &mut Input<'_>, value_type: u8) -> Result<Option<Value>, RdbError
     Ok(list.into_value())
 }
 
-fn set(input: &mut Input<'_>, encoding: Option<Encoding>) -> Result<Option<Value>, RdbError> {
+fn set(input: &mut Input<'_>, encoding: Option<Encoding>, parts: &mut Parts<'_>) -> Result<Option<Value>, RdbError> {
     let mut set = Set::default();
+    let mut add = |member: &[u8]| {
+        parts.add(member.len(), || take(&mut set).into_value())?;
+        unique(set.insert(member))
+    };
     match encoding {
-        None => counted(input, |from| unique(set.insert(&from.string()?))),
-        Some(encoding) => packed(input, encoding, |from| unique(set.insert(&from.string()?))),
+        None => counted(input, |from| add(&from.string()?)),
+        Some(encoding) => packed(input, encoding, |from| add(&from.string()?)),
     }?;
     Ok(set.into_value())
 }
 
-fn hash(input: &mut Input<'_>, encoding: Option<Encoding>) -> Result<Option<Value>, RdbError> {
+fn hash(input: &mut Input<'_>, encoding: Option<Encoding>, parts: &mut Parts<'_>) -> Result<Option<Value>, RdbError> {
     let mut hash = Hash::default();
+    let mut add = |field: &[u8], value: &[u8]| {
+        parts.add(field.len() + value.len(), || take(&mut hash).into_value())?;
+        unique(hash.insert(field, value))
+    };
     match encoding {
-        None => counted(input, |from| unique(hash.insert(&from.string()?, &from.string()?))),
-        Some(encoding) => packed(input, encoding, |from| unique(hash.insert(&from.string()?, &from.string()?))),
+        None => counted(input, |from| add(&from.string()?, &from.string()?)),
+        Some(encoding) => packed(input, encoding, |from| add(&from.string()?, &from.string()?)),
     }?;
     Ok(hash.into_value())
 }
 
 /// A hash with an expiry beside each field, which reads as 0 where there is none.
-fn expiring_hash(input: &mut Input<'_>, value_type: u8, is_valkey: bool) -> Result<Option<Value>, RdbError> {
+fn expiring_hash(
+    input: &mut Input<'_>,
+    value_type: u8,
+    is_valkey: bool,
+    parts: &mut Parts<'_>,
+) -> Result<Option<Value>, RdbError> {
     let mut hash = Hash::default();
     let mut add = |field: &[u8], value: &[u8], expiry: u64| {
         i64::try_from(expiry).map_err(|_| RdbError::Invalid("expiry of a field"))?;
+        parts.add(field.len() + value.len(), || take(&mut hash).into_value())?;
         unique(hash.insert(field, value))?;
         hash.set_expiry(field, (expiry != 0).then_some(UnixMs(expiry)));
         Ok(())
@@ -139,10 +167,11 @@ fn expiring_hash(input: &mut Input<'_>, value_type: u8, is_valkey: bool) -> Resu
     Ok(hash.into_value())
 }
 
-fn sorted_set(input: &mut Input<'_>, value_type: u8) -> Result<Option<Value>, RdbError> {
+fn sorted_set(input: &mut Input<'_>, value_type: u8, parts: &mut Parts<'_>) -> Result<Option<Value>, RdbError> {
     let mut set = SortedSet::default();
     let mut add = |member: &[u8], score: Option<f64>| {
         let score = score.filter(|score| !score.is_nan()).ok_or(RdbError::Invalid("score"))?;
+        parts.add(member.len(), || take(&mut set).into_value())?;
         unique(set.insert(member, score).is_none())
     };
     match value_type {

@@ -16,6 +16,13 @@ pub enum RdbVersion {
     Valkey9 = 80,
 }
 
+impl RdbVersion {
+    /// Whether its servers read data of the version with this number. Redis and Valkey share the versions up to that of Redis 7.0.
+    pub(super) fn reads(self, number: u16) -> bool {
+        number == self as u16 || number <= (self as u16).min(Self::Redis7 as u16)
+    }
+}
+
 /// The latest expiry of a hash field that Redis accepts. It is in the year 4199.
 pub const FIELD_EXPIRY_MAX: UnixMs = UnixMs((1 << 46) - 1);
 

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use super::parts::Parts;
 use super::{RdbError, lzf};
 use crate::memory::job;
 
@@ -74,6 +75,11 @@ impl<'a> Input<'a> {
 
     /// A string, which is stored as it is, as an integer, or compressed.
     pub(super) fn string(&mut self) -> Result<Vec<u8>, RdbError> {
+        self.string_in_parts(&mut Parts::default())
+    }
+
+    /// The last part of a string.
+    pub(super) fn string_in_parts(&mut self, parts: &mut Parts<'_>) -> Result<Vec<u8>, RdbError> {
         let number = match self.byte()? {
             0xC0 => i8::from_le_bytes(self.array()?).into(),
             0xC1 => i16::from_le_bytes(self.array()?).into(),
@@ -84,8 +90,14 @@ impl<'a> Input<'a> {
                 return lzf::decompress(&self.bytes(compressed_len)?, len).ok_or(RdbError::Invalid("compression"));
             }
             first => {
-                let len = self.rest_of_length(first)?;
-                return self.bytes(len);
+                let mut left = string_len(self.rest_of_length(first)?)?;
+                while left > parts.bytes_max() {
+                    let part = self.bytes(parts.bytes_max() as u64)?;
+                    left -= part.len();
+                    parts.count(part.len());
+                    parts.end_if_full(|| Some(part.into()))?;
+                }
+                return self.bytes(left as u64);
             }
         };
         Ok(number.to_string().into_bytes())

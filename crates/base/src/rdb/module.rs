@@ -1,6 +1,5 @@
 //! The values of modules. Of these ringkv keeps JSON documents, which Redis and Valkey write in the same way.
 
-use super::format::value_type;
 use super::input::Input;
 use super::{Decoded, RdbError, Unsupported, output, skip};
 use crate::value::Kind;
@@ -54,8 +53,8 @@ pub(super) fn decode(input: &mut Input<'_>) -> Result<Decoded, RdbError> {
     }
 }
 
-/// Appends a document, and returns its record type.
-pub(super) fn encode(out: &mut Vec<u8>, document: &Document<'_>) -> u8 {
+/// Appends a document.
+pub(super) fn encode(out: &mut Vec<u8>, document: &Document<'_>) {
     let mut budget = Budget::default();
     budget.allow_for(document.byte_len());
     let text = document.root().text(&mut budget).expect("the budget of a document allows for writing it");
@@ -63,5 +62,4 @@ pub(super) fn encode(out: &mut Vec<u8>, document: &Document<'_>) -> u8 {
     output::length(out, STRING);
     output::string(out, &text);
     output::length(out, END);
-    value_type::MODULE
 }

@@ -3,6 +3,8 @@
 use bytes::BufMut;
 
 use super::input::parse;
+use crate::value::StringRef;
+use crate::value::pieces::{Piece, SHORT_BYTES};
 
 /// The length of the longest 32-bit integer in decimal form.
 const INTEGER_TEXT_BYTES_MAX: usize = 11;
@@ -35,6 +37,22 @@ pub(super) fn string(out: &mut Vec<u8>, text: &[u8]) {
     };
     out.push(marker);
     out.extend_from_slice(&number.to_le_bytes()[..width]);
+}
+
+/// As [`string`], for an element that may be divided among pieces.
+pub(super) fn put_string(piece: &mut Piece<'_>, text: &[u8]) {
+    put_stored_string(piece, StringRef::Block(text));
+}
+
+/// As [`put_string`], for a string that may lie in pages.
+pub(super) fn put_stored_string(piece: &mut Piece<'_>, text: StringRef<'_>) {
+    match text {
+        StringRef::Block(short) if short.len() <= SHORT_BYTES => piece.put_short(|out| string(out, short)),
+        _ => {
+            piece.put_short(|out| length(out, text.len() as u64));
+            piece.put(text);
+        }
+    }
 }
 
 /// The integer whose decimal form is exactly `text`.

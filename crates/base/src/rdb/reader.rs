@@ -1,4 +1,4 @@
-//! Reads an RDB file key by key, with one value in memory at a time.
+//! Reads an RDB file key by key, with one value or one part of a value in memory at a time.
 
 use std::io::{self, Read};
 
@@ -6,8 +6,12 @@ use super::decode::{self, Decoded};
 use super::format::{FIRST_VALKEY_VERSION, FIRST_VERSION_WITH_CHECKSUM, opcode};
 use super::index::{self, IndexDefinition};
 use super::input::{Input, parse};
+use super::parts::{self, EarlierParts, Parts};
 use super::{RdbError, Unsupported, crc64, increment, module, skip};
 use crate::time::UnixMs;
+use crate::value::Value;
+
+type VisitItem<'a> = &'a mut dyn FnMut(Item) -> Result<(), RdbError>;
 
 /// A key with all that a file says about it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,8 +22,42 @@ pub struct Entry {
     pub key: Vec<u8>,
     /// When it expires, which may be in the past.
     pub expires_at: Option<UnixMs>,
-    /// Its value.
+    /// Its value, or one part of that.
     pub content: Decoded,
+    /// The parts of the value that have come before this one.
+    pub earlier: EarlierParts,
+    /// Whether further parts follow.
+    pub has_more: bool,
+}
+
+impl Entry {
+    /// A key with its whole value.
+    #[must_use]
+    pub fn new(database: u64, key: Vec<u8>, expires_at: Option<UnixMs>, content: Decoded) -> Self {
+        Self { database, key, expires_at, content, earlier: EarlierParts::default(), has_more: false }
+    }
+
+    /// Whether it has all of its value.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.earlier.count == 0 && !self.has_more
+    }
+
+    /// When the key ceases to exist. A hash does so with its last field, of which a part does not know.
+    #[must_use]
+    pub fn ends_at(&self) -> Option<UnixMs> {
+        match &self.content.value {
+            Some(value) if self.is_whole() => value.as_ref().ends_at(self.expires_at),
+            _ => self.expires_at,
+        }
+    }
+
+    /// The same key with a part of its value that is not the last.
+    #[must_use]
+    pub fn with_part(&self, part: Value, earlier: EarlierParts) -> Self {
+        let content = Decoded { value: Some(part), unsupported: Vec::new() };
+        Self { earlier, has_more: true, ..Self::new(self.database, self.key.clone(), self.expires_at, content) }
+    }
 }
 
 /// What a file holds.
@@ -27,12 +65,20 @@ pub struct Entry {
 pub enum Item {
     /// A key.
     Entry(Entry),
+    /// A key with a part of its large value. Further parts follow, and the last is an [`Item::Entry`].
+    Part(Entry),
     /// The text of a library of FUNCTION LOAD.
     Library(Vec<u8>),
     /// A search index of ringkv.
     Index(IndexDefinition),
     /// A record beside the keys that ringkv cannot keep.
     Unsupported(Unsupported),
+}
+
+impl From<Entry> for Item {
+    fn from(entry: Entry) -> Self {
+        if entry.has_more { Self::Part(entry) } else { Self::Entry(entry) }
+    }
 }
 
 /// A source that counts and sums its bytes.
@@ -115,6 +161,21 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// If the source fails, or the file is damaged or holds a record of an unknown type.
     pub fn next_item(&mut self) -> Result<Option<Item>, RdbError> {
+        self.read_item(None)
+    }
+
+    /// As [`Self::next_item`], but `visit` first gets each [`Item::Part`] of a large value.
+    ///
+    /// # Errors
+    /// The outer error is that of `visit`.
+    pub fn next_item_in_parts<E>(
+        &mut self,
+        visit: impl FnMut(Item) -> Result<(), E>,
+    ) -> Result<Result<Option<Item>, RdbError>, E> {
+        parts::visiting(visit, |visit| self.read_item(Some(visit)))
+    }
+
+    fn read_item(&mut self, visit: Option<VisitItem<'_>>) -> Result<Option<Item>, RdbError> {
         let input = &mut Input::new(&mut self.source);
         let (mut expires_at, mut metadata) = (None, None);
         let unsupported = loop {
@@ -135,9 +196,7 @@ impl<R: Read> Reader<R> {
                     (b"keydb-subexpire-when", _) => break Unsupported::FieldExpiries,
                     (increment::HEADER, header) => *self.increment_header.as_mut().ok_or(RdbError::Increment)? = header,
                     (increment::DELETION, key) if self.increment_header.is_some() => {
-                        let entry =
-                            Entry { database: self.database, key, expires_at: None, content: Decoded::default() };
-                        return Ok(Some(Item::Entry(entry)));
+                        return Ok(Some(Item::Entry(Entry::new(self.database, key, None, Decoded::default()))));
                     }
                     (index::FIELD, bytes) => {
                         let index =
@@ -153,10 +212,17 @@ impl<R: Read> Reader<R> {
                 }
                 opcode::KEY_METADATA => metadata = Some(skip::key_metadata(input)?),
                 value_type => {
-                    let key = input.string()?;
-                    let mut content = decode::value(input, value_type, self.version)?;
-                    content.unsupported.extend(metadata);
-                    return Ok(Some(Item::Entry(Entry { database: self.database, key, expires_at, content })));
+                    let mut entry = Entry::new(self.database, input.string()?, expires_at, Decoded::default());
+                    let mut visit_part = visit.map(|visit| {
+                        let entry = &entry;
+                        move |part, earlier| visit(Item::Part(entry.with_part(part, earlier)))
+                    });
+                    let mut parts = visit_part.as_mut().map(|visit| Parts::new(visit)).unwrap_or_default();
+                    let content = decode::value(input, value_type, self.version, &mut parts)?;
+                    entry.earlier = parts.earlier;
+                    entry.content = content;
+                    entry.content.unsupported.extend(metadata);
+                    return Ok(Some(Item::Entry(entry)));
                 }
             }
         };

@@ -24,11 +24,15 @@ impl StreamFormat {
     /// Whether that may be so for the value in a payload of ringkv, which is never compressed. It is quicker than decoding.
     #[must_use]
     pub fn may_matter_for(payload: Payload<'_>) -> bool {
-        let has_header = |len: &usize| {
+        matches!(payload.value_type, STREAM_1 | STREAM_2) && Self::may_matter_in(payload.body)
+    }
+
+    /// Whether these bytes of a stream have what looks like the header of a string for which the formats differ.
+    pub(super) fn may_matter_in(bytes: &[u8]) -> bool {
+        Self::DIFFERING_LENGTHS.iter().any(|len| {
             let header = [&[LONG_STRING], &len.to_le_bytes()[..4]].concat();
-            memmem::find(payload.body, &header).is_some()
-        };
-        matches!(payload.value_type, STREAM_1 | STREAM_2) && Self::DIFFERING_LENGTHS.iter().any(has_header)
+            memmem::find(bytes, &header).is_some()
+        })
     }
 
     /// The format of a payload of a stream whose first entry has `text`, which has the first of the differing lengths.

@@ -4,12 +4,13 @@ use std::io::{self, Write};
 
 use super::format::{RdbVersion, opcode};
 use super::index::IndexDefinition;
-use super::{StreamFormat, crc64, encode, increment, output};
+use super::{StoredPayload, StreamFormat, ValueEncoder, crc64, encode, increment, output};
 use crate::time::UnixMs;
 use crate::value::ValueRef;
+use crate::value::pieces::PIECE_BYTES;
 
 /// The largest buffer that is kept from one key to the next.
-const KEPT_BYTES_MAX: usize = 64 << 10;
+const KEPT_BYTES_MAX: usize = 4 * PIECE_BYTES;
 
 /// The writer of a file that Redis and Valkey load. They refuse a file that has a key twice.
 pub struct Writer<W> {
@@ -129,23 +130,82 @@ impl<W: Write> Writer<W> {
         expires_at: Option<UnixMs>,
         value: ValueRef<'_>,
     ) -> io::Result<()> {
-        let mut record = std::mem::take(&mut self.record);
-        record.clear();
-        self.select(&mut record, database);
-        if let Some(UnixMs(time)) = expires_at {
+        let mut encoder = self.begin_entry(database, key, expires_at, value)?;
+        while !self.write_piece(&mut encoder, value)? {}
+        Ok(())
+    }
+
+    /// Writes a key without the elements of its value, which [`Self::write_piece`] has to add.
+    ///
+    /// # Errors
+    /// Those of the sink.
+    pub fn begin_entry(
+        &mut self,
+        database: u64,
+        key: &[u8],
+        expires_at: Option<UnixMs>,
+        value: ValueRef<'_>,
+    ) -> io::Result<ValueEncoder> {
+        self.write_record(|writer, record| {
+            writer.append_key(record, (database, key), expires_at, encode::record_type(value, writer.version));
+            ValueEncoder::begin(record, value, writer.version, writer.streams)
+        })
+    }
+
+    /// Writes the next piece of the value with which `encoder` was begun, and returns whether that was the last.
+    ///
+    /// # Errors
+    /// Those of the sink.
+    pub fn write_piece(&mut self, encoder: &mut ValueEncoder, value: ValueRef<'_>) -> io::Result<bool> {
+        self.write_record(|_, record| encoder.append(record, PIECE_BYTES, value))
+    }
+
+    /// Whether [`Self::copy_entry`] gives the file the same value as decoding the payload would.
+    pub fn can_copy(&self, payload: &StoredPayload<'_>) -> bool {
+        payload.is_read_by(self.version) && (self.streams == StreamFormat::Old || !payload.depends_on_stream_format())
+    }
+
+    /// Writes a key whose value is copied from a payload.
+    ///
+    /// # Errors
+    /// Those of the sink and of the payload's file.
+    pub fn copy_entry(
+        &mut self,
+        database: u64,
+        key: &[u8],
+        expires_at: Option<UnixMs>,
+        payload: &StoredPayload<'_>,
+    ) -> io::Result<()> {
+        self.write_record(|writer, record| writer.append_key(record, (database, key), expires_at, payload.value_type))?;
+        payload.for_each_piece(|piece| self.write(piece))
+    }
+
+    fn append_key(
+        &mut self,
+        record: &mut Vec<u8>,
+        (database, key): (u64, &[u8]),
+        expiry: Option<UnixMs>,
+        value_type: u8,
+    ) {
+        self.select(record, database);
+        if let Some(UnixMs(time)) = expiry {
             record.push(opcode::EXPIRY_MS);
             record.extend_from_slice(&time.to_le_bytes());
         }
-        // The key stands between the record type and the value. It is written first, behind room for the type.
-        let type_at = record.len();
-        record.push(0);
-        output::string(&mut record, key);
-        record[type_at] = encode::value(&mut record, value, self.version, self.streams);
-        let written = self.write(&record);
+        record.push(value_type);
+        output::string(record, key);
+    }
+
+    /// Writes what `fill` appends to an empty buffer.
+    fn write_record<T>(&mut self, fill: impl FnOnce(&mut Self, &mut Vec<u8>) -> T) -> io::Result<T> {
+        let mut record = std::mem::take(&mut self.record);
+        record.clear();
+        let result = fill(self, &mut record);
+        self.write(&record)?;
         if record.capacity() <= KEPT_BYTES_MAX {
             self.record = record;
         }
-        written
+        Ok(result)
     }
 
     /// Writes the end of the file, without which no reader accepts it, and returns the flushed sink.

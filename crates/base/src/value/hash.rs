@@ -170,6 +170,12 @@ impl<'a> Hash<'a> {
         members::range(&self.storage, 0..self.storage.len())
     }
 
+    /// The stored fields at `positions` in the order of [`Self::iter`], with their values.
+    #[must_use]
+    pub fn range(&self, positions: std::ops::Range<usize>) -> impl ExactSizeIterator<Item = Entry<'_>> + Clone {
+        members::range(&self.storage, positions)
+    }
+
     /// The next cursor, which is zero at the end, and about `count` stored fields from `cursor` on.
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl ExactSizeIterator<Item = Entry<'_>> + Clone) {

@@ -19,6 +19,8 @@ pub mod limits;
 mod list;
 mod members;
 mod packed;
+mod parts;
+pub mod pieces;
 mod rules;
 mod set;
 mod sorted_set;

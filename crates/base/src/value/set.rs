@@ -91,7 +91,13 @@ impl<'a> Set<'a> {
     /// All members.
     #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
-        members::range(self.storage(), 0..self.len()).map(|(member, _)| member)
+        self.range(0..self.len())
+    }
+
+    /// The members at `positions` in the order of [`Self::iter`].
+    #[must_use]
+    pub fn range(&self, positions: std::ops::Range<usize>) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
+        members::range(self.storage(), positions).map(|(member, _)| member)
     }
 
     /// The next cursor, which is zero at the end, and about `count` members from `cursor` on.

@@ -5,6 +5,7 @@
 mod refusal;
 mod resp;
 mod single_request;
+mod spool;
 
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -17,6 +18,7 @@ use ringkv_base::tls::Connector;
 pub(super) use refusal::Refusal;
 pub(super) use resp::{Reply, Request, malformed, read_line};
 pub(super) use single_request::send_request;
+pub(crate) use spool::Spool;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server may neither send nor take a byte.
@@ -103,14 +105,20 @@ impl Connection {
         let mut sink = BufWriter::with_capacity(BUFFER_BYTES, self.stream.get_mut());
         requests
             .into_iter()
-            .try_for_each(|request| sink.write_all(&request.bytes))
+            .try_for_each(|request| request.write_to(&mut sink))
             .and_then(|()| sink.flush())
             .map_err(name_timeout)
     }
 
     pub(super) fn receive(&mut self) -> io::Result<Reply> {
+        self.receive_for(&Request::default())
+    }
+
+    /// The next reply to `request`.
+    pub(super) fn receive_for(&mut self, request: &Request) -> io::Result<Reply> {
         let mut bounded = self.stream.by_ref().take(self.reply_bytes_max);
-        Reply::read(&mut bounded).map_err(|error| match bounded.limit() {
+        let reply = if request.spools { Reply::read_spooling(&mut bounded) } else { Reply::read(&mut bounded) };
+        reply.map_err(|error| match bounded.limit() {
             0 => io::Error::other(format!("the reply is longer than {} bytes", self.reply_bytes_max)),
             _ => name_timeout(error),
         })

@@ -1,8 +1,10 @@
 //! The client's side of RESP2. The decoders of `codec` are flat, but the replies of SCAN and EXEC nest.
 
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, BufRead, ErrorKind, Read, Write};
 
 use ringkv_base::codec::reply;
+
+use super::spool::{self, Spool};
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const DEPTH_MAX: usize = 8;
@@ -22,11 +24,38 @@ pub(super) struct TlsExpected;
 pub(crate) struct Request {
     pub(crate) bytes: Vec<u8>,
     pub(crate) commands: usize,
+    /// Whether long strings in the replies may be kept in files.
+    pub(crate) spools: bool,
+    /// A long argument that is sent from its file, and the place among the `bytes` where it belongs.
+    pub(crate) spooled: Option<(usize, Spool)>,
 }
 
 impl Request {
     pub(crate) fn new(words: &[&[u8]]) -> Self {
         Self::default().and(words)
+    }
+
+    /// One command that has the string in a file between some words.
+    pub(crate) fn with_spooled(before: &[&[u8]], spool: &Spool, after: &[&[u8]]) -> Self {
+        let mut bytes = Vec::new();
+        reply::array(&mut bytes, before.len() + 1 + after.len());
+        for word in before {
+            reply::bulk(&mut bytes, word);
+        }
+        reply::bulk_header(&mut bytes, spool.len());
+        let spooled = Some((bytes.len(), spool.clone()));
+        reply::line_end(&mut bytes);
+        for word in after {
+            reply::bulk(&mut bytes, word);
+        }
+        Self { bytes, commands: 1, spools: false, spooled }
+    }
+
+    pub(super) fn write_to(&self, sink: &mut impl Write) -> io::Result<()> {
+        let Some((at, spool)) = &self.spooled else { return sink.write_all(&self.bytes) };
+        sink.write_all(&self.bytes[..*at])?;
+        spool.write_to(sink)?;
+        sink.write_all(&self.bytes[*at..])
     }
 
     /// Appends a command.
@@ -46,6 +75,8 @@ pub(crate) enum Reply {
     Error(String),
     Integer(i64),
     Bulk(Vec<u8>),
+    /// A long bulk string, if the request has allowed this form.
+    Spooled(Spool),
     Null,
     Array(Vec<Self>),
 }
@@ -53,10 +84,15 @@ pub(crate) enum Reply {
 impl Reply {
     /// Reads a reply. Memory grows with the bytes that arrive, not with the lengths that they state.
     pub(crate) fn read(source: &mut impl BufRead) -> io::Result<Self> {
-        Self::read_nested(source, 0)
+        Self::read_nested(source, 0, u64::MAX)
     }
 
-    fn read_nested(source: &mut impl BufRead, depth: usize) -> io::Result<Self> {
+    /// As [`Self::read`], but long strings go to temporary files where that is possible.
+    pub(crate) fn read_spooling(source: &mut impl BufRead) -> io::Result<Self> {
+        Self::read_nested(source, 0, spool::BYTES_MIN)
+    }
+
+    fn read_nested(source: &mut impl BufRead, depth: usize, spooled_bytes_min: u64) -> io::Result<Self> {
         let line = read_line(source)?;
         Ok(match line.split_at_checked(1).ok_or_else(malformed)? {
             ("+", text) => Self::Simple(text.to_owned()),
@@ -64,14 +100,23 @@ impl Reply {
             (":", number) => Self::Integer(number.parse().map_err(|_| malformed())?),
             ("$" | "*", "-1") => Self::Null,
             ("$", len) => {
-                let (mut bytes, mut end) = (Vec::new(), [0; 2]);
-                source.take(len.parse().map_err(|_| malformed())?).read_to_end(&mut bytes)?;
+                let len: u64 = len.parse().map_err(|_| malformed())?;
+                let mut content = source.take(len);
+                let string = if len >= spooled_bytes_min {
+                    spool::read(&mut content)?
+                } else {
+                    let mut bytes = Vec::new();
+                    content.read_to_end(&mut bytes)?;
+                    Self::Bulk(bytes)
+                };
+                let mut end = [0; 2];
                 source.read_exact(&mut end)?;
-                (&end == b"\r\n").then_some(Self::Bulk(bytes)).ok_or_else(malformed)?
+                (&end == b"\r\n").then_some(string).ok_or_else(malformed)?
             }
             ("*", count) if depth < DEPTH_MAX => {
                 let count: u64 = count.parse().map_err(|_| malformed())?;
-                Self::Array((0..count).map(|_| Self::read_nested(source, depth + 1)).collect::<io::Result<_>>()?)
+                let elements = (0..count).map(|_| Self::read_nested(source, depth + 1, spooled_bytes_min));
+                Self::Array(elements.collect::<io::Result<_>>()?)
             }
             _ => return Err(malformed()),
         })

@@ -121,7 +121,7 @@ async fn info(address: &str, access: &Access, words: &[&[u8]], timeout: Duration
     match reply.map_err(|_| NoReport::Silent(format!("no answer within {} ms", timeout.as_millis())))? {
         Ok(Reply::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
         Ok(Reply::Error(text)) => Err(NoReport::Busy(sanitize(&text))),
-        Ok(Reply::Simple(_) | Reply::Integer(_) | Reply::Null | Reply::Array(_)) => {
+        Ok(Reply::Simple(_) | Reply::Integer(_) | Reply::Spooled(_) | Reply::Null | Reply::Array(_)) => {
             Err(NoReport::Silent("something else than INFO's text came back".to_owned()))
         }
         Err(error) if Refusal::is_cause_of(&error) => Err(NoReport::Refused(error.to_string())),

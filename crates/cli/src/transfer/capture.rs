@@ -1,13 +1,16 @@
 //! The client's side of CAPTURE: the keys of a cluster page by page, and those that change. Each request may be repeated at any node.
 
+use std::io::{self, Write};
+
 use ringkv_base::database::{Database, name_of};
+use ringkv_base::rdb::{Item, StoredPayload, Writer};
 use ringkv_base::time::UnixMs;
 
 use super::client::Client;
-use super::scan::Dumped;
+use super::scan::{Dumped, unreadable};
 use super::{failure, progress};
 use crate::Failure;
-use crate::connection::{Reply, Request};
+use crate::connection::{Reply, Request, Spool};
 
 /// A request names at most so many keys, and more than one only within so many bytes.
 const READ_KEYS: usize = 512;
@@ -46,16 +49,30 @@ pub(super) struct Captured {
     /// The key with its database, as the nodes name it.
     pub(super) key: Vec<u8>,
     expires_at: Option<UnixMs>,
-    payload: Vec<u8>,
+    payload: Payload,
     /// If not, the key may change without being reported again.
     pub(super) is_stable: bool,
 }
 
+/// The payload of DUMP for a key.
+enum Payload {
+    /// It is empty if the key does not exist.
+    InMemory(Vec<u8>),
+    Spooled(Spool),
+}
+
 impl Captured {
     fn parse(reply: Reply) -> Option<Self> {
-        let [Reply::Bulk(key), Reply::Integer(expiry), Reply::Bulk(payload), Reply::Integer(stable)] = fields(reply)?
-        else {
-            return None;
+        let [key, Reply::Integer(expiry), payload, Reply::Integer(stable)] = fields(reply)? else { return None };
+        let key = match key {
+            Reply::Bulk(key) => key,
+            Reply::Spooled(key) => key.load().ok()?,
+            _ => return None,
+        };
+        let payload = match payload {
+            Reply::Bulk(bytes) => Payload::InMemory(bytes),
+            Reply::Spooled(spool) => Payload::Spooled(spool),
+            _ => return None,
         };
         let expires_at = (expiry > 0).then_some(UnixMs(expiry.unsigned_abs()));
         Some(Self { key, expires_at, payload, is_stable: stable == 1 })
@@ -69,10 +86,78 @@ impl Captured {
         name_of(&self.key)
     }
 
-    /// `None` if the key does not exist.
-    pub(super) fn dumped(&self) -> Option<Dumped<'_>> {
-        let &Self { expires_at, ref payload, .. } = self;
-        (!payload.is_empty()).then(|| Dumped { database: self.database(), key: self.name(), expires_at, payload })
+    /// The length of its payload, which is 0 if the key does not exist.
+    pub(super) fn payload_len(&self) -> usize {
+        match &self.payload {
+            Payload::InMemory(bytes) => bytes.len(),
+            Payload::Spooled(spool) => spool.len(),
+        }
+    }
+
+    /// The key with its payload; `None` if it does not exist.
+    pub(super) fn content(&self) -> Result<Option<Content<'_>>, Failure> {
+        match &self.payload {
+            Payload::InMemory(payload) if payload.is_empty() => Ok(None),
+            Payload::InMemory(payload) => Ok(Some(Content::Small(self.with_payload(payload)))),
+            Payload::Spooled(spool) => {
+                let checked = StoredPayload::check(spool.file());
+                let payload = checked.map_err(|error| unreadable(self.database(), self.name(), error))?;
+                Ok(Some(Content::Large(LargeKey { key: self.with_payload(&[]), payload, spool })))
+            }
+        }
+    }
+
+    /// The key as a file gets it; `None` if it does not exist.
+    pub(super) fn exported(&self) -> Result<Option<Exported<'_>>, Failure> {
+        Ok(match self.content()? {
+            None => None,
+            Some(Content::Small(dumped)) => Some(Exported::Item(dumped.decode()?)),
+            Some(Content::Large(large)) => Some(Exported::Large(large)),
+        })
+    }
+
+    fn with_payload<'a>(&'a self, payload: &'a [u8]) -> Dumped<'a> {
+        Dumped { database: self.database(), key: self.name(), expires_at: self.expires_at, payload }
+    }
+}
+
+/// A key that exists, with its payload in memory or in a temporary file.
+pub(super) enum Content<'a> {
+    Small(Dumped<'a>),
+    Large(LargeKey<'a>),
+}
+
+/// Writes a key, a library or an index into a file.
+pub(super) type Export<'a> = &'a mut dyn FnMut(Exported<'_>) -> Result<(), Failure>;
+
+/// What is written into a file.
+pub(super) enum Exported<'a> {
+    Item(Item),
+    Large(LargeKey<'a>),
+}
+
+/// A key whose value is too large to be decoded without need.
+pub(super) struct LargeKey<'a> {
+    /// The key without its payload.
+    pub(super) key: Dumped<'a>,
+    pub(super) payload: StoredPayload<'a>,
+    pub(super) spool: &'a Spool,
+}
+
+impl LargeKey<'_> {
+    /// Copies the key into a file that [takes its payload as it is](Writer::can_copy).
+    pub(super) fn copy_to(&self, writer: &mut Writer<impl Write>) -> io::Result<()> {
+        writer.copy_entry(self.key.database, self.key.key, self.key.expires_at, &self.payload)
+    }
+
+    /// Reads its payload into memory.
+    pub(super) fn load(&self) -> Result<Vec<u8>, Failure> {
+        self.spool.load().map_err(|error| unreadable(self.key.database, self.key.key, error))
+    }
+
+    /// Reads all of the value into memory.
+    pub(super) fn decode(&self) -> Result<Item, Failure> {
+        Dumped { payload: &self.load()?, ..self.key }.decode()
     }
 }
 
@@ -147,10 +232,11 @@ impl Capture {
         chain: Option<&mut Self>,
     ) -> Result<Option<Vec<Captured>>, CaptureError> {
         let Some(position) = self.position else { return Ok(None) };
-        let (next, page) = call_for(chain, cluster, &[b"PAGE", &self.id, position.to_string().as_bytes()], |reply| {
-            let [Reply::Integer(next), page] = fields(reply)? else { return None };
-            Some((next, entries(page)?))
-        })?;
+        let (next, page) =
+            Self::call_for(chain, cluster, &[b"PAGE", &self.id, position.to_string().as_bytes()], |reply| {
+                let [Reply::Integer(next), page] = fields(reply)? else { return None };
+                Some((next, entries(page)?))
+            })?;
         self.position = (next != 0).then_some(next);
         Ok(Some(page))
     }
@@ -181,7 +267,29 @@ impl Capture {
         let count = fitting.count().max(1);
         let mut words: Vec<&[u8]> = vec![b"READ", &self.id];
         words.extend(keys.iter().take(count).map(Vec::as_slice));
-        call_for(chain, cluster, &words, |reply| entries(reply).filter(|entries| (1..=count).contains(&entries.len())))
+        Self::call_for(chain, cluster, &words, |reply| {
+            entries(reply).filter(|entries| (1..=count).contains(&entries.len()))
+        })
+    }
+
+    /// Asks for values, and passes the cursor of `chain` there and back.
+    fn call_for<T>(
+        chain: Option<&mut Self>,
+        cluster: &mut Client,
+        words: &[&[u8]],
+        parse: impl FnOnce(Reply) -> Option<T>,
+    ) -> Result<T, CaptureError> {
+        let mut all: Vec<&[u8]> = vec![b"CAPTURE"];
+        all.extend(chain.iter().flat_map(|chain| [b"WITH", &chain.cursor[..]]));
+        all.extend(words);
+        let reply = cluster.call_with(0, Request { spools: true, ..Request::new(&all) })?;
+        let Some(chain) = chain else { return interpret(cluster, reply, parse) };
+        let (cursor, parsed) = interpret(cluster, reply, |reply| {
+            let [Reply::Bulk(cursor), inner] = fields(reply)? else { return None };
+            Some((cursor, parse(inner)?))
+        })?;
+        chain.cursor = cursor;
+        Ok(parsed)
     }
 
     pub(super) fn close(&self, cluster: &mut Client) {
@@ -195,22 +303,6 @@ impl Capture {
 fn call<T>(cluster: &mut Client, words: &[&[u8]], parse: impl FnOnce(Reply) -> Option<T>) -> Result<T, CaptureError> {
     let reply = cluster.call(0, &[&[&b"CAPTURE"[..]], words].concat())?;
     interpret(cluster, reply, parse)
-}
-
-/// As [`call`], and passes the cursor of `chain` there and back.
-fn call_for<T>(
-    chain: Option<&mut Capture>,
-    cluster: &mut Client,
-    words: &[&[u8]],
-    parse: impl FnOnce(Reply) -> Option<T>,
-) -> Result<T, CaptureError> {
-    let Some(chain) = chain else { return call(cluster, words, parse) };
-    let (cursor, parsed) = call(cluster, &[&[&b"WITH"[..], &chain.cursor], words].concat(), |reply| {
-        let [Reply::Bulk(cursor), inner] = fields(reply)? else { return None };
-        Some((cursor, parse(inner)?))
-    })?;
-    chain.cursor = cursor;
-    Ok(parsed)
 }
 
 fn interpret<T>(cluster: &Client, reply: Reply, parse: impl FnOnce(Reply) -> Option<T>) -> Result<T, CaptureError> {

@@ -198,12 +198,32 @@ impl Client {
 
     /// The reply to a command that may be repeated.
     pub(super) fn call(&mut self, database: u64, words: &[&[u8]]) -> Result<Reply, Failure> {
+        self.call_with(database, Request::new(words))
+    }
+
+    /// The last reply to a request that may be repeated.
+    pub(super) fn call_with(&mut self, database: u64, request: Request) -> Result<Reply, Failure> {
         let mut reply = Reply::Null;
-        self.run(database, &[Request::new(words)], |_, mut replies| {
-            reply = replies.remove(0);
+        self.run(database, &[request], |_, mut replies| {
+            reply = replies.swap_remove(replies.len() - 1);
             Ok(())
         })?;
         Ok(reply)
+    }
+
+    /// For each request, whether all its commands are denied. A locked cluster answers `LOADING` to the others, so no error is repeated.
+    pub(super) fn are_denied(&mut self, requests: &[Request]) -> Result<Vec<bool>, Failure> {
+        let is_denied = |replies: Vec<Reply>| replies.iter().all(|reply| reply.error_code() == Some("NOPERM"));
+        let mut backoff = Backoff::new(self.retry_period);
+        loop {
+            if let Some(denied) = self.run_once(0, requests).into_iter().map(|replies| replies.map(is_denied)).collect()
+            {
+                return Ok(denied);
+            }
+            backoff.pause("the cluster has not said what the user may do")?;
+            // This fails at once if another restore has taken the lock.
+            self.call(0, &[b"PING"])?;
+        }
     }
 
     /// Sends requests that may be repeated in any order, until each has replies without a transient error. These are
@@ -315,6 +335,6 @@ impl Client {
 /// The replies to a request. If the connection fails, the error takes its place.
 fn receive(connection: &mut io::Result<Connection>, request: &Request) -> Option<Vec<Reply>> {
     let open = connection.as_mut().ok()?;
-    let replies: io::Result<_> = (0..request.commands).map(|_| open.receive()).collect();
+    let replies: io::Result<_> = (0..request.commands).map(|_| open.receive_for(request)).collect();
     replies.map_err(|error| *connection = Err(error)).ok()
 }

@@ -10,6 +10,7 @@ use super::loader::Limits;
 use super::progress::{Progress, Warnings};
 use super::source::Sources;
 use super::summary::{Omissions, Summary, keys, unsupported_parts};
+use super::upload::Joined;
 use super::{ImportArguments, describe_key};
 use crate::{Failure, print};
 
@@ -17,10 +18,17 @@ use crate::{Failure, print};
 pub(super) fn run(arguments: &ImportArguments, target: &Target, warnings: &Warnings) -> Result<(), Failure> {
     let limits = if target.is_named { Limits::of(&mut target.connect()?)? } else { Limits::default() };
     let (mut findings, mut progress, mut count) = (Findings { limits, ..Findings::default() }, Progress::new(), 0);
+    let mut joined = Joined::default();
     let mut visit = |item: Item| {
         count += u64::from(matches!(item, Item::Entry(_)));
         progress.show(|| format!("Checking: {}", keys(count)));
-        findings.add(&item)
+        match item {
+            // Only a limit that is lower than the default has to see the whole value.
+            Item::Part(entry) | Item::Entry(entry) if !entry.is_whole() && limits.keeps_large_values_out() => {
+                joined.add(entry)?.map_or(Ok(()), |whole| findings.add(&whole.into()))
+            }
+            item => findings.add(&item),
+        }
     };
     match &arguments.path {
         Some(path) => Files::find(path, warnings)?.for_each_item(&mut visit)?,

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
 
-use ringkv_base::rdb::{Decoded, Entry, Item, RdbVersion, StreamFormat, Writer};
+use ringkv_base::rdb::{Decoded, Entry, IndexDefinition, Item, RdbVersion, StreamFormat, Writer};
 use ringkv_base::time::WallClock;
-use ringkv_base::value::Kind;
+use ringkv_base::value::{Kind, ValueRef};
 use ringkv_lua::Library;
 
 use super::arguments::ClusterArguments;
-use super::capture::CaptureError;
+use super::capture::{CaptureError, Export, Exported};
 use super::client::Client;
 use super::follow::follow;
 use super::libraries::check_for_redis;
@@ -57,9 +57,6 @@ pub(super) enum Moment {
     Forbidden,
     Missed,
 }
-
-/// Is called with each key and library.
-pub(super) type Visit<'a> = &'a mut dyn FnMut(Item) -> Result<(), Failure>;
 
 impl Written {
     /// A scheduler sees only the exit code, so such a file must not pass for a good one.
@@ -133,12 +130,12 @@ fn read(
     mut scan: Scan<'_>,
     Attempt { pause_ms_max, is_last }: Attempt,
     warnings: &Warnings,
-    visit: Visit<'_>,
+    export: Export<'_>,
 ) -> Result<Moment, CaptureError> {
     let mut moment = Moment::AsAsked;
     if pause_ms_max > 0 {
         let reason;
-        (reason, moment) = match scan.read_moment(pause_ms_max, visit) {
+        (reason, moment) = match scan.read_moment(pause_ms_max, export) {
             Err(CaptureError::Forbidden(reason)) => (reason, Moment::Forbidden),
             Err(CaptureError::Refused(reason)) => (reason, Moment::Missed),
             Err(CaptureError::Lost(reason)) if is_last => (reason, Moment::Missed),
@@ -146,7 +143,7 @@ fn read(
         };
         warnings.add(format!("the file is not of one moment, so it may have parts of transactions ({reason})"));
     }
-    scan.read_cluster(visit)?;
+    scan.read_cluster(&mut |item| export(Exported::Item(item)))?;
     Ok(moment)
 }
 
@@ -159,7 +156,7 @@ pub(super) fn write_file(
 ) -> Result<Written, CaptureError> {
     let warnings = Warnings::default();
     let scan = Scan::new(cluster, &warnings)?;
-    write_items(target, stream_format, scan.total(), &warnings, sink, |visit| read(scan, attempt, &warnings, visit))
+    write_items(target, stream_format, scan.total(), &warnings, sink, |export| read(scan, attempt, &warnings, export))
 }
 
 /// Writes a file of what `read` visits, which is about `total` keys.
@@ -169,7 +166,7 @@ pub(super) fn write_items(
     total: u64,
     warnings: &Warnings,
     sink: &mut dyn Write,
-    read: impl FnOnce(Visit<'_>) -> Result<Moment, CaptureError>,
+    read: impl FnOnce(Export<'_>) -> Result<Moment, CaptureError>,
 ) -> Result<Written, CaptureError> {
     let sink = BufWriter::with_capacity(BUFFER_BYTES, sink);
     let now = WallClock::System.now();
@@ -178,72 +175,134 @@ pub(super) fn write_items(
         Target::AnyServer => Writer::with_version(sink, RdbVersion::Redis7, now),
         Target::Version(version) => Writer::with_version(sink, version, now),
     };
-    let mut writer = writer.map_err(unwritable)?.with_streams(stream_format.unwrap_or_default());
-    let version = writer.version();
-    let (mut summary, mut progress, mut done, mut lost_libraries) = (Summary::default(), Progress::new(), 0, 0);
-    let (mut hashes, mut streams) = (Losses::default(), Losses::default());
-    let mut keys_by_database = BTreeMap::new();
-    let moment = read(&mut |item| {
-        let (database, key, expires_at, value) = match item {
-            Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
-                if unsupported.is_empty() =>
-            {
-                (database, key, expires_at, value)
+    let mut file = FileWriter {
+        writer: writer.map_err(unwritable)?.with_streams(stream_format.unwrap_or_default()),
+        target,
+        stream_format,
+        warnings,
+        summary: Summary::default(),
+        keys_by_database: BTreeMap::new(),
+        progress: Progress::new(),
+        total,
+        lost_libraries: 0,
+        hashes: Losses::default(),
+        streams: Losses::default(),
+    };
+    let moment = read(&mut |exported| file.write(exported))?;
+    Ok(file.finish(moment)?)
+}
+
+/// Writes a file, and counts what it gets and what it has no place for.
+struct FileWriter<'a, W> {
+    writer: Writer<W>,
+    target: Target,
+    /// The format that the user has asked for.
+    stream_format: Option<StreamFormat>,
+    warnings: &'a Warnings,
+    summary: Summary,
+    keys_by_database: BTreeMap<u64, u64>,
+    progress: Progress,
+    total: u64,
+    lost_libraries: usize,
+    hashes: Losses,
+    streams: Losses,
+}
+
+impl<W: Write> FileWriter<'_, W> {
+    fn write(&mut self, exported: Exported<'_>) -> Result<(), Failure> {
+        match exported {
+            Exported::Large(large) if self.writer.can_copy(&large.payload) => {
+                self.count_key(large.key.database, large.payload.kind(), || large.payload.depends_on_stream_format());
+                large.copy_to(&mut self.writer).map_err(unwritable)
             }
-            Item::Library(_) if version == RdbVersion::Redis5 => {
-                lost_libraries += 1;
-                return Ok(());
+            Exported::Large(large) => self.write(Exported::Item(large.decode()?)),
+            Exported::Item(Item::Library(source)) => self.write_library(&source),
+            Exported::Item(Item::Index(index)) => self.write_index(index),
+            Exported::Item(item) => {
+                let (entry, value) = whole_key(&item)?;
+                self.write_key(entry, value)
             }
-            Item::Library(source) => {
-                let name = Library::name_in(&source).map_err(failure)?;
-                if !matches!(target, Target::Backup | Target::Version(RdbVersion::Valkey9)) {
-                    check_for_redis(&source, warnings)?;
-                }
-                summary.libraries.insert(name);
-                return writer.library(&source).map_err(unwritable);
-            }
-            Item::Index(index) => {
-                if target != Target::Backup {
-                    warnings.add("only ringkv reads the search indexes in the file; for Redis, create them again, or use --follow");
-                }
-                writer.index(&index).map_err(unwritable)?;
-                summary.indexes.insert(index.name.clone(), index);
-                return Ok(());
-            }
-            _ => return Err(failure("the cluster holds data that this release cannot write; use that of its nodes")),
-        };
-        let value = value.as_ref();
-        if stream_format.is_none() && StreamFormat::matters_for(value) {
-            warnings.add(
+        }
+    }
+
+    fn write_library(&mut self, source: &[u8]) -> Result<(), Failure> {
+        if self.writer.version() == RdbVersion::Redis5 {
+            self.lost_libraries += 1;
+            return Ok(());
+        }
+        let name = Library::name_in(source).map_err(failure)?;
+        if !matches!(self.target, Target::Backup | Target::Version(RdbVersion::Valkey9)) {
+            check_for_redis(source, self.warnings)?;
+        }
+        self.summary.libraries.insert(name);
+        self.writer.library(source).map_err(unwritable)
+    }
+
+    fn write_index(&mut self, index: IndexDefinition) -> Result<(), Failure> {
+        if self.target != Target::Backup {
+            self.warnings
+                .add("only ringkv reads the search indexes in the file; for Redis, create them again, or use --follow");
+        }
+        self.writer.index(&index).map_err(unwritable)?;
+        self.summary.indexes.insert(index.name.clone(), index);
+        Ok(())
+    }
+
+    fn write_key(&mut self, entry: &Entry, value: ValueRef<'_>) -> Result<(), Failure> {
+        let Entry { database, ref key, expires_at, .. } = *entry;
+        match value.kind() {
+            _ if self.writer.version().holds(value) => {}
+            Kind::Hash if self.target == Target::AnyServer => return Err(needs_version(database, key)),
+            Kind::Hash => self.hashes.add(database, key),
+            Kind::Stream => self.streams.add(database, key),
+            Kind::String | Kind::List | Kind::Set | Kind::SortedSet | Kind::Json => {}
+        }
+        self.count_key(database, value.kind(), || StreamFormat::matters_for(value));
+        self.writer.entry(database, key, expires_at, value).map_err(unwritable)
+    }
+
+    /// Counts a key, and warns if some servers cannot read it.
+    fn count_key(&mut self, database: u64, kind: Kind, depends_on_stream_format: impl FnOnce() -> bool) {
+        if self.stream_format.is_none() && depends_on_stream_format() {
+            self.warnings.add(
                 "ringkv and earlier servers read this file, but it has a stream at which Redis 8.8, Valkey 9.1 and later \
                  would abort; for these, use `ringkv export --stream-format new`",
             );
         }
-        match value.kind() {
-            _ if version.holds(value) => {}
-            Kind::Hash if target == Target::AnyServer => return Err(needs_version(database, &key)),
-            Kind::Hash => hashes.add(database, &key),
-            Kind::Stream => streams.add(database, &key),
-            Kind::String | Kind::List | Kind::Set | Kind::SortedSet | Kind::Json => {}
+        if kind == Kind::Json && self.target != Target::Backup {
+            self.warnings
+                .add("the file has JSON documents, so Redis and Valkey read it only with their module for JSON");
         }
-        if value.kind() == Kind::Json && target != Target::Backup {
-            warnings.add("the file has JSON documents, so Redis and Valkey read it only with their module for JSON");
-        }
-        summary.add(value.kind());
-        *keys_by_database.entry(database).or_default() += 1;
-        done += 1;
-        progress.show(|| format!("Copying {} {}", bar(done, total), keys(done)));
-        writer.entry(database, &key, expires_at, value).map_err(unwritable)
-    })?;
-    writer.finish().map_err(unwritable)?;
-    warnings.repeat();
-    if lost_libraries > 0 {
-        let lost = libraries(lost_libraries);
-        Warnings::last(format!("version {} has no place for functions, so the file lacks {lost}", version as u16));
+        self.summary.add(kind);
+        *self.keys_by_database.entry(database).or_default() += 1;
+        let Self { progress, summary, total, .. } = self;
+        progress.show(|| format!("Copying {} {}", bar(summary.keys(), *total), keys(summary.keys())));
     }
-    hashes.warn(version, "the expiries of hash fields");
-    streams.warn(version, "the counters of streams");
-    Ok(Written { summary, keys_by_database, moment })
+
+    fn finish(self, moment: Moment) -> Result<Written, Failure> {
+        let version = self.writer.version();
+        self.writer.finish().map_err(unwritable)?;
+        self.warnings.repeat();
+        if self.lost_libraries > 0 {
+            let lost = libraries(self.lost_libraries);
+            Warnings::last(format!("version {} has no place for functions, so the file lacks {lost}", version as u16));
+        }
+        self.hashes.warn(version, "the expiries of hash fields");
+        self.streams.warn(version, "the counters of streams");
+        Ok(Written { summary: self.summary, keys_by_database: self.keys_by_database, moment })
+    }
+}
+
+/// The key of an item that a node has sent, and its value. Fails unless this release can keep all of it.
+pub(super) fn whole_key(item: &Item) -> Result<(&Entry, ValueRef<'_>), Failure> {
+    match item {
+        Item::Entry(entry @ Entry { content: Decoded { value: Some(value), unsupported }, .. })
+            if unsupported.is_empty() && entry.is_whole() =>
+        {
+            Ok((entry, value.as_ref()))
+        }
+        _ => Err(failure("the cluster holds data that this release cannot write; use that of its nodes")),
+    }
 }
 
 fn needs_version(database: u64, key: &[u8]) -> Failure {

@@ -62,14 +62,14 @@ impl<'a> Files<'a> {
         Ok(Self { paths, warnings })
     }
 
-    /// Visits all items. A file is known to be sound only after its last one.
+    /// Visits all items, a large value in parts. A file is known to be sound only after its last one.
     pub(super) fn for_each_item(&self, visit: &mut dyn FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
         let mut sample = KeySample::default();
         for (index, path) in self.paths.iter().enumerate() {
             let mut file = BufReader::new(File::open(path).map_err(|error| unusable(path, error))?);
             let mut reader = Reader::new(&mut file).map_err(|error| unusable(path, error))?;
             while let Some(item) = reader
-                .next_item()
+                .next_item_in_parts(&mut *visit)?
                 .map_err(|error| unusable(path, format!("{error} (at byte {})", reader.position())))?
             {
                 if let Item::Entry(entry) = &item

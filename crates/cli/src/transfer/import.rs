@@ -86,8 +86,8 @@ fn load(files: &Files<'_>, loader: &mut Loader, skipped: u64, total: u64) -> Res
     files.for_each_item(&mut |item| {
         let done = skipped + loader.done();
         progress.show(|| format!("Importing {} {} done", bar(done, total), keys(done)));
-        if to_skip > 0 && matches!(item, Item::Entry(_)) {
-            to_skip -= 1;
+        if to_skip > 0 && matches!(item, Item::Entry(_) | Item::Part(_)) {
+            to_skip -= u64::from(matches!(item, Item::Entry(_)));
             return Ok(());
         }
         loader.add(item)

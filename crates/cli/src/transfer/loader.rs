@@ -1,20 +1,22 @@
 //! Writes keys to the cluster in batches.
 //!
 //! Each key is one command that states its whole value and an absolute expiry. So it may be repeated whatever became
-//! of the first attempt, and an interrupted import leaves no partial value.
+//! of the first attempt, and an interrupted import leaves no partial value. A large value goes through `upload.rs`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use ringkv_base::codec::DecodeLimits;
-use ringkv_base::rdb::{self, Entry, IndexDefinition, Item};
+use ringkv_base::rdb::{self, Entry, IndexDefinition, Item, Payload};
 use ringkv_base::time::WallClock;
-use ringkv_base::value::{Kind, StringRef, ValueRef};
+use ringkv_base::value::{Kind, StringRef, Value, ValueRef};
 
 use super::client::Client;
 use super::progress::Warnings;
+use super::scan::unreadable;
 use super::summary::{Omissions, Summary};
+use super::upload::{self, Joined, Outcome, Upload};
 use super::{describe_key, failure, indexes, libraries};
 use crate::Failure;
 use crate::connection::{Reply, Request};
@@ -56,6 +58,11 @@ impl Limits {
         })
     }
 
+    /// Whether the operator has lowered the limit for values. Parts must not get around that.
+    pub(super) fn keeps_large_values_out(self) -> bool {
+        self.value_bytes_max < Self::default().value_bytes_max
+    }
+
     /// The argument that carries `value`: a string itself, or a payload for RESTORE. The error describes one that is too
     /// long, at which a node would close the connection.
     pub(super) fn encode<'a>(self, key: &[u8], value: ValueRef<'a>) -> Result<Cow<'a, [u8]>, String> {
@@ -75,6 +82,17 @@ struct Batch {
     keys: Vec<(Vec<u8>, Option<Kind>)>,
 }
 
+/// What becomes of the parts of a large value.
+enum Destination {
+    Cluster(Upload),
+    /// The cluster has to get the value whole.
+    Memory(Joined),
+    /// The cluster keeps the value that it has.
+    Existing,
+    /// The key has expired or cannot be kept, so only its last part is looked at.
+    Nowhere,
+}
+
 pub(super) struct Loader {
     pub(super) cluster: Client,
     pub(super) summary: Summary,
@@ -88,6 +106,8 @@ pub(super) struct Loader {
     /// By database, since the keys of a backup change between the databases all the time.
     batches: BTreeMap<u64, Batch>,
     batched_bytes: usize,
+    /// Set between the first and the last part of a large value.
+    large: Option<Destination>,
     added: u64,
     done: u64,
 }
@@ -104,6 +124,7 @@ impl Loader {
             skips_unsupported,
             batches: BTreeMap::new(),
             batched_bytes: 0,
+            large: None,
             added: 0,
             done: 0,
         })
@@ -127,11 +148,101 @@ impl Loader {
         match item {
             Item::Library(source) => return self.add_library(&source),
             Item::Index(index) => return self.add_index(index),
-            Item::Entry(_) | Item::Unsupported(_) => {}
+            Item::Entry(_) | Item::Part(_) | Item::Unsupported(_) => {}
         }
         self.omissions.inspect(&item, self.limits.databases);
         self.omissions.check(self.skips_unsupported)?;
-        let Item::Entry(entry) = item else { return Ok(()) };
+        let (Item::Entry(entry) | Item::Part(entry)) = item else { return Ok(()) };
+        let is_large = |value: &Value| value.as_ref().byte_len() > 2 * rdb::FIRST_PART_BYTES;
+        let added = match &entry.content.value {
+            _ if !entry.is_whole() => self.add_part(entry),
+            Some(value) if is_large(value) && value.as_ref().kind() != Kind::Json => self.divide(&entry, value),
+            _ => self.add_whole(entry),
+        };
+        if added.is_err()
+            && let Some(Destination::Cluster(upload)) = self.large.take()
+        {
+            upload.abandon(&mut self.cluster);
+        }
+        added
+    }
+
+    /// Adds a large value that a server has sent whole, in parts.
+    fn divide(&mut self, entry: &Entry, value: &Value) -> Result<(), Failure> {
+        let payload = rdb::dump(value.as_ref());
+        let unreadable = |error| unreadable(entry.database, &entry.key, error);
+        let add = |part, earlier| self.add_part(entry.with_part(part, earlier));
+        let (content, earlier) =
+            Payload::parse(&payload).map_err(unreadable)?.decode_in_parts(add)?.map_err(unreadable)?;
+        let last = Entry { earlier, ..Entry::new(entry.database, entry.key.clone(), entry.expires_at, content) };
+        if last.is_whole() { self.add_whole(last) } else { self.add_part(last) }
+    }
+
+    /// Adds one part of a large value.
+    fn add_part(&mut self, mut entry: Entry) -> Result<(), Failure> {
+        if entry.earlier.count == 0 {
+            self.large = Some(self.destination_for(&entry)?);
+        }
+        match &mut self.large {
+            None => return Err(upload::unwritten(&entry, "its first part is missing")),
+            Some(Destination::Cluster(upload)) => upload.append(&mut self.cluster, &entry)?,
+            Some(Destination::Memory(parts)) => {
+                let Some(whole) = parts.add(entry)? else { return Ok(()) };
+                self.large = None;
+                return self.add_whole(whole);
+            }
+            Some(Destination::Existing | Destination::Nowhere) => {}
+        }
+        if entry.has_more {
+            return Ok(());
+        }
+        let retries = self.cluster.retries;
+        let outcome = match &self.large {
+            Some(Destination::Cluster(upload)) => upload.finish(&mut self.cluster, &entry, self.mode != Mode::Keep)?,
+            Some(Destination::Existing) => Outcome::Existing,
+            _ => Outcome::Expired,
+        };
+        self.large = None;
+        if self.mode == Mode::Mirror && self.cluster.retries > retries {
+            self.in_doubt.entry(entry.database).or_default().insert(entry.key.clone());
+        }
+        match (outcome, entry.content.value.take()) {
+            (Outcome::Written, Some(value)) => self.summary.add(value.as_ref().kind()),
+            (Outcome::Existing, _) => self.summary.existing += 1,
+            _ => {
+                self.summary.expired += u64::from(entry.database < self.limits.databases);
+                return self.add_whole(entry);
+            }
+        }
+        self.added += 1;
+        self.flush()
+    }
+
+    /// Decides where the parts of a large value go, and prepares the cluster for them.
+    fn destination_for(&mut self, first: &Entry) -> Result<Destination, Failure> {
+        self.flush()?;
+        let has_expired = first.expires_at.is_some_and(|time| time <= WallClock::System.now());
+        if has_expired || first.database >= self.limits.databases {
+            return Ok(Destination::Nowhere);
+        }
+        if !upload::is_possible(&mut self.cluster, self.limits, &first.key)? {
+            return Ok(Destination::Memory(Joined::default()));
+        }
+        if self.mode == Mode::Keep && upload::exists(&mut self.cluster, first)? {
+            return Ok(Destination::Existing);
+        }
+        // No client sees a locked cluster, which may have no room for the old value beside the new one.
+        if self.mode != Mode::Keep
+            && self.cluster.has_restore_token()
+            && let Some(problem) = self.cluster.call(first.database, &[b"DEL", &first.key])?.error()
+        {
+            return Err(upload::unwritten(first, problem));
+        }
+        Ok(Destination::Cluster(Upload::new(first)))
+    }
+
+    /// Adds a key to the batches.
+    fn add_whole(&mut self, entry: Entry) -> Result<(), Failure> {
         if self.added - self.done >= BATCH_KEYS_MAX || self.batched_bytes >= BATCH_BYTES_MAX {
             self.flush()?;
         }

@@ -29,6 +29,7 @@ mod signals;
 mod snapshot;
 mod source;
 mod summary;
+mod upload;
 
 use super::Failure;
 use super::output::failure;
@@ -39,6 +40,7 @@ pub(super) use backup::{backup, restore};
 pub use backup::{chain, command_to_restore_rules};
 pub(super) use export::export;
 pub(super) use import::import;
+pub(super) use progress::note;
 
 /// How much of a key is shown in a message.
 const SHOWN_KEY_BYTES_MAX: usize = 100;

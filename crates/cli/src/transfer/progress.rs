@@ -13,7 +13,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 const BAR_WIDTH: u64 = 25;
 
 /// Writes a line that stays.
-pub(super) fn note(text: impl Display) {
+pub(crate) fn note(text: impl Display) {
     let clear = if io::stderr().is_terminal() { CLEAR_LINE } else { "" };
     let _ = writeln!(io::stderr(), "{clear}{text}");
 }

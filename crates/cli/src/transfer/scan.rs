@@ -4,7 +4,7 @@ use ringkv_base::rdb::{Entry, Item, Payload};
 use ringkv_base::time::{UnixMs, WallClock};
 use ringkv_base::value::Kind;
 
-use super::capture::{Capture, CaptureError, Captured};
+use super::capture::{Capture, CaptureError, Export, Exported};
 use super::client::Client;
 use super::loader::DATABASES;
 use super::progress::{self, Progress, Warnings};
@@ -33,7 +33,7 @@ impl Dumped<'_> {
     pub(super) fn decode(&self) -> Result<Item, Failure> {
         let content = Payload::parse(self.payload).and_then(Payload::decode);
         let content = content.map_err(|error| unreadable(self.database, self.key, error))?;
-        Ok(Item::Entry(Entry { database: self.database, key: self.key.to_vec(), expires_at: self.expires_at, content }))
+        Ok(Item::Entry(Entry::new(self.database, self.key.to_vec(), self.expires_at, content)))
     }
 }
 
@@ -123,11 +123,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Visits the keys that a ringkv cluster had at one moment. If that fails, [`Self::read_cluster`] can visit the rest.
-    pub(super) fn read_moment(
-        &mut self,
-        pause_ms_max: u32,
-        visit: &mut dyn FnMut(Item) -> Result<(), Failure>,
-    ) -> Result<(), CaptureError> {
+    pub(super) fn read_moment(&mut self, pause_ms_max: u32, export: Export<'_>) -> Result<(), CaptureError> {
         const ADVICE: &str = "if the nodes are slow or far apart, raise --max-pause";
         let (mut capture, libraries) = match Capture::snapshot(self.server, pause_ms_max) {
             Err(CaptureError::Failed(_)) if let Some(obstacle) = &self.server.obstacle => {
@@ -138,15 +134,17 @@ impl<'a> Scan<'a> {
         let read = || {
             for source in libraries {
                 if self.seen.is_new_library(&source) {
-                    visit(Item::Library(source))?;
+                    export(Exported::Item(Item::Library(source)))?;
                 }
             }
             let indexes = indexes::of_cluster(self.server)?.into_iter().map(Item::Index);
-            indexes.filter(|index| self.seen.is_new_item(index)).try_for_each(&mut *visit)?;
+            indexes.filter(|index| self.seen.is_new_item(index)).map(Exported::Item).try_for_each(&mut *export)?;
             while let Some(page) = capture.next_page(self.server, None)? {
-                for dumped in page.iter().filter_map(Captured::dumped) {
-                    if self.seen.is_new(dumped.database, dumped.key) {
-                        visit(dumped.decode()?)?;
+                for entry in &page {
+                    if let Some(exported) = entry.exported()?
+                        && self.seen.is_new(entry.database(), entry.name())
+                    {
+                        export(exported)?;
                     }
                 }
             }

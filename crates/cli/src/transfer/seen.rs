@@ -20,6 +20,7 @@ impl Seen {
             Item::Library(source) => self.is_new_library(source),
             Item::Index(index) => self.indexes.insert(index.name.clone()),
             Item::Entry(entry) => self.is_new(entry.database, &entry.key),
+            Item::Part(entry) => !self.has(entry.database, &entry.key),
             Item::Unsupported(_) => true,
         }
     }

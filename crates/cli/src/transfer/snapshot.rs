@@ -9,6 +9,9 @@ use super::failure;
 use crate::Failure;
 use crate::connection::{Connection, Request, read_line};
 
+/// Is called with each key and library.
+pub(super) type Visit<'a> = &'a mut dyn FnMut(Item) -> Result<(), Failure>;
+
 /// Why a snapshot was not read to its end.
 pub(super) enum SnapshotError {
     /// The server or the connection has failed. What was read until then is sound.
@@ -65,14 +68,23 @@ impl Snapshot {
         }
     }
 
-    /// Visits its items. Returns the connection, and the database that is selected in the replication stream after it.
-    pub(super) fn read(
-        mut self,
-        visit: &mut dyn FnMut(Item) -> Result<(), Failure>,
-    ) -> Result<(Connection, u64), SnapshotError> {
+    /// Visits its items with whole values. After an interruption, the other keys can thus be read in another way.
+    pub(super) fn read(self, visit: Visit<'_>) -> Result<(Connection, u64), SnapshotError> {
+        self.read_items(visit, false)
+    }
+
+    /// Visits its items, a large value in parts. Returns the connection, and the database that is selected in the replication
+    /// stream after it.
+    pub(super) fn read_in_parts(self, visit: Visit<'_>) -> Result<(Connection, u64), SnapshotError> {
+        self.read_items(visit, true)
+    }
+
+    fn read_items(mut self, visit: Visit<'_>, in_parts: bool) -> Result<(Connection, u64), SnapshotError> {
         let input = self.connection.input();
         let mut reader = Reader::new(&mut *input)?;
-        while let Some(item) = reader.next_item()? {
+        loop {
+            let next = if in_parts { reader.next_item_in_parts(&mut *visit) } else { Ok(reader.next_item()) };
+            let Some(item) = next.map_err(SnapshotError::Failed)?? else { break };
             visit(item).map_err(SnapshotError::Failed)?;
         }
         let database = reader.replication_database();

@@ -161,7 +161,8 @@ impl Omissions {
 /// What a cluster with so many databases cannot keep of `item`, as far as that needs the user's consent.
 pub(super) fn unsupported_parts(item: &Item, databases: u64) -> Vec<String> {
     match item {
-        Item::Unsupported(Unsupported::ModuleData(_)) => Vec::new(),
+        // The last part stands for its key.
+        Item::Part(_) | Item::Unsupported(Unsupported::ModuleData(_)) => Vec::new(),
         Item::Unsupported(what) => vec![what.to_string()],
         Item::Library(source) => super::libraries::check(source).err().into_iter().collect(),
         Item::Index(index) => super::indexes::check(index).err().into_iter().collect(),

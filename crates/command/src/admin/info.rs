@@ -35,6 +35,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::phases::Phase;
 use ringkv_base::version::Hlc;
+use ringkv_peer::Release;
 use ringkv_peer::{Health, LinkState, LinkStatus, SlowCause};
 use ringkv_store::{ExpiryStats, StoreCounts};
 
@@ -184,6 +185,8 @@ impl<'a> Report<'a> {
         let uptime_seconds = self.now.0.saturating_sub(server.started_at.0) / 1000;
         self.field("redis_version", REDIS_VERSION);
         self.field("ringkv_version", env!("CARGO_PKG_VERSION"));
+        let release = if server.replica.all_have(Release::CURRENT) { Release::CURRENT } else { Release::PREVIOUS };
+        self.field("ringkv_cluster_release", release.name());
         self.field("redis_mode", redis_mode(self.server));
         self.field("os", process::operating_system());
         self.field("arch_bits", usize::BITS);

@@ -9,30 +9,45 @@ use std::collections::BTreeMap;
 
 use bytes::BufMut;
 
-use super::format::RdbVersion;
-use super::format::value_type::{STREAM_1, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
+use super::format::value_type::{STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 use super::input::Input;
-use super::{Decoded, RdbError, StreamFormat, Unsupported, output, skip};
+use super::parts::Parts;
+use super::{Decoded, RdbError, Unsupported, output, skip};
 use crate::time::UnixMs;
 use crate::value::Stream;
 use crate::value::stream::{ConsumerTimes, Group, Metadata, Pending, Progress, StreamId};
+
+pub(super) use node::{encode_node, node_count};
 
 /// Stands for an unknown number of entries that a group has read.
 const UNKNOWN: u64 = u64::MAX;
 const INVALID_GROUP: RdbError = RdbError::Invalid("consumer group");
 
-pub(super) fn decode(input: &mut Input<'_>, value_type: u8) -> Result<Decoded, RdbError> {
+pub(super) fn decode(input: &mut Input<'_>, value_type: u8, parts: &mut Parts<'_>) -> Result<Decoded, RdbError> {
     let mut stream = Stream::default();
+    let mut first_id = None;
     for _ in 0..input.length()? {
+        parts.end_if_full(|| {
+            let metadata = stream.metadata();
+            let part = std::mem::take(&mut stream);
+            stream.set_metadata(metadata);
+            part.into_value()
+        })?;
+        let before = stream.len();
         node::decode(input, &mut stream)?;
+        for entry in stream.at(before..stream.len()) {
+            first_id = first_id.or(Some(entry.id));
+            parts.count(entry.byte_len());
+        }
     }
+    let found = stream.metadata();
     let len = input.length()?;
     let mut metadata = Metadata { last_id: read_id(input)?, max_deleted_id: StreamId::MIN, entries_added: len };
     if value_type >= STREAM_2 {
         let _first_id = read_id(input)?;
         (metadata.max_deleted_id, metadata.entries_added) = (read_id(input)?, input.length()?);
     }
-    if len != stream.len() as u64 || metadata.last_id < stream.last_id() || metadata.entries_added < len {
+    if len != found.entries_added || metadata.last_id < found.last_id || metadata.entries_added < len {
         return Err(RdbError::Invalid("counters of a stream"));
     }
     stream.set_metadata(metadata);
@@ -42,7 +57,7 @@ pub(super) fn decode(input: &mut Input<'_>, value_type: u8) -> Result<Decoded, R
         let entries_read = if value_type >= STREAM_2 {
             input.length()?
         } else {
-            stream.entries_up_to(last_delivered).unwrap_or(UNKNOWN)
+            metadata.entries_up_to(last_delivered, first_id, len).unwrap_or(UNKNOWN)
         };
         if stream.group(&name).is_some() {
             return Err(INVALID_GROUP);
@@ -100,10 +115,9 @@ pub(super) fn needs_counters(stream: &Stream<'_>) -> bool {
         || stream.groups().any(|(_, _, group)| group.entries_read != stream.entries_up_to(group.last_delivered))
 }
 
-/// Appends the stream, with its counters if `version` has them, and returns its record type.
-pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>, version: RdbVersion, format: StreamFormat) -> u8 {
-    let has_counters = version != RdbVersion::Redis5;
-    node::encode_all(out, stream, format);
+/// Appends what follows the nodes: the counters that the record type has, and the groups.
+pub(super) fn encode_end(out: &mut Vec<u8>, stream: &Stream<'_>, value_type: u8) {
+    let has_counters = value_type >= STREAM_2;
     let metadata = stream.metadata();
     output::length(out, stream.len() as u64);
     write_id(out, metadata.last_id);
@@ -131,7 +145,6 @@ pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>, version: RdbVersion
             });
         });
     });
-    if has_counters { STREAM_2 } else { STREAM_1 }
 }
 
 fn read_id(input: &mut Input<'_>) -> Result<StreamId, RdbError> {

@@ -53,23 +53,37 @@ pub(super) fn decode(input: &mut Input<'_>, stream: &mut Stream<'_>) -> Result<(
     Ok(())
 }
 
-/// Appends the number of nodes and the nodes.
-pub(super) fn encode_all(out: &mut Vec<u8>, stream: &Stream<'_>, format: StreamFormat) {
-    let (mut node_lengths, mut bytes) = (Vec::new(), 0);
-    for entry in stream.range(StreamId::ALL) {
-        match node_lengths.last_mut() {
-            Some(len) if *len < ENTRIES_MAX && bytes < BYTES_MAX => *len += 1,
-            _ => {
-                node_lengths.push(1);
-                bytes = 0;
-            }
-        }
-        bytes += entry.fields().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-    }
+/// The number of nodes in which the entries of a stream are written.
+pub(in crate::rdb) fn node_count(stream: &Stream<'_>) -> u64 {
     let mut entries = stream.range(StreamId::ALL);
-    output::sequence(out, node_lengths.into_iter(), |out, len| {
-        encode(out, &entries.by_ref().take(len).collect::<Vec<_>>(), format);
+    let mut count = 0;
+    while next_node(&mut entries).count() > 0 {
+        count += 1;
+    }
+    count
+}
+
+/// Appends the node that begins with the entry at `position`, and returns the number of its entries.
+pub(in crate::rdb) fn encode_node(
+    out: &mut Vec<u8>,
+    stream: &Stream<'_>,
+    position: usize,
+    format: StreamFormat,
+) -> usize {
+    let entries: Vec<_> = next_node(&mut stream.at(position..stream.len())).collect();
+    encode(out, &entries, format);
+    entries.len()
+}
+
+/// Takes the entries of one node.
+fn next_node<'e>(entries: &mut impl Iterator<Item = Entry<'e>>) -> impl Iterator<Item = Entry<'e>> {
+    let mut bytes = 0;
+    let below_limit = std::iter::from_fn(move || {
+        let entry = if bytes < BYTES_MAX { entries.next()? } else { return None };
+        bytes += entry.fields().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        Some(entry)
     });
+    below_limit.take(ENTRIES_MAX)
 }
 
 fn encode(out: &mut Vec<u8>, entries: &[Entry<'_>], format: StreamFormat) {

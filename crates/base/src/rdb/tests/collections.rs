@@ -131,8 +131,7 @@ fn expiring_fields_are_written_as_redis_8_and_valkey_9_write_them() {
         (RdbVersion::Redis74, of_redis),
         (RdbVersion::Valkey9, b"\x16\x01\x01a\xc0\x01\xff\x9frN\x18\t\0\0"),
     ] {
-        let mut out = vec![0];
-        out[0] = encode::value(&mut out, hash.as_ref(), version, StreamFormat::Old);
-        assert_eq!((&*out, version.holds(hash.as_ref())), (object, version != RdbVersion::Redis7));
+        assert_eq!(dump_as(hash.as_ref(), version, StreamFormat::Old), versioned(object, version as u16));
+        assert_eq!(version.holds(hash.as_ref()), version != RdbVersion::Redis7);
     }
 }

@@ -19,7 +19,7 @@ fn describe(file: &[u8]) -> Vec<String> {
         Item::Unsupported(what) => vec![what.to_string()],
         Item::Library(source) => vec![format!("library {}", source.escape_ascii())],
         Item::Index(index) => vec![format!("index {}", index.name.escape_ascii())],
-        Item::Entry(Entry { database, key, content, .. }) => {
+        Item::Entry(Entry { database, key, content, .. }) | Item::Part(Entry { database, key, content, .. }) => {
             let value =
                 content.value.is_some().then(|| format!("{database}/{}: {}", key.escape_ascii(), text(&content)));
             value.into_iter().chain(content.unsupported.iter().map(ToString::to_string)).collect()
@@ -35,12 +35,7 @@ fn a_written_file_is_read_back_and_every_cut_or_flipped_bit_is_noticed() {
     for (database, expires_at, object) in [(0, Some(UnixMs(77)), &b"\0\x01v"[..]), (9, None, b"\x01\x02\x01a\x01b")] {
         let payload = payload(object);
         writer.entry(database, b"12", expires_at, restore(&payload).unwrap().value.unwrap().as_ref()).unwrap();
-        expected.push(Item::Entry(Entry {
-            database,
-            key: b"12".to_vec(),
-            expires_at,
-            content: restore(&payload).unwrap(),
-        }));
+        expected.push(Item::Entry(Entry::new(database, b"12".to_vec(), expires_at, restore(&payload).unwrap())));
     }
     writer.finish().unwrap();
     assert_eq!(read(&file).unwrap(), expected);

@@ -3,6 +3,7 @@
 mod collections;
 mod documents;
 mod files;
+mod large_values;
 mod strings;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Adding, reading and deleting the entries of a stream.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use super::layout::{ENTRIES, id_of, with_ids};
 use super::{Metadata, Stream, StreamId};
@@ -21,7 +21,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The bytes of its fields and values, with their lengths.
-    pub(super) fn byte_len(self) -> usize {
+    pub(crate) fn byte_len(self) -> usize {
         self.fields.len()
     }
 
@@ -69,8 +69,19 @@ impl Stream<'_> {
         &self,
         ids: RangeInclusive<StreamId>,
     ) -> impl DoubleEndedIterator<Item = Entry<'_>> + ExactSizeIterator {
-        let tree = self.tree(ENTRIES);
-        tree.range(with_ids(tree, &[], ids)).map(Entry::decode)
+        self.at(self.positions(ids))
+    }
+
+    /// The positions of the entries with these IDs, counted from the oldest entry.
+    #[must_use]
+    pub fn positions(&self, ids: RangeInclusive<StreamId>) -> Range<usize> {
+        with_ids(self.tree(ENTRIES), &[], ids)
+    }
+
+    /// The entries at those of `positions` that exist.
+    #[must_use]
+    pub fn at(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = Entry<'_>> + ExactSizeIterator {
+        self.tree(ENTRIES).range(positions).map(Entry::decode)
     }
 
     /// The entries above `id`, oldest first.

@@ -45,6 +45,13 @@ impl Counters {
     }
 }
 
+impl Metadata {
+    /// As [`Stream::entries_up_to`], for a stream with this metadata, this first entry and so many entries.
+    pub(crate) fn entries_up_to(self, id: StreamId, first_id: Option<StreamId>, len: u64) -> Option<u64> {
+        Counters { metadata: self, first_id, len }.added_up_to(id)
+    }
+}
+
 impl Stream<'_> {
     /// The number of entries that a group has yet to read, if that is known. It is negative if the group was told that
     /// it has read more than were added.

@@ -104,6 +104,30 @@ impl<'a> Stream<'a> {
         self.put(DIRECTORY, &encode(&[METADATA]), &record);
     }
 
+    /// The size of all that it has beside its entries.
+    pub(crate) fn byte_len_of_groups(&self) -> usize {
+        (DIRECTORY..TREES).map(|tree| self.tree(tree).byte_len()).sum()
+    }
+
+    /// This stream with the entries of `part` appended, and with its metadata and groups. `None` if this stream has groups of
+    /// its own, or if the result would break a rule of streams.
+    pub(super) fn with_part(mut self, part: &Stream<'_>) -> Option<Self> {
+        let continues = part.first().is_none_or(|entry| entry.id > self.last_id())
+            && part.last_id() >= self.last_id()
+            && part.metadata().entries_added >= (self.len() + part.len()) as u64
+            && self.groups().len() == 0;
+        if !continues {
+            return None;
+        }
+        for index in 0..TREES {
+            let records = part.tree(index);
+            for (key, value) in records.range(0..records.len()) {
+                self.put(index, key, value);
+            }
+        }
+        Some(self)
+    }
+
     fn tree(&self, tree: usize) -> &Tree {
         &self.0.trees[tree]
     }

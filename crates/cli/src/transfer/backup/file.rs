@@ -84,7 +84,9 @@ pub(super) fn complete(directory: &Path, setup: Option<&Setup>, written: &Writte
 pub(super) fn check(file: impl Read, expected: u64) -> Result<(), Failure> {
     let damaged = |reason: String| failure(format!("the backup cannot be read back, so it does not count: {reason}"));
     let (mut reader, mut found) = (Reader::new(BufReader::new(file)).map_err(|error| damaged(error.to_string()))?, 0);
-    while let Some(item) = reader.next_item().map_err(|error| damaged(error.to_string()))? {
+    while let Some(item) =
+        reader.next_item_in_parts(|_| Ok::<(), Failure>(()))?.map_err(|error| damaged(error.to_string()))?
+    {
         found += u64::from(matches!(item, Item::Entry(_)));
     }
     if found == expected { Ok(()) } else { Err(damaged(format!("it has {}, not {expected}", keys(found)))) }

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::file::create_private;
 use super::setup::Setup;
 use crate::Failure;
-use crate::transfer::export::Visit;
 use crate::transfer::failure;
+use crate::transfer::snapshot::Visit;
 
 /// Identifies a base or an increment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub(super) fn begin(
 /// Visits the items of an increment, which is known to be sound only at the end.
 pub(super) fn read(file: &mut dyn Read, visit: Visit<'_>) -> Result<Header, Failure> {
     let mut reader = Reader::of_increment(BufReader::new(file)).map_err(failure)?;
-    while let Some(item) = reader.next_item().map_err(failure)? {
+    while let Some(item) = reader.next_item_in_parts(&mut *visit)?.map_err(failure)? {
         visit(item)?;
     }
     serde_json::from_slice(reader.increment_header())

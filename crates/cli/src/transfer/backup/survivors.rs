@@ -7,6 +7,7 @@ use ringkv_base::util::sort;
 
 use crate::Failure;
 use crate::status::no_reply_reason;
+use crate::transfer::capture::Exported;
 use crate::transfer::client::Target;
 use crate::transfer::endpoint::{Endpoint, Role};
 use crate::transfer::export::{self, Moment, Written, write_items};
@@ -29,13 +30,13 @@ pub(super) fn write(target: &Target, mut file: &File) -> Result<Written, Failure
          deleted keys and parts of transactions",
         names.join(", ")
     ));
-    let written = write_items(export::Target::Backup, None, total, &warnings, &mut file, |visit| {
+    let written = write_items(export::Target::Backup, None, total, &warnings, &mut file, |export| {
         for (address, _) in nodes {
             let endpoint = Endpoint { address: address.clone(), access: target.access.clone(), role: Role::Node };
             let snapshot =
                 Snapshot::of_own_copy(&endpoint).map_err(|error| SnapshotError::Interrupted(error.to_string()));
             match snapshot.and_then(|snapshot| {
-                snapshot.read(&mut |item| if seen.is_new_item(&item) { visit(item) } else { Ok(()) })
+                snapshot.read(&mut |item| if seen.is_new_item(&item) { export(Exported::Item(item)) } else { Ok(()) })
             }) {
                 Ok(_) => {}
                 Err(SnapshotError::Interrupted(reason)) => return Err(failure(format!("{address}: {reason}")).into()),

@@ -9,7 +9,7 @@ use ringkv_base::value::Kind;
 use super::written_keys::WrittenKeys;
 use crate::Failure;
 use crate::connection::{Reply, Request};
-use crate::transfer::capture::{CaptureError, Captured};
+use crate::transfer::capture::{CaptureError, Captured, Content};
 use crate::transfer::client::Client;
 use crate::transfer::endpoint::Endpoint;
 use crate::transfer::progress::Warnings;
@@ -139,9 +139,26 @@ impl Destination {
     }
 
     fn request(&mut self, entry: &Captured) -> Result<Request, Failure> {
-        let (database, name) = (entry.database(), entry.name());
         self.written.remove(&entry.key);
-        let Some(dumped) = entry.dumped() else { return Ok(Request::new(&[b"UNLINK", name])) };
+        let large = match entry.content()? {
+            None => return Ok(Request::new(&[b"UNLINK", entry.name()])),
+            Some(Content::Small(dumped)) => return self.restore_request(entry, &dumped),
+            Some(Content::Large(large)) => large,
+        };
+        let streams = if large.payload.depends_on_stream_format() { self.stream_format()? } else { StreamFormat::Old };
+        if !large.payload.is_read_by(self.version) || streams != StreamFormat::Old {
+            return self.restore_request(entry, &Dumped { payload: &large.load()?, ..large.key });
+        }
+        if large.payload.is_read_by(RdbVersion::Redis7) {
+            self.written.insert(&entry.key, large.key.expires_at);
+        }
+        let expiry = large.key.expires_at.map_or(0, |at| at.0).to_string();
+        Ok(Request::with_spooled(&[b"RESTORE", entry.name(), expiry.as_bytes()], large.spool, &[b"REPLACE", b"ABSTTL"]))
+    }
+
+    /// The request that writes a payload in memory, in a form that the server reads.
+    fn restore_request(&mut self, entry: &Captured, dumped: &Dumped<'_>) -> Result<Request, Failure> {
+        let Dumped { database, key: name, .. } = *dumped;
         let expiry = dumped.expires_at.map_or(0, |at| at.0).to_string();
         let restore =
             |payload: &[u8]| Request::new(&[b"RESTORE", name, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
@@ -243,7 +260,13 @@ fn require(server: &mut Client, words: &[&[u8]]) -> Result<Reply, Failure> {
 /// The failure for a key that the target has not taken.
 fn refusal(entry: &Captured, error: &str) -> Failure {
     let refusal = failure(format!("the target refuses {}: {error}", describe_key(entry.database(), entry.name())));
-    match entry.dumped().is_some_and(|dumped| Payload::is_of_document(dumped.payload)) {
+    let is_document = match entry.content() {
+        Ok(Some(Content::Small(dumped))) => Payload::is_of_document(dumped.payload),
+        Ok(Some(Content::Large(large))) => large.payload.kind() == Kind::Json,
+        Ok(None) => false,
+        Err(unreadable) => return unreadable,
+    };
+    match is_document {
         true => with_advice(refusal, "It is a JSON document, for which the target needs its module for JSON."),
         false => refusal,
     }
@@ -251,12 +274,10 @@ fn refusal(entry: &Captured, error: &str) -> Failure {
 
 /// Names the largest of the keys that a server has not taken, if its size may be the reason.
 fn with_largest_key<'a>(failure: Failure, entries: impl Iterator<Item = &'a Captured>) -> Failure {
-    let largest = entries.filter_map(Captured::dumped).max_by_key(|dumped| dumped.payload.len());
-    let Some(Dumped { database, key, payload, .. }) = largest.filter(|dumped| dumped.payload.len() >= LARGE_BYTES)
-    else {
-        return failure;
-    };
-    let (key, bytes) = (describe_key(database, key), payload.len());
+    let largest = entries.max_by_key(|entry| entry.payload_len());
+    let Some(largest) = largest.filter(|entry| entry.payload_len() >= LARGE_BYTES) else { return failure };
+    let key = describe_key(largest.database(), largest.name());
+    let bytes = largest.payload_len();
     with_advice(
         failure,
         &format!(

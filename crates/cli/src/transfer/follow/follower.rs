@@ -70,7 +70,7 @@ impl<'a> Follower<'a> {
         let mut passed_at = Instant::now();
         let mut done = 0;
         while let Some(page) = self.capture.next_page(self.cluster, None)? {
-            done += page.iter().filter_map(Captured::dumped).count() as u64;
+            done += page.iter().filter(|entry| entry.payload_len() > 0).count() as u64;
             self.write(page)?;
             progress.show(|| format!("Copying {} {}", bar(done, total), keys(done)));
             if passed_at.elapsed() >= COPY_INTERVAL {
@@ -149,11 +149,7 @@ impl<'a> Follower<'a> {
     fn write(&mut self, entries: Vec<Captured>) -> Result<(), CaptureError> {
         self.destination.write(&entries)?;
         for entry in &entries {
-            self.large_keys.note_copy(
-                &entry.key,
-                entry.dumped().map_or(0, |dumped| dumped.payload.len()),
-                Instant::now(),
-            );
+            self.large_keys.note_copy(&entry.key, entry.payload_len(), Instant::now());
         }
         self.due.extend(entries.into_iter().filter(|entry| !entry.is_stable).map(|entry| entry.key));
         Ok(())

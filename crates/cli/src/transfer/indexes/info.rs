@@ -104,7 +104,7 @@ pub(super) fn bytes_of(reply: &Reply) -> Option<Vec<u8>> {
         Reply::Simple(text) => Some(text.clone().into()),
         Reply::Bulk(bytes) => Some(bytes.clone()),
         Reply::Integer(number) => Some(number.to_string().into()),
-        Reply::Error(_) | Reply::Null | Reply::Array(_) => None,
+        Reply::Error(_) | Reply::Spooled(_) | Reply::Null | Reply::Array(_) => None,
     }
 }
 

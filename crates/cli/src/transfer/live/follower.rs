@@ -164,10 +164,9 @@ impl<'a> Follower<'a> {
                 [Reply::Bulk(payload), Reply::Integer(expiry), info] => {
                     (Dumped { database, key, expires_at: query.expiry(*expiry), payload }.decode()?, info)
                 }
-                [Reply::Null, _, info] => (
-                    Item::Entry(Entry { database, key: key.clone(), expires_at: None, content: Decoded::default() }),
-                    info,
-                ),
+                [Reply::Null, _, info] => {
+                    (Item::Entry(Entry::new(database, key.clone(), None, Decoded::default())), info)
+                }
                 _ => return Err(unreadable(database, key, Reply::Array(replies).problem())),
             };
             self.copied_at.insert((database, key.clone()), offset_in(info, &self.replication_id)?);

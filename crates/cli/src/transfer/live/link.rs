@@ -64,7 +64,7 @@ impl FullSync {
     /// Reads the snapshot, and returns the link on which the writes after it follow.
     pub(in crate::transfer) fn read(self, mut visit: impl FnMut(Item) -> Result<(), Failure>) -> Result<Link, Failure> {
         let Self { endpoint, retry_period, snapshot, replication_id, offset } = self;
-        let (connection, database) = snapshot.read(&mut visit).map_err(|error| match error {
+        let (connection, database) = snapshot.read_in_parts(&mut visit).map_err(|error| match error {
             SnapshotError::Interrupted(reason) => {
                 failure(format!("cannot read the snapshot: {reason}; the log of the source may say why"))
             }

@@ -8,13 +8,14 @@ use std::io;
 use bytes::Bytes;
 use ringkv_base::database::{Database, name_of};
 use ringkv_base::memory::job::NO_ROOM;
-use ringkv_base::rdb;
+use ringkv_base::rdb::{self, ValueEncoder};
 use ringkv_base::ring::{ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::sort;
-use ringkv_base::util::task::BoxedFuture;
+use ringkv_base::util::task::{BoxedFuture, spawn_blocking};
 use ringkv_base::value::Value;
+use ringkv_base::value::pieces::PIECE_BYTES;
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange};
 use ringkv_cluster::node::{Loaded, Unloaded};
@@ -35,9 +36,7 @@ const LISTED_KEYS: usize = 2048;
 /// How many values of other nodes are in memory at once: if values are large, and if they are small.
 const READ_KEYS_MIN: usize = 32;
 const READ_KEYS_MAX: usize = 256;
-/// The bytes of this node's own keys and values at which a piece ends.
-const PIECE_BYTES: usize = 128 << 10;
-/// A piece with so many bytes of values is encoded on a thread that serves no clients.
+/// The encoding of a value with so many bytes is prepared on a thread that serves no clients.
 const SLOW_BYTES: usize = 512 << 10;
 
 /// REPLCONF [option value ...].
@@ -77,6 +76,10 @@ pub struct RdbStream {
     listed: Vec<(Bytes, Version)>,
     /// How many keys the next piece may read from other nodes. It grows while values are small.
     reads_max: usize,
+    /// The keys that are read and not written yet, the last one first.
+    found: Vec<Found>,
+    /// The large value that the last piece has ended in.
+    unfinished: Option<(Value, ValueEncoder)>,
 }
 
 /// A key with its expiry and its value.
@@ -105,6 +108,8 @@ impl RdbStream {
             unlisted: Some(ScanRange::ALL),
             listed: Vec::new(),
             reads_max: READ_KEYS_MIN,
+            found: Vec::new(),
+            unfinished: None,
         }
     }
 
@@ -118,42 +123,56 @@ impl RdbStream {
     ) -> BoxedFuture<'a, io::Result<Option<Vec<u8>>>> {
         Box::pin(async move {
             let Some(mut writer) = self.writer.take() else { return Ok(None) };
-            while self.listed.is_empty() {
-                let Some(range) = self.unlisted else {
-                    return Ok(Some([&writer.finish()?, self.mark.as_bytes()].concat()));
-                };
-                let next;
-                (self.listed, next) = if self.is_own_copy {
-                    tokio::task::yield_now().await;
-                    own_page(&coordinator.replica, range.from)
-                } else {
-                    let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
-                    (page.keys, page.next)
-                };
-                self.unlisted = next.map(|next| range.from(next));
-                self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
-                sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
+            if self.unfinished.is_none() && self.found.is_empty() && !self.read_next(coordinator).await? {
+                return Ok(Some([&writer.finish()?, self.mark.as_bytes()].concat()));
             }
-            let _loaded = self.load_next(coordinator).await?;
-            let found = match self.is_own_copy {
-                true => self.read_own(&coordinator.replica),
-                false => self.read_some(coordinator).await.map_err(io::Error::other)?,
-            };
-            let bytes: usize = found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
-            self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
             let now = coordinator.replica.wall.now();
-            let encode = move || {
-                for (key, expires_at, value) in found {
-                    if let Some(value) = value.without_expired_fields(now) {
-                        writer.entry(Database::of(&key).number().into(), name_of(&key), expires_at, value.as_ref())?;
+            while writer.sink_mut().len() < PIECE_BYTES {
+                if let Some((value, encoder)) = &mut self.unfinished {
+                    if writer.write_piece(encoder, value.as_ref())? {
+                        self.unfinished = None;
                     }
+                    continue;
                 }
-                io::Result::Ok(writer)
-            };
-            let writer =
-                if bytes < SLOW_BYTES { encode() } else { ringkv_base::util::task::spawn_blocking(encode).await? }?;
+                let Some((key, expires_at, value)) = self.found.pop() else { break };
+                let is_quick = value.as_ref().byte_len() < SLOW_BYTES;
+                let begin = move || {
+                    let Some(value) = value.without_expired_fields(now) else { return Ok((writer, None)) };
+                    let database = Database::of(&key).number().into();
+                    let encoder = writer.begin_entry(database, name_of(&key), expires_at, value.as_ref())?;
+                    io::Result::Ok((writer, Some((value, encoder))))
+                };
+                (writer, self.unfinished) = if is_quick { begin() } else { spawn_blocking(begin).await? }?;
+            }
             Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
         })
+    }
+
+    /// Reads some more keys. Returns false if none is left.
+    async fn read_next(&mut self, coordinator: &ConsistentHashingKvStore) -> io::Result<bool> {
+        while self.listed.is_empty() {
+            let Some(range) = self.unlisted else { return Ok(false) };
+            let next;
+            (self.listed, next) = if self.is_own_copy {
+                tokio::task::yield_now().await;
+                own_page(&coordinator.replica, range.from)
+            } else {
+                let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
+                (page.keys, page.next)
+            };
+            self.unlisted = next.map(|next| range.from(next));
+            self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
+            sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
+        }
+        let _loaded = self.load_next(coordinator).await?;
+        self.found = match self.is_own_copy {
+            true => self.read_own(&coordinator.replica),
+            false => self.read_some(coordinator).await.map_err(io::Error::other)?,
+        };
+        self.found.reverse();
+        let bytes: usize = self.found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
+        self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
+        Ok(true)
     }
 
     /// Loads the cold values of the next piece.

@@ -13,6 +13,7 @@ use crate::transfer::backup::increment::FileId;
 use crate::transfer::backup::names::{Name, Series};
 use crate::transfer::backup::retention::count_for_days;
 use crate::transfer::backup::{file, report, report_backup, scheduled};
+use crate::transfer::capture::Exported;
 use crate::transfer::client::{Backoff, Client};
 use crate::transfer::export::{self, Target, Written, write_items};
 use crate::transfer::progress::Warnings;
@@ -77,12 +78,12 @@ fn mark(source: &mut Source, options: &Options<'_>) -> Result<Moment, Failure> {
 
 fn write(source: &mut Source, moment: &mut Moment, total: u64, options: &Options<'_>) -> Result<Written, Failure> {
     let mut file = file::begin(options.stage.path())?;
-    let written = write_items(Target::Backup, None, total, &Warnings::default(), &mut file, |visit| {
-        moment.definitions.libraries.iter().try_for_each(|text| visit(Item::Library(text.clone())))?;
-        moment.definitions.indexes.iter().try_for_each(|index| visit(Item::Index(index.clone())))?;
+    let written = write_items(Target::Backup, None, total, &Warnings::default(), &mut file, |export| {
+        moment.definitions.libraries.iter().try_for_each(|text| export(Exported::Item(Item::Library(text.clone()))))?;
+        moment.definitions.indexes.iter().try_for_each(|index| export(Exported::Item(Item::Index(index.clone()))))?;
         while let Some(page) = moment.snapshot.next_page(&mut source.cluster, Some(&mut source.live))? {
             for entry in page {
-                entry.dumped().map_or(Ok(()), |dumped| visit(dumped.decode()?))?;
+                entry.exported()?.map_or(Ok(()), &mut *export)?;
                 source.note_read(entry);
             }
             source.poll()?;

@@ -1,9 +1,10 @@
 //! Carries out the rounds of one chain.
 
+use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringkv_base::rdb::{Decoded, Entry, Item};
+use ringkv_base::rdb::Writer;
 use ringkv_base::time::UnixMs;
 
 use super::Options;
@@ -16,9 +17,9 @@ use crate::transfer::backup::increment::{self, Definitions, FileId};
 use crate::transfer::backup::names::{IncrementName, Name};
 use crate::transfer::backup::report_backup;
 use crate::transfer::backup::store::Store;
-use crate::transfer::capture::CaptureError;
-use crate::transfer::export::unwritable;
-use crate::transfer::{describe_key, failure};
+use crate::transfer::capture::{CaptureError, Captured, Exported};
+use crate::transfer::describe_key;
+use crate::transfer::export::{unwritable, whole_key};
 
 /// The store is listed after so many intervals, or after this time if that is less. Each listing has all files of the chain.
 const CHECK_INTERVALS: u32 = 10;
@@ -140,24 +141,9 @@ impl Recorder {
         while let Step::Read(names) = source.chain.next_step() {
             // A snapshot that is lost costs only its round.
             for entry in snapshot.read(&mut source.cluster, names, Some(&mut source.live)).map_err(Failure::from)? {
-                let written = match entry.dumped().map(|dumped| dumped.decode()).transpose()? {
-                    None => writer.deletion(entry.database(), entry.name()),
-                    Some(Item::Entry(Entry {
-                        database,
-                        key,
-                        expires_at,
-                        content: Decoded { value: Some(value), unsupported },
-                    })) if unsupported.is_empty() => writer.entry(database, &key, expires_at, value.as_ref()),
-                    Some(_) => {
-                        return Err(failure(
-                            "the cluster holds data that this release cannot write; use that of its nodes",
-                        )
-                        .into());
-                    }
-                };
-                written.map_err(unwritable)?;
-                if let Some(dumped) = entry.dumped().filter(|dumped| dumped.payload.len() > largest.0) {
-                    largest = (dumped.payload.len(), describe_key(dumped.database, dumped.key));
+                write_key(&mut writer, &entry)?;
+                if entry.payload_len() > largest.0 {
+                    largest = (entry.payload_len(), describe_key(entry.database(), entry.name()));
                 }
                 source.note_read(entry);
             }
@@ -170,4 +156,18 @@ impl Recorder {
             largest,
         })
     }
+}
+
+/// Writes a changed key into an increment.
+fn write_key(writer: &mut Writer<impl Write>, entry: &Captured) -> Result<(), Failure> {
+    let item = match entry.exported()? {
+        None => return writer.deletion(entry.database(), entry.name()).map_err(unwritable),
+        Some(Exported::Large(large)) if writer.can_copy(&large.payload) => {
+            return large.copy_to(writer).map_err(unwritable);
+        }
+        Some(Exported::Large(large)) => large.decode()?,
+        Some(Exported::Item(item)) => item,
+    };
+    let (key, value) = whole_key(&item)?;
+    writer.entry(key.database, &key.key, key.expires_at, value).map_err(unwritable)
 }

@@ -51,7 +51,8 @@ impl<'a> Group<'a> {
         self.base.map_or(0, |base| base.keys) + self.changes()
     }
 
-    /// Visits the newest entry of each key, also of a deleted one. `is_wanted` is asked for every entry, and has to go by its key alone.
+    /// Visits the newest entry of each key, also of a deleted one, and a large value part by part.
+    /// `is_wanted` is asked for every entry, and has to go by its key alone.
     pub(super) fn for_each_newest(
         self,
         is_wanted: &mut dyn FnMut(&Entry) -> bool,
@@ -59,15 +60,19 @@ impl<'a> Group<'a> {
     ) -> Result<(), Failure> {
         let mut seen = Seen::default();
         for file in self.increments.iter().rev() {
-            increment::read_file(&file.path, &mut |item| match item {
-                Item::Entry(entry) if is_wanted(&entry) && seen.is_new(entry.database, &entry.key) => visit(entry),
-                _ => Ok(()),
+            increment::read_file(&file.path, &mut |item| {
+                let (Item::Entry(entry) | Item::Part(entry)) = &item else { return Ok(()) };
+                let is_newest = is_wanted(entry) && seen.is_new_item(&item);
+                match item {
+                    Item::Entry(entry) | Item::Part(entry) if is_newest => visit(entry),
+                    _ => Ok(()),
+                }
             })?;
         }
         let Some(base) = self.base else { return Ok(()) };
         let is_replaced = |entry: &Entry| !self.increments.is_empty() && seen.has(entry.database, &entry.key);
         Files::find(&base.path, &Warnings::default())?.for_each_item(&mut |item| match item {
-            Item::Entry(entry) if is_wanted(&entry) && !is_replaced(&entry) => visit(entry),
+            Item::Entry(entry) | Item::Part(entry) if is_wanted(&entry) && !is_replaced(&entry) => visit(entry),
             _ => Ok(()),
         })
     }

@@ -32,7 +32,7 @@ impl Contents {
             Item::Entry(_) => self.keys += 1,
             Item::Library(source) => self.definitions.libraries.push(source),
             Item::Index(index) => self.definitions.indexes.push(index),
-            Item::Unsupported(_) => {}
+            Item::Part(_) | Item::Unsupported(_) => {}
         }
         self.omissions.check(false)
     }

@@ -4,7 +4,7 @@ use std::thread;
 
 use ringkv_base::health::node_report::NodeState;
 use ringkv_base::health::verdict::assess;
-use ringkv_base::rdb::{self, Entry, Item};
+use ringkv_base::rdb::{self, Entry};
 use ringkv_base::timeouts::RESTORE_LEASE;
 
 use super::groups::Group;
@@ -161,11 +161,13 @@ impl Standby {
         is_due: &dyn Fn(&Entry) -> bool,
         tick: &mut dyn FnMut(),
     ) -> Result<(), Failure> {
-        let mut take_all = |_: &Entry| {
-            tick();
+        let mut take_all = |entry: &Entry| {
+            if !entry.has_more {
+                tick();
+            }
             true
         };
-        let mut write = |entry: Entry| if is_due(&entry) { self.loader.add(Item::Entry(entry)) } else { Ok(()) };
+        let mut write = |entry: Entry| if is_due(&entry) { self.loader.add(entry.into()) } else { Ok(()) };
         group.for_each_newest(&mut take_all, &mut write)?;
         self.loader.flush()?;
         // The lease keeps such writes from taking effect later.

@@ -2,30 +2,43 @@
 
 use ringkv_base::rdb::{Payload, RdbError};
 use ringkv_base::time::UnixMs;
-use ringkv_base::value::Value;
+use ringkv_base::value::{Kind, Value, ValueRef};
 use ringkv_cluster::handler::UpdateContext;
 
 use crate::errors::CommandError;
 use crate::integer::parse_i64;
 use crate::request::reserve;
-use crate::request::updates::UpdateContextExt;
+use crate::request::updates::{UpdateContextExt, check_length};
 use crate::request::work::Work;
 
-/// RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency].
+/// RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] [APPEND length].
+///
+/// With APPEND, the payload is the next part of a value that has this length so far. The tools send large values in that way.
 ///
 /// IDLETIME and FREQ are checked and then ignored, since nothing tracks them. A time to live whose end overflows is
 /// refused; Redis overflows there and deletes the key.
 pub(crate) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let options = Options::parse(&context.args[4..])?;
-    if context.current[0].is_some() && !options.replace {
+    if context.current[0].is_some() && !options.replace && options.length_before.is_none() {
         return Err(CommandError::BusyKey);
     }
     let ttl = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let ttl = u64::try_from(ttl).map_err(|_| CommandError::InvalidTtl)?;
     // A compressed element may take only a few bytes.
     Work::Elements(context.args[3].len() / 16).announce(context)?;
-    let value = decode(context.args[3])?;
-    reserve::write(context, value.as_ref().byte_len(), reserve::growth(context, 0, value.as_ref().memory_len()))?;
+    if let Some(ValueRef::String(block)) = context.current().map(|current| current.value)
+        && options.length_before.is_some()
+    {
+        // A string in one block is copied into pages.
+        Work::Pass(block.len()).announce(context)?;
+        reserve::building(context, || block.len())?;
+    }
+    let mut value = decode(context.args[3])?;
+    let sent_bytes = value.as_ref().byte_len();
+    if let Some(length_before) = options.length_before {
+        value = append(context.current[0].map(|current| current.value), length_before, value)?;
+    }
+    reserve::write(context, sent_bytes, reserve::growth(context, 0, value.as_ref().memory_len()))?;
     let expires_at = match ttl {
         0 => None,
         at if options.is_absolute => Some(UnixMs(at)),
@@ -38,6 +51,26 @@ pub(crate) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     }
     context.ok();
     Ok(())
+}
+
+/// The value with its next `part`. The request may be repeated, so a part that the value already has changes nothing.
+fn append(current: Option<ValueRef<'_>>, length_before: usize, part: Value) -> Result<Value, CommandError> {
+    let unfitting = || CommandError::text("ERR the key does not hold the earlier parts of this value");
+    let Some(current) = current else { return if length_before == 0 { Ok(part) } else { Err(unfitting()) } };
+    if current.kind() != part.as_ref().kind() {
+        return Err(unfitting());
+    }
+    // These come out the same if a part is added twice. Fields may also expire, which changes the length.
+    let is_unordered = matches!(current.kind(), Kind::Hash | Kind::Set | Kind::SortedSet);
+    let length_after = length_before.saturating_add(part.as_ref().length());
+    let joined =
+        if is_unordered || current.length() == length_before { current.with_part(part.as_ref()) } else { None };
+    match joined {
+        Some(joined) if current.as_string().is_some() => check_length(joined.as_ref().byte_len()).map(|()| joined),
+        Some(joined) => Ok(joined),
+        None if current.length() >= length_after => Ok(current.to_value()),
+        None => Err(unfitting()),
+    }
 }
 
 /// The value of a payload, if all of it can be kept.
@@ -58,6 +91,8 @@ struct Options {
     replace: bool,
     /// ABSTTL: the time to live is a point in time.
     is_absolute: bool,
+    /// APPEND: the length of the value to which the payload is added.
+    length_before: Option<usize>,
 }
 
 /// The one of IDLETIME and FREQ that was given; they exclude each other.
@@ -76,6 +111,10 @@ impl Options {
             match () {
                 () if is("REPLACE") => options.replace = true,
                 () if is("ABSTTL") => options.is_absolute = true,
+                () if is("APPEND") => {
+                    let length = usize::try_from(number(words.next())?);
+                    options.length_before = Some(length.map_err(|_| CommandError::NotAnInteger)?);
+                }
                 () if is("IDLETIME") && usage != Some(Usage::Frequency) => {
                     usage = Some(Usage::IdleTime);
                     if number(words.next())? < 0 {

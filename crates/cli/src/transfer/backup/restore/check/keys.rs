@@ -15,6 +15,7 @@ use crate::transfer::backup::restore::groups::{GROUP_KEYS, Group};
 use crate::transfer::client::Client;
 use crate::transfer::loader::Limits;
 use crate::transfer::progress::{Progress, bar};
+use crate::transfer::upload::{self, Joined};
 use crate::transfer::{describe_key, failure};
 
 /// No payload of RESTORE is so many times as large as its value in memory. Only values that may be too long are encoded.
@@ -54,13 +55,29 @@ impl Keys<'_> {
 
     fn check_group(&mut self, group: Group<'_>, mut forecast: Option<&mut Forecast>) -> Result<(), Failure> {
         let (mut progress, mut done, total) = (Progress::new(), 0, group.keys());
-        let mut count = |_: &Entry| {
-            done += 1;
+        let mut count = |entry: &Entry| {
+            done += u64::from(!entry.has_more);
             progress.show(|| format!("Checking {} whether the keys fit", bar(done, total)));
             true
         };
         let mut last_database = 0;
+        let mut joined = None;
         group.for_each_newest(&mut count, &mut |entry| {
+            // A value that cannot be uploaded in parts is checked as the whole that the restore is going to send.
+            if entry.has_more
+                && entry.earlier.count == 0
+                && !upload::is_possible(self.cluster, self.limits, &entry.key)?
+            {
+                joined = Some(Joined::default());
+            }
+            let entry = match &mut joined {
+                None => entry,
+                Some(parts) => {
+                    let Some(whole) = parts.add(entry)? else { return Ok(()) };
+                    joined = None;
+                    whole
+                }
+            };
             if entry.content.value.is_some() {
                 last_database = last_database.max(entry.database);
             }
@@ -114,7 +131,7 @@ impl Keys<'_> {
             return Ok(forecast.shortages());
         }
         let (mut batches, mut is_known) = (BTreeMap::<u64, Vec<Vec<u8>>>::new(), true);
-        group.for_each_newest(&mut |_| true, &mut |Entry { database, key, .. }| {
+        group.for_each_newest(&mut |entry| !entry.has_more, &mut |Entry { database, key, .. }| {
             let batch = batches.entry(database).or_default();
             batch.push(key);
             if batch.len() >= BATCH_KEYS {
@@ -153,7 +170,11 @@ fn sample(whole: Group<'_>, mut forecast: Forecast) -> Result<Vec<String>, Failu
     let mut is_sampled = |entry: &Entry| hasher.hash_one((entry.database, &entry.key)).is_multiple_of(one_in);
     whole.for_each_newest(&mut is_sampled, &mut |entry| {
         if let Some(value) = live_value(&entry) {
-            forecast.add(&entry, value, if value.as_ref().memory_len() < RARE_BYTES { one_in } else { 1 });
+            forecast.add(
+                &entry,
+                value,
+                if entry.is_whole() && value.as_ref().memory_len() < RARE_BYTES { one_in } else { 1 },
+            );
         }
         Ok(())
     })?;
@@ -162,7 +183,6 @@ fn sample(whole: Group<'_>, mut forecast: Forecast) -> Result<Vec<String>, Failu
 
 /// The value of a key that is neither deleted nor expired.
 fn live_value(entry: &Entry) -> Option<&Value> {
-    let is_live =
-        |value: &&Value| value.as_ref().ends_at(entry.expires_at).is_none_or(|end| end > WallClock::System.now());
-    entry.content.value.as_ref().filter(is_live)
+    let is_live = entry.ends_at().is_none_or(|end| end > WallClock::System.now());
+    if is_live { entry.content.value.as_ref() } else { None }
 }

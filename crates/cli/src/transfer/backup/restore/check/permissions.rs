@@ -4,8 +4,8 @@
 //! is sent with arguments that make it fail, and the error tells whether it was allowed.
 
 use crate::Failure;
-use crate::connection::{Reply, Request};
-use crate::transfer::client::{Backoff, Client};
+use crate::connection::Request;
+use crate::transfer::client::Client;
 use crate::transfer::{describe_key, failure};
 
 /// So many keys are asked about at a time.
@@ -25,7 +25,7 @@ pub(super) const FT_ALIASUPDATE: Probe = ("ft.aliasupdate", &[b"FT.ALIASUPDATE",
 
 /// Those of these commands that the user may not send, each as the rule that would allow it.
 pub(super) fn lacking(cluster: &mut Client, probes: &[Probe]) -> Result<Vec<String>, Failure> {
-    let denied = are_denied(cluster, &probes.iter().map(|(_, words)| Request::new(words)).collect::<Vec<_>>())?;
+    let denied = cluster.are_denied(&probes.iter().map(|(_, words)| Request::new(words)).collect::<Vec<_>>())?;
     Ok(probes.iter().zip(denied).filter(|(_, is_denied)| *is_denied).map(|((name, _), _)| format!("+{name}")).collect())
 }
 
@@ -58,7 +58,7 @@ pub(super) struct KeyPermissions {
 impl KeyPermissions {
     pub(super) fn of(cluster: &mut Client) -> Result<Self, Failure> {
         let name = unused_name(b"");
-        let denied = are_denied(cluster, &[set(&name), restore(&name)])?;
+        let denied = cluster.are_denied(&[set(&name), restore(&name)])?;
         Ok(Self { has_all: !denied.contains(&true), may_delete: false, batch: Vec::new() })
     }
 
@@ -82,7 +82,7 @@ impl KeyPermissions {
             Write::Collection => restore(name),
             Write::Deletion => either_write(name),
         };
-        let denied = are_denied(cluster, &batch.iter().map(probe).collect::<Vec<_>>())?;
+        let denied = cluster.are_denied(&batch.iter().map(probe).collect::<Vec<_>>())?;
         let Some(((database, name, write), _)) = batch.iter().zip(denied).find(|(_, is_denied)| *is_denied) else {
             return Ok(());
         };
@@ -100,7 +100,7 @@ impl KeyPermissions {
     /// DEL has no arguments that make it fail, so it gets a name that no key has.
     fn require_deletion(&mut self, cluster: &mut Client, like: &[u8]) -> Result<(), Failure> {
         let name = unused_name(like);
-        if are_denied(cluster, &[either_write(&name), Request::new(&[b"DEL", &name])])? == [false, true] {
+        if cluster.are_denied(&[either_write(&name), Request::new(&[b"DEL", &name])])? == [false, true] {
             return Err(failure("the user needs +del for this backup"));
         }
         self.may_delete = true;
@@ -109,7 +109,7 @@ impl KeyPermissions {
 
     /// Fails unless the user has the keys with this prefix, as the command that creates or drops an index demands.
     pub(super) fn require_prefix(&self, cluster: &mut Client, prefix: &[u8]) -> Result<(), Failure> {
-        if !self.has_all && are_denied(cluster, &[either_write(&unused_name(prefix))])? == [true] {
+        if !self.has_all && cluster.are_denied(&[either_write(&unused_name(prefix))])? == [true] {
             return Err(failure(format!("the user needs ~{}* for a search index", prefix.escape_ascii())));
         }
         Ok(())
@@ -130,19 +130,4 @@ fn restore(name: &[u8]) -> Request {
 
 fn either_write(name: &[u8]) -> Request {
     set(name).and(&[b"RESTORE", name, b"0", b"", b""])
-}
-
-/// For each request, whether all its commands are denied. A locked cluster answers `LOADING` to the others, so no error is repeated.
-fn are_denied(cluster: &mut Client, requests: &[Request]) -> Result<Vec<bool>, Failure> {
-    let is_denied = |replies: Vec<Reply>| replies.iter().all(|reply| reply.error_code() == Some("NOPERM"));
-    let mut backoff = Backoff::new(cluster.retry_period());
-    loop {
-        if let Some(denied) = cluster.run_once(0, requests).into_iter().map(|replies| replies.map(is_denied)).collect()
-        {
-            return Ok(denied);
-        }
-        backoff.pause("the cluster has not said what the user may do")?;
-        // This fails at once if another restore has taken the lock.
-        cluster.call(0, &[b"PING"])?;
-    }
 }

@@ -189,8 +189,10 @@ impl Forecast {
         for number in replicas.iter() {
             let Some((room, load)) = self.nodes.get_mut(number) else { continue };
             // SET keeps a string where it has arrived.
-            if value.as_ref().kind() != Kind::String {
-                let before = room.needed(*load).saturating_sub(room.held);
+            if value.as_ref().kind() != Kind::String || !entry.is_whole() {
+                // The earlier parts stay in memory while they are added to, even if the value moves to the disk later.
+                let earlier = entry.earlier.memory as u64;
+                let before = room.needed(*load).saturating_sub(room.held).max(earlier);
                 load.peak = load.peak.max(before + capacity_for_request(value_bytes * room.copies));
             }
             load.memory += count * memory as u64;
