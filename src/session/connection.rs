@@ -29,7 +29,7 @@ const WRITE_BYTES_MAX: usize = 80 << 10;
 const READS_PER_TURN: usize = 4;
 
 /// The error for a client that does not take its replies.
-const REPLIES_NOT_READ: &str = "it did not take its replies in time";
+pub(super) const REPLIES_NOT_READ: &str = "it did not take its replies in time";
 
 /// The result of waiting for input.
 pub(super) enum Received {

@@ -18,6 +18,7 @@ mod pressure;
 mod pushes;
 mod read_ahead;
 mod sampling;
+mod sending;
 mod slow_reader;
 mod timing;
 mod tls;
@@ -38,13 +39,11 @@ use ringkv_base::memory::working::Charge;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::phases::PhaseTimer;
 use ringkv_cluster::coordinator::SpeculativeRetry;
-use ringkv_command::Purpose;
 use ringkv_command::{
-    BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
-    RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
+    BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, PauseScope, ReplyMode, RequestBatch,
+    RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
 };
 use ringkv_peer::HELLO_COMMAND;
-use smallvec::SmallVec;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
@@ -349,7 +348,7 @@ impl Session {
                 return Ok(BatchEnd::Close);
             }
         }
-        if self.state.login.is_outdated(self.server.users()) && !Box::pin(self.refresh_login(killed)).await {
+        if self.state.login.is_outdated(self.server.users()) && !Box::pin(login::refresh(self, killed)).await {
             return Ok(BatchEnd::Close);
         }
         let began = Instant::now();
@@ -424,9 +423,9 @@ impl Session {
         } else if wants_replies {
             let taken = if large.is_empty() { self.connection.try_send(&out) } else { 0 };
             Statistics::add(&self.server.statistics.output_bytes, taken);
-            if taken < out.len() {
+            if taken < out.len() || !large.is_empty() {
                 buffers::trim_output(&mut out);
-                sent = Box::pin(self.send(&out, taken, &large, killed)).await;
+                sent = Box::pin(self.send(&out, taken, large, killed)).await;
                 // A peer that has closed its link has given up its requests.
                 if self.state.peer.is_none() {
                     sent = sent.or_else(ignore_disconnect);
@@ -490,30 +489,6 @@ impl Session {
         // The error may be an element of a long MGET, and a message must not take its place.
         ringkv_command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
         true
-    }
-
-    /// Sends the replies of a batch: `out` without its first `taken` bytes, with the large values at their places.
-    async fn send(
-        &mut self,
-        out: &[u8],
-        taken: usize,
-        large: &[LargeValue],
-        killed: &KillToken,
-    ) -> std::io::Result<()> {
-        let (mut from, mut pieces) = (taken, SmallVec::<[&[u8]; 3]>::new());
-        let memory = Arc::clone(&self.server.clients.memory);
-        let mut value_charges = Vec::with_capacity(large.len());
-        for large in large {
-            pieces.push(&out[std::mem::replace(&mut from, large.at)..large.at]);
-            let first_part = pieces.len();
-            pieces.extend(large.parts());
-            value_charges.push(memory.charge_value(&pieces[first_part..]));
-        }
-        pieces.push(&out[from..]);
-        let unsent: usize = pieces.iter().map(|piece| piece.len()).sum();
-        Statistics::add(&self.server.statistics.output_bytes, unsent);
-        let _charge = self.client.account.charge(Purpose::Output, out.len(), taken + unsent - out.len());
-        self.send_within_limits(&pieces, killed).await
     }
 
     /// Whether the client wants the replies of the batch that has ended (CLIENT REPLY).

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::connection::Received;
 use super::disconnect::ignore_disconnect;
 use super::durability::disk_failure;
+use super::login;
 use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
 
@@ -92,7 +93,7 @@ impl Session {
                 wait_for_disk(&self.server).await?;
             }
             let users = self.server.users();
-            if self.state.login.is_outdated(users) && !Box::pin(self.refresh_login(killed)).await {
+            if self.state.login.is_outdated(users) && !Box::pin(login::refresh(self, killed)).await {
                 return Ok(Received::Killed);
             }
             Statistics::add(&self.server.statistics.output_bytes, output.len());

@@ -209,7 +209,7 @@ impl Session {
     pub(super) async fn send_held(&mut self, bytes_left: usize, killed: &KillToken) -> io::Result<()> {
         while self.held.bytes() > bytes_left {
             let replies = poll_fn(|context| self.held.poll_release(context)).await?;
-            self.send(&replies.out, 0, &replies.large, killed).await?;
+            self.send(&replies.out, 0, replies.large, killed).await?;
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl Session {
             biased;
             replies = poll_fn(|context| self.held.poll_release(context)) => {
                 let replies = replies?;
-                self.send(&replies.out, 0, &replies.large, killed).await.map(|()| None)
+                self.send(&replies.out, 0, replies.large, killed).await.map(|()| None)
             }
             received = self.connection.receive(kill_signal, killed) => {
                 if let Ok(Received::End | Received::Killed) = received {
@@ -349,7 +349,7 @@ impl Session {
                     break;
                 }
                 has_begun = true;
-                self.send(&piece, 0, &[], killed).await?;
+                self.send(&piece, 0, Vec::new(), killed).await?;
                 tokio::task::yield_now().await;
             }
             Ok(())

@@ -164,3 +164,34 @@ fn stalled_clients_give_their_memory_to_one_that_reads() {
     wait_until("half of them are closed", || figure(node, "evicted_clients") == 2);
     assert!(reader.ask(&["LINDEX", "list", "0"]) == Reply::bulk(&large));
 }
+
+/// A node with a list of 30 MB, and a client that has asked for all of it and has read nothing.
+fn with_unread_list() -> (Cluster, RawClient) {
+    let cluster = single();
+    let element = "x".repeat(100_000);
+    client_after(cluster.node(0), &[&["RPUSH", "list", &element][..]; 300]);
+    let mut reader = cluster.node(0).client();
+    reader.send("LRANGE list 0 -1\r\n");
+    assert_eq!(reader.stream().peek(&mut [0]).unwrap(), 1);
+    (cluster, reader)
+}
+
+#[test]
+fn a_slow_reader_gets_the_value_of_its_moment_and_blocks_nobody() {
+    let (cluster, mut reader) = with_unread_list();
+    let node = cluster.node(0);
+    let shown = working_megabytes(node);
+    client_after(node, &[&["LSET", "list", "-1", "changed"], &["LTRIM", "list", "150", "-1"], &["DEL", "list"]]);
+    wait_until("the old value counts", || working_megabytes(node) >= shown + 25);
+    assert!(reader.reply() == Reply::Array(vec![Reply::bulk(&"x".repeat(100_000)); 300]));
+    wait_until("it is freed", || working_megabytes(node) == 0);
+}
+
+#[test]
+fn a_streamed_reply_counts_toward_the_output_limit() {
+    let (cluster, mut reader) = with_unread_list();
+    let node = cluster.node(0);
+    set(node, "client-output-buffer-limit", "normal 5mb 0 0");
+    wait_until("the reader is closed", || working_megabytes(node) == 0);
+    assert!(reader.try_reply().is_err());
+}

@@ -42,6 +42,8 @@ pub enum Use {
     Script,
     /// The cold values of keys that a script has computed.
     ColdValues,
+    /// What a transaction keeps for the replies that it streams.
+    Streams,
 }
 
 /// Why a run has to end.
@@ -74,7 +76,7 @@ struct State {
 #[derive(Default)]
 struct Run {
     /// For each [`Use`].
-    bytes: [usize; 7],
+    bytes: [usize; 8],
     /// What the current command has built.
     built: usize,
     growth: usize,

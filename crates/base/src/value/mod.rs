@@ -23,6 +23,7 @@ mod parts;
 pub mod pieces;
 mod rules;
 mod set;
+pub mod sharing;
 mod sorted_set;
 mod storage;
 pub mod stream;

@@ -2,6 +2,8 @@
 //!
 //! A handler is a plain function of these. It knows nothing of nodes, so it can be read and tested without a cluster.
 
+mod streamed;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,13 +12,15 @@ use ringkv_base::config::EventClasses;
 use ringkv_base::memory::working::{SMALL_BYTES, WorkingMemory};
 use ringkv_base::pubsub::OwnedMessage;
 use ringkv_base::time::UnixMs;
-use ringkv_base::value::{TreeValue, Value, ValueRef};
+use ringkv_base::value::{TreeValue, Value, ValueRef, sharing};
 use ringkv_base::version::Version;
 use ringkv_store::StoredRecord;
 use smallvec::SmallVec;
 
+pub use streamed::{HeldValue, StreamedReplies, StreamedReply};
+
 /// The current value of a key, as an update sees it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct CurrentValue<'a> {
     /// The value.
     pub value: ValueRef<'a>,
@@ -24,14 +28,54 @@ pub struct CurrentValue<'a> {
     pub expires_at: Option<UnixMs>,
     /// The version of its record.
     pub version: Version,
+    /// What has the memory of the value.
+    pub owner: Owner<'a>,
+}
+
+/// What has the memory of a [`CurrentValue`], so that a handler can keep the value without a copy.
+#[derive(Clone, Copy, Debug)]
+pub enum Owner<'a> {
+    /// Nothing that can be shared.
+    Unknown,
+    /// A record of the store.
+    Record(&'a StoredRecord),
+    /// A value outside of the store.
+    Value(&'a Value),
 }
 
 impl<'a> CurrentValue<'a> {
+    /// A value outside of the store.
+    #[must_use]
+    #[inline]
+    pub fn new(value: &'a Value, expires_at: Option<UnixMs>, version: Version) -> Self {
+        Self { value: value.as_ref(), expires_at, version, owner: Owner::Value(value) }
+    }
+
+    /// An empty string in place of a value that the handler does not read here.
+    #[must_use]
+    #[inline]
+    pub fn placeholder(expires_at: Option<UnixMs>, version: Version) -> Self {
+        Self { value: ValueRef::String(b""), expires_at, version, owner: Owner::Unknown }
+    }
+
+    /// The value, if it can be kept without a copy.
+    #[must_use]
+    pub fn shared(self) -> Option<Value> {
+        let value = match (self.owner, self.value) {
+            (_, ValueRef::Tree(_)) => self.value.to_value(),
+            (Owner::Unknown, _) | (_, ValueRef::Packed(_)) => return None,
+            (Owner::Record(record), _) => record.to_value()?,
+            (Owner::Value(value), _) => value.clone(),
+        };
+        sharing::are_same(value.as_ref(), self.value).then_some(value)
+    }
+
     /// The value of a live record.
     #[must_use]
     #[inline]
     pub fn of(record: &'a StoredRecord) -> Option<Self> {
-        Some(Self { value: record.value()?, expires_at: record.expires_at(), version: record.version() })
+        let owner = Owner::Record(record);
+        Some(Self { value: record.value()?, expires_at: record.expires_at(), version: record.version(), owner })
     }
 
     /// The same for an update that only asks whether its keys exist. An empty value stands for one that is on the disk.
@@ -40,7 +84,7 @@ impl<'a> CurrentValue<'a> {
         if record.unloaded().is_none() {
             return Self::of(record);
         }
-        Some(Self { value: ValueRef::String(b""), expires_at: record.expires_at(), version: record.version() })
+        Some(Self::placeholder(record.expires_at(), record.version()))
     }
 }
 
@@ -121,6 +165,10 @@ pub struct UpdateContext<'a> {
     pub pending_bytes: usize,
     /// What its changes add to the keys, unless that is little.
     pub growth: usize,
+    /// The size of the large values that it has given further keys without a copy. Sending them may still take memory.
+    pub shared_bytes: usize,
+    /// Set if the end of a large reply may be left to be encoded while it is sent. The handler then puts it here.
+    pub streamed: Option<&'a mut Option<StreamedReply>>,
     /// The buffer for the reply.
     pub out: &'a mut Vec<u8>,
 }
@@ -156,6 +204,8 @@ impl<'a> UpdateContext<'a> {
             reserved_len: out.len() + SMALL_BYTES,
             pending_bytes: 0,
             growth: 0,
+            shared_bytes: 0,
+            streamed: None,
             out,
         }
     }

@@ -39,8 +39,8 @@ pub fn serve_joined<'a>(
                 JoinedCommand::Search(_) => unreachable!("they have been served"),
             }
         }
-        batch.query_replies.extend(watch_all(&server.coordinator, state, watches).await);
-        batch.query_replies.extend(count_subscribers(server, state.view, &counts).await);
+        batch.add_whole_replies(watch_all(&server.coordinator, state, watches).await);
+        batch.add_whole_replies(count_subscribers(server, state.view, &counts).await);
         if !confirmations.is_empty() {
             if let Some(reported) = subscribers::reported(&server.coordinator) {
                 reported.await;
@@ -50,7 +50,7 @@ pub fn serve_joined<'a>(
                 phases::spent(Phase::Peer);
             }
             // The confirmations stand among the replies already.
-            batch.query_replies.extend(confirmations.iter().map(|_| EncodedReply::from(Bytes::new())));
+            batch.add_whole_replies(confirmations.iter().map(|_| EncodedReply::from(Bytes::new())));
         }
     })
 }
@@ -73,6 +73,6 @@ pub fn serve_searches<'a>(
         let size =
             |reply: &EncodedReply| if is_error(&reply.bytes) { expected_replies::BYTES_MAX } else { reply.bytes.len() };
         batch.expected_searches.get_or_insert_default().finish(replies.iter().map(size));
-        batch.query_replies.extend(replies);
+        batch.add_whole_replies(replies);
     })
 }

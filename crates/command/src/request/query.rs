@@ -11,7 +11,9 @@ use ringkv_store::StoredRecord;
 use smallvec::SmallVec;
 
 use super::batch::ReplyKind;
+use super::batch::large_values::PieceSource;
 use super::context::{Context, Flow};
+use super::deferred::{DeferredContext, infallible};
 use super::strict_reads;
 use super::updates::{Kind, Place, Route, route};
 use crate::catalog::spec::CommandSpec;
@@ -51,9 +53,16 @@ impl Context<'_> {
                 return Flow::Next;
             }
             let query = self.to_update(spec, slot, positions);
-            let evaluation =
-                server.updates.evaluate_slowly(query, records.into_vec(), |record| CurrentValue::of(record), self.now);
-            return Flow::task(async move { evaluation.await.0 });
+            let evaluation = server.updates.evaluate_slowly(query, records.into_vec(), self.now);
+            return Flow::defer(move |DeferredContext { batch, .. }| {
+                infallible(async move {
+                    let evaluation = evaluation.await;
+                    batch.push_encoded(&evaluation.reply.into());
+                    if let Some(end) = evaluation.streamed {
+                        batch.push_pieces(PieceSource::Streamed(end));
+                    }
+                })
+            });
         }
         self.batch.push_query(
             self.to_update(spec, slot, positions),

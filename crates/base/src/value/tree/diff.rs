@@ -1,6 +1,7 @@
 //! Finds the splices that turn one tree into another, without looking into the nodes that they share.
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::ops::Range;
 use std::ptr;
 
@@ -40,6 +41,31 @@ impl Tree {
             _ => diff.splice(base.len(), self.len(), self.byte_len())?,
         }
         Some(diff.splices)
+    }
+
+    /// The memory of the nodes that this tree does not share with `other`.
+    pub(in crate::value) fn memory_beside(&self, other: &Self) -> usize {
+        if self.origin != other.origin {
+            return self.memory_len();
+        }
+        let mut own: Vec<&Subtree> = self.root.iter().collect();
+        let mut others: Vec<&Subtree> = other.root.iter().collect();
+        let mut shared = 0;
+        // Both lists have nodes of one height each. Only nodes of the same height can be the same.
+        while let (Some(first), Some(first_other)) = (own.first(), others.first()) {
+            match first.height().cmp(&first_other.height()) {
+                Ordering::Greater => own = children(&own).into_vec(),
+                Ordering::Less => others = children(&others).into_vec(),
+                Ordering::Equal => {
+                    let mut unmatched: HashMap<_, _> = others.iter().map(|&node| (node.address(), node)).collect();
+                    let matched = own.extract_if(.., |node| unmatched.remove(&node.address()).is_some());
+                    shared += matched.map(|node| node.memory_len).sum::<usize>();
+                    own = children(&own).into_vec();
+                    others = unmatched.into_values().flat_map(Subtree::children).collect();
+                }
+            }
+        }
+        self.memory_len() - shared
     }
 
     /// An equal tree that shares its nodes with `base`, and the bytes that it has inserted there. `None` if these exceed `max_bytes`.

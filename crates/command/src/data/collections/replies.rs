@@ -9,7 +9,7 @@ use crate::request::reserve;
 use crate::request::updates::UpdateContextExt;
 use crate::request::work::Work;
 
-/// The maximum size of the reply to one command, which is in memory as a whole and may pass between nodes.
+/// The maximum size of a reply that is not streamed. It is in memory as a whole, and may pass between nodes.
 pub(super) const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// Fails if the reply that begins at `reply_at` has grown too large, for this thread or for any.
@@ -28,6 +28,23 @@ pub(crate) fn check_reply_bytes(bytes: usize) -> Result<(), CommandError> {
         return Ok(());
     }
     Err(CommandError::text(format!("ERR the reply would exceed {REPLY_BYTES_MAX} bytes; ask for fewer elements")))
+}
+
+/// Appends what begins one pair in an array of pairs.
+#[inline]
+pub(super) fn write_pair(out: &mut Vec<u8>, protocol: Protocol) {
+    if protocol == Protocol::Resp3 {
+        reply::array(out, 2);
+    }
+}
+
+/// Appends a double that is already text.
+#[inline]
+pub(super) fn write_double_text(out: &mut Vec<u8>, protocol: Protocol, text: &[u8]) {
+    match protocol {
+        Protocol::Resp2 => reply::bulk(out, text),
+        Protocol::Resp3 => reply::line(out, b',', text),
+    }
 }
 
 /// Replies in the client's protocol. A header is followed by its elements in further calls.
@@ -72,9 +89,7 @@ impl Replies for UpdateContext<'_> {
     }
 
     fn pair(&mut self) {
-        if self.protocol == Protocol::Resp3 {
-            self.array(2);
-        }
+        write_pair(self.out, self.protocol);
     }
 
     fn null_array(&mut self) {
@@ -86,10 +101,7 @@ impl Replies for UpdateContext<'_> {
     }
 
     fn double_text(&mut self, text: &[u8]) {
-        match self.protocol {
-            Protocol::Resp2 => reply::bulk(self.out, text),
-            Protocol::Resp3 => reply::line(self.out, b',', text),
-        }
+        write_double_text(self.out, self.protocol, text);
     }
 
     fn bulks<'b>(&mut self, strings: impl IntoIterator<Item = &'b [u8]>) -> Result<(), CommandError> {

@@ -10,8 +10,8 @@ use ringkv_store::{Lookup, StoredRecord, key_memory};
 use crate::data::string::value_query::ValueQuery;
 use crate::errors::CommandError;
 use crate::integer::{parse_i64, saturating_i64};
-use crate::request::reserve;
 use crate::request::work::Work;
+use crate::request::{reserve, streaming};
 
 /// Makes the query of a command from its arguments and the time.
 pub(crate) type ParseRead = fn(&[&[u8]], UnixMs) -> Result<ReadQuery, CommandError>;
@@ -115,10 +115,23 @@ pub(crate) fn apply(query: ReadQuery, context: &mut UpdateContext<'_>) -> Result
     let live = context.current[0].map(|current| (current.value, current.expires_at));
     if let Some((value, _)) = live {
         query.work(value).announce(context)?;
+        if stream(query, value, context) {
+            return Ok(());
+        }
         reserve::reply(context, query.reply_bytes(value))?;
     }
     write_reply(query, live, context.protocol, context.out);
     Ok(())
+}
+
+/// Streams the reply if it has all of a large value, and returns whether it does.
+#[inline]
+pub(crate) fn stream(query: ReadQuery, value: ValueRef<'_>, context: &mut UpdateContext<'_>) -> bool {
+    match (query, value.as_string()) {
+        (ReadQuery::Value | ReadQuery::ValueOrNil, Some(string)) => streaming::strings(context, string.len()),
+        (ReadQuery::Payload(_), _) => streaming::payload(context),
+        _ => false,
+    }
 }
 
 /// Replies from the live value and its expiry, if there is one.

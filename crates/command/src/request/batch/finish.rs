@@ -62,6 +62,7 @@ impl RequestBatch {
         let mut writer =
             ReplyWriter::new(std::mem::take(&mut self.out), std::mem::take(&mut self.large), known_error, room);
         let (mut outcomes, mut updated) = (outcomes.as_slice(), updated.into_iter());
+        let streamed = self.streamed.take_if(|streamed| !streamed.is_unused());
         let mut pending_replies = std::mem::take(&mut self.replies);
         let used = pending_replies.len();
         let mut replies = pending_replies.drain(..);
@@ -78,7 +79,10 @@ impl RequestBatch {
             let reply_at = writer.out.len();
             if pending.kind == ReplyKind::Updated {
                 let reply = EncodedReply::from(updated.next().expect("each update has a result"));
-                writer.push_encoded(&reply);
+                match streamed.as_ref().filter(|_| pending.command == CommandId::Exec) {
+                    Some(streamed) => writer.push_transaction(&reply, streamed),
+                    None => writer.push_encoded(&reply),
+                }
                 if pending.command == CommandId::Get || table::spec_of(pending.command).counts_lookup {
                     self.timer.add_lookup_from_reply(&reply.bytes);
                 }
@@ -87,8 +91,11 @@ impl RequestBatch {
             }
             if pending.kind == ReplyKind::Query {
                 take_outcomes(&mut outcomes, pending.operations);
-                let reply = self.query_replies.pop_front().expect("the queries were answered");
+                let (reply, end) = self.query_replies.pop_front().expect("the queries were answered");
                 writer.push_encoded(&reply);
+                if let Some(end) = end {
+                    writer.push_streamed(*end);
+                }
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 continue;
             }

@@ -8,6 +8,7 @@
 pub(crate) mod expected_replies;
 mod finish;
 pub(crate) mod joined;
+pub(crate) mod large_values;
 pub(crate) mod long_command;
 pub(crate) mod messages;
 mod multi_key;
@@ -22,6 +23,7 @@ pub(crate) mod reply_writer;
 mod tentative;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::codec::{Protocol, Request, Requests};
@@ -32,6 +34,7 @@ use ringkv_base::value::Value;
 use ringkv_cluster::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcomes, PendingPublish, Update, WrittenSlots,
 };
+use ringkv_cluster::handler::{StreamedReplies, StreamedReply};
 use ringkv_cluster::node::membership::Hold;
 use ringkv_peer::UpdateResult;
 use ringkv_store::StoredRecord;
@@ -40,12 +43,13 @@ use smallvec::SmallVec;
 use crate::request::cold_values::ColdWait;
 
 use joined::{Joined, JoinedCommand};
+use large_values::{LargeValue, PieceSource};
 use messages::QueuedMessage;
 use quorum_errors::{EncodedReply, FirstQuorumError};
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
 use recent_updates::RecentUpdates;
-use reply_writer::{LargeValue, push_encoded, push_large};
+use reply_writer::{push_encoded, push_large};
 
 use crate::admin::client::own_writes::OwnWrites;
 use crate::admin::metrics::BatchTimer;
@@ -103,6 +107,8 @@ pub struct RequestBatch {
     /// Large values that belong between the bytes of `out`, in order, and their total size.
     large: Vec<LargeValue>,
     large_bytes: usize,
+    /// The large replies of its transactions. Later batches use it again for as long as it stays empty.
+    streamed: Option<Arc<StreamedReplies>>,
     /// The first NOQUORUM or INDETERMINATE in `out`.
     quorum_error: FirstQuorumError,
     /// The commands of the batch and their times, for the statistics.
@@ -136,7 +142,7 @@ pub struct RequestBatch {
     pub cold: ColdWait,
     /// Queries whose keys are among the reads, and then their replies.
     pub(crate) queries: Vec<Update>,
-    pub(crate) query_replies: VecDeque<EncodedReply>,
+    pub(crate) query_replies: VecDeque<(EncodedReply, Option<Box<StreamedReply>>)>,
     /// The reads behind the first run of a strict batch, each with the position of its pending reply.
     repeatable: Vec<(usize, Update)>,
     pub(crate) joined: Option<Box<Joined>>,
@@ -275,6 +281,16 @@ impl RequestBatch {
         push_large(&mut self.out, &mut self.large, value);
     }
 
+    /// Adds bytes to the replies that are made piece by piece while they are sent.
+    pub(crate) fn push_pieces(&mut self, source: PieceSource) {
+        self.large.push(LargeValue::in_pieces(self.out.len(), source));
+    }
+
+    /// Where a transaction of this batch may put its large replies.
+    pub(crate) fn streamed_replies(&mut self) -> Arc<StreamedReplies> {
+        Arc::clone(self.streamed.get_or_insert_default())
+    }
+
     /// Adds the encoded reply of a deferred command. A large one is sent without a copy.
     pub fn push_encoded(&mut self, reply: &EncodedReply) {
         if reply.is_quorum_error {
@@ -297,7 +313,8 @@ impl RequestBatch {
     /// Drops the finished replies from byte `at` on.
     pub fn truncate(&mut self, at: usize) {
         self.out.truncate(at);
-        self.large.retain(|large| large.at < at);
+        // Pieces may end the reply before that byte.
+        self.large.retain(|large| large.at <= at);
     }
 
     /// Takes the large values, which are sent between the bytes of [`RequestBatch::out`].

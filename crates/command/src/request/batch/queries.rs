@@ -31,14 +31,24 @@ impl RequestBatch {
             (reply.kind == ReplyKind::Query).then_some(own)
         });
         let queries = std::mem::take(&mut self.queries).into_iter().zip(read).collect();
-        let results = engine.answer_queries(quorum, queries).await;
+        let mut streamed = Vec::new();
+        let results = engine.answer_streaming(quorum, queries, Some(&mut streamed)).await;
+        let first = self.query_replies.len();
         self.add_query_replies(results);
+        for (place, end) in streamed {
+            self.query_replies[first + place].1 = Some(Box::new(end));
+        }
     }
 
     pub(crate) fn add_query_replies(&mut self, results: Vec<UpdateResult>) {
         let bytes = results.iter().map(|result| result.bytes().len()).sum();
         self.read_window.adapt(results.len(), bytes, OPERATIONS_MAX);
-        self.query_replies.extend(results.into_iter().map(EncodedReply::from));
+        self.add_whole_replies(results.into_iter().map(EncodedReply::from));
+    }
+
+    /// Adds the replies of the next queries or joined commands, of which nothing is streamed.
+    pub(crate) fn add_whole_replies(&mut self, replies: impl IntoIterator<Item = EncodedReply>) {
+        self.query_replies.extend(replies.into_iter().map(|reply| (reply, None)));
     }
 
     /// Keeps the command of the next pending reply, which reads, in case it has to be repeated.

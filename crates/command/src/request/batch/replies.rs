@@ -10,9 +10,10 @@ use crate::catalog::spec::CommandId;
 use crate::data::collections::replies::check_reply_bytes;
 use crate::data::key::read_query::{self, ReadQuery};
 
+use super::large_values::LargeValue;
 use super::multi_key::{MultiKeyResult, PartialReply};
 use super::quorum_errors::FirstQuorumError;
-use super::reply_writer::{LargeValue, push_large};
+use super::reply_writer::push_large;
 
 /// The way in which the outcomes of a command's operations become its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

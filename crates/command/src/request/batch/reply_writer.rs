@@ -5,27 +5,13 @@ use std::iter::Peekable;
 use std::vec;
 
 use bytes::Bytes;
-use ringkv_base::codec::reply;
+use ringkv_base::codec::{reply, split_array};
 use ringkv_base::value::Value;
+use ringkv_cluster::handler::{StreamedReplies, StreamedReply};
 use ringkv_store::LARGE_BYTES;
 
+use super::large_values::{LargeContent, LargeValue, PieceSource};
 use super::quorum_errors::{EncodedReply, FirstQuorumError};
-
-/// A large value, which is sent without a copy.
-#[derive(Debug)]
-pub struct LargeValue {
-    /// Its position among the other bytes of the replies.
-    pub at: usize,
-    /// A string.
-    pub value: Value,
-}
-
-impl LargeValue {
-    /// Its bytes, in the pieces in which they are kept.
-    pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
-        self.value.as_ref().as_string().into_iter().flat_map(|string| string.parts(0..string.len()))
-    }
-}
 
 /// Merges the replies known during dispatch with those made from outcomes.
 pub(crate) struct ReplyWriter {
@@ -75,9 +61,9 @@ impl ReplyWriter {
 
     #[inline(never)]
     fn copy_ready(&mut self, end: usize) {
-        while let Some(LargeValue { at, value }) = self.ready_large.next_if(|large| large.at <= end) {
+        while let Some(LargeValue { at, content }) = self.ready_large.next_if(|large| large.at <= end) {
             let at = self.out.len() + at - self.copied;
-            self.large.push(LargeValue { at, value });
+            self.large.push(LargeValue { at, content });
         }
         if let Some(at) = self.ready_error.take_if(|at| *at < end) {
             self.quorum_error.note(self.out.len() + at - self.copied);
@@ -93,6 +79,27 @@ impl ReplyWriter {
             self.quorum_error.note(self.out.len());
         }
         push_encoded(&mut self.out, &mut self.large, &reply.bytes);
+    }
+
+    /// Appends the end of a reply that is encoded while it is sent.
+    pub(super) fn push_streamed(&mut self, end: StreamedReply) {
+        self.large.push(LargeValue::in_pieces(self.out.len(), PieceSource::Streamed(end)));
+    }
+
+    /// Appends the reply to EXEC, whose elements may be placeholders for some of the `streamed` replies.
+    #[cold]
+    pub(super) fn push_transaction(&mut self, reply: &EncodedReply, streamed: &StreamedReplies) {
+        let Some(elements) = split_array(&reply.bytes) else { return self.push_encoded(reply) };
+        reply::array(&mut self.out, elements.len());
+        for element in elements {
+            let Some(number) = StreamedReplies::number_in(element) else {
+                push_encoded(&mut self.out, &mut self.large, &reply.bytes.slice_ref(element));
+                continue;
+            };
+            let (beginning, end) = streamed.remove(number).expect("a run that ends keeps its streamed replies");
+            self.out.extend_from_slice(&beginning);
+            self.push_streamed(end);
+        }
     }
 
     /// Leaves out the known replies up to byte `end`.
@@ -111,7 +118,7 @@ impl ReplyWriter {
 /// Appends a bulk string whose value is sent without a copy.
 pub(crate) fn push_large(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, value: Value) {
     reply::bulk_header(out, value.as_ref().byte_len());
-    large.push(LargeValue { at: out.len(), value });
+    large.push(LargeValue { at: out.len(), content: LargeContent::String(value) });
     reply::line_end(out);
 }
 
@@ -123,6 +130,7 @@ pub(super) fn push_encoded(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, reply
         return out.extend_from_slice(reply);
     }
     out.extend_from_slice(&reply[..COPIED]);
-    large.push(LargeValue { at: out.len(), value: reply.slice(COPIED..reply.len() - COPIED).into() });
+    let middle = reply.slice(COPIED..reply.len() - COPIED);
+    large.push(LargeValue { at: out.len(), content: LargeContent::String(middle.into()) });
     out.extend_from_slice(&reply[reply.len() - COPIED..]);
 }

@@ -124,6 +124,9 @@ impl Executor for Commands {
 /// Frees the reply of a run that was dropped. Its buffer may be kept while the request waits.
 #[cold]
 fn drop_reply(reply_at: usize, update: &mut UpdateContext<'_>) {
+    if let Some(streamed) = &mut update.streamed {
+        **streamed = None;
+    }
     update.out.truncate(reply_at);
     update.out.shrink_to(2 * reply_at + SMALL_BYTES);
 }

@@ -15,12 +15,14 @@ use super::follow::{self, Cursor};
 use super::messages::Request;
 use super::moment::{self, Moment};
 use super::naming::Naming;
-use super::values::{self, Entry};
+use super::values::{self, Entry, Payload};
 use crate::admin::acl;
 use crate::admin::{backup_state, standby};
 use crate::catalog::table;
 use crate::errors::CommandError;
 use crate::integer::parse_i64;
+use crate::request::batch::RequestBatch;
+use crate::request::batch::large_values::PieceSource;
 use crate::request::context::{Context, Flow};
 use crate::request::deferred::{DeferredContext, infallible};
 use crate::server::Server;
@@ -63,7 +65,7 @@ pub(crate) fn capture(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.client.update_info(|client_info| client_info.no_evict = true);
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
-            if let Err(error) = run(Cluster::new(server, id), naming, action, chain, &mut batch.out).await {
+            if let Err(error) = run(Cluster::new(server, id), naming, action, chain, batch).await {
                 reply::error(&mut batch.out, &error.to_string());
             }
         })
@@ -108,8 +110,9 @@ async fn run(
     naming: Naming,
     action: Action,
     mut chain: Option<Cursor>,
-    out: &mut Vec<u8>,
+    batch: &mut RequestBatch,
 ) -> Result<(), CaptureError> {
+    let out = &mut batch.out;
     let tagging = &cluster.topology.tagging;
     let id = naming.id_text(cluster.id, tagging);
     match action {
@@ -149,7 +152,7 @@ async fn run(
             begin_with_cursor(chain, out);
             reply::array(out, 2);
             reply::count(out, if next < Position::END { next.0 } else { 0 });
-            write_entries(&entries, naming, out);
+            write_entries(entries, naming, batch);
         }
         Action::Changes(cursor) => {
             let changes = follow::next(cluster, &cursor).await?;
@@ -165,7 +168,7 @@ async fn run(
             }
             let entries = values::read(cluster, &keys, chain.as_mut()).await?;
             begin_with_cursor(chain, out);
-            write_entries(&entries, naming, out);
+            write_entries(entries, naming, batch);
         }
         Action::Close => {
             cluster.close().await;
@@ -199,14 +202,21 @@ fn write_strings(strings: impl ExactSizeIterator<Item = impl AsRef<[u8]>>, out: 
     }
 }
 
-fn write_entries(entries: &[Entry], naming: Naming, out: &mut Vec<u8>) {
-    reply::array(out, entries.len());
-    for Entry { key, dumped, is_stable } in entries {
-        reply::array(out, 4);
-        reply::bulk(out, &naming.show(key));
-        reply::count(out, dumped.expires_at.map_or(0, |at| at.0));
-        reply::bulk(out, &dumped.payload);
-        reply::integer(out, (*is_stable).into());
+fn write_entries(entries: Vec<Entry>, naming: Naming, batch: &mut RequestBatch) {
+    reply::array(&mut batch.out, entries.len());
+    for Entry { key, expires_at, payload, is_stable } in entries {
+        reply::array(&mut batch.out, 4);
+        reply::bulk(&mut batch.out, &naming.show(&key));
+        reply::count(&mut batch.out, expires_at.map_or(0, |at| at.0));
+        match payload {
+            Payload::Whole(bytes) => reply::bulk(&mut batch.out, &bytes),
+            Payload::Relayed(value) => {
+                reply::bulk_header(&mut batch.out, value.len);
+                batch.push_pieces(PieceSource::Relayed(value));
+                reply::line_end(&mut batch.out);
+            }
+        }
+        reply::integer(&mut batch.out, is_stable.into());
     }
 }
 

@@ -2,23 +2,23 @@
 //!
 //! No step waits, since that would hold up the link. A pause and a capture both end by themselves if their reader vanishes.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ringkv_base::flush::MarkerSet;
-use ringkv_base::rdb;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::task;
 use ringkv_base::version::{Incarnation, Version};
 use ringkv_cluster::replica::Replica;
-use ringkv_store::{Capture, CaptureReader, Position, RecordMeta, StoredRecord, Stub};
+use ringkv_store::{Capture, CaptureReader, Position, RecordMeta, StoredRecord};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::messages::{Answer, Batch, Dumped, Listing, Request, Step};
+use super::dump::{CHUNK_BYTES, Dump};
+use super::messages::{Answer, Batch, Listing, Request, Step};
 use crate::admin::client::pause::{Pause, PauseScope};
 
 /// After a pause, clients are served for this many times as long before the next one.
@@ -26,8 +26,6 @@ const SERVING_FACTOR: u32 = 4;
 /// A capture ends if nobody asks for it for so long. That is twice the time for which the tools wait for a node that hangs.
 pub(super) const LEASE: Duration = Duration::from_mins(2);
 pub(super) const CAPTURES_MAX: usize = 16;
-/// The size of a chunk. Values that take more together are encoded on a thread that serves no clients.
-const CHUNK_BYTES: usize = 256 << 10;
 
 /// How long a pause may last. It stays well below the time after which requests give up.
 pub(super) fn pause_limit(replica: &Replica, wanted: Duration) -> Duration {
@@ -67,8 +65,8 @@ struct Open {
     markers: MarkerSet,
     /// The last batch of changes, which may be asked for again.
     batch: Batch,
-    /// The name of the last dump, and its bytes once they are encoded.
-    dump: Option<(Version, Arc<OnceLock<Bytes>>)>,
+    /// The name of the last dump, and the dump once it is prepared.
+    dump: Option<(Version, Arc<Mutex<Option<Dump>>>)>,
 }
 
 impl OpenCaptures {
@@ -257,30 +255,29 @@ impl Open {
         let records = CaptureReader(&replica.store).records(&self.capture, keys)?;
         let size: usize = records.iter().flatten().map(StoredRecord::value_bytes).sum();
         let is_quick = size <= CHUNK_BYTES && records.iter().flatten().all(|record| record.unloaded().is_none());
-        let bytes = Arc::new(OnceLock::new());
-        self.dump = Some((name, Arc::clone(&bytes)));
+        let place = Arc::new(Mutex::new(None));
+        self.dump = Some((name, Arc::clone(&place)));
         let now = replica.wall.now();
-        let encode = move || {
-            bytes.get_or_init(|| dump_all(&records, now));
+        let memory = replica.working_memory.clone();
+        let prepare = move || {
+            let dump = Dump::new(&records, now, &memory);
+            *place.lock() = Some(dump);
         };
         if is_quick {
-            encode();
+            prepare();
         } else {
-            task::spawn_blocking(encode);
+            task::spawn_blocking(prepare);
         }
         Some(self.chunk(name, 0))
     }
 
     fn chunk(&mut self, name: Version, offset: usize) -> Answer {
         let Some((_, dump)) = self.dump.as_ref().filter(|(own, _)| *own == name) else { return Answer::Busy };
-        let Some(dump) = dump.get() else { return Answer::NotYet };
-        let end = offset.saturating_add(CHUNK_BYTES).min(dump.len());
-        let bytes = dump.slice(offset.min(end)..end);
-        let is_last = end == dump.len();
-        if is_last {
+        let answer = dump.lock().as_mut().map_or(Answer::NotYet, |dump| dump.chunk_at(offset));
+        if matches!(answer, Answer::Chunk { is_last: true, .. }) {
             self.dump = None;
         }
-        Answer::Chunk { is_last, bytes }
+        answer
     }
 }
 
@@ -291,18 +288,4 @@ fn writes_despite_pause(replica: &Replica) -> bool {
 
 fn has_intents(replica: &Replica) -> bool {
     !replica.store.undecided_transactions().is_empty()
-}
-
-fn dump_all(records: &[Option<StoredRecord>], now: UnixMs) -> Bytes {
-    let dump = |record: &StoredRecord| {
-        let value = record.to_value_once()?.without_expired_fields(now)?;
-        let payload = rdb::dump(value.as_ref()).into();
-        Some(Dumped { version: record.version(), expires_at: record.expires_at(), payload })
-    };
-    records.iter().flatten().filter_map(StoredRecord::unloaded).for_each(Stub::announce_load);
-    let mut out = Vec::new();
-    for record in records {
-        record.as_ref().filter(|record| record.is_live(now)).and_then(dump).unwrap_or_default().encode(&mut out);
-    }
-    out.into()
 }

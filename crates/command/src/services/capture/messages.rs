@@ -37,7 +37,7 @@ pub(super) enum Step {
     List(Position),
     /// Lists the records of these keys.
     Find(Vec<Bytes>),
-    /// Encodes a [`Dumped`] for each of these keys, and keeps the bytes under this name. The answer is their first chunk.
+    /// Begins a dump of these keys under this name. The answer is its first chunk.
     Dump(Version, Vec<Bytes>),
     /// Asks for the chunk at this offset.
     Chunk(Version, usize),
@@ -85,13 +85,13 @@ pub(super) struct Listing {
     pub(super) records: Vec<RecordMeta>,
 }
 
-/// What a key holds.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Dumped {
+/// What precedes the payload of a key in a dump.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct DumpHeader {
     pub(super) version: Version,
     pub(super) expires_at: Option<UnixMs>,
-    /// As of DUMP, or empty if there is no value.
-    pub(super) payload: Bytes,
+    /// The length of the payload of DUMP, or 0 if there is no value.
+    pub(super) payload_len: usize,
 }
 
 impl Request {
@@ -228,21 +228,21 @@ impl Answer {
     }
 }
 
-impl Dumped {
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+impl DumpHeader {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
         put_version(self.version, out);
         out.put_u64(self.expires_at.map_or(0, |at| at.0));
-        out.put_u64(self.payload.len() as u64);
-        out.extend_from_slice(&self.payload);
+        out.put_u64(self.payload_len as u64);
     }
 
-    pub(super) fn decode_all(bytes: &Bytes) -> Option<Vec<Self>> {
-        take_all(bytes, |input| {
-            let version = take_version(input)?;
-            let expires_at = Some(take_number(input)?).filter(|&at| at > 0).map(UnixMs);
-            let length = take_size(input)?;
-            Some(Self { version, expires_at, payload: bytes.slice_ref(input.split_off(..length)?) })
-        })
+    /// Takes a header from the front of `bytes`.
+    pub(super) fn take(bytes: &mut Bytes) -> Option<Self> {
+        let input = &mut &bytes[..];
+        let version = take_version(input)?;
+        let expires_at = Some(take_number(input)?).filter(|&at| at > 0).map(UnixMs);
+        let payload_len = take_size(input)?;
+        *bytes = bytes.slice_ref(input);
+        Some(Self { version, expires_at, payload_len })
     }
 }
 
@@ -319,10 +319,10 @@ mod tests {
             assert_eq!(answer.encode(), expected.as_bytes());
             assert_eq!(Answer::decode(&answer.encode().into()), Some(answer));
         }
-        let dumped = Dumped { version: version(), expires_at: Some(UnixMs(7)), payload: "payload".into() };
+        let header = DumpHeader { version: version(), expires_at: Some(UnixMs(7)), payload_len: 7 };
         let mut bytes = Vec::new();
-        dumped.encode(&mut bytes);
-        assert_eq!(bytes, (SEVEN.repeat(4) + "payload").as_bytes());
-        assert_eq!(Dumped::decode_all(&bytes.into()), Some(vec![dumped]));
+        header.encode(&mut bytes);
+        assert_eq!(bytes, SEVEN.repeat(4).as_bytes());
+        assert_eq!(DumpHeader::take(&mut bytes.into()), Some(header));
     }
 }

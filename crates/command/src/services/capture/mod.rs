@@ -6,6 +6,7 @@
 
 mod cluster;
 mod commands;
+mod dump;
 mod follow;
 mod member;
 mod merge;
@@ -19,3 +20,4 @@ mod values;
 pub use commands::expire_captures;
 pub(crate) use commands::{capture, serve_peer};
 pub(crate) use member::OpenCaptures;
+pub(crate) use values::RelayedValue;

@@ -16,6 +16,7 @@ mod limits;
 mod listing;
 mod missing_keys;
 mod node;
+mod streams;
 mod working_copies;
 
 use std::collections::BTreeSet;
@@ -36,7 +37,7 @@ use ringkv_base::value::limits::in_place_bytes_max;
 use ringkv_base::value::{Value, ValueRef};
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::{GroupKeys, RunScope, Seen, WatchedKey};
-use ringkv_cluster::handler::{Change, CurrentValue, Interruption, UpdateContext};
+use ringkv_cluster::handler::{Change, CurrentValue, Interruption, StreamedReplies, StreamedReply, UpdateContext};
 use smallvec::SmallVec;
 
 use crate::admin::client::connection;
@@ -51,6 +52,7 @@ use crate::request::updates::{self, Handler};
 use super::queue::{is_executable, is_message};
 use cold_values::{Access, ColdValues};
 use growth::Growth;
+use streams::Streams;
 use working_copies::{Source, WorkingCopies, WorkingCopy, names_of};
 
 pub(crate) use node::{Caller, NodeCommands, Serving, is_about_node};
@@ -103,6 +105,10 @@ pub(crate) struct TransactionContext<'a> {
     interruption: Option<Interruption>,
     /// How many keys its commands have read that had no value, and how many that had one.
     pub(crate) lookups: [u64; 2],
+    /// As [`UpdateContext::shared_bytes`].
+    shared_bytes: usize,
+    /// Set if large replies may be streamed.
+    streams: Option<Box<Streams>>,
     /// Set in a job, and if the node has a `maxmemory`.
     growth: Option<Box<Growth<'a>>>,
 }
@@ -147,6 +153,8 @@ impl<'a> TransactionContext<'a> {
             has_asked_for_subscribers: false,
             interruption: None,
             lookups: [0; 2],
+            shared_bytes: 0,
+            streams: None,
             growth: scope
                 .filter(|scope| scope.may_block || scope.node.memory.limit() > 0)
                 .map(|scope| Box::new(Growth::new(&scope.node.memory))),
@@ -264,6 +272,10 @@ impl<'a> TransactionContext<'a> {
             self.keep_former_keys();
         }
         let is_stopped = self.is_stopped();
+        if !is_stopped {
+            update.shared_bytes = self.shared_bytes;
+            self.streams.take().into_iter().for_each(|streams| streams.keep());
+        }
         let Self { keys, given, missing, now, messages, interruption, .. } = self;
         let keys = keys.into_all();
         report_further_keys(&keys[given..], now, update);
@@ -351,6 +363,8 @@ impl<'a> TransactionContext<'a> {
         let (mut keys, reply_at) = (SmallVec::<[usize; 4]>::from(keys), out.len());
         loop {
             let pending_bytes;
+            let shared_bytes;
+            let mut streamed = None;
             let (result, interruption) = {
                 let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|&key| self.keys[key].name()).collect();
                 let current: SmallVec<[Option<CurrentValue<'_>>; 4]> = match self.access_of(spec) == Some(Access::Skip)
@@ -363,14 +377,20 @@ impl<'a> TransactionContext<'a> {
                 context.is_in_script = self.is_in_script;
                 context.is_nested = true;
                 context.memory = self.memory();
+                context.streamed = self.may_stream(&keys).then_some(&mut streamed);
                 let result = updates::call(spec, handler, &mut context);
                 pending_bytes = context.pending_bytes;
+                shared_bytes = context.shared_bytes;
                 (result.map(|()| (context.changes, context.more_keys, context.messages)), context.interruption)
             };
             self.interruption = self.interruption.or(interruption);
             self.produced_bytes += pending_bytes;
+            self.shared_bytes += shared_bytes;
             let (changes, mut more_keys, messages) = result?;
             if more_keys.is_empty() {
+                if let Some(end) = streamed {
+                    self.add_streamed(end, out, reply_at);
+                }
                 self.messages.extend(messages);
                 for (position, change) in changes {
                     self.apply(keys[position], change);
@@ -408,8 +428,7 @@ impl<'a> TransactionContext<'a> {
                     && expires_at.is_none_or(|at| now < at)
                     && is_small(ValueRef::Tree(trees)) =>
             {
-                let (value, version) = (ValueRef::String(b""), Version::default());
-                ([Some(CurrentValue { value, expires_at: *expires_at, version })], Some(trees))
+                ([Some(CurrentValue::placeholder(*expires_at, Version::default()))], Some(trees))
             }
             copy => ([copy.current(now)], None),
         };
@@ -463,8 +482,45 @@ impl<'a> TransactionContext<'a> {
         }
     }
 
+    /// Lets a run that is a job put its large replies into `all`.
+    pub(crate) fn stream_into(&mut self, all: &Arc<StreamedReplies>) {
+        if self.may_block() {
+            self.streams = Some(Box::new(Streams::new(Arc::clone(all))));
+        }
+    }
+
+    /// About the size of the streamed replies so far.
+    #[inline]
+    pub(crate) fn streamed_bytes(&self) -> usize {
+        self.streams.as_ref().map_or(0, |streams| streams.bytes)
+    }
+
+    /// Whether the reply to a command on the keys at these positions may be streamed. Cold values would all stay loaded for it,
+    /// and each version that the run makes of a value would be kept beside the next one.
+    #[inline]
+    fn may_stream(&self, keys: &[usize]) -> bool {
+        let is_stored =
+            |&key: &usize| self.keys[key].cold_record(self.now).is_none() && !self.keys[key].has_new_value();
+        self.streams.is_some() && keys.iter().all(is_stored)
+    }
+
+    #[cold]
+    fn add_streamed(&mut self, end: StreamedReply, out: &mut Vec<u8>, reply_at: usize) {
+        let streams = self.streams.as_mut().expect("only a run with streams lets its commands stream");
+        if streams.add(end, out, reply_at).is_err() {
+            self.time_out();
+        }
+    }
+
     /// Replies with a property of one key, unless that is too much work for this thread.
     fn read(&mut self, query: ReadQuery, key: usize, protocol: Protocol, out: &mut Vec<u8>) {
+        let reply_at = out.len();
+        if self.may_stream(&[key])
+            && let Some(current) = self.current(key)
+            && let Some(end) = streams::begin_read(query, (self.keys[key].name(), current), self.now, protocol, out)
+        {
+            return self.add_streamed(end, out, reply_at);
+        }
         match self.current(key).map(|current| (current.value, current.expires_at)) {
             Some((value, _)) if !query.work(value).is_quick() && !self.may_block() => self.time_out(),
             Some((value, _))

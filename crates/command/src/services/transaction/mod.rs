@@ -152,6 +152,8 @@ impl Context<'_> {
                 })
             }));
         }
+        // A script could return what looks like the placeholder of a streamed reply.
+        let may_stream = !queue.has_scripts;
         let execution = Execution::new(server, self.state, watched, queue, &[]);
         // The batch corrects the replies to messages, unless they are made at once or have to be shown to monitors.
         let batch_counts = || !server.replica.topology.is_unreplicated() && !server.metrics.monitors.any();
@@ -162,7 +164,8 @@ impl Context<'_> {
         }
         let (commands, began) = (execution.commands(), Instant::now());
         let (messages, updates_before) = (execution.messages(), self.batch.updates().len());
-        let flow = self.submit(execution.into_update(self.state.protocol));
+        let streamed = may_stream.then(|| self.batch.streamed_replies());
+        let flow = self.submit(execution.into_update(self.state.protocol, streamed));
         if self.batch.updates().len() > updates_before {
             for message in messages {
                 message.add_to(self.batch);

@@ -7,6 +7,7 @@ use ringkv_base::codec::{Protocol, Requests, reply, split_array};
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::ring::Slot;
 use ringkv_cluster::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
+use ringkv_cluster::handler::StreamedReplies;
 use tokio::time::Instant;
 
 use crate::admin::client::registry::Client;
@@ -79,9 +80,9 @@ impl Execution {
         if self.has_messages { MessageCommand::all_of(&self.parts[0]) } else { Vec::new() }
     }
 
-    /// The update that carries out the first part.
-    pub(super) fn into_update(mut self, protocol: Protocol) -> Update {
-        update_of(Transaction { watched: self.watched, ..self.parts.swap_remove(0).update }, protocol)
+    /// The update that carries out the first part. It may put large replies into `streamed`.
+    pub(super) fn into_update(mut self, protocol: Protocol, streamed: Option<Arc<StreamedReplies>>) -> Update {
+        update_of(Transaction { watched: self.watched, streamed, ..self.parts.swap_remove(0).update }, protocol)
     }
 }
 
@@ -102,7 +103,7 @@ pub(crate) async fn run(
     batch: &mut RequestBatch,
 ) {
     if execution.is_one_update() {
-        let reply = run_update(server, execution.into_update(state.protocol), batch).await;
+        let reply = run_update(server, execution.into_update(state.protocol, None), batch).await;
         return batch.out.extend_from_slice(&reply);
     }
     let Execution { mut watched, commands, parts, .. } = execution;

@@ -90,6 +90,9 @@ pub(crate) fn apply(
         reply::null_array(update.out, update.protocol);
         return Ok(());
     }
+    if let Some(streamed) = &transaction.streamed {
+        context.stream_into(streamed);
+    }
     let (mut trace, reply_at) = (ScriptTrace::default(), update.out.len());
     update.out.reserve((1 + transaction.steps.len()) * SHORT_REPLY_BYTES);
     reply::array(update.out, transaction.steps.len());
@@ -121,7 +124,7 @@ pub(crate) fn apply(
         if reserve::reply(update, 0).is_err() {
             context.time_out();
         }
-        if update.out.len() - reply_at > REPLY_BYTES_MAX {
+        if update.out.len() - reply_at + context.streamed_bytes() > REPLY_BYTES_MAX {
             update.out.truncate(reply_at);
             return Err(context.fail(CommandError::RepliesTooLarge, update));
         }
@@ -159,7 +162,7 @@ mod tests {
             let watched = vec![WatchedKey::new("w".into(), Seen::Missing, None)];
             let steps = [3, words.words().count() - 4, 1].map(Step::command).into();
             assert_eq!(
-                describe(&Transaction { watched, steps, words, scripts: Vec::new() }).0.concat(),
+                describe(&Transaction { watched, steps, words, ..Transaction::default() }).0.concat(),
                 keys.as_bytes()
             );
         }

@@ -10,6 +10,8 @@ use ringkv_base::value::{Value, ValueRef};
 use ringkv_store::StoredRecord;
 use triomphe::{Arc, ThinArc};
 
+use crate::handler::Owner;
+
 /// A longer value keeps its own allocations, which are a small part of its memory.
 const POOLED_BYTES_MAX: usize = 256;
 
@@ -45,6 +47,16 @@ impl SharedContent {
             Self::Record(record) => record.value(),
             Self::Value(content) => content.0.as_ref().map(Value::as_ref),
             Self::Pooled { .. } => Some(self.read_pooled().0),
+        }
+    }
+
+    /// What has the memory of the value.
+    #[inline]
+    pub(in crate::coordinator::update) fn owner(&self) -> Owner<'_> {
+        match self {
+            Self::Record(record) => Owner::Record(record),
+            Self::Value(content) => content.0.as_ref().map_or(Owner::Unknown, Owner::Value),
+            Self::Absent | Self::Pooled { .. } => Owner::Unknown,
         }
     }
 

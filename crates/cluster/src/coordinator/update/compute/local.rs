@@ -91,10 +91,10 @@ impl UpdateEngine {
                 context.interruption.is_none()
             };
             let has_ended = match editor.look_up(keys[0]).live().and_then(CurrentValue::of) {
-                Some(CurrentValue { value: value @ ValueRef::Tree(_), expires_at, version })
+                Some(CurrentValue { value: value @ ValueRef::Tree(_), expires_at, version, .. })
                     if value.byte_len() < in_place_bytes =>
                 {
-                    let placeholder = CurrentValue { value: ValueRef::String(b""), expires_at, version };
+                    let placeholder = CurrentValue::placeholder(expires_at, version);
                     editor
                         .edit_trees(keys[0], |trees| run(Some(placeholder), Some(trees)))
                         .unwrap_or_else(|| run(editor.look_up(keys[0]).live().and_then(CurrentValue::of), None))

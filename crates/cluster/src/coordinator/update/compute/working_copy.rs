@@ -37,7 +37,7 @@ impl WorkingCopy {
     /// The value that the next update sees.
     pub(in crate::coordinator::update) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         let (value, expires_at) = self.content.live(now)?;
-        Some(CurrentValue { value, expires_at, version: self.shown_version() })
+        Some(CurrentValue { value, expires_at, version: self.shown_version(), owner: self.content.owner() })
     }
 
     /// The same for this update. If it ignores values, an empty one stands for one that is on disk.
@@ -45,8 +45,7 @@ impl WorkingCopy {
     pub(super) fn current_for(&self, update: &Update, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.content {
             SharedContent::Record(record) if record.unloaded().is_some() && update.ignores_values() => {
-                let (value, expires_at) = (ValueRef::String(b""), record.expires_at());
-                record.is_live(now).then_some(CurrentValue { value, expires_at, version: self.shown_version() })
+                record.is_live(now).then_some(CurrentValue::placeholder(record.expires_at(), self.shown_version()))
             }
             _ => self.current(now),
         }
@@ -114,7 +113,7 @@ impl WorkingCopy {
                 // Keyspace events are made by comparing with the old value.
                 && let None = engine.coordinator.node.subscriptions.events.active()
             {
-                let current = [Some(CurrentValue { value: ValueRef::String(b""), expires_at: *expires_at, version })];
+                let current = [Some(CurrentValue::placeholder(*expires_at, version))];
                 let mut context = UpdateContext::new(borrowed.args, borrowed.keys, &current, now, update.protocol, out);
                 (context.in_place, context.is_interruptible) = (Some(trees), !scope.may_block);
                 context.memory = Some(&engine.replica.working_memory);

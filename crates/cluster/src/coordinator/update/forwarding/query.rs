@@ -18,6 +18,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
 use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_peer::{ReadRecord, ReadValue, Reason, UpdateResult};
+use ringkv_store::StoredRecord;
 
 use super::Target;
 use crate::coordinator::Deadline;
@@ -26,14 +27,32 @@ use crate::coordinator::update::request::Query;
 use crate::coordinator::update::request::result::failed;
 use crate::coordinator::update::{Action, Executor, Update, UpdateEngine};
 use crate::coordinator::{Outcome, QuorumError};
-use crate::handler::{CurrentValue, UpdateContext};
+use crate::handler::{CurrentValue, StreamedReply, UpdateContext};
 use crate::node::Unloaded;
 
 /// A shorter value is fetched sooner than its replica reads the other keys of a query, which takes a round.
 const STAYING_BYTES_MIN: usize = 64 << 10;
 
-/// What a query has computed: its reply, unless it needs these further keys.
-type Evaluation = (Bytes, Vec<Bytes>);
+/// What a query has computed.
+pub struct Evaluation {
+    /// Its reply, or the beginning of that.
+    pub reply: Bytes,
+    /// The end of a large reply.
+    pub streamed: Option<StreamedReply>,
+    /// The further keys that it needs. If there are any, it has no reply yet.
+    more_keys: Vec<Bytes>,
+}
+
+/// How a query is evaluated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effort {
+    /// On a thread that serves clients, so it may be interrupted.
+    Quick,
+    /// As a job, which builds the whole reply.
+    Whole,
+    /// As a job, which may leave the end of the reply to be streamed.
+    Streamed,
+}
 
 /// A query as it is forwarded: with the version that was read, if it has one key.
 fn with_version(query: &Update, outcomes: &[Outcome]) -> Update {
@@ -47,17 +66,34 @@ fn with_version(query: &Update, outcomes: &[Outcome]) -> Update {
 impl UpdateEngine {
     /// The results of queries, each of which comes with the outcomes of reading its keys.
     pub async fn answer_queries(&self, quorum: Quorum, queries: Vec<(Update, &[Outcome])>) -> Vec<UpdateResult> {
+        self.answer_streaming(quorum, queries, None).await
+    }
+
+    /// As [`Self::answer_queries`]. With `streamed`, that gets the ends of large replies, each with the position of its query.
+    pub async fn answer_streaming(
+        &self,
+        quorum: Quorum,
+        queries: Vec<(Update, &[Outcome])>,
+        mut streamed: Option<&mut Vec<(usize, StreamedReply)>>,
+    ) -> Vec<UpdateResult> {
         let (mut results, mut left) = (Vec::with_capacity(queries.len()), Vec::new());
-        let result_of = |answer: Result<Option<Bytes>, QuorumError>| match answer {
-            Ok(reply) => UpdateResult::unchanged(reply.unwrap_or_default()),
+        let effort = if streamed.is_some() { Effort::Streamed } else { Effort::Whole };
+        let mut result_of = |place: usize, answer: Result<Option<Evaluation>, QuorumError>| match answer {
+            Ok(Some(Evaluation { reply, streamed: end, .. })) => {
+                if let Some((all, end)) = streamed.as_mut().zip(end) {
+                    all.push((place, end));
+                }
+                UpdateResult::unchanged(reply)
+            }
+            Ok(None) => UpdateResult::unchanged(Bytes::new()),
             Err(error) => failed(&error, Reason::Unavailable),
         };
         for (mut query, outcomes) in queries {
-            let answer = self.answer_here(quorum, &mut query, outcomes, true).await;
-            if answer == Ok(None) {
+            let answer = self.answer_here(quorum, &mut query, outcomes, true, effort).await;
+            if matches!(answer, Ok(None)) {
                 left.push((results.len(), query, outcomes));
             }
-            results.push(result_of(answer));
+            results.push(result_of(results.len(), answer));
         }
         if !left.is_empty() {
             let forwarded: Vec<_> = left.iter().map(|(_, query, outcomes)| with_version(query, outcomes)).collect();
@@ -73,7 +109,7 @@ impl UpdateEngine {
         // a quorum has shown.
         for (place, mut query, outcomes) in left.into_iter().filter(|_| quorum.read == 1) {
             query.keys.truncate(outcomes.len());
-            results[place] = result_of(self.answer_here(quorum, &mut query, outcomes, false).await);
+            results[place] = result_of(place, self.answer_here(quorum, &mut query, outcomes, false, effort).await);
         }
         results
     }
@@ -101,7 +137,8 @@ impl UpdateEngine {
         query: &mut Update,
         outcomes: &[Outcome],
         may_forward: bool,
-    ) -> Result<Option<Bytes>, QuorumError> {
+        effort: Effort,
+    ) -> Result<Option<Evaluation>, QuorumError> {
         let mut records = outcomes.iter().cloned().map(Outcome::into_read).collect::<Result<Vec<_>, _>>()?;
         loop {
             for (key, record) in query.keys.iter().zip(&mut records) {
@@ -128,15 +165,16 @@ impl UpdateEngine {
             }
             let now = self.replica.wall.now();
             let current: Vec<_> = records.iter().map(|record| current_value(record.as_ref()?)).collect();
-            let (out, more_keys) =
-                match evaluate(&*self.executor, &self.replica.working_memory, query, &current, now, true) {
-                    Some(result) => result,
-                    None => self.evaluate_slowly(query.clone(), records.clone(), current_value, now).await,
+            let mut evaluation =
+                match evaluate(&*self.executor, &self.replica.working_memory, query, &current, now, Effort::Quick) {
+                    Some(evaluation) => evaluation,
+                    None => self.evaluate_in_job(query.clone(), records.clone(), current_value, now, effort).await,
                 };
+            let more_keys = std::mem::take(&mut evaluation.more_keys);
             if more_keys.is_empty() {
-                return Ok(Some(out));
+                return Ok(Some(evaluation));
             } else if !Unloaded::fit(&self.coordinator.node.memory, &more_keys, now) {
-                return Ok(Some(encoded_error(&NO_ROOM)));
+                return Ok(Some(Evaluation { reply: encoded_error(&NO_ROOM), ..evaluation }));
             }
             records.extend(self.coordinator.read_all(quorum, &more_keys).await?);
             query.keys.extend(more_keys);
@@ -144,15 +182,22 @@ impl UpdateEngine {
     }
 
     /// Evaluates a query on a thread that serves no clients, for the values of these records.
-    ///
-    /// # Panics
-    /// If the evaluation is interrupted, which would be a bug: only postponed runs are.
-    pub fn evaluate_slowly<R: Send + 'static>(
+    pub fn evaluate_slowly(
+        &self,
+        query: Update,
+        records: Vec<Option<StoredRecord>>,
+        now: UnixMs,
+    ) -> impl Future<Output = Evaluation> + use<> {
+        self.evaluate_in_job(query, records, |record| CurrentValue::of(record), now, Effort::Streamed)
+    }
+
+    fn evaluate_in_job<R: Send + 'static>(
         &self,
         query: Update,
         records: Vec<Option<R>>,
         value_of: fn(&R) -> Option<CurrentValue<'_>>,
         now: UnixMs,
+        effort: Effort,
     ) -> impl Future<Output = Evaluation> + use<R> {
         let executor = Arc::clone(&self.executor);
         let memory = self.replica.working_memory.clone();
@@ -160,7 +205,7 @@ impl UpdateEngine {
             let job = Job::new(&memory, Lane::Reads, Owner::current());
             let evaluation = job.complete(move || {
                 let current: Vec<_> = records.iter().map(|record| value_of(record.as_ref()?)).collect();
-                evaluate(&*executor, &memory, &query, &current, now, false)
+                evaluate(&*executor, &memory, &query, &current, now, effort)
             });
             evaluation.await.expect("only a run that is postponed is interrupted")
         }
@@ -174,34 +219,35 @@ impl UpdateEngine {
         }
         let value = self.replica.known_value(update.slot, key, query.version)?;
         // No query of a value's content depends on its expiry.
-        let current = [Some(CurrentValue { value: value.as_ref(), expires_at: None, version: query.version })];
-        let (reply, more_keys) =
-            evaluate(&*self.executor, &self.replica.working_memory, update, &current, self.replica.wall.now(), true)?;
-        more_keys.is_empty().then_some(reply)
+        let current = [Some(CurrentValue::new(&value, None, query.version))];
+        let now = self.replica.wall.now();
+        let evaluation = evaluate(&*self.executor, &self.replica.working_memory, update, &current, now, Effort::Quick)?;
+        evaluation.more_keys.is_empty().then_some(evaluation.reply)
     }
 }
 
-/// Runs a query on these values. `None` if it `must_be_quick` and is not.
+/// Runs a query on these values. `None` if it has to be quick and is not.
 fn evaluate(
     executor: &dyn Executor,
     memory: &WorkingMemory,
     query: &Update,
     current: &[Option<CurrentValue<'_>>],
     now: UnixMs,
-    must_be_quick: bool,
+    effort: Effort,
 ) -> Option<Evaluation> {
     let mut out = Vec::new();
+    let mut streamed = None;
     let more_keys = query.with_ref(|query| {
         let mut context = UpdateContext::new(query.args, query.keys, current, now, query.protocol, &mut out);
-        context.is_interruptible = must_be_quick;
+        context.is_interruptible = effort == Effort::Quick;
+        context.streamed = (effort == Effort::Streamed).then_some(&mut streamed);
         context.memory = Some(memory);
         executor.run(None, &mut context, None);
         context.interruption.is_none().then_some(context.more_keys)
     })?;
-    Some((memory.hold(out), more_keys))
+    Some(Evaluation { reply: memory.hold(out), streamed, more_keys })
 }
 
 fn current_value(record: &ReadRecord) -> Option<CurrentValue<'_>> {
-    let value = record.value.as_ref()?.whole()?.as_ref();
-    Some(CurrentValue { value, expires_at: record.expires_at, version: record.version })
+    Some(CurrentValue::new(record.value.as_ref()?.whole()?, record.expires_at, record.version))
 }

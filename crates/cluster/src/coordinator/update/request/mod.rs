@@ -19,7 +19,7 @@ use ringkv_base::version::Version;
 use ringkv_store::{StoredRecord, ascending_slots};
 use smallvec::{SmallVec, smallvec};
 
-use crate::handler::CurrentValue;
+use crate::handler::{CurrentValue, StreamedReplies};
 use watched::WatchedKey;
 use word_list::{WordList, Words};
 
@@ -188,6 +188,8 @@ pub struct Transaction {
     pub words: WordList,
     /// The calls of all scripts, in order.
     pub scripts: Vec<ScriptCall>,
+    /// Takes the large replies of its commands, if it runs at its client's node. It is not sent to another one.
+    pub streamed: Option<Arc<StreamedReplies>>,
 }
 
 /// A part of a transaction.

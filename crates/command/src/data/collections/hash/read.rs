@@ -1,5 +1,7 @@
 //! The commands that read a hash.
 
+use std::ops::Range;
+
 use ringkv_base::value::Hash;
 use ringkv_cluster::handler::UpdateContext;
 
@@ -9,6 +11,7 @@ use crate::data::collections::replies::{Replies, check_size};
 use crate::data::collections::sample::{Sample, select};
 use crate::data::collections::scan::{self, ScanOptions};
 use crate::errors::CommandError;
+use crate::request::streaming::{self, put_bulk};
 use crate::request::updates::UpdateContextExt;
 
 /// How often HRANDFIELD draws among all stored fields.
@@ -53,21 +56,38 @@ pub(super) fn hlen(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
 pub(super) fn hgetall(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let hash = open_whole(context)?;
     context.map(hash.len());
-    context.bulks(hash.iter().flat_map(<[_; 2]>::from))
+    if stream_words(context, &hash, 0..2) { Ok(()) } else { context.bulks(hash.iter().flat_map(<[_; 2]>::from)) }
 }
 
 /// HKEYS key.
 pub(super) fn hkeys(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let hash = open_whole(context)?;
     context.array(hash.len());
-    context.bulks(hash.iter().map(|(field, _)| field))
+    if stream_words(context, &hash, 0..1) { Ok(()) } else { context.bulks(hash.iter().map(|(field, _)| field)) }
 }
 
 /// HVALS key.
 pub(super) fn hvals(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let hash = open_whole(context)?;
     context.array(hash.len());
-    context.bulks(hash.iter().map(|(_, value)| value))
+    if stream_words(context, &hash, 1..2) { Ok(()) } else { context.bulks(hash.iter().map(|(_, value)| value)) }
+}
+
+/// Streams these `words` of each live entry of a large hash, where 0 is the field and 1 its value. Returns whether it does.
+#[inline]
+fn stream_words(context: &mut UpdateContext<'_>, live: &Hash<'_>, words: Range<usize>) -> bool {
+    let now = context.now;
+    streaming::elements(context, live.len(), move |value, rest| {
+        let hash = Hash::open(Some(value)).expect(streaming::OPENS).at(now);
+        let left = rest.ascending(&(0..hash.iter().len()));
+        rest.append(hash.range(left), |piece, (field, value)| {
+            if !hash.has_expired(field) {
+                for word in &[field, value][words.clone()] {
+                    put_bulk(piece, word);
+                }
+            }
+        })
+    })
 }
 
 /// HRANDFIELD key \[count \[WITHVALUES\]\].

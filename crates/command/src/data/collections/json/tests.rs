@@ -17,11 +17,7 @@ use crate::testing::NOW;
 /// Runs a command whose only key holds `value`, and returns its reply.
 fn run(value: &mut Option<Value>, words: &[&str], protocol: Protocol) -> String {
     let args: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    let current = value.as_ref().map(|value| CurrentValue {
-        value: value.as_ref(),
-        expires_at: None,
-        version: Version::default(),
-    });
+    let current = value.as_ref().map(|value| CurrentValue::new(value, None, Version::default()));
     let (current, mut out) = ([current], Vec::new());
     let mut context = UpdateContext::new(&args, &[b"k"], &current, NOW, protocol, &mut out);
     Commands::default().run(None, &mut context, None);

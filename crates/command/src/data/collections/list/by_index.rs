@@ -7,6 +7,7 @@ use super::{edit, open};
 use crate::data::collections::arguments::{index_range, integer};
 use crate::data::collections::replies::Replies;
 use crate::errors::CommandError;
+use crate::request::streaming::{self, put_bulk};
 use crate::request::updates::UpdateContextExt;
 
 /// LLEN key.
@@ -42,6 +43,15 @@ pub(super) fn lrange(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     let list = open(context, 0)?;
     let positions = index_range(start, stop, list.len());
     context.array(positions.len());
+    let all = positions.clone();
+    let is_streamed = streaming::elements(context, all.len(), move |value, rest| {
+        let list = List::open(Some(value)).expect(streaming::OPENS);
+        let left = rest.ascending(&all);
+        rest.append(list.range(left), put_bulk)
+    });
+    if is_streamed {
+        return Ok(());
+    }
     context.bulks(list.range(positions))
 }
 

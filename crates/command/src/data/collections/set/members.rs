@@ -10,6 +10,7 @@ use crate::data::collections::replies::Replies;
 use crate::data::collections::sample::{self, Sample, select};
 use crate::data::collections::scan::{self, ScanOptions};
 use crate::errors::CommandError;
+use crate::request::streaming::{self, put_bulk};
 use crate::request::updates::UpdateContextExt;
 use crate::request::work::Work;
 
@@ -88,7 +89,12 @@ pub(super) fn smismember(context: &mut UpdateContext<'_>) -> Result<(), CommandE
 pub(super) fn smembers(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let set = open(context, 0)?;
     context.set(set.len());
-    context.bulks(set.iter())
+    let is_streamed = streaming::elements(context, set.len(), |value, rest| {
+        let set = Set::open(Some(value)).expect(streaming::OPENS);
+        let left = rest.ascending(&(0..set.len()));
+        rest.append(set.range(left), put_bulk)
+    });
+    if is_streamed { Ok(()) } else { context.bulks(set.iter()) }
 }
 
 /// SRANDMEMBER key \[count\].

@@ -8,7 +8,10 @@ use ringkv_cluster::handler::UpdateContext;
 use super::bounds::{Bounds, By, Direction};
 use super::{edit, open, reply_entries, store_entries};
 use crate::data::collections::arguments::{integer, is};
+use crate::data::collections::double;
+use crate::data::collections::replies::{Replies, write_double_text, write_pair};
 use crate::errors::CommandError;
+use crate::request::streaming::{self, put_bulk};
 use crate::request::updates::UpdateContextExt;
 use crate::request::work::Work;
 
@@ -78,7 +81,36 @@ pub(super) fn read(context: &mut UpdateContext<'_>, form: Form) -> Result<(), Co
     let query = Query::parse(&context.args[2..], form)?;
     let set = open(context, 0)?;
     let ranks = query.ranks(&set);
+    if stream_ranks(context, ranks.clone(), &query) {
+        return Ok(());
+    }
     reply_entries(context, ranks.len(), query.direction.entries(&set, ranks), query.with_scores)
+}
+
+/// Streams the whole reply if the range is large, and returns whether it does.
+#[inline]
+fn stream_ranks(context: &mut UpdateContext<'_>, ranks: Range<usize>, query: &Query<'_>) -> bool {
+    let Query { direction, with_scores, .. } = *query;
+    let protocol = context.protocol;
+    let count = ranks.len();
+    let is_streamed = streaming::elements(context, count, move |value, rest| {
+        let set = SortedSet::open(Some(value)).expect(streaming::OPENS);
+        let left = if direction == Direction::Ascending { rest.ascending(&ranks) } else { rest.descending(&ranks) };
+        rest.append(direction.entries(&set, left), |piece, (member, score)| {
+            if !with_scores {
+                return put_bulk(piece, member);
+            }
+            piece.put_short(|out| write_pair(out, protocol));
+            put_bulk(piece, member);
+            piece.put_short(|out| double::with_text(score, |text| write_double_text(out, protocol, text)));
+        })
+    });
+    match (is_streamed, with_scores) {
+        (true, true) => context.pairs(count),
+        (true, false) => context.array(count),
+        (false, _) => {}
+    }
+    is_streamed
 }
 
 /// ZRANGESTORE.

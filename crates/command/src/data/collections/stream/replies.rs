@@ -9,6 +9,19 @@ use crate::errors::CommandError;
 use crate::integer::saturating_i64;
 use crate::request::updates::UpdateContextExt;
 
+/// Appends an ID as a bulk string.
+#[inline]
+pub(super) fn write_id(out: &mut Vec<u8>, id: StreamId) {
+    let mut ms = itoa::Buffer::new();
+    let mut sequence = itoa::Buffer::new();
+    let parts = [ms.format(id.ms), "-", sequence.format(id.sequence)];
+    reply::bulk_header(out, parts.iter().map(|part| part.len()).sum());
+    for part in parts {
+        out.extend_from_slice(part.as_bytes());
+    }
+    reply::line_end(out);
+}
+
 /// The parts that replies about streams are made of.
 pub(super) trait StreamReplies {
     /// Writes the key of a pair in a map; the value follows.
@@ -42,13 +55,7 @@ impl StreamReplies for UpdateContext<'_> {
     }
 
     fn id(&mut self, id: StreamId) {
-        let (mut ms, mut sequence) = (itoa::Buffer::new(), itoa::Buffer::new());
-        let parts = [ms.format(id.ms), "-", sequence.format(id.sequence)];
-        reply::bulk_header(self.out, parts.iter().map(|part| part.len()).sum());
-        for part in parts {
-            self.out.extend_from_slice(part.as_bytes());
-        }
-        reply::line_end(self.out);
+        write_id(self.out, id);
     }
 
     fn entry(&mut self, entry: Entry<'_>) {

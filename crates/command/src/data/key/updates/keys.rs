@@ -8,8 +8,8 @@ use ringkv_cluster::handler::UpdateContext;
 
 use crate::data::collections::replies::{Replies, check_reply_bytes};
 use crate::errors::CommandError;
-use crate::request::reserve;
 use crate::request::updates::UpdateContextExt;
+use crate::request::{reserve, streaming};
 
 /// DEL and UNLINK key [key ...].
 #[expect(clippy::unnecessary_wraps, reason = "all handlers have one signature")]
@@ -41,8 +41,11 @@ pub(crate) fn get_all(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     if strings.len() > 1 {
         check_reply_bytes(bytes)?;
     }
-    reserve::reply(context, bytes)?;
     context.array(strings.len());
+    if streaming::strings(context, bytes) {
+        return Ok(());
+    }
+    reserve::reply(context, bytes)?;
     for string in strings {
         match string {
             Some(string) => {

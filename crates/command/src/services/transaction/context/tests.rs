@@ -16,8 +16,7 @@ fn run(held: Held<'_>, commands: &[&str]) -> (String, Vec<(String, Change)>, Vec
     let keys: Vec<&[u8]> = held.iter().map(|(key, _)| key.as_bytes()).collect();
     let current = |value: &'static str| CurrentValue {
         value: ValueRef::String(value.as_bytes()),
-        expires_at: None,
-        version: Version::default(),
+        ..CurrentValue::placeholder(None, Version::default())
     };
     let current: Vec<_> = held.iter().map(|(_, value)| value.map(current)).collect();
     let (mut out, mut replies) = (Vec::new(), Vec::new());

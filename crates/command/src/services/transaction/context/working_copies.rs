@@ -7,8 +7,8 @@ use ringkv_base::codec::reply;
 use ringkv_base::pubsub::{Accesses, KeyUse};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::name_index::NameIndex;
+use ringkv_base::value::Kind;
 use ringkv_base::value::fingerprint::fingerprint;
-use ringkv_base::value::{Kind, ValueRef};
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::GroupKey;
 use ringkv_cluster::handler::{Change, CurrentValue};
@@ -187,7 +187,7 @@ impl WorkingCopy<'_> {
             Source::Own(record) => CurrentValue::of(record),
             Source::Copied(records) => {
                 let (cold, copy) = &**records;
-                Some(CurrentValue { value: copy.value()?, expires_at: cold.expires_at(), version: cold.version() })
+                Some(CurrentValue { expires_at: cold.expires_at(), version: cold.version(), ..CurrentValue::of(copy)? })
             }
             Source::Absent(_) => None,
             Source::StandIn(stand_in) => CurrentValue::of(&stand_in.1),
@@ -236,6 +236,11 @@ impl WorkingCopy<'_> {
         }
     }
 
+    /// Whether a command has given it a value.
+    pub(super) fn has_new_value(&self) -> bool {
+        self.was_put
+    }
+
     /// Whether it has a value now.
     #[inline]
     pub(super) fn exists(&self, now: UnixMs) -> bool {
@@ -254,11 +259,7 @@ impl WorkingCopy<'_> {
     #[cold]
     pub(super) fn current_unread(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         let (None, Some(record)) = (&self.change, self.cold_record(now)) else { return self.current(now) };
-        Some(CurrentValue {
-            value: ValueRef::String(b""),
-            expires_at: record.expires_at(),
-            version: self.version_before(now)?,
-        })
+        Some(CurrentValue::placeholder(record.expires_at(), self.version_before(now)?))
     }
 
     pub(super) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
@@ -266,7 +267,7 @@ impl WorkingCopy<'_> {
             None => self.before(now),
             Some(Change::Put { value, expires_at }) if expires_at.is_none_or(|at| now < at) => {
                 let version = self.version_before(now).unwrap_or_default();
-                Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
+                Some(CurrentValue::new(value, *expires_at, version))
             }
             &Some(Change::Expire(expires_at)) if expires_at.is_none_or(|at| now < at) => {
                 self.before(now).map(|before| CurrentValue { expires_at, ..before })

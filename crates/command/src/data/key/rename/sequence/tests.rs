@@ -40,8 +40,7 @@ fn apply(keyspace: &mut Keyspace, update: &Update) -> Bytes {
                 let version = Version::default();
                 found.as_ref().map(|(value, expires_at)| CurrentValue {
                     value: ValueRef::String(value),
-                    expires_at: *expires_at,
-                    version,
+                    ..CurrentValue::placeholder(*expires_at, version)
                 })
             })
             .collect();
