@@ -26,6 +26,7 @@ mod probed_engine;
 mod proposers;
 mod read_repair;
 mod reads;
+mod references;
 mod releases;
 mod removal_events;
 mod restarts;

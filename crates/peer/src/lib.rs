@@ -87,7 +87,7 @@ pub use messages::digest::{Digest, DigestScope, DigestState};
 pub use messages::disk_request::{DiskReport, DiskRequest, LogState};
 pub use messages::ledger_request::LedgerRequest;
 pub use messages::message::PeerMessage;
-pub use messages::payload::{Format, Payload, PayloadRef, ReadValue, Summary, WireRecord};
+pub use messages::payload::{Format, Payload, PayloadRef, ReadValue, Reference, Summary, WireRecord};
 pub use messages::reads::{ReadResult, ReadResults, ReadResultsWriter};
 pub use messages::records::{ListedRecord, ReadRecord};
 pub use messages::removal_request::{Holding, RemovalRequest, RemovedKey, Witness};

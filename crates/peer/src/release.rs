@@ -18,7 +18,8 @@
 //! It moves a value to its new key in one step, which a power cut can split. So no change of rules begins beside it
 //! (`node/membership/tags/requests.rs`), and one that has begun ends in its way (`command/services/tags/steps.rs`).
 //!
-//! It does not know the option APPEND of RESTORE, so `INFO server` tells the tools whether all nodes do (`cli/transfer/upload.rs`).
+//! It takes no [`Reference`](super::Reference) in place of a large value (`coordinator/update/two_rounds/proposal/references.rs`), and
+//! does not know the option APPEND of RESTORE, so `INFO server` tells the tools whether all nodes do (`cli/transfer/upload.rs`).
 //!
 //! It does not save its data when a restore asks for that, so its log is synced by a request (`command/admin/standby.rs`).
 //! It cannot be asked for its setting of keyspace events (`command/services/notifications/setting.rs`).

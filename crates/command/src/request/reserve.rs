@@ -41,6 +41,19 @@ pub(crate) fn write(context: &mut UpdateContext<'_>, bytes: usize, growth: usize
     if bytes <= SMALL_BYTES { Ok(()) } else { large_write(context, bytes, growth) }
 }
 
+/// Reserves room for giving a further key a large value without a copy, by which the keys count for `growth` more.
+pub(crate) fn shared_value(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> Result<(), CommandError> {
+    context.shared_bytes += bytes;
+    // The value takes no memory until one of the keys changes, so eviction may catch up afterwards.
+    let evicting = context.memory.map(WorkingMemory::room).filter(|room| room.evicts);
+    large_write(context, 0, evicting.map_or(growth, |room| growth.min(room.growth_soon / 2)))
+}
+
+/// Reserves room for sending so many bytes of values to the other replicas and the log.
+pub(crate) fn copies(context: &mut UpdateContext<'_>, bytes: usize) -> Result<(), CommandError> {
+    write(context, bytes, 0)
+}
+
 #[cold]
 fn large_write(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> Result<(), CommandError> {
     let Some(room) = context.memory.map(WorkingMemory::room) else { return Ok(()) };

@@ -1,13 +1,15 @@
-//! Values in messages between nodes: strings, collections, deltas and summaries.
+//! Values in messages between nodes: strings, collections, deltas, references and summaries.
 //!
 //! A value is one bulk string, and the word of its expiry says how to read it: a letter in front names any format but
 //! that of strings, as in `c-` or `d1700000000000`. So messages about strings have the bytes that they always had.
 
 use bytes::Bytes;
+use ringkv_base::binary::{put_version, take_version};
 use ringkv_base::codec::reply;
 use ringkv_base::record::Record;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::{Kind, StringRef, Value, ValueInfo, ValueRef};
+use ringkv_base::version::Version;
 
 use super::wire::{NO_EXPIRY, ParseError, bulk_expiry, parse_expiry_or_none, parse_number};
 
@@ -25,15 +27,24 @@ pub enum Format {
     Delta,
     /// They are the [`Summary`] of a large value.
     Summary,
+    /// They are a [`Reference`] to the value of another key. A node of 0.5.0 does not know it.
+    Reference,
 }
 
-const LETTERS: [(Format, u8); 3] = [(Format::Collection, b'c'), (Format::Delta, b'd'), (Format::Summary, b's')];
+const LETTERS: [(Format, u8); 4] =
+    [(Format::Collection, b'c'), (Format::Delta, b'd'), (Format::Summary, b's'), (Format::Reference, b'r')];
 
 impl Format {
     /// The format of a whole value.
     #[must_use]
     pub fn of(value: ValueRef<'_>) -> Self {
         if value.as_string().is_some() { Self::String } else { Self::Collection }
+    }
+
+    /// Whether the receiver can use the bytes only together with a value that it has.
+    #[must_use]
+    pub fn needs_stored_value(self) -> bool {
+        matches!(self, Self::Delta | Self::Reference)
     }
 
     /// The word that states this format and an expiry.
@@ -136,6 +147,36 @@ impl<'a> PayloadRef<'a> {
     }
 }
 
+/// Says that a new value is the one that another key has in some version, as after RENAME or COPY.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Reference<'a> {
+    /// The other key.
+    pub key: &'a [u8],
+    /// The version of its record.
+    pub version: Version,
+}
+
+impl<'a> Reference<'a> {
+    /// The reference as it is sent: the version, and then the key.
+    #[must_use]
+    pub fn to_payload(self) -> Payload {
+        let mut bytes = Vec::new();
+        put_version(self.version, &mut bytes);
+        bytes.extend_from_slice(self.key);
+        Payload { format: Format::Reference, bytes: bytes.into() }
+    }
+
+    /// Reads a payload; `None` if it is no reference.
+    #[must_use]
+    pub fn parse(Payload { format, mut bytes }: PayloadRef<'a>) -> Option<Self> {
+        if format != Format::Reference {
+            return None;
+        }
+        let version = take_version(&mut bytes)?;
+        Some(Self { key: bytes, version })
+    }
+}
+
 /// What a read tells of a value that is too large to be sent unasked: `hash 81920`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
@@ -209,7 +250,7 @@ impl ReadValue {
             Format::String => Some(bytes.into()),
             Format::Collection => Value::decode_collection(bytes).ok().map(Self::Whole),
             Format::Summary => Summary::parse(&bytes).map(Self::Summary),
-            Format::Delta => None,
+            Format::Delta | Format::Reference => None,
         }
     }
 
@@ -259,5 +300,25 @@ impl ReadValue {
             Self::Whole(value) => Summary::of(value.as_ref()).map_or_else(|| Payload::of(value), Summary::to_payload),
             Self::Summary(summary) => summary.to_payload(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkv_base::ring::NodeNumber;
+    use ringkv_base::version::{Hlc, Incarnation};
+
+    use super::*;
+
+    #[test]
+    fn a_reference_is_a_version_and_a_key() {
+        let reference = Reference { key: b"key", version: Version::new(Hlc(9), NodeNumber(2), Incarnation::new(7)) };
+        let payload = reference.to_payload();
+        assert_eq!(payload.bytes, &b"\0\0\0\0\0\0\0\x09\0\x02\0\0\0\0\0\x07key"[..]);
+        assert_eq!(payload.format.word(None), b"r-");
+        let parse = |format, bytes| Reference::parse(Payload { format, bytes });
+        assert_eq!(parse(Format::Reference, &payload.bytes), Some(reference));
+        assert_eq!(parse(Format::Reference, &payload.bytes[..15]), None);
+        assert_eq!(parse(Format::String, &payload.bytes), None);
     }
 }

@@ -27,6 +27,9 @@ pub(super) const PART_KEYS_MAX: usize = 1024;
 /// A part ends with the key or write with which it has so many bytes.
 const PART_BYTES: usize = 512 << 10;
 
+/// Each write of a transaction is compared with each of its other keys, so one with more keys sends no references.
+const REFERRING_KEYS_MAX: usize = 256;
+
 /// The members and the settings that are in force at one node.
 #[derive(Clone, Copy)]
 pub(super) struct ClusterView<'a> {
@@ -138,6 +141,12 @@ impl<'a> ClusterView<'a> {
             return Err(TransactionError::TooManyKeys(keys_max));
         }
         Err(TransactionError::TooManyKeysAtOnce(keys_max))
+    }
+
+    /// Whether the writes of a transaction with keys in these slots may refer to its other keys.
+    pub(super) fn allows_references(&self, slots: impl Iterator<Item = Slot> + Clone) -> bool {
+        let keys = slots.clone().take(REFERRING_KEYS_MAX + 1).count();
+        keys <= REFERRING_KEYS_MAX && !self.is_large(keys) && self.have_same_replicas(slots)
     }
 
     /// Whether the same nodes keep all these slots.

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use ringkv_base::codec::{DecodeLimits, Request, RequestDecoder};
 use ringkv_base::record::Record;
 use ringkv_base::version::Version;
-use ringkv_peer::{Format, Payload, PeerReply, PeerRequest, Step, TransactionRequest, UpdateRequest, WireRecord};
+use ringkv_peer::{Payload, PeerReply, PeerRequest, Step, TransactionRequest, UpdateRequest, WireRecord};
 use tokio_util::codec::Decoder;
 
 /// `RCOPY` requests, back to back.
@@ -21,9 +21,9 @@ impl MissedWrites {
         self.push_payload(record.with_value(record.value.map(Payload::string)), version);
     }
 
-    /// Adds the copy of an update's write. A delta is of no use without its base, and is left to repairs.
+    /// Adds the copy of an update's write. A delta or a reference is of no use by itself, and is left to repairs.
     pub(crate) fn push_payload(&mut self, record: WireRecord<'_>, version: Version) {
-        if record.value.is_some_and(|value| value.format == Format::Delta) {
+        if record.value.is_some_and(|value| value.format.needs_stored_value()) {
             return;
         }
         PeerRequest::Copy { record, version }.encode(&mut self.bytes);

@@ -6,7 +6,7 @@ use ringkv_base::record::Record;
 use ringkv_base::ring::Slot;
 use ringkv_base::value::{Value, ValueRef, delta};
 use ringkv_base::version::Version;
-use ringkv_peer::{ArrivedValue, Format, Payload, PayloadRef, PeerReply, Summary, VersionDelta, WireRecord};
+use ringkv_peer::{ArrivedValue, Format, Payload, PayloadRef, PeerReply, Reference, Summary, VersionDelta, WireRecord};
 use ringkv_store::{Lookup, NewValue};
 
 use crate::replica::{LargeRecord, Replica};
@@ -31,7 +31,7 @@ impl<'a> ReceivedValue<'a> {
                 )
                 .map(Self::Owned)
                 .map_err(|error| PeerReply::Refused(format!("ERR {error}"))),
-            Format::Delta | Format::Summary => {
+            Format::Delta | Format::Reference | Format::Summary => {
                 Err(PeerReply::Refused("ERR the request needs a whole value".to_owned()))
             }
         }
@@ -56,7 +56,7 @@ fn find<'v>(argument: &[u8], values: &'v [ArrivedValue]) -> Option<&'v ArrivedVa
 
 /// Why the value of an update's write is not known.
 pub(in crate::replica) enum UnknownValue {
-    /// It came as a delta, and this replica does not have the value of the base.
+    /// It came as a delta or as a reference, and this replica does not have the value that it is made from.
     NoBase,
     /// The request is wrong, and this is the reply.
     Malformed(PeerReply),
@@ -74,7 +74,7 @@ pub(in crate::replica) enum Rounds {
 }
 
 impl Replica {
-    /// The value that an update writes, which may have come as a delta of `base`.
+    /// The value that an update writes, which may have come as a delta of `base` or as a reference.
     #[inline]
     pub(in crate::replica) fn written_value<'a>(
         &self,
@@ -84,6 +84,10 @@ impl Replica {
         values: &[ArrivedValue],
     ) -> Result<Option<ReceivedValue<'a>>, UnknownValue> {
         let Some(payload) = record.value else { return Ok(None) };
+        if let Some(Reference { key, version }) = Reference::parse(payload) {
+            let value = self.stored_base(key, version).ok_or(UnknownValue::NoBase)?;
+            return Ok(Some(ReceivedValue::Owned(value)));
+        }
         if payload.format != Format::Delta {
             return ReceivedValue::of(payload, values).map(Some).map_err(UnknownValue::Malformed);
         }

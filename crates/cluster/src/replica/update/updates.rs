@@ -12,9 +12,7 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::Value;
 use ringkv_base::version::{Hlc, Incarnation, Version};
-use ringkv_peer::{
-    ArrivedValue, ConditionalWrite, Format, OmittedValues, Payload, PeerReply, UpdateRequest, WireRecord,
-};
+use ringkv_peer::{ArrivedValue, ConditionalWrite, OmittedValues, Payload, PeerReply, UpdateRequest, WireRecord};
 use ringkv_store::{
     AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, StoredRecord, UpdateWrite, WriteResult,
 };
@@ -306,7 +304,7 @@ impl Replica {
     /// Asks for a repair after a write was refused of which its proposer keeps no hint: a delta, or one with large `values`.
     #[cold]
     pub(super) fn repair_unless_hinted(&self, record: WireRecord<'_>, values: &[ArrivedValue], ballot: Version) {
-        if !values.is_empty() || record.value.is_some_and(|value| value.format == Format::Delta) {
+        if !values.is_empty() || record.value.is_some_and(|value| value.format.needs_stored_value()) {
             self.request_repair(record.key, ballot, ballot.node());
         }
     }

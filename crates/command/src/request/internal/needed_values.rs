@@ -4,8 +4,8 @@ use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_cluster::node::Unloaded;
 use ringkv_peer::{
-    BacklogRequest, Format, OmittedValues, PeerRequest, ReadResults, RecordAccess, Step, Summary, TransactionRequest,
-    UpdateRequest, WireRecord,
+    BacklogRequest, Format, OmittedValues, PeerRequest, ReadResults, RecordAccess, Reference, Step, Summary,
+    TransactionRequest, UpdateRequest, WireRecord,
 };
 use ringkv_store::{LocalKvStore, StoredRecord};
 
@@ -104,6 +104,8 @@ impl Needed<'_> {
     fn add_base(&mut self, record: &WireRecord<'_>) {
         if record.value.is_some_and(|value| value.format == Format::Delta) {
             self.add_if(record.key, |_| true);
+        } else if let Some(source) = record.value.and_then(Reference::parse) {
+            self.add_if(source.key, |_| true);
         }
     }
 }

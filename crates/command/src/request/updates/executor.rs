@@ -11,8 +11,8 @@ use ringkv_base::database::Database;
 use ringkv_base::memory::job::{self, Halt, NO_ROOM};
 use ringkv_base::memory::working::SMALL_BYTES;
 use ringkv_base::ring::Slot;
-use ringkv_base::value::Value;
 use ringkv_base::value::limits::COLLECTION_BYTES_MAX;
+use ringkv_base::value::{Value, sharing};
 use ringkv_cluster::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
 use ringkv_cluster::handler::{Change, Interruption, UpdateContext};
 
@@ -20,6 +20,7 @@ use crate::catalog::spec::{CommandId, CommandSpec};
 use crate::catalog::table;
 use crate::data::key::read_query;
 use crate::errors::CommandError;
+use crate::request::reserve;
 use crate::services::transaction::context::{NodeCommands, TransactionContext};
 use crate::services::{scripting, transaction};
 
@@ -176,7 +177,10 @@ pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
 /// Fails if an update leaves a collection that is too large to be sent to another replica, or anything that some node of
 /// the cluster cannot store.
 #[inline]
-fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Result<(), CommandError> {
+fn check_changes(update: &mut UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Result<(), CommandError> {
+    if update.shared_bytes > 0 {
+        reserve_for_shared_values(update, scope)?;
+    }
     for (position, change) in &update.changes {
         if let Change::Put { value: value @ Value::Tree(_), .. } = change
             && value.as_ref().as_string().is_none()
@@ -197,6 +201,34 @@ fn check_changes(update: &UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Re
         Some(scope) if update.growth > SMALL_BYTES => check_room_of_replicas(update, scope),
         _ => Ok(()),
     }
+}
+
+/// Reserves the memory for sending the large values that an update has given further keys, except those that the replicas take from
+/// their own copies.
+#[cold]
+fn reserve_for_shared_values(update: &mut UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Result<(), CommandError> {
+    let referred = scope.map_or(0, |scope| referred_bytes(update, scope));
+    reserve::copies(update, update.shared_bytes.saturating_sub(referred))
+}
+
+/// The size of the new values that are those of other keys of the update, if the replicas can be told so.
+fn referred_bytes(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> usize {
+    let given = scope.given.len().max(update.keys.len());
+    let slots = (0..given + update.more_keys.len()).map(|position| Slot::of_key(key_at(position, update, scope)));
+    let before = |position| match scope.given_key(position) {
+        Some(key) if key.cold_record(update.now).is_some_and(|record| record.unloaded().is_some()) => None,
+        Some(key) => key.current(update.now),
+        None => update.current[position],
+    };
+    let is_referred = |value: &&Value| {
+        scope.may_send_reference(slots.clone(), value.as_ref().byte_len())
+            && (0..given).filter_map(before).any(|before| sharing::are_same(before.value, value.as_ref()))
+    };
+    let values = update.changes.iter().filter_map(|(_, change)| match change {
+        Change::Put { value, .. } => Some(value),
+        Change::Expire(_) | Change::Delete => None,
+    });
+    values.filter(is_referred).map(|value| value.as_ref().byte_len()).sum()
 }
 
 #[inline]

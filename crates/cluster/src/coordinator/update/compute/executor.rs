@@ -7,14 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ringkv_base::database::Database;
-use ringkv_base::ring::ScanPosition;
+use ringkv_base::ring::{ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::Kind;
 use ringkv_base::version::Version;
+use ringkv_peer::Release;
 use ringkv_store::{LockingReader, StoredRecord};
 
 use super::guesses::Guesses;
 use super::time_readings::TimeReadings;
+use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::request::{Action, Keys, Traits};
 use crate::coordinator::{QuorumError, ScanRange};
 use crate::handler::{CurrentValue, UpdateContext};
@@ -94,7 +96,7 @@ pub struct RunScope<'a> {
     /// Set in a group. Its keys count in place of the store's.
     pub group: Option<&'a dyn GroupKeys>,
     /// The positions of keys in that group. A slow script or transaction is given these in place of [`UpdateContext::keys`] and
-    /// [`UpdateContext::current`], which take 72 bytes for each key.
+    /// [`UpdateContext::current`], which take 88 bytes for each key.
     pub given: &'a [usize],
     /// Whether updates before it have made changes that the store does not show yet.
     pub follows_changes: bool,
@@ -115,6 +117,17 @@ impl<'a> RunScope<'a> {
     pub fn given_key(&self, place: usize) -> Option<&'a dyn GroupKey> {
         let position = *self.given.get(place)?;
         Some(self.group?.at(position))
+    }
+
+    /// Whether an update of keys in these slots need not send a value of so many bytes that one of them gets from another.
+    pub fn may_send_reference(&self, slots: impl Iterator<Item = Slot> + Clone, bytes: usize) -> bool {
+        let replica = self.replica;
+        if replica.topology.is_unreplicated() {
+            return true;
+        }
+        replica.is_large_value(bytes)
+            && replica.all_have(Release::V0_6)
+            && ClusterView::of(replica).allows_references(slots)
     }
 }
 

@@ -37,7 +37,7 @@ pub(in crate::coordinator) struct KeyWrite {
     /// The encoded entry of the ledger that it carries, or nothing. Of writes that are accepted together, the first has it.
     pub(in crate::coordinator) entry: Vec<u8>,
     value: Option<Value>,
-    /// The value as it is sent, if any replica gets it whole.
+    /// The value as it is sent, if any replica gets it whole or by a reference.
     whole: Option<Payload>,
     delta: Option<Payload>,
     /// The base, if replicas may lack it.
@@ -65,11 +65,12 @@ struct Delivery {
 impl KeyWrite {
     /// The write of `content` after this prepare. All that takes time in proportion to a value happens here, outside
     /// of any lock. `None` if a large collection would have to be encoded, unless the thread `may_block`.
+    /// A `reference` is sent in place of the whole value.
     /// A base of a size that `is_large` is never sent beside a delta, and none at all unless it `copies_base`.
     pub(in crate::coordinator::update) fn new(
         cluster: &ClusterView<'_>,
         (slot, key, base): (Slot, Bytes, Version),
-        (value, expires_at): KeyContent,
+        ((value, expires_at), reference): (KeyContent, Option<Payload>),
         prepared: &PreparedKey,
         (may_block, copies_base): (bool, bool),
         is_large: impl Fn(usize) -> bool,
@@ -77,7 +78,8 @@ impl KeyWrite {
         let copies_base = copies_base && prepared.holder_count() < usize::from(cluster.topology.quorum.update_quorum());
         let newest = prepared.newest.as_ref();
         let before = newest.and_then(|newest| newest.value.as_ref()).and_then(ReadValue::whole);
-        let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(before, after));
+        let unreferred = value.as_ref().filter(|_| reference.is_none());
+        let delta = before.zip(unreferred).and_then(|(before, after)| delta_of(before, after));
         let is_fetched = delta.is_some() && before.is_some_and(|before| is_large(before.as_ref().byte_len()));
         let delivery = |(&node, shown): (&NodeNumber, &Shown)| {
             let is_lacking = shown.lacks_value && !is_fetched;
@@ -89,13 +91,13 @@ impl KeyWrite {
         let replicas: SmallVec<[Delivery; 5]> =
             cluster.topology.replicas(slot).iter().zip(&prepared.replicas).map(delivery).collect();
         let others = || replicas.iter().filter(|delivery| delivery.node != cluster.own);
-        let whole = value.as_ref().filter(|_| others().any(|other| !other.gets_delta));
+        let whole = unreferred.filter(|_| others().any(|other| !other.gets_delta));
         let sent_base = before.filter(|_| others().any(|other| other.gets_base));
         let is_slow = |value: &Value| matches!(value, Value::Tree(_)) && value.as_ref().byte_len() >= LARGE_BULK_BYTES;
         if !may_block && whole.into_iter().chain(sent_base).any(is_slow) {
             return None;
         }
-        let whole = whole.map(Payload::of);
+        let whole = reference.or_else(|| whole.map(Payload::of));
         let base_record = newest.filter(|_| copies_base).map(|newest| {
             let payload = sent_base.map(Payload::of);
             Box::new(BaseRecord { content: (before.cloned(), newest.expires_at), payload })

@@ -6,6 +6,7 @@
 //! which the steps recognise it.
 
 use bytes::Bytes;
+use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::database::{Database, name_of};
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::{Value, ValueRef};
@@ -59,6 +60,13 @@ fn move_unless_same(context: &mut UpdateContext<'_>, current: CurrentValue<'_>) 
 /// Gives the second key this value, by which the keys grow by so many bytes.
 fn put_copy(context: &mut UpdateContext<'_>, source: CurrentValue<'_>, growth: usize) -> Result<(), CommandError> {
     let bytes = source.value.byte_len();
+    if bytes >= LARGE_BULK_BYTES
+        && let Some(value) = source.shared()
+    {
+        reserve::shared_value(context, bytes, growth)?;
+        context.put(1, value, source.expires_at);
+        return Ok(());
+    }
     if !matches!(source.value, ValueRef::Tree(_)) {
         Work::Pass(bytes).announce(context)?;
         reserve::building(context, || bytes)?;

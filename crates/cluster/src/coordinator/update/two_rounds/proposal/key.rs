@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use triomphe::Arc;
 
 use super::context::StepContext;
+use super::references::Source;
 use crate::coordinator::update::compute::content::SharedContent;
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::{LONG_BYTES, PrepareFlags, PrepareOptions, PreparedKey};
@@ -224,7 +225,13 @@ impl ProposalKey {
     }
 
     /// Turns a key that was read into its write. `None`: that takes long, and the thread may not block.
-    pub(super) fn take_write(&mut self, context: &StepContext<'_>, settles: bool, may_block: bool) -> Option<KeyWrite> {
+    pub(super) fn take_write(
+        &mut self,
+        context: &StepContext<'_>,
+        sources: &[Source],
+        settles: bool,
+        may_block: bool,
+    ) -> Option<KeyWrite> {
         let KeyState::Seen { prepared, content } = std::mem::replace(&mut self.state, KeyState::Done) else {
             unreachable!("only a key that was read is written");
         };
@@ -235,7 +242,9 @@ impl ProposalKey {
         let copies_base = !settles || self.is_settled_alone || is_on(Mutation::SettlingCopiesBases);
         let is_large = |bytes| context.host.is_large_value(bytes);
         let named = (self.slot, self.name.clone(), self.shown);
-        KeyWrite::new(&context.cluster, named, content.into_owned(), &prepared, (may_block, copies_base), is_large)
+        let content = content.into_owned();
+        let reference = sources.iter().find_map(|source| source.reference_for(&self.name, content.0.as_ref()?));
+        KeyWrite::new(&context.cluster, named, (content, reference), &prepared, (may_block, copies_base), is_large)
     }
 
     /// Whether the key has to be written or is that of a transaction, but its newest record is above the ballot.

@@ -31,6 +31,7 @@ mod kind;
 mod large;
 mod proof;
 mod recording;
+mod references;
 mod steps;
 #[cfg(test)]
 mod testing;

@@ -14,6 +14,7 @@ use super::key::{KeyResult, KeyState, ProposalKey, Rewrite};
 use super::kind::{Kind, Phase, Purpose};
 use super::proof::receipts;
 use super::recording::{base_bytes, recorded_delta};
+use super::references;
 use super::{Effect, Next, Proposal, SeparateWrite, StepContext};
 use crate::coordinator::TransactionError;
 use crate::coordinator::update::request::result::refused;
@@ -155,7 +156,7 @@ impl Proposal {
         let mut ballot = Version::default();
         let has_parts = self.writes_in_parts();
         let mut writes = Vec::with_capacity(if has_parts { 1 } else { self.keys.len() });
-
+        let sources = references::sources(self, context, needed);
         for (position, key) in self.keys.iter_mut().enumerate() {
             let KeyState::Seen { prepared, .. } = &key.state else {
                 key.state = KeyState::Done;
@@ -175,7 +176,7 @@ impl Proposal {
             if has_parts && !key.is_commit_record() && !key.has_receipt && (!settles || key.is_settled_alone) {
                 continue;
             }
-            let Some(write) = key.take_write(context, settles, may_block) else {
+            let Some(write) = key.take_write(context, &sources, settles, may_block) else {
                 self.repeat_slowly(context.now.instant);
                 return None;
             };
@@ -230,7 +231,9 @@ impl Proposal {
         {
             self.next_written += 1;
             if let KeyState::Seen { .. } = key.state {
-                writes.push(key.take_write(context, settles, true).expect("a thread that may block makes any write"));
+                writes.push(
+                    key.take_write(context, &[], settles, true).expect("a thread that may block makes any write"),
+                );
             }
         }
         writes
