@@ -1,5 +1,7 @@
 //! The replies of commands on collections whose form depends on the protocol, and the bound on their size.
 
+use std::iter::once;
+
 use ringkv_base::codec::{Protocol, reply};
 use ringkv_cluster::handler::UpdateContext;
 
@@ -11,6 +13,9 @@ use crate::request::work::Work;
 
 /// The maximum size of a reply that is not streamed. It is in memory as a whole, and may pass between nodes.
 pub(super) const REPLY_BYTES_MAX: usize = 512 << 20;
+
+/// What a bulk string of up to nine bytes has around them.
+const BULK_FRAME_BYTES: usize = "$9\r\n\r\n".len();
 
 /// Fails if the reply that begins at `reply_at` has grown too large, for this thread or for any.
 #[inline]
@@ -28,6 +33,24 @@ pub(crate) fn check_reply_bytes(bytes: usize) -> Result<(), CommandError> {
         return Ok(());
     }
     Err(CommandError::text(format!("ERR the reply would exceed {REPLY_BYTES_MAX} bytes; ask for fewer elements")))
+}
+
+/// Reserves the memory for all further `strings` of the reply that begins at `reply_at`. A buffer that grew with them would be copied,
+/// and so need twice as much.
+#[cold]
+fn reserve_bulks(
+    context: &mut UpdateContext<'_>,
+    reply_at: usize,
+    strings: &mut dyn Iterator<Item = &[u8]>,
+) -> Result<(), CommandError> {
+    let mut bytes = 0;
+    for string in strings {
+        check_reply_bytes(context.out.len() - reply_at + bytes)?;
+        bytes += string.len() + string.len().max(1).ilog10() as usize + BULK_FRAME_BYTES;
+    }
+    reserve::reply(context, bytes)?;
+    context.out.reserve(bytes);
+    Ok(())
 }
 
 /// Appends what begins one pair in an array of pairs.
@@ -66,7 +89,7 @@ pub(crate) trait Replies {
     /// Replies with a double that is already text.
     fn double_text(&mut self, text: &[u8]);
     /// Replies with bulk strings, and fails once they are too large together.
-    fn bulks<'b>(&mut self, strings: impl IntoIterator<Item = &'b [u8]>) -> Result<(), CommandError>;
+    fn bulks<'b>(&mut self, strings: impl Iterator<Item = &'b [u8]> + Clone) -> Result<(), CommandError>;
     /// Replies with a bulk string or nil.
     fn optional_bulk(&mut self, bytes: Option<&[u8]>);
 }
@@ -104,10 +127,13 @@ impl Replies for UpdateContext<'_> {
         write_double_text(self.out, self.protocol, text);
     }
 
-    fn bulks<'b>(&mut self, strings: impl IntoIterator<Item = &'b [u8]>) -> Result<(), CommandError> {
+    fn bulks<'b>(&mut self, mut strings: impl Iterator<Item = &'b [u8]> + Clone) -> Result<(), CommandError> {
         let start = self.out.len();
-        for string in strings {
+        while let Some(string) = strings.next() {
             check_size(self, start)?;
+            if self.out.len() + string.len() > self.reserved_len && !self.must_be_quick() {
+                reserve_bulks(self, start, &mut once(string).chain(strings.clone()))?;
+            }
             reserve::reply(self, string.len())?;
             reply::bulk(self.out, string);
         }

@@ -147,5 +147,5 @@ pub(super) fn hscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
         entries.retain(|(field, _)| !hash.has_expired(field));
     }
     scan::reply_header(context.out, next, words_per_entry * entries.len());
-    context.bulks(entries.into_iter().flat_map(|entry| <[_; 2]>::from(entry).into_iter().take(words_per_entry)))
+    context.bulks(entries.iter().flat_map(|&entry| <[_; 2]>::from(entry).into_iter().take(words_per_entry)))
 }

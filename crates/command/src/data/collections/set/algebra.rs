@@ -88,7 +88,7 @@ pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     reserve::building(context, || sets.iter().map(Set::len).min().unwrap_or(0) * size_of::<&[u8]>())?;
     let members: Vec<_> = common_members(&mut sets).collect();
     context.set(members.len());
-    context.bulks(members)
+    context.bulks(members.iter().copied())
 }
 
 /// SUNION or SDIFF key \[key ...\].

@@ -108,7 +108,7 @@ pub(super) fn srandmember(context: &mut UpdateContext<'_>) -> Result<(), Command
     sample.announce(context, set.len())?;
     let members = select(&sample.indices(set.len())?, set.iter(), |position| set.get_at(position));
     context.array(members.len());
-    context.bulks(members)
+    context.bulks(members.iter().copied())
 }
 
 /// SPOP key \[count\].
@@ -125,7 +125,7 @@ pub(super) fn spop(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     let members = select(&sample::distinct(set.len(), count), set.iter(), |position| set.get_at(position));
     store_without(context, set.clone(), &members);
     context.set(members.len());
-    context.bulks(members)
+    context.bulks(members.iter().copied())
 }
 
 /// Removes distinct members that are all in the set.
@@ -165,5 +165,5 @@ pub(super) fn sscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     let (next, page) = set.scan(cursor, options.count);
     let members = options.select(context, page, |member| member)?;
     scan::reply_header(context.out, next, members.len());
-    context.bulks(members)
+    context.bulks(members.iter().copied())
 }

@@ -40,7 +40,7 @@ impl Direction {
         self,
         set: &'s SortedSet<'_>,
         ranks: Range<usize>,
-    ) -> impl Iterator<Item = (&'s [u8], f64)> {
+    ) -> impl Iterator<Item = (&'s [u8], f64)> + Clone {
         let mut entries = set.range(ranks);
         std::iter::from_fn(move || if self == Self::Ascending { entries.next() } else { entries.next_back() })
     }

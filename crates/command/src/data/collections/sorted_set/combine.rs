@@ -64,7 +64,7 @@ pub(super) fn combine(
     if output == Output::Store {
         return store_entries(context, 0, entries);
     }
-    reply_entries(context, entries.len(), entries, query.with_scores)
+    reply_entries(context, entries.len(), entries.iter().copied(), query.with_scores)
 }
 
 /// The inputs, of which there is at least one, and the options.

@@ -95,7 +95,7 @@ pub(super) fn zrandmember(context: &mut UpdateContext<'_>) -> Result<(), Command
     let ranks = sample.indices(set.len())?;
     let entries = select(&ranks, set.iter(), |rank| set.get_at(rank));
     // Redis returns a whole sorted set from its highest score down.
-    reply_entries(context, entries.len(), entries.into_iter().rev(), with_scores)
+    reply_entries(context, entries.len(), entries.iter().copied().rev(), with_scores)
 }
 
 /// `ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]`
@@ -112,7 +112,7 @@ pub(super) fn zscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     Work::Bytes(entries.iter().map(|(member, _)| member.len()).sum()).announce(context)?;
     if !has_scores {
         scan::reply_header(context.out, next_cursor, entries.len());
-        return context.bulks(entries.into_iter().map(|(member, _)| member));
+        return context.bulks(entries.iter().map(|&(member, _)| member));
     }
     let is_small = context.current().is_some_and(|current| current.value.encoding() == Some("listpack"));
     scan::reply_header(context.out, next_cursor, 2 * entries.len());

@@ -54,12 +54,12 @@ pub(super) fn store_entries<'e>(
 fn reply_entries<'e>(
     context: &mut UpdateContext<'_>,
     count: usize,
-    entries: impl IntoIterator<Item = (&'e [u8], f64)>,
+    entries: impl Iterator<Item = (&'e [u8], f64)> + Clone,
     with_scores: bool,
 ) -> Result<(), CommandError> {
     if !with_scores {
         context.array(count);
-        return context.bulks(entries.into_iter().map(|(member, _)| member));
+        return context.bulks(entries.map(|(member, _)| member));
     }
     let reply_at = context.out.len();
     context.pairs(count);
