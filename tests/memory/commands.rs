@@ -9,7 +9,7 @@ use ringkv::store::StoredRecord;
 use tokio::io::AsyncReadExt;
 
 use crate::allocator::measure;
-use crate::examples::{LIBRARY, SCRIPT, encode, examples, fillings, spec_of, words_of};
+use crate::examples::{definitions, encode, examples, fillings, spec_of, words_of};
 use crate::support::cluster::{TestCluster, slot};
 use crate::{MARGIN, ask, figure, set_key_limit, start};
 
@@ -120,16 +120,7 @@ struct Trials {
 
 impl Trials {
     async fn new(cluster: Arc<TestCluster>) -> Self {
-        let mut setup = vec![encode(&["SCRIPT", "LOAD", SCRIPT]), encode(&["FUNCTION", "LOAD", LIBRARY])];
-        setup.extend((0..100).map(|number| encode(&["HSET", &format!("doc:{number}"), "text", &"a".repeat(20_000)])));
-        setup.extend(
-            [
-                "FT.CREATE index PREFIX 1 doc: SCHEMA text TAG vector VECTOR FLAT 6 TYPE INT8 DIM 4 DISTANCE_METRIC L2",
-                "FT.SEARCH index *",
-            ]
-            .map(|line| encode(&words_of(line, 0))),
-        );
-        assert_eq!(send(&cluster, &[setup.concat()]).await, [""; 0]);
+        assert_eq!(send(&cluster, &[definitions()]).await, [""; 0]);
         let requests = |lines: Vec<&str>| lines.iter().flat_map(|line| encode(&words_of(line, 0))).collect();
         let keys = fillings().map(|(key, lines)| (key, requests(lines), None)).collect();
         let mut trials = Self { cluster, keys, limit: usize::MAX / 4 };

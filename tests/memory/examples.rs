@@ -32,6 +32,32 @@ pub(crate) fn examples() -> impl Iterator<Item = &'static str> {
     TEXT.lines().filter(|line| line.starts_with(char::is_uppercase)).flat_map(|line| line.split(", "))
 }
 
+/// The form of an example that a full cache has to answer. Most have no other one.
+pub(crate) fn answerable(example: &'static str) -> &'static str {
+    let mut pairs = TEXT.lines().filter_map(|line| line.strip_prefix("reduce ")?.split_once(" to "));
+    pairs.find(|(costly, _)| *costly == example).map_or(example, |(_, reduced)| reduced)
+}
+
+/// Whether a full cache has to answer this form only for values of the usual size.
+pub(crate) fn stays_small(example: &str) -> bool {
+    TEXT.lines()
+        .filter_map(|line| line.strip_prefix("small "))
+        .flat_map(|line| line.split(", "))
+        .any(|it| it == example)
+}
+
+/// The requests that make what the examples need beside their keys: a script, a library, and an index of some hashes.
+pub(crate) fn definitions() -> Vec<u8> {
+    let mut requests = vec![encode(&["SCRIPT", "LOAD", SCRIPT]), encode(&["FUNCTION", "LOAD", LIBRARY])];
+    requests.extend((0..100).map(|number| encode(&["HSET", &format!("doc:{number}"), "text", &"a".repeat(20_000)])));
+    let lines = [
+        "FT.CREATE index PREFIX 1 doc: SCHEMA text TAG vector VECTOR FLAT 6 TYPE INT8 DIM 4 DISTANCE_METRIC L2",
+        "FT.SEARCH index *",
+    ];
+    requests.extend(lines.map(|line| encode(&words_of(line, 0))));
+    requests.concat()
+}
+
 pub(crate) fn spec_of(example: &str) -> &'static CommandSpec {
     table::resolve(words_of(example, 0).iter().map(Vec::as_slice)).unwrap()
 }
@@ -44,9 +70,14 @@ pub(crate) fn fillings() -> impl Iterator<Item = (&'static str, Vec<&'static str
 
 /// The words of an example in one of its repetitions.
 pub(crate) fn words_of(example: &str, repetition: usize) -> Vec<Vec<u8>> {
+    scaled_words_of(example, repetition, 1)
+}
+
+/// The words of an example whose repeated parts, huge strings and documents are `scale` times as large.
+pub(crate) fn scaled_words_of(example: &str, repetition: usize, scale: usize) -> Vec<Vec<u8>> {
     let line = match example.split(['{', '}']).collect::<Vec<_>>()[..] {
         [before, part, after] => {
-            let parts: Vec<_> = (1..=ELEMENTS).map(|number| part.replace('%', &number.to_string())).collect();
+            let parts: Vec<_> = (1..=scale * ELEMENTS).map(|number| part.replace('%', &number.to_string())).collect();
             [before, &parts.join(" "), after].concat()
         }
         _ => example.to_owned(),
@@ -54,15 +85,18 @@ pub(crate) fn words_of(example: &str, repetition: usize) -> Vec<Vec<u8>> {
     let expand = |(position, word): (usize, &str)| match word {
         _ if position == 0 => word.into(),
         "COMPRESSED" => compressed_payload(),
-        "DOCUMENT" => {
-            format!("[{}]", vec![format!(r#"{{"text":"{}","list":[1,true]}}"#, "a".repeat(4000)); 500].join(",")).into()
-        }
+        "DOCUMENT" => format!(
+            "[{}]",
+            vec![format!(r#"{{"text":"{}","list":[1,true]}}"#, "a".repeat(4000)); scale * 500].join(",")
+        )
+        .into(),
         "SCRIPT" => SCRIPT.into(),
         "DIGEST" => sha1_smol::Sha1::from(SCRIPT).digest().to_string().into(),
         _ => {
             let named = word.replace("NEW", &format!("new{repetition}"));
-            let size =
-                [("~", 1000), ("LONG", 100_000), ("HUGE", 2_000_000)].into_iter().find(|(mark, _)| word.contains(mark));
+            let size = [("~", 1000), ("LONG", 100_000), ("HUGE", scale * 2_000_000)]
+                .into_iter()
+                .find(|(mark, _)| word.contains(mark));
             size.map(|(mark, bytes)| named.replace(mark, &"a".repeat(bytes))).unwrap_or(named).into_bytes()
         }
     };

@@ -11,6 +11,7 @@ mod cold;
 mod commands;
 mod connections;
 mod examples;
+mod full_cache;
 mod indexes;
 mod pipelines;
 #[path = "../support/mod.rs"]
