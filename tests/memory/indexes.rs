@@ -97,3 +97,66 @@ async fn hundreds_of_indexes_of_the_same_keys_do_not_all_read_them_at_once() {
     // The names alone take twice as much, if each follower at each node has them from each source.
     assert!(cost.peak < INDEXES * 3 * 3 * writes.len() * 200 / 2, "{}", cost.peak);
 }
+
+/// The numbers of the documents in a reply with a cursor, and the id of that cursor.
+fn page_of(reply: &str) -> (Vec<usize>, &str) {
+    assert!(reply.starts_with('*'), "{reply:.200}");
+    let numbers = reply.lines().filter_map(|line| line.strip_prefix("doc:")?.parse().ok()).collect();
+    (numbers, reply.rsplit(':').next().unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cursor_over_more_documents_than_fit_loads_one_page_at_a_time() {
+    const DOCUMENTS: usize = 600;
+    for nodes in [1, 3, 5] {
+        let (_alone, cluster) = start(nodes, 2.min(nodes)).await;
+        for number in 0..DOCUMENTS {
+            ask(&cluster, &format!("HSET doc:{number} number {number} text {}", "v".repeat(50_000))).await;
+        }
+        ask(&cluster, "FT.CREATE index SCHEMA number NUMERIC").await;
+        ask(&cluster, "FT.SEARCH index * LIMIT 0 0").await;
+        set_key_limit(&cluster, figure(&cluster, "used_memory_dataset").await + (1 << 20));
+        let open = r#"FT.AGGREGATE index "@number:[0 +inf]" LOAD 1 @__key LOAD * FILTER "@number<100||@number>=300" WITHCURSOR COUNT 30"#;
+        let mut reply = ask(&cluster, open).await;
+        assert!(figure(&cluster, "used_memory_working").await < 1 << 20);
+        for change in ["DEL doc:40", "HSET doc:50 number -1", "HSET doc:61 text changed", "HSET doc:600 number 600"] {
+            ask(&cluster, change).await;
+        }
+        let mut seen = Vec::new();
+        for node in cluster.indices().cycle() {
+            let (numbers, id) = page_of(&reply);
+            assert!((1..=30).contains(&numbers.len()), "{numbers:?}");
+            assert_eq!(reply.contains("changed"), numbers.contains(&61));
+            seen.extend(numbers);
+            if id == "0" {
+                break;
+            }
+            reply = cluster.connect(node).last_reply(&[&format!("FT.CURSOR READ index {id}")]).await;
+        }
+        seen.sort_unstable();
+        let expected: Vec<_> = (0..100).chain(300..DOCUMENTS).filter(|number| ![40, 50].contains(number)).collect();
+        assert_eq!(seen, expected, "{nodes} nodes");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_that_cannot_be_loaded_comes_with_the_next_read() {
+    let (_alone, cluster) = start(3, 2).await;
+    for number in 0..100 {
+        ask(&cluster, &format!("HSET doc:{number} text {}", "v".repeat(50_000))).await;
+    }
+    ask(&cluster, "FT.CREATE index SCHEMA number NUMERIC").await;
+    set_key_limit(&cluster, 8 << 20);
+    let first = ask(&cluster, "FT.AGGREGATE index * LOAD 2 @__key @text WITHCURSOR COUNT 60").await;
+    let (mut seen, id) = page_of(&first);
+    let read = format!("FT.CURSOR READ index {id}");
+    cluster.isolate(0);
+    cluster.until_unlinked(0).await;
+    assert!(ask(&cluster, &read).await.starts_with("-NOQUORUM"));
+    cluster.network.heal_all();
+    cluster.until_in_sync().await;
+    let second = ask(&cluster, &read).await;
+    let (rest, id) = page_of(&second);
+    seen.extend(rest);
+    assert_eq!((seen, id), ((0..100).collect(), "0"));
+}

@@ -21,6 +21,8 @@
 //! It takes no [`Reference`](super::Reference) in place of a large value (`coordinator/update/two_rounds/proposal/references.rs`), and
 //! does not know the option APPEND of RESTORE, so `INFO server` tells the tools whether all nodes do (`cli/transfer/upload.rs`).
 //!
+//! Its searchers cannot list the documents of an aggregation, or load some of them, so a cursor keeps all rows (`command/services/search/paging.rs`).
+//!
 //! It does not save its data when a restore asks for that, so its log is synced by a request (`command/admin/standby.rs`).
 //! It cannot be asked for its setting of keyspace events (`command/services/notifications/setting.rs`).
 //!

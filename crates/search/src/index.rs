@@ -259,7 +259,7 @@ impl Index {
         shards.iter().filter_map(|&shard| self.shards.get(usize::from(shard)))
     }
 
-    fn id_of(&self, key: &[u8]) -> Option<DocumentId> {
+    pub(super) fn id_of(&self, key: &[u8]) -> Option<DocumentId> {
         self.by_key.find(self.hasher.hash_one(key), |&id| self.entry(id).record.key() == key).copied()
     }
 

@@ -48,6 +48,6 @@ pub use index::{Index, Shard, Summary};
 pub use plan::{Outcome, Plan};
 pub use ranking::Statistics;
 pub use request::{CursorOptions, Options, Verb};
-pub use rows::{Page, Rank, Row, Rows};
+pub use rows::{Listed, Page, Rank, Row, Rows};
 pub use selection::Selection;
 pub use work::Work;

@@ -231,7 +231,13 @@ impl Plan {
             && self.pipeline.as_ref().is_some_and(|pipeline| pipeline.rows_needed() == usize::MAX)
     }
 
-    /// Its outcome, given what these steps have left of all shards.
+    /// Whether it is an aggregation in which each row depends only on its own document. The rows can then be loaded page by page.
+    pub fn has_independent_rows(&self) -> bool {
+        let looks_at_single_rows = self.pipeline.as_ref().is_some_and(Pipeline::has_only_steps_of_rows);
+        looks_at_single_rows && self.query.nearest.is_none() && !self.options.has_scores
+    }
+
+    /// The outcome of a reducible aggregation, given what its first steps have left of all shards.
     ///
     /// # Errors
     /// A step of the aggregation fails, the rows take too much memory, or `work` is interrupted.

@@ -49,6 +49,24 @@ pub struct Rows {
     pub rows: Vec<Row>,
 }
 
+/// A document that has matched, and whose row is loaded later.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listed {
+    /// The time of its version. The rows of an aggregation come in the order of this time and the key.
+    pub written_at: u64,
+    /// The document's key.
+    pub key: Bytes,
+    /// About the size of its row.
+    pub row_bytes: usize,
+}
+
+impl Listed {
+    /// About its own memory.
+    pub fn byte_len(&self) -> usize {
+        size_of::<Self>() + self.key.len()
+    }
+}
+
 /// Which of its rows an index is to return.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Page {

@@ -27,7 +27,7 @@ use super::orders::first_of;
 use super::plan::Plan;
 use super::ranking::Statistics;
 use super::request::ARRAYS_DIALECT;
-use super::rows::{Page, Rank, Row, RowBytes, Rows};
+use super::rows::{Listed, Page, Rank, Row, RowBytes, Rows};
 use super::words::lower_case;
 use super::work::{SORTING_STEPS, Work};
 
@@ -187,13 +187,39 @@ impl Reduced {
         statistics: Option<&Statistics>,
         work: &mut Work<'_>,
     ) -> Result<Self> {
-        let Some(pipeline) = &plan.pipeline else { return invalid("Only an aggregation has steps") };
         let scope = scope(index, shards);
         let mut matcher = Matcher { index, vectors: &plan.query.vectors, work };
         let found = matcher.find(&plan.query.condition, &scope)?;
         let scores = scores_of(&mut matcher, plan, (&found, &scope, shards), statistics)?;
+        Self::of_documents(index, plan, (&found, &scores), work)
+    }
+
+    /// The [independent rows](Plan::has_independent_rows) of those documents of these shards that have one of the `keys` and still match.
+    ///
+    /// # Errors
+    /// The plan is not an aggregation, a step fails, a limit is exceeded, or `work` is interrupted.
+    pub fn of_keys(
+        (index, shards): (&Index, &[Shard]),
+        plan: &Plan,
+        keys: &[Bytes],
+        work: &mut Work<'_>,
+    ) -> Result<Self> {
+        work.spend_each(keys.len() as u64, CANDIDATE_STEPS)?;
+        let named: RoaringBitmap = keys.iter().filter_map(|key| index.id_of(key)).collect();
+        let scope = named & &*scope(index, shards);
+        let found = Matcher { index, vectors: &plan.query.vectors, work }.find(&plan.query.condition, &scope)?;
+        Self::of_documents(index, plan, (&found, &[]), work)
+    }
+
+    fn of_documents(
+        index: &Index,
+        plan: &Plan,
+        (found, scores): (&RoaringBitmap, &[f64]),
+        work: &mut Work<'_>,
+    ) -> Result<Self> {
+        let Some(pipeline) = &plan.pipeline else { return invalid("Only an aggregation has steps") };
         work.spend_each(found.len(), SORTING_STEPS)?;
-        job::reserve_more(count_of(&found) * size_of::<(DocumentId, u32)>())?;
+        job::reserve_more(count_of(found) * size_of::<(DocumentId, u32)>())?;
         let reader = Reader { index, plan };
         let mut ids: Vec<(DocumentId, u32)> = found.iter().zip(0..).collect();
         ids.sort_unstable_by(|one, other| reader.order_of_writes(one.0, other.0));
@@ -215,6 +241,42 @@ impl Reduced {
             load_content(plan, &index.entry(id).open(), row, &mut bytes, work)?;
         }
         Ok(reduced)
+    }
+}
+
+impl Listed {
+    /// The documents of these shards that match, if their rows may take more than `bytes_max` together. Otherwise `None`.
+    ///
+    /// # Errors
+    /// The query exceeds a limit, the keys take too much memory, or `work` is interrupted.
+    pub fn all_if_large(
+        (index, shards): (&Index, &[Shard]),
+        plan: &Plan,
+        bytes_max: usize,
+        work: &mut Work<'_>,
+    ) -> Result<Option<Vec<Self>>> {
+        let is_in_document = |source: &Source| {
+            matches!(source, Source::Field(_) | Source::LowerCase(_) | Source::HashField(_) | Source::Path(_))
+        };
+        let reads_documents = plan.columns.wants_content || plan.columns.sources.iter().any(is_in_document);
+        let row_bytes = |entry: &Entry| {
+            let cells = size_of::<Row>() + plan.columns.sources.len() * size_of::<Cell>();
+            cells + entry.record.key().len() + if reads_documents { entry.record.value_bytes() } else { 0 }
+        };
+        let mut matcher = Matcher { index, vectors: &plan.query.vectors, work };
+        let found = matcher.find(&plan.query.condition, &scope(index, shards))?;
+        work.spend_each(found.len(), CANDIDATE_STEPS)?;
+        let entries = || found.iter().map(|id| index.entry(id));
+        if entries().map(row_bytes).sum::<usize>() <= bytes_max {
+            return Ok(None);
+        }
+        let mut bytes = RowBytes::default();
+        let list = |entry: &Entry| {
+            let key = Bytes::copy_from_slice(name_of(entry.record.key()));
+            let listed = Self { written_at: entry.written_at, key, row_bytes: row_bytes(entry) };
+            bytes.add(listed.byte_len()).map(|()| listed)
+        };
+        entries().map(list).collect::<Result<_>>().map(Some)
     }
 }
 

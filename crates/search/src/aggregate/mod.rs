@@ -259,7 +259,12 @@ impl Pipeline {
         self.steps.iter().take_while(|step| matches!(step, Step::Filter(_) | Step::Apply(..))).count()
     }
 
-    /// The step behind these, if that is a GROUPBY.
+    /// Whether all its steps look at one row at a time.
+    pub(super) fn has_only_steps_of_rows(&self) -> bool {
+        self.steps_of_rows() == self.steps.len()
+    }
+
+    /// The first step that looks at several rows, if that is a GROUPBY.
     pub(super) fn first_grouping(&self) -> Option<Grouping<'_>> {
         let Step::Group(columns, reducers) = self.steps.get(self.steps_of_rows())? else { return None };
         Some(Grouping::new(columns, reducers))

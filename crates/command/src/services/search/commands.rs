@@ -19,7 +19,7 @@ use super::messages::{Failure, Order, Part, Request, Task};
 use super::searcher::parse;
 use super::searching::{Attempts, Caller, SEARCHES, find, wrong_part};
 use super::wire::Wire;
-use super::{cursor_ids, cursors, follower, info, remote, searcher};
+use super::{cursor_ids, cursors, follower, info, paging, remote};
 use crate::admin::acl;
 use crate::catalog::spec::{Access, CommandId};
 use crate::errors::CommandError;
@@ -183,7 +183,7 @@ async fn serve_cursor(
     let is_peer = |&node: &_| node != indexes.coordinator.replica.number && topology.member(node).is_some();
     let part = match cursor_ids::node_of(&indexes.coordinator.replica, id).filter(is_peer) {
         Some(node) => remote::ask(indexes, node, order).await,
-        None => searcher::serve(indexes, order, None, Owner::current()).await,
+        None => paging::serve(indexes, order, Owner::current()).await,
     };
     match part {
         Ok(Part::Reply(reply)) => Ok(reply.into()),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringkv_base::version::Version;
 use ringkv_peer::{PeerMessage, ServerRequest};
-use ringkv_search::{Page, Reduced, Rows, SearchError, Shard, Statistics, Summary, Verb};
+use ringkv_search::{Listed, Page, Reduced, Rows, SearchError, Shard, Statistics, Summary, Verb};
 use ringkv_store::{Position, Prefixes};
 
 use super::wire::{Wire, wire_enum, wire_struct};
@@ -93,6 +93,10 @@ pub(super) enum Task {
     Cursor(u64, Option<usize>, bool),
     /// Its part is these statistics of all shards, with the best score among its own.
     BestScore(Search, Statistics),
+    /// As `Reduce`, but if the rows may take more than so many bytes, the part only lists their documents. 0.5.0 does not know it.
+    ReduceOrList(Search, usize),
+    /// As `Reduce`, for the documents with these keys. 0.5.0 does not know it.
+    Load(Search, Vec<Bytes>),
 }
 
 /// What a searcher has found for each kind of task.
@@ -103,6 +107,7 @@ pub(super) enum Part {
     Rows(Rows),
     Reduced(Reduced),
     Reply(Bytes),
+    Listed(Vec<Listed>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -131,12 +136,31 @@ wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
 wire_struct!(Answer: is_new, cursor, end, shown, definitions);
 wire_struct!(Order: epoch, index, shards, waits, task);
-wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics), 4 => Cursor(id, count, is_resp3), 5 => BestScore(search, statistics));
-wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced), 4 => Reply(reply));
+wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics), 4 => Cursor(id, count, is_resp3), 5 => BestScore(search, statistics), 6 => ReduceOrList(search, bytes_max), 7 => Load(search, keys));
+wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced), 4 => Reply(reply), 5 => Listed(documents));
 wire_struct!(Description: summary, percent);
 wire_enum!(Failure: 0 => Refused(text), 1 => Outdated, 2 => Building, 3 => Unavailable(reason));
 
+impl Task {
+    /// The search that it is a step of, if any.
+    pub(super) fn search(&self) -> Option<&Search> {
+        match self {
+            Self::Describe | Self::Cursor(..) => None,
+            Self::Statistics(search)
+            | Self::Rows(search, ..)
+            | Self::Reduce(search, _)
+            | Self::BestScore(search, _)
+            | Self::ReduceOrList(search, _)
+            | Self::Load(search, _) => Some(search),
+        }
+    }
+}
+
 impl Part {
+    pub(super) fn into_reduced(self) -> Option<Reduced> {
+        if let Self::Reduced(reduced) = self { Some(reduced) } else { None }
+    }
+
     /// About its memory.
     pub(super) fn byte_len(&self) -> usize {
         match self {
@@ -144,6 +168,7 @@ impl Part {
             Self::Reply(reply) => reply.len(),
             Self::Rows(rows) => rows.byte_len(),
             Self::Reduced(reduced) => reduced.byte_len(),
+            Self::Listed(documents) => documents.iter().map(Listed::byte_len).sum(),
         }
     }
 }

@@ -13,6 +13,7 @@
 //! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
 //! | `gathering.rs`, `remote.rs` | the client's node gives each shard to a searcher |
 //! | `searching.rs`, `replies.rs`, `cursors.rs`, `info.rs` | FT.SEARCH, FT.AGGREGATE, FT.CURSOR and FT.INFO |
+//! | `paging.rs` | cursors that keep only keys, and load each page when it is read |
 //! | `messages.rs`, `wire.rs` | `RSEARCH` |
 
 mod commands;
@@ -30,6 +31,7 @@ mod info;
 mod listings;
 mod logs;
 mod messages;
+mod paging;
 mod reads;
 mod remote;
 mod replies;

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::indexes::Indexes;
 use super::messages::{Failure, Order, Part, Request};
-use super::searcher;
+use super::paging;
 use super::wire::Wire;
 
 /// So many pieces are under way at a time.
@@ -71,7 +71,7 @@ pub(super) fn start(indexes: &Arc<Indexes>, peer: NodeNumber, id: Version, order
         let Running(indexes, _) = &running;
         let outcome = tokio::select! {
             biased;
-            outcome = searcher::serve(indexes, order, None, Owner::Peer(peer.0)) => outcome,
+            outcome = paging::serve(indexes, order, Owner::Peer(peer.0)) => outcome,
             () = until_abandoned(indexes, id) => return,
         };
         let size = outcome.as_ref().map_or(0, Part::byte_len);

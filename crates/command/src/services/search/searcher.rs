@@ -7,14 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkv_base::codec::Protocol;
 use ringkv_base::memory::job::{self, Job};
 use ringkv_base::memory::working::Need;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_base::util::phases::{self, Phase};
 use ringkv_base::util::task::block_on;
-use ringkv_search::{Definition, Plan, Reduced, Rows, SearchError, Selection, Shard, Statistics, Work};
+use ringkv_search::{Definition, Listed, Plan, Reduced, Rows, SearchError, Selection, Shard, Statistics, Work};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::timeout;
 
@@ -30,26 +29,20 @@ const QUICK_REQUEST_BYTES_MAX: usize = 32 << 10;
 /// The most memory that a quick search takes.
 const QUICK_NEED: Need = Need { bytes: 1 << 20, growth: 0 };
 
-/// Carries out an order. `plan` is that of its search, if the caller has parsed it.
+/// Carries out an order that is not about a cursor. `plan` is that of its search, if the caller has parsed it.
 pub(super) async fn serve(
     indexes: &Indexes,
     order: Order,
     plan: Option<Arc<Plan>>,
     owner: Owner,
 ) -> Result<Part, Failure> {
-    if let Task::Cursor(id, count, is_resp3) = order.task {
-        let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-        return indexes.cursors.serve(order.index.1, id, count, protocol).map(|reply| Part::Reply(reply.into()));
-    }
     if !has_definition(indexes, &order) {
         indexes.catch_up().await;
     }
     let followed =
         indexes.followed(&order.index.0).filter(|_| has_definition(indexes, &order)).ok_or(Failure::Outdated)?;
     let is_declined = |followed: &Followed| !order.waits && followed.percent().is_some();
-    let (Task::Statistics(search) | Task::Rows(search, ..) | Task::Reduce(search, _) | Task::BestScore(search, _)) =
-        &order.task
-    else {
+    let Some(search) = order.task.search() else {
         if is_declined(&followed) {
             return Err(Failure::Building);
         }
@@ -102,6 +95,11 @@ fn carry_out(
             selection.load(plan, work).map(Part::Rows)
         }
         Task::Reduce(_, statistics) => Reduced::of((index, shards), plan, statistics.as_ref(), work).map(Part::Reduced),
+        Task::ReduceOrList(_, bytes_max) => match Listed::all_if_large((index, shards), plan, *bytes_max, work)? {
+            Some(documents) => Ok(Part::Listed(documents)),
+            None => Reduced::of((index, shards), plan, None, work).map(Part::Reduced),
+        },
+        Task::Load(_, keys) => Reduced::of_keys((index, shards), plan, keys, work).map(Part::Reduced),
         Task::Statistics(_) => Statistics::collect(index, plan, shards, work).map(Part::Statistics),
         Task::BestScore(_, statistics) => statistics.with_best_score(index, plan, shards, work).map(Part::Statistics),
         Task::Describe | Task::Cursor(..) => unreachable!("it has no plan"),

@@ -10,14 +10,15 @@ use ringkv_base::codec::Protocol;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::task::{BoxedFuture, boxed, join_all};
 use ringkv_cluster::coordinator::Deadline;
+use ringkv_peer::Release;
 use ringkv_search::{Outcome, Page, Plan, Row, SearchError, Statistics, Verb, Work};
 use tokio::time::{Instant, timeout};
 
 use super::gathering::{Gathering, Unserved};
 use super::indexes::Indexes;
 use super::messages::{Part, Search, Task};
-use super::replies;
 use super::searcher::{at_length, parse};
+use super::{paging, replies};
 use crate::admin::acl;
 use crate::admin::client::registry::Client;
 use crate::admin::client::state::SessionState;
@@ -100,15 +101,25 @@ impl<'a> Attempts<'a> {
 async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Protocol) -> Result<Bytes, Unserved> {
     let (plan, verb) = (parse(gathering.indexes, &gathering.index.definition, search).await?, search.0);
     let replica = Arc::clone(&gathering.indexes.coordinator.replica);
+    let may_load_pages =
+        plan.options.cursor.is_some() && plan.has_independent_rows() && replica.all_have(Release::V0_6);
     let (cursors, index) = (Arc::clone(&gathering.indexes.cursors), gathering.index.version);
     let write = move |plan: &Plan, outcome| {
         replica.working_memory.hold(cursors.first_reply(&replica, index, (verb, &plan.options), outcome, protocol))
     };
     let found = async {
-        match verb {
-            Verb::HybridText => Box::pin(reply_to_hybrid(&mut gathering, search, &plan, protocol)).await,
-            _ => find(&mut gathering, search, &plan, write).await,
+        if verb == Verb::HybridText {
+            return Box::pin(reply_to_hybrid(&mut gathering, search, &plan, protocol)).await;
         }
+        if let Some(options) = plan.options.cursor
+            && may_load_pages
+        {
+            let paging = paging::first_reply(&mut gathering, (search, &plan), options, protocol, write.clone());
+            if let Some(reply) = Box::pin(paging).await? {
+                return Ok(reply);
+            }
+        }
+        find(&mut gathering, search, &plan, write).await
     };
     match plan.options.timeout {
         Some(limit) => timeout(limit, found).await.map_err(|_| SearchError::Interrupted)?,
@@ -157,10 +168,10 @@ pub(super) async fn find<T: Send + 'static>(
         false => None,
     };
     if plan.is_reducible() {
-        let reduced_in = |part| if let Part::Reduced(reduced) = part { Some(reduced) } else { None };
         let finish =
             move |plan: &Plan, parts, work: &mut Work<'_>| Ok(conclude(plan, plan.finish_reduced(parts, work)?));
-        return with_parts(gathering, (&Task::Reduce(search.clone(), statistics), reduced_in), plan, finish).await;
+        return with_parts(gathering, (&Task::Reduce(search.clone(), statistics), Part::into_reduced), plan, finish)
+            .await;
     }
     let rows_in: fn(_) -> _ = |part| if let Part::Rows(rows) = part { Some(rows) } else { None };
     let task = |page| Task::Rows(search.clone(), page, statistics.clone());
@@ -199,7 +210,7 @@ async fn statistics_of(
 }
 
 /// Gathers the parts of all shards, and has `merge` put together what is `inside` them.
-async fn with_parts<P: Clone + Send + 'static, T: Send + 'static>(
+pub(super) async fn with_parts<P: Clone + Send + 'static, T: Send + 'static>(
     gathering: &mut Gathering<'_>,
     (task, inside): (&Task, fn(Part) -> Option<P>),
     plan: &Arc<Plan>,

@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 use ringkv_base::binary::{put_bytes, put_count, put_version};
 use ringkv_base::version::{Hlc, Version};
-use ringkv_search::{Cell, Page, Partial, Rank, Reduced, Row, Rows, Statistics, Summary, Verb};
+use ringkv_search::{Cell, Listed, Page, Partial, Rank, Reduced, Row, Rows, Statistics, Summary, Verb};
 use ringkv_store::{Position, Prefixes};
 
 /// Something that nodes send each other.
@@ -87,6 +87,7 @@ wire_struct!(Prefixes: 0);
 wire_struct!(Rank: value, written_at, key);
 wire_struct!(Row: rank, score, distance, cells, content);
 wire_struct!(Rows: total, rows);
+wire_struct!(Listed: written_at, key, row_bytes);
 wire_struct!(Reduced: rows, partials);
 wire_enum!(Partial: 0 => Total(count, value, error), 1 => Numbers(numbers), 2 => Values(values, ranks), 3 => First(row));
 wire_struct!(Page: from, skip, count, is_loaded);
