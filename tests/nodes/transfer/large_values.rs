@@ -2,6 +2,7 @@
 
 use super::files::import;
 use super::setup::{Redis, Transfer, ask, run};
+use super::{follow, live};
 use crate::harness::{Cluster, Layout, RawClient, Reply, require};
 
 /// The size of the elements of each value. The tools divide a value of more than 4 MiB.
@@ -59,6 +60,24 @@ fn large_values_of_all_types_go_through_an_import_a_backup_and_a_restore() {
         .expect(0, "Imported 6 keys");
     assert_eq!(details(target.ports[0]), details(redis.port));
     redis.assert_equals(target.ports[0]);
+}
+
+#[test]
+fn large_values_come_from_a_running_server_and_go_to_another() {
+    require!(Redis7);
+    let source = with_large_values();
+    let cluster = Cluster::start(&Layout::of(1));
+    let port = cluster.ports[0];
+    let mut import = live::follow(&source, "", port);
+    import.wait_for("Following the source");
+    let target = Redis::start(None);
+    let mut export = follow::follow(target.port, "", &cluster);
+    export.wait_for("Following the cluster");
+    run(source.port, &["RENAME zset renamed", "LPOP list"]);
+    live::switch_over(import, &source, port);
+    follow::switch_over(export);
+    assert_eq!(ask(target.port, "DEBUG DIGEST"), ask(source.port, "DEBUG DIGEST"));
+    assert_eq!(details(target.port), details(source.port));
 }
 
 #[test]
