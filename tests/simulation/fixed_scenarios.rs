@@ -19,8 +19,8 @@ use crate::support::cluster::transfers::{TRANSFER, total_of};
 use crate::support::cluster::{ClientReply, Setup, index, slot};
 use crate::{
     disk_scenarios, exclusion_scenarios, large_transaction_scenarios, ledger_scenarios, member_scenarios,
-    quorum_scenarios, recorded_delta_scenarios, round_scenarios, settling_scenarios, shared_key_scenarios,
-    strict_scenarios, tombstone_scenarios, update_scenarios, waits,
+    quorum_scenarios, recorded_delta_scenarios, reference_scenarios, round_scenarios, settling_scenarios,
+    shared_key_scenarios, strict_scenarios, tombstone_scenarios, update_scenarios, waits,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -38,6 +38,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         exclusion_scenarios::scenario_of,
         shared_key_scenarios::scenario_of,
         recorded_delta_scenarios::scenario_of,
+        reference_scenarios::scenario_of,
         large_transaction_scenarios::scenario_of,
         waits::scenario_of,
         crate::chains::scenario_of,

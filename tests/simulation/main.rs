@@ -41,6 +41,7 @@ mod power_cuts;
 mod quiet;
 mod quorum_scenarios;
 mod recorded_delta_scenarios;
+mod reference_scenarios;
 mod round_scenarios;
 mod round_trips;
 mod rule_changes;

@@ -100,6 +100,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::RecordedBaseHasNoQuorum
         | Mutation::RecordedBaseMayExpire
         | Mutation::RecordedDeltaOnAnyBase
+        | Mutation::ReferenceToAnyVersion
         | Mutation::BacklogSkipsGap
         | Mutation::PartIsNotConfirmed
         | Mutation::PartTravelsAlone

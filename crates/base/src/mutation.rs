@@ -141,6 +141,8 @@ mutations! {
     SettlingCopiesBases,
     /// A replica applies a delta to whatever version it has.
     DeltaOnAnyBase,
+    /// A replica takes the value of a reference from whatever version the other key has.
+    ReferenceToAnyVersion,
     /// A replica that is behind applies the deltas of a backlog although earlier ones are missing.
     BacklogSkipsGap,
     /// A replica takes the tombstone of an expired value for that value, since it has the same version.

@@ -84,7 +84,10 @@ impl Replica {
         values: &[ArrivedValue],
     ) -> Result<Option<ReceivedValue<'a>>, UnknownValue> {
         let Some(payload) = record.value else { return Ok(None) };
-        if let Some(Reference { key, version }) = Reference::parse(payload) {
+        if let Some(Reference { key, mut version }) = Reference::parse(payload) {
+            if is_on(Mutation::ReferenceToAnyVersion) {
+                version = self.store.version_of(Slot::of_key(key), key).unwrap_or(version);
+            }
             let value = self.stored_base(key, version).ok_or(UnknownValue::NoBase)?;
             return Ok(Some(ReceivedValue::Owned(value)));
         }
