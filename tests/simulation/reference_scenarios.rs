@@ -22,6 +22,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
 
 struct Renames {
     cluster: Arc<TestCluster>,
+    seed: u64,
     rng: SeededRng,
     /// The position of the name that has the set, and the number of its members.
     name: usize,
@@ -38,7 +39,7 @@ impl Renames {
         let cluster = Setup { large_value_bytes: 1 << 10, disks: Some(AppendFsync::Always), ..setup }.start().await;
         let members: Vec<_> = (0..FIRST_MEMBERS).map(|number| format!("{number:0>MEMBER_BYTES$}")).collect();
         cluster.call(0, &format!("SADD {} {}", NAMES[0], members.join(" "))).await;
-        Self { cluster, rng, name: 0, members: FIRST_MEMBERS }
+        Self { cluster, seed, rng, name: 0, members: FIRST_MEMBERS }
     }
 
     /// Adds a member while one replica is cut off.
@@ -47,7 +48,7 @@ impl Renames {
         cluster.isolate(behind);
         cluster.until_unlinked(behind).await;
         let reply = cluster.call(writer, &format!("SADD {} added{}", NAMES[self.name], self.members)).await;
-        assert_eq!(reply, ClientReply::value(":1"));
+        assert_eq!(reply, ClientReply::value(":1"), "seed {}", self.seed);
         self.members += 1;
         cluster.network.heal_all();
         cluster.until_linked().await;
@@ -89,7 +90,11 @@ impl Renames {
         let newest = replicas.iter().filter_map(|&node| self.cluster.version_at(node, name)).max().unwrap();
         for &node in replicas {
             let value = self.cluster.node(node).replica().store.value_at(slot(name), name.as_bytes(), newest);
-            assert!(value.is_none_or(|value| value.as_ref().length() == self.members), "node {node}");
+            assert!(
+                value.is_none_or(|value| value.as_ref().length() == self.members),
+                "seed {}, node {node}",
+                self.seed
+            );
         }
     }
 
@@ -97,15 +102,16 @@ impl Renames {
         let reads = NAMES.map(|name| format!("SCARD {name}"));
         let reply = self.cluster.connect(node).last_reply(&["MULTI", &reads[0], &reads[1], "EXEC"]).await;
         let expected = [format!("*2\r\n:{}\r\n:0", self.members), format!("*2\r\n:0\r\n:{}", self.members)];
-        self.name =
-            expected.iter().position(|it| *it == reply).unwrap_or_else(|| panic!("{reply:?}, not {expected:?}"));
+        self.name = expected
+            .iter()
+            .position(|it| *it == reply)
+            .unwrap_or_else(|| panic!("seed {}: {reply:?}, not {expected:?}", self.seed));
     }
 }
 
 #[test]
 fn a_renamed_value_has_one_name_and_all_its_members() {
     for seed in 0..env_number("RINGKV_RENAME_SEEDS").unwrap_or(SEEDS) {
-        println!("seed {seed}");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         runtime.block_on(async {
             let mut renames = Renames::new(seed).await;
