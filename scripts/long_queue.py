@@ -185,6 +185,13 @@ class Trial:
         self.start_tool("restore", "--from", backups, "--flush-target").finish()
         after = (self.client.llen(QUEUE), self.client.lindex(QUEUE, jobs // 2), self.done())
         self.end_step("restore")
+
+        killed = self.nodes.pop(2)
+        killed.send(signal.SIGKILL)
+        wait_until("the node has ended", lambda: not killed.is_running())
+        self.start_node(3, "--config", str(self.directory / "cluster.toml"))
+        self.start_tool("status", "--wait", "ready", str(WAIT_SECONDS_MAX)).finish()
+        self.end_step("kill and start")
         if before[0] != jobs or after != before:
             raise SystemExit(f"of {jobs} jobs, {before[0]} were left before the restore and {after[0]} after it, or they differ")
         dead = [node.name for node in self.nodes if node.name != "node-2" and not node.is_running()]

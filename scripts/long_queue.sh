@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Three real nodes hold one long list that Celery works on. They go through a continuous backup, a join, a leave and a restore.
+# Three real nodes hold one long list that Celery works on. They go through a continuous backup, a join, a leave, a restore and a kill.
 # Fails if the resident memory of a node ever exceeds maxmemory and its margin, if a tool takes 100 MiB, or if a job is lost.
 # It is not part of the gate.
 #

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringkv::disk::SimulatedDirectory;
 use tokio::sync::MutexGuard;
 
 use crate::allocator::measure;
@@ -213,4 +214,20 @@ async fn the_tools_read_a_large_value_without_a_copy_at_any_node() {
         assert_eq!(errors, [""; 0], "{nodes} nodes");
         assert!(cost.peak < VALUE_BYTES / 2, "{nodes} nodes take {} bytes", cost.peak);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_after_renames_loads_one_copy_of_the_value_at_a_time() {
+    let (_alone, cluster) = start(1, 1).await;
+    cluster.replace_directory(0, Some(SimulatedDirectory::default()));
+    cluster.start(0);
+    cluster.call_all(0, &list("first")).await;
+    cluster.call_all(0, &["RENAME first second", "RENAME second first", "RENAME first third"]).await;
+    let before = cluster.node(0);
+    cluster.stop(0);
+    let ((), cost) = measure(async { cluster.start(0) }).await;
+    // The node from before has kept its memory, so none that it frees hides any that the new one takes.
+    drop(before);
+    assert_eq!(ask(&cluster, "LLEN third").await, format!(":{}", VALUE_BYTES / ELEMENT_BYTES));
+    assert!(cost.peak < 2 * VALUE_BYTES, "{}", cost.peak);
 }

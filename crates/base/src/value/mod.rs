@@ -42,6 +42,7 @@ use self::flat::Flat;
 pub use self::kind::{DecodeError, Kind, WrongType};
 pub(crate) use self::packed::Packed;
 pub use self::string::{PAGED_BYTES_MIN, StringEditor, StringRef};
+pub use self::tree::freeing_at_once;
 pub use self::{decoding::TreeDecoder, encoding::Encoder};
 pub use hash::Hash;
 pub use list::List;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use ringkv_base::record::Record;
 use ringkv_base::value::{DecodeError, TreeDecoder, Value};
 use ringkv_base::version::Version;
-use ringkv_store::{Entry, NewRecord, ValueHead};
+use ringkv_store::{Body, Entry, NewRecord, ValueHead};
 
 use super::File;
 use super::block::{Block, BlockReader, READ_BYTES};
@@ -42,28 +42,48 @@ pub(super) fn read_entries(
     let window = &mut reader.payload;
     let mut unread = Unread { file: &*reader.file, range: block.payload().start + window.len() as u64..block.end };
     loop {
-        let mut input = &window[..];
-        let mut decoded = 0;
-        while let Some(entry) = Entry::decode(&mut input) {
-            visit(Item::Entry(entry, unread.range.start - input.len() as u64));
-            decoded = window.len() - input.len();
-        }
-        window.drain(..decoded);
+        take_entries(window, &unread, &mut visit, |_| true);
         if unread.len() == 0 {
             return if window.is_empty() { Ok(()) } else { Err(ReadError::Invalid) };
         }
         let mut input = &window[..];
-        if let Some(head) = ValueHead::decode(&mut input).filter(|head| head.value_bytes > READ_BYTES) {
-            // The value is read again from its first byte.
-            unread.range.start -= input.len() as u64;
-            let bytes = unread.split_off(head.value_bytes)?;
-            let value = if head.is_string { bytes.into_string()? } else { bytes.into_trees()? };
-            visit(Item::Decoded(Record::new(head.key, Some((&value).into()), head.expires_at), head.version));
-            window.clear();
-        }
-        // Any other entry has to fit into the window, which doubles until it does.
-        unread.read(window.len().max(READ_BYTES), window)?;
+        let Some(head) = ValueHead::decode(&mut input).filter(|head| head.value_bytes > READ_BYTES) else {
+            // Any other entry has to fit into the window, which doubles until it does.
+            unread.read(window.len().max(READ_BYTES), window)?;
+            continue;
+        };
+        let ValueHead { version, expires_at, is_string, value_bytes, .. } = head;
+        let key = head.key.to_vec();
+        // The value is read again from its first byte.
+        unread.range.start -= input.len() as u64;
+        let bytes = unread.split_off(value_bytes)?;
+        window.clear();
+        unread.read(READ_BYTES, window)?;
+        // After a RENAME, the former key has the same value. It goes first, so that both are not in memory together.
+        take_entries(window, &unread, &mut visit, |entry| deletes_other_key(entry, &key));
+        let value = if is_string { bytes.into_string()? } else { bytes.into_trees()? };
+        visit(Item::Decoded(Record::new(&key, Some((&value).into()), expires_at), version));
     }
+}
+
+/// Takes entries from the front of `window`, which ends where `unread` begins, for as long as they are complete and `is_wanted`.
+fn take_entries(
+    window: &mut Vec<u8>,
+    unread: &Unread<'_>,
+    visit: &mut impl FnMut(Item<'_>),
+    is_wanted: impl Fn(&Entry<'_>) -> bool,
+) {
+    let mut input = &window[..];
+    let mut taken = 0;
+    while let Some(entry) = Entry::decode(&mut input).filter(&is_wanted) {
+        visit(Item::Entry(entry, unread.range.start - input.len() as u64));
+        taken = window.len() - input.len();
+    }
+    window.drain(..taken);
+}
+
+fn deletes_other_key(entry: &Entry<'_>, own_key: &[u8]) -> bool {
+    matches!(*entry, Entry::Removed { key } | Entry::Record { key, body: Body::Tombstone, .. } if key != own_key)
 }
 
 /// A part of a file that is still to be read.

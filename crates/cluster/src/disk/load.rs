@@ -13,6 +13,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::topology::ClusterId;
 use ringkv_base::util::sort;
 use ringkv_base::util::vec_map::VecMap;
+use ringkv_base::value::freeing_at_once;
 use ringkv_base::version::{Incarnation, LogPosition, Version};
 use ringkv_store::{ColdFile, DiskFormat, Entry, LocalKvStore, Replay};
 
@@ -217,7 +218,7 @@ impl Loader<'_> {
             }
             let Some(block) = block else { return offset };
             if block.begin > 0
-                && let Err(error) = self.apply(reader, block, &file)
+                && let Err(error) = freeing_at_once(|| self.apply(reader, block, &file))
             {
                 let what = match error {
                     ReadError::Invalid => format!("has an invalid entry in the block at byte {}", block.begin),

@@ -21,6 +21,7 @@ pub(crate) use self::iter::Iter;
 use self::leaf::Leaf;
 use self::node::{Node, Put, Subtree};
 use self::reclaim::Reclaimer;
+pub use self::reclaim::freeing_at_once;
 pub(crate) use super::wire::Entry;
 
 /// How many paths are loaded at a time. Their nodes fit into the first-level cache.

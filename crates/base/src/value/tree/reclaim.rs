@@ -1,6 +1,7 @@
 //! Frees nodes without stalling the caller: a few at once, the rest on a background thread.
 
 use crate::log;
+use std::cell::Cell;
 use std::sync::LazyLock;
 use std::sync::mpsc::{self, SyncSender};
 use std::{mem, thread};
@@ -27,6 +28,18 @@ static QUEUE: LazyLock<SyncSender<Batch>> = LazyLock::new(|| {
     sender
 });
 
+thread_local! {
+    static FREES_AT_ONCE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work`, and has this thread free all values that it drops meanwhile. Their memory can then be used for the next ones.
+pub fn freeing_at_once<T>(work: impl FnOnce() -> T) -> T {
+    let before = FREES_AT_ONCE.replace(true);
+    let result = work();
+    FREES_AT_ONCE.set(before);
+    result
+}
+
 /// Takes the subtrees that one operation lets go of.
 #[derive(Default)]
 pub(super) struct Reclaimer {
@@ -50,7 +63,7 @@ impl Reclaimer {
 
 impl Drop for Reclaimer {
     fn drop(&mut self) {
-        if !self.deferred.is_empty() {
+        if !self.deferred.is_empty() && !FREES_AT_ONCE.get() {
             // If the thread cannot keep up, the error holds the batch and it is freed here.
             drop(QUEUE.try_send(mem::take(&mut self.deferred)));
         }
