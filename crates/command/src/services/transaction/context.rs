@@ -57,6 +57,8 @@ use working_copies::{Source, WorkingCopies, WorkingCopy, names_of};
 
 pub(crate) use node::{Caller, NodeCommands, Serving, is_about_node};
 
+/// For up to so many keys, a new list of the changes is quicker than shrinking the memory of the copies.
+const COPIED_CHANGES_MAX: usize = 64;
 /// The memory of all that the scripts of an update publish.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 /// A quick run reserves nothing, so it is repeated as a job once its commands have produced more than this.
@@ -274,7 +276,9 @@ impl<'a> TransactionContext<'a> {
         let is_stopped = self.is_stopped();
         if !is_stopped {
             update.shared_bytes = self.shared_bytes;
-            self.streams.take().into_iter().for_each(|streams| streams.keep());
+            if let Some(streams) = self.streams.take() {
+                streams.keep();
+            }
         }
         let Self { keys, given, missing, now, messages, interruption, .. } = self;
         let keys = keys.into_all();
@@ -284,10 +288,16 @@ impl<'a> TransactionContext<'a> {
         }
         update.interruption = interruption;
         if !is_stopped {
+            let count = keys.len();
             let changed = keys.into_iter().enumerate();
             let changes = changed.filter_map(|(position, key)| Some((position, key.into_change(now)?)));
-            // A `Vec` is collected in the memory of the copies.
-            update.changes = changes.collect::<Vec<_>>().into();
+            if count <= COPIED_CHANGES_MAX {
+                update.changes.reserve_exact(count);
+                update.changes.extend(changes);
+            } else {
+                // A `Vec` is collected in the memory of the copies.
+                update.changes = changes.collect::<Vec<_>>().into();
+            }
             update.messages = messages;
         }
         Ok(())
