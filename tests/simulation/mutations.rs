@@ -69,6 +69,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::SweepForgetsReads
         | Mutation::StartIgnoresLock
         | Mutation::LockAwaitsCatchUp
+        | Mutation::UnsavedEpochIsForgotten
         | Mutation::RestoreDropsRules => &[],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],

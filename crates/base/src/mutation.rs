@@ -293,6 +293,8 @@ mutations! {
     FormerKeyGoesBeforeSync,
     /// A node says that it has moved its keys while its disk still has the former ones.
     MovesEndBeforeSync,
+    /// An epoch that could not be saved is not tried again, and keys move all the same.
+    UnsavedEpochIsForgotten,
     /// A script that comes to a moving name deletes the former key at once.
     ScriptDeletesFormerKey,
     /// Replicas take over the moves of a node that is slow, but gets on.

@@ -16,6 +16,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::SweepForgetsReads => Some(lru_keeps_the_keys_in_use_beside_cold_values),
         Mutation::StartIgnoresLock => Some(a_node_without_its_data_serves_nobody_during_a_restore),
         Mutation::RestoreDropsRules => Some(a_standby_gets_the_rules_that_were_added),
+        Mutation::UnsavedEpochIsForgotten => Some(keys_move_only_once_their_rules_are_on_the_disk),
         _ => None,
     }
 }
@@ -91,4 +92,12 @@ fn a_seed_that_evicts_thousands_of_keys_is_reproducible() {
 #[test]
 fn a_change_of_rules_takes_no_memory_from_the_writers() {
     assert_holds("MemoryLimit,ColdValues,ChangeOfRules,Cache,SmallKeys,Indexes", 13..14);
+}
+
+#[test]
+fn keys_move_only_once_their_rules_are_on_the_disk() {
+    let with_crash = "SingleNode,MemoryLimit,ColdValues,ChangeOfRules,Restore,Crash,FullDisk,Backlog";
+    assert_holds(with_crash, 620_081_892..620_081_893);
+    let with_power_cut = "SingleNode,MemoryLimit,ColdValues,ChangeOfRules,PowerCutOfAll,FullDisk,SlowDisk,Cache";
+    assert_holds(with_power_cut, 620_081_502..620_081_503);
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringkv_base::config::ClusterConfig;
 use ringkv_base::log;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::timeouts::DEADLINE_TIMEOUTS;
 use ringkv_base::topology::{ClusterState, MemberState, TopologyFile};
 use ringkv_base::util::fsync::SmallFiles;
@@ -26,6 +27,9 @@ use crate::node::repair::exclusion::{absence, discard};
 use crate::node::repair::tombstone_gc::in_flight_ms;
 use crate::node::repair::{anti_entropy, catch_up};
 use crate::replica::{Replica, hints};
+
+/// An epoch that could not be saved is tried so often in each `request_timeout`. Clients may be waiting for it.
+const SAVES_PER_TIMEOUT: u32 = 4;
 
 /// Runs catch-up, hints, anti-entropy at this interval, and changes of the cluster, until it is dropped. Epochs are kept
 /// in `directory`.
@@ -77,12 +81,16 @@ impl Installer<'_> {
         }
         let due_horizons = |exclusions: &Exclusions| Some(exclusions.due()).filter(|due| !due.is_empty());
         loop {
+            let retry_interval = self.replica.config.request_timeout() / SAVES_PER_TIMEOUT;
             tokio::select! {
                 biased;
                 next = self.local.membership.wait_for(|view| view.offered.clone()) => self.install(next).await,
                 due = self.local.membership.wait_for_exclusions(due_horizons) => self.apply_horizons(&due).await,
                 Some(ended) = self.repairs.join_next() => report_panic(ended),
                 Some(ended) = self.copying.join_next() => report_panic(ended),
+                () = sleep(retry_interval), if self.local.persistence.lacks_epoch() => {
+                    self.save(&self.local.membership.state(), &self.replica.config).await;
+                }
             }
         }
     }
@@ -217,14 +225,21 @@ impl Installer<'_> {
         }
     }
 
-    /// Writes the epoch to the directory. If that fails, the node goes on like one without a directory.
+    /// Writes the epoch to the directory. If that fails, the node goes on, but nothing counts as durable until a later attempt succeeds.
     async fn save(&self, state: &ClusterState, config: &ClusterConfig) {
         let Some(directory) = self.directory.clone() else { return };
         let file = TopologyFile::new(self.replica.config.first(), self.replica.number, state.clone())
             .with_secret(config.secret.clone());
         let saved = task::spawn_blocking(move || file.save(&*directory)).await;
-        if let Err(error) = saved.unwrap_or_else(|panic| Err(panic.into())) {
-            log::error!(%error, "cannot save the topology; after a restart this node has to learn it from the others");
+        let saved = saved.unwrap_or_else(|panic| Err(panic.into()));
+        let has_failed_before =
+            self.local.persistence.set_lacks_epoch(saved.is_err() && !is_on(Mutation::UnsavedEpochIsForgotten));
+        match saved {
+            Ok(()) if has_failed_before => log::info!(epoch = state.epoch, "the topology is saved now"),
+            Err(error) if !has_failed_before => {
+                log::error!(%error, "cannot save the topology; this node keeps trying, and keys do not move to its disk meanwhile");
+            }
+            Ok(()) | Err(_) => {}
         }
     }
 }

@@ -22,6 +22,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, NodeTable, Slot};
 use ringkv_base::version::{Hlc, LogPosition, Version};
 use ringkv_peer::{DiskReport, Exchange, Horizons, LogState, NodeCommunicator, PeerMessage, ReplyHold};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::disk::{Disk, KeptLog};
@@ -53,6 +54,8 @@ pub struct Persistence {
     /// How many of them are unwell, so that a batch need not look at each.
     unwell_peers: AtomicUsize,
     pub outbox: Outbox,
+    /// Whether the directory has an earlier epoch than the one in force, because the last attempt to save that has failed.
+    lacks_epoch: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -75,7 +78,14 @@ impl Persistence {
                 *peers[node.as_usize()].position.lock() = disk.position_of(node);
             }
         }
-        Self { replica, disk, peers, unwell_peers: AtomicUsize::new(0), outbox: Outbox::default() }
+        Self {
+            replica,
+            disk,
+            peers,
+            unwell_peers: AtomicUsize::new(0),
+            outbox: Outbox::default(),
+            lacks_epoch: watch::Sender::new(false),
+        }
     }
 
     /// The node's files, if it has a directory.
@@ -89,15 +99,33 @@ impl Persistence {
         self.disk.as_ref().map(Disk::keep_log)
     }
 
-    /// Waits until all changes so far are on this node's disk, unless it keeps no data. It waits for as long as the disk hangs.
+    /// Waits until all changes so far and the epoch in force are on this node's disk, unless it keeps no data. It waits for as long
+    /// as the disk hangs.
     ///
     /// # Errors
     /// Why the files cannot be written.
     pub async fn make_durable(&self) -> Result<(), String> {
-        match &self.disk {
-            Some(disk) => disk.make_durable().await,
-            None => Ok(()),
+        let Some(disk) = &self.disk else { return Ok(()) };
+        disk.make_durable().await?;
+        if self.awaits_epoch() {
+            drop(self.lacks_epoch.subscribe().wait_for(|lacks_epoch| !lacks_epoch).await);
         }
+        Ok(())
+    }
+
+    /// Notes whether the last attempt to save the epoch has failed. Returns the same of the attempt before it.
+    pub(super) fn set_lacks_epoch(&self, lacks_epoch: bool) -> bool {
+        self.lacks_epoch.send_replace(lacks_epoch)
+    }
+
+    /// Whether the epoch in force has yet to be saved.
+    pub(super) fn lacks_epoch(&self) -> bool {
+        *self.lacks_epoch.borrow()
+    }
+
+    /// Whether no change counts as durable for that reason. After a restart, an earlier epoch would look for the keys in other places.
+    fn awaits_epoch(&self) -> bool {
+        self.lacks_epoch() && self.disk.as_deref().is_some_and(Disk::keeps_data)
     }
 
     /// Whether nothing becomes durable until this node has caught up. It has no log, and has discarded records that its files still have.

@@ -196,10 +196,16 @@ fn report(local: &Node, to: NodeNumber) -> DiskReport {
         _ => (LogState::Off, current),
     };
     let cluster_id = local.history.cluster_id();
-    match replica.syncing.count() {
-        0 => DiskReport { log, current, durable, yours, is_full: local.memory.is_full(), cluster_id },
-        _ => DiskReport { log, yours, cluster_id, ..DiskReport::default() },
+    let without_positions = DiskReport { log, yours, cluster_id, ..DiskReport::default() };
+    if replica.syncing.count() > 0 {
+        return without_positions;
     }
+    let is_full = local.memory.is_full();
+    // Without positions, this node counts for no sync.
+    if log == LogState::On && local.persistence.awaits_epoch() {
+        return DiskReport { is_full, ..without_positions };
+    }
+    DiskReport { current, durable, is_full, ..without_positions }
 }
 
 /// What [`held_keys`] would show.
