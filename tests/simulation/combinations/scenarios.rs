@@ -101,3 +101,9 @@ fn keys_move_only_once_their_rules_are_on_the_disk() {
     let with_power_cut = "SingleNode,MemoryLimit,ColdValues,ChangeOfRules,PowerCutOfAll,FullDisk,SlowDisk,Cache";
     assert_holds(with_power_cut, 620_081_502..620_081_503);
 }
+
+#[test]
+fn a_cache_that_cannot_log_its_evictions_does_not_count_as_full() {
+    let features = "FiveNodes,WritesToAll,MemoryLimit,EvictsAllKeys,ColdValues,Leave,FullDisk,Cache,Scripts";
+    assert_holds(features, 620_080_775..620_080_776);
+}

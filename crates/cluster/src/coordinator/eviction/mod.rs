@@ -40,6 +40,8 @@ use choice::{choose_horizon, choose_oldest, choose_victims, keep_mark, next_to_k
 /// How often the memory is compared with the limit, and how often while there is nothing to evict.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const EXHAUSTED_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after deletes have lacked their quorum. Clients may write again as soon as that is back, so it is shorter.
+const NO_QUORUM_INTERVAL: Duration = Duration::from_millis(100);
 /// Records and slots that are looked at before other tasks run, and once more for each such fraction above the limit.
 const STEP_RECORDS: usize = 2048;
 const STEP_DIVISOR: usize = 400;
@@ -61,6 +63,17 @@ const KEEP_TARGET: usize = 90;
 pub trait PolicySource: Send {
     /// Puts such a change in force. False if the node cannot know whether there is one.
     fn refresh(&mut self) -> BoxedFuture<'_, bool>;
+}
+
+/// How an attempt to make room has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    /// There is room, or more is on its way.
+    Succeeded,
+    /// There are keys to evict, but their deletes fail as the writes of clients do. Those get the error that names the cause.
+    LacksQuorum,
+    /// Nothing can be evicted, so writes get `OOM`.
+    Exhausted,
 }
 
 struct Evictor {
@@ -94,13 +107,16 @@ async fn evict(mut evictor: Evictor, source: &mut dyn PolicySource) {
             memory.changed.notified().await;
             continue;
         }
-        let has_succeeded = match evictor.goes_by_horizon(policy) {
+        let attempt = match evictor.goes_by_horizon(policy) {
             true => evictor.raise_horizon(policy, source).await,
             false => evictor.delete_keys(policy, source).await,
         };
-        memory.is_exhausted.store(!has_succeeded, Ordering::Relaxed);
-        let _ =
-            timeout(if has_succeeded { CHECK_INTERVAL } else { EXHAUSTED_INTERVAL }, memory.changed.notified()).await;
+        memory.is_exhausted.store(attempt == Attempt::Exhausted, Ordering::Relaxed);
+        match attempt {
+            Attempt::Succeeded => _ = timeout(CHECK_INTERVAL, memory.changed.notified()).await,
+            Attempt::LacksQuorum => sleep(NO_QUORUM_INTERVAL).await,
+            Attempt::Exhausted => _ = timeout(EXHAUSTED_INTERVAL, memory.changed.notified()).await,
+        }
     }
 }
 
@@ -180,8 +196,8 @@ impl Evictor {
         policy.covers_all_keys() && replica.topology.quorum.replicas > 1 && !replica.store.spares_cold_keys()
     }
 
-    /// Deletes keys if the limit is reached. False if that is needed and not possible.
-    async fn delete_keys(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> bool {
+    /// Deletes keys if the limit is reached.
+    async fn delete_keys(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> Attempt {
         let node = Arc::clone(&self.coordinator.node);
         let replica = Arc::clone(&self.coordinator.replica);
         let is_volatile = !policy.covers_all_keys();
@@ -196,7 +212,7 @@ impl Evictor {
                 self.keep_from_deletes().await;
             }
             if self.goes_by_horizon(policy) || !self.is_due(policy, source).await {
-                return true;
+                return Attempt::Succeeded;
             }
             let count = DELETE_SAMPLE * self.urgency();
             let mut sample = Vec::new();
@@ -208,7 +224,7 @@ impl Evictor {
                 sample = self.sample((selection, !goes_by_age), count).await;
             }
             if sample.is_empty() {
-                return false;
+                return Attempt::Exhausted;
             }
             match goes_by_age {
                 true => choose_oldest(&mut sample, self.key_bytes_above(DELETE_TARGET)),
@@ -219,7 +235,11 @@ impl Evictor {
                 0 => self.change(sample, "DELETE").await,
                 deleted => Some(deleted),
             };
-            let Some(deleted) = deleted else { return false };
+            let Some(deleted) = deleted else {
+                // Where a plain write needs fewer replicas than a delete, clients could go on filling this node.
+                let quorum = replica.topology.quorum;
+                return if quorum.write < quorum.update_quorum() { Attempt::Exhausted } else { Attempt::LacksQuorum };
+            };
             node.memory.indexes.note_evicted(deleted * mean_bytes);
             node.memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
             node.memory.is_exhausted.store(false, Ordering::Relaxed);
@@ -284,8 +304,8 @@ impl Evictor {
         (results.is_empty() || !counts.is_empty()).then(|| counts.iter().sum())
     }
 
-    /// Raises the horizon if the limit is reached. False if that is needed and not possible.
-    async fn raise_horizon(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> bool {
+    /// Raises the horizon if the limit is reached.
+    async fn raise_horizon(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> Attempt {
         let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let keeps_read_keys = policy != MaxmemoryPolicy::AllKeysRandom;
         if !node.memory.needs_eviction() {
@@ -296,12 +316,14 @@ impl Evictor {
             {
                 self.keep_everywhere(needed, up_to).await;
             }
-            return true;
+            return Attempt::Succeeded;
         }
         if !self.is_due(policy, source).await {
-            return true;
+            return Attempt::Succeeded;
         }
-        let Some((mut horizon, up_to)) = self.estimate_horizons(HORIZON_TARGET).await else { return false };
+        let Some((mut horizon, up_to)) = self.estimate_horizons(HORIZON_TARGET).await else {
+            return Attempt::Exhausted;
+        };
         if keeps_read_keys && !self.keep_everywhere(horizon, up_to).await {
             // Much has been written meanwhile, and there is no time to save what is in use.
             horizon = self.estimate_horizons(HORIZON_TARGET).await.map_or(horizon, |(later, _)| later);
@@ -309,11 +331,13 @@ impl Evictor {
         if self.is_due(policy, source).await && self.new_horizon().is_none() {
             if is_on(Mutation::EvictionOfOneNode) {
                 Slot::all().for_each(|slot| drop(replica.store.discard(slot, horizon, replica.wall.now())));
-                return true;
+                return Attempt::Succeeded;
             }
-            return node.memory.raise_horizon(horizon, replica.wall.now()) == PeerReply::Ok;
+            if node.memory.raise_horizon(horizon, replica.wall.now()) != PeerReply::Ok {
+                return Attempt::Exhausted;
+            }
         }
-        true
+        Attempt::Succeeded
     }
 
     /// The horizons that would bring the memory down to a percentage of the limit, and to [`KEEP_TARGET`].
