@@ -11,12 +11,12 @@ use ringkv::rdb::Payload;
 use ringkv::value::Hash;
 
 use super::excuses::Excuse;
-use super::faults;
 use super::features::Feature;
 use super::plan::has_expiry;
 use super::site::{PAGE_SECONDS, Site, is_hash, stamp_of};
 use super::workloads::Clients;
 use super::writes::Stamp;
+use super::{faults, memory};
 use crate::checker::Violation;
 
 /// For so long a stalled backup reads nothing.
@@ -152,25 +152,25 @@ pub(super) async fn restore(site: &Arc<Site>, backups: &[&Backup]) -> Result<(),
         for (key, &stamp) in &stamps {
             site.writes().note_sent(key, stamp, sent);
         }
-        session.apply_all(backups).await?;
+        let has_rules = session.apply_all(backups).await?;
         // The lock stays until the faults are over, as that of a standby does for days.
         _ = until_faults_end.await;
         let now = site.tick();
         for key in stamps.keys() {
             site.writes().note_acknowledged(key, sent, now);
         }
-        session.release().await
+        session.release().await.map(|()| has_rules)
     };
     let (outcome, ()) = tokio::join!(biased; work, faults);
-    outcome?;
+    let has_rules = outcome?;
     site.cluster.until_in_sync().await;
     site.excuses.end(lock);
     site.cluster.sleep_ms(300).await;
     bystanders.stop().await;
     let rules = site.cluster.state().settings.hash_tags.clone();
     match last.rules.iter().find(|rule| !rules.iter().any(|present| present == *rule)) {
-        Some((tag, _)) => Err(format!("a restore has dropped a rule:\n{tag} is not among '{rules}'")),
-        None => Ok(()),
+        Some((tag, _)) if has_rules => Err(format!("a restore has dropped a rule:\n{tag} is not among '{rules}'")),
+        _ => Ok(()),
     }
 }
 
@@ -188,30 +188,41 @@ impl<'a> Restore<'a> {
         Ok(Self { site, token: reply.lines().last().unwrap().to_owned() })
     }
 
-    async fn apply_all(&self, backups: &[&Backup]) -> Result<(), Violation> {
+    /// Returns whether the cluster has accepted the rules of the last backup.
+    async fn apply_all(&self, backups: &[&Backup]) -> Result<bool, Violation> {
         for command in ["CAPTURE REPORT RESTORING backup", "CAPTURE RESTORE NOTE begun", "FLUSHALL"] {
             self.send_text(command).await?;
         }
         let nothing = BTreeMap::new();
         let mut present = &nothing;
+        let mut has_rules = true;
         for backup in backups {
-            self.apply_rules(&backup.rules).await?;
+            has_rules = self.apply_rules(&backup.rules).await?;
             self.apply_keys(present, &backup.payloads).await?;
             self.send_text("CAPTURE RESTORE NOTE whole 1").await?;
             present = &backup.payloads;
         }
-        Ok(())
+        Ok(has_rules)
     }
 
-    async fn apply_rules(&self, rules: &HashTags) -> Result<(), Violation> {
+    /// False if the present keys would not fit under these rules. The tool then warns, and goes on with the keys.
+    async fn apply_rules(&self, rules: &HashTags) -> Result<bool, Violation> {
         let cluster = &self.site.cluster;
-        let attempt = async |node| match command_to_restore_rules(rules, &cluster.state().next_settings().hash_tags) {
-            Some(words) => self.attempt(node, &[words.into_iter().map(Bytes::from).collect()]).await,
-            None => Ok(()),
+        let attempt = async |node| {
+            let Some(words) = command_to_restore_rules(rules, &cluster.state().next_settings().hash_tags) else {
+                return Ok(true);
+            };
+            match self.attempt(node, &[words.into_iter().map(Bytes::from).collect()]).await {
+                Err(error) if error.contains("above its maxmemory") && memory::is_any_node_half_full(self.site) => {
+                    self.site.log(error);
+                    Ok(false)
+                }
+                outcome => outcome.map(|()| true),
+            }
         };
-        self.site.persist("the rules of the backup", attempt).await?;
+        let is_accepted = self.site.persist("the rules of the backup", attempt).await?;
         cluster.until_stable().await;
-        Ok(())
+        Ok(is_accepted)
     }
 
     async fn apply_keys(

@@ -119,6 +119,11 @@ fn percent_of_limit(process: &ClusterNode) -> usize {
     (100 * key_bytes(process)).checked_div(process.local().memory.limit()).unwrap_or(0)
 }
 
+/// Whether some node could lack the memory for a second copy of its keys.
+pub(super) fn is_any_node_half_full(site: &Site) -> bool {
+    site.cluster.running().into_iter().any(|node| percent_of_limit(&site.cluster.node(node)) > 50)
+}
+
 /// Waits until each node of a cluster without clients is within its limit.
 pub(super) async fn check_at_rest(site: &Site) -> Result<(), Violation> {
     let excess = |node: usize| {

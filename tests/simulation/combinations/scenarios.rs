@@ -107,3 +107,8 @@ fn a_cache_that_cannot_log_its_evictions_does_not_count_as_full() {
     let features = "FiveNodes,WritesToAll,MemoryLimit,EvictsAllKeys,ColdValues,Leave,FullDisk,Cache,Scripts";
     assert_holds(features, 620_080_775..620_080_776);
 }
+
+#[test]
+fn a_standby_without_room_for_new_rules_gets_the_keys_all_the_same() {
+    assert_holds("MemoryLimit,EvictsVolatileKeys,Join,ChangeOfRules,Standby,HotKeys,SmallKeys", 65_698_381..65_698_382);
+}
