@@ -171,6 +171,26 @@ async fn a_write_during_a_move_stays() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_log_that_is_behind_keeps_no_loaded_value_of_a_replaced_record() {
+    let cluster = setup(1).start().await;
+    fill(&cluster, 0..KEYS).await;
+    until_within_limit(&cluster).await;
+    let loaded_bytes = || cluster.node(0).replica().store.cold().loaded_bytes();
+    let keys = &unloaded_keys(&cluster, 0)[..2];
+    for key in keys {
+        ask(&cluster, 0, &format!("GET {key}")).await;
+    }
+    assert!(loaded_bytes() > 0);
+    cluster.set_disk_hangs(0, true);
+    for key in keys {
+        let write = format!("SET {key} {}", value(0).repeat(2));
+        tokio::time::timeout(Duration::from_millis(10), ask(&cluster, 0, &write)).await.unwrap_err();
+    }
+    assert_eq!(loaded_bytes(), 0);
+    cluster.set_disk_hangs(0, false);
+}
+
+#[tokio::test(start_paused = true)]
 async fn values_stay_in_memory_while_the_disk_takes_none() {
     let cluster = setup(1).start().await;
     let device = Device::of(&cluster, 0).await;

@@ -125,6 +125,8 @@ impl Journal {
                 value => value.map_or(0, ValueRef::byte_len),
             },
         };
+        // The sweep cannot free what a replaced stub has loaded. Only a tree shares that with its new value.
+        let before = before.filter(|before| before.stub().is_none_or(|stub| stub.info().is_tree));
         self.change(|changes| {
             if bytes < REFERENCED_BYTES_MIN {
                 return copy_record(record, &mut changes.encoded);
