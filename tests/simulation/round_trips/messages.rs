@@ -26,7 +26,7 @@ async fn messages_of_all_kinds_keep_the_order_of_their_pipeline() {
             subscriber.call("SUBSCRIBE news").await;
         }
         // Messages from the client's node are later than those of any other proposer.
-        cluster.delay(0, &[2], 40);
+        cluster.delay(0, &[2], 45);
         let (mut commands, mut last_commands, mut keys) = (Vec::new(), Vec::new(), Vec::new());
         let ways = &WAYS[..random.usize(2..=WAYS.len())];
         for item in 0..30 {

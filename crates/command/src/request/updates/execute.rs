@@ -177,12 +177,18 @@ async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Ord
         have_same_replicas(engine, updates)
     });
     let mut last_written = Vec::new();
+    let mut has_published_here = false;
     let mut reply_bytes = 0;
     loop {
         let Step { mut awaited, pieces } = chains.next_step();
         if order == Order::WithMessages && !pieces.is_empty() {
             awaited = std::mem::replace(&mut last_written, pieces.iter().flat_map(Update::slots).collect());
             engine.coordinator.departure_of_messages().await;
+            // An update without keys does not wait for its messages, and the next one may publish at another node.
+            let has_keys = pieces.iter().any(|piece| !piece.keys.is_empty());
+            if std::mem::replace(&mut has_published_here, !has_keys) && has_keys {
+                engine.coordinator.arrival_of_messages().await;
+            }
         }
         wait_before_push(engine, awaited).await;
         let moves: Vec<_> = pieces.iter().map(in_steps::move_of).collect();
