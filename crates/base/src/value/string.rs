@@ -250,14 +250,21 @@ fn write_to_block(block: &mut Vec<u8>, position: usize, bytes: &[u8]) {
 
 /// Writes to a string of `len` bytes.
 fn write_to_pages(pages: &mut Tree, len: usize, position: usize, bytes: &[u8]) {
-    let (end, mut page) = (position + bytes.len(), Vec::with_capacity(PAGE_BYTES));
+    let end = position + bytes.len();
     for number in position.min(len) / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
         let first = number * PAGE_BYTES;
         let in_page = |position: usize| position.clamp(first, first + PAGE_BYTES) - first;
         let in_bytes = |at: usize| at.clamp(position, end) - position;
-        page.clear();
+        let written = &bytes[in_bytes(first)..in_bytes(first + PAGE_BYTES)];
+        if first + in_page(end) <= len
+            && let Some(page) = pages.value_mut_at(number)
+        {
+            page[in_page(position)..in_page(end)].copy_from_slice(written);
+            continue;
+        }
+        let mut page = Vec::with_capacity(PAGE_BYTES);
         page.extend_from_slice(pages.get_at(number).map_or(&[], |(_, page)| page));
-        write_to_block(&mut page, in_page(position), &bytes[in_bytes(first)..in_bytes(first + PAGE_BYTES)]);
+        write_to_block(&mut page, in_page(position), written);
         match number < pages.len() {
             true => pages.replace_at(number, &key_of(number), &page),
             false => pages.insert_at(number, &key_of(number), &page),

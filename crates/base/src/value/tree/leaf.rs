@@ -137,6 +137,18 @@ impl Leaf {
         is_alike
     }
 
+    /// The value of an entry, to be changed where it is. A long entry is copied if another leaf shares it.
+    pub(super) fn value_mut(&mut self, index: usize) -> &mut [u8] {
+        let at = self.seek(index);
+        if self.packed[at.offset] == LONG {
+            let LongEntry { key_len, bytes } = &mut self.long[at.long];
+            return &mut Arc::make_mut(bytes)[*key_len..];
+        }
+        let start = at.offset + HEADER + usize::from(self.packed[at.offset]);
+        let end = self.step(at).offset;
+        &mut self.packed[start..end]
+    }
+
     /// Inserts an entry for which there is room.
     pub(super) fn insert(&mut self, index: usize, entry @ (key, value): Entry<'_>) {
         let (at, size) = (self.seek(index), packed_len(entry));
@@ -195,9 +207,10 @@ impl Leaf {
 
     pub(super) fn common_ends<'a>(&'a self, other: &'a Self) -> CommonEnds<'a> {
         let rests = |at| (Entries { leaf: self, at }, Entries { leaf: other, at });
-        // Equal placeholders may stand for different entries.
         if !self.long.is_empty() || !other.long.is_empty() {
-            return CommonEnds { first: 0, last: 0, rests: rests(Cursor::default()) };
+            let (first, last) = self.common_long_ends(other);
+            let at = Cursor { offset: first * PLACEHOLDER, long: first };
+            return CommonEnds { first, last, rests: rests(at) };
         }
         let (ours, theirs) = (&self.packed[..self.used], &other.packed[..other.used]);
         let (equal_bytes, mut at, mut first) = (common_prefix(ours, theirs), Cursor::default(), 0);
@@ -215,6 +228,18 @@ impl Leaf {
         }
     }
 
+    /// How many long entries two leaves share at the beginning, and how many others at the end. Equal placeholders may stand for
+    /// different entries, so nothing is known of a leaf that also has short ones.
+    fn common_long_ends(&self, other: &Self) -> (usize, usize) {
+        if self.long.len() < self.len() || other.long.len() < other.len() {
+            return (0, 0);
+        }
+        let is_shared = |(ours, theirs): &(&LongEntry, &LongEntry)| Arc::ptr_eq(&ours.bytes, &theirs.bytes);
+        let first = self.long.iter().zip(&other.long).take_while(is_shared).count();
+        let last = self.long[first..].iter().rev().zip(other.long[first..].iter().rev()).take_while(is_shared).count();
+        (first, last)
+    }
+
     /// Whether both fit into one leaf that the next insertion would not split again.
     pub(super) fn can_merge(&self, right: &Self) -> bool {
         self.used + right.used <= CAPACITY * 3 / 4 && self.len() + right.len() <= MAX_ENTRIES * 3 / 4
@@ -229,9 +254,12 @@ impl Leaf {
     }
 
     fn seek(&self, index: usize) -> Cursor {
-        match index == self.len() {
-            true => Cursor { offset: self.used, long: self.long.len() },
-            false => (0..index).fold(Cursor::default(), |at, _| self.step(at)),
+        if index == self.len() {
+            Cursor { offset: self.used, long: self.long.len() }
+        } else if self.long.len() == self.len() {
+            Cursor { offset: index * PLACEHOLDER, long: index }
+        } else {
+            (0..index).fold(Cursor::default(), |at, _| self.step(at))
         }
     }
 

@@ -56,6 +56,11 @@ impl Tree {
         self.root.is_none()
     }
 
+    /// A number that only this tree and those have which were made from it or from its ancestors.
+    pub(super) fn origin(&self) -> u64 {
+        self.origin
+    }
+
     /// The lengths of all keys and values, plus two for each entry.
     #[must_use]
     pub(crate) fn byte_len(&self) -> usize {
@@ -182,6 +187,11 @@ impl Tree {
     pub(crate) fn replace_at(&mut self, position: usize, key: &[u8], value: &[u8]) {
         assert!(position < self.len(), "a replacement beyond the end of a tree");
         self.put(position, (key, value), Put::Replace);
+    }
+
+    /// The value at `position`, to be changed where it is. What clones share of it is copied first.
+    pub(crate) fn value_mut_at(&mut self, position: usize) -> Option<&mut [u8]> {
+        Some(self.root.as_mut().filter(|root| position < root.len)?.value_mut(position))
     }
 
     /// Removes `key`, and returns whether it was there.

@@ -198,6 +198,18 @@ impl Subtree {
         right
     }
 
+    /// The value at `position`, to be changed where it is. That changes no size and no key.
+    pub(super) fn value_mut(&mut self, position: usize) -> &mut [u8] {
+        match &mut self.node {
+            Node::Leaf(leaf) => Arc::make_mut(leaf).value_mut(position),
+            Node::Inner(children) => {
+                let children = unshare(children);
+                let (index, position) = child_at(children, self.len, position);
+                children[index].value_mut(position)
+            }
+        }
+    }
+
     /// Appends a leaf, and returns the new right neighbour if there is no room for it.
     pub(super) fn push_leaf(&mut self, leaf: Self) -> Option<Self> {
         let Node::Inner(children) = &mut self.node else { return Some(leaf) };

@@ -54,7 +54,10 @@ impl Reclaimer {
         if self.freed < FREED_BY_CALLER {
             self.freed += 1;
             prefetch_counts(&children);
-            children.drain(..).for_each(|child| self.release(child));
+            // Leaves are dropped with their parent.
+            if children.first().is_some_and(|child| matches!(child.node, Node::Inner(_))) {
+                children.drain(..).for_each(|child| self.release(child));
+            }
         } else {
             self.deferred.push(children);
         }
