@@ -4,8 +4,12 @@
 //! that are left. That works while the stream is *aligned*: each block that was removed had the full number of entries, and
 //! each entry that was removed from the first block took at most an even share of a block's bytes. The number of removed
 //! entries then tells where the first block began.
+//!
+//! A stream at its `MAXLEN ~` is searched with each XADD, each time one entry further. So a thread remembers how far it has come.
 
-use super::layout::{DIRECTORY, NEXT_NUMBER, UNALIGNED, encode};
+use std::cell::RefCell;
+
+use super::layout::{DIRECTORY, ENTRIES, NEXT_NUMBER, UNALIGNED, encode};
 use super::{Entry, Stream, StreamId};
 use crate::value::integers;
 use crate::value::limits::{STREAM_BLOCK_BYTES, STREAM_BLOCK_ENTRIES};
@@ -20,9 +24,16 @@ const BLOCK_OVERHEAD: usize = 11;
 const FLAGS_BYTES: usize = 2;
 /// The most bytes of an entry's ID.
 const ID_BYTES_MAX: usize = 20;
+/// A thread remembers the searches of up to so many streams.
+const REMEMBERED_SEARCHES: u64 = 256;
+
+thread_local! {
+    /// Each is in the place that its origin gives it.
+    static SEARCHES: RefCell<Vec<Option<Search>>> = RefCell::new((0..REMEMBERED_SEARCHES).map(|_| None).collect());
+}
 
 /// The sizes at which a block ends.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct Limits {
     entries: usize,
     bytes: usize,
@@ -38,6 +49,43 @@ impl Limits {
     /// An even share of the bytes for each entry and for the header, which is smaller than the first entry can be.
     fn share(self) -> usize {
         self.bytes / (self.entries + 1)
+    }
+}
+
+/// What a search depends on, beside the entries that it has read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Start {
+    /// That of the tree of entries.
+    origin: u64,
+    first: StreamId,
+    /// How many entries were removed from the first block.
+    removed: usize,
+    limits: Limits,
+}
+
+/// A search that has not left the first block.
+#[derive(Clone, Copy)]
+struct Search {
+    start: Start,
+    /// The position and the ID of the last entry that it has read.
+    position: usize,
+    last: StreamId,
+    block_bytes: usize,
+    read_bytes: usize,
+}
+
+impl Search {
+    fn with_place<T>(start: Start, use_place: impl FnOnce(&mut Option<Self>) -> T) -> T {
+        SEARCHES.with_borrow_mut(|searches| use_place(&mut searches[(start.origin % REMEMBERED_SEARCHES) as usize]))
+    }
+
+    /// The last search of this stream, if it has not gone beyond `position`.
+    fn remembered(stream: &Stream<'_>, start: Start, position: usize) -> Option<Self> {
+        let search = Self::with_place(start, |place| *place)?;
+        let is_same = search.start == start
+            && search.position <= position
+            && stream.at(search.position..search.position + 1).any(|entry| entry.id == search.last);
+        is_same.then_some(search)
     }
 }
 
@@ -75,22 +123,6 @@ pub(super) fn count(stream: &Stream<'_>) -> usize {
     (removed_from_first_block(stream, size) + stream.len()).div_ceil(size)
 }
 
-/// Whether [`block_at`] would find the first block, as far as the lengths of the entries alone show it.
-pub(super) fn is_surely_in_first_block(stream: &Stream<'_>, position: usize) -> bool {
-    let limits = Limits::current();
-    let removed = removed_from_first_block(stream, limits.entries);
-    if position >= stream.len() || removed + position >= limits.entries || !is_aligned(stream) {
-        return false;
-    }
-    // A string takes at most twice as many bytes in a listpack.
-    let bytes_max =
-        |entry: Entry<'_>| FLAGS_BYTES + ID_BYTES_MAX + 2 * entry.byte_len() + 2 * count_bytes(4 + entry.byte_len());
-    // The header of a block is smaller than its first entry.
-    let entries = stream.first().into_iter().chain(stream.range(StreamId::ALL).take(position + 1));
-    let room = limits.bytes.min(SEARCHED_BYTES_MAX).saturating_sub((removed + 1) * limits.share());
-    entries.map(bytes_max).try_fold(room, usize::checked_sub).is_some()
-}
-
 /// The block of the entry at `position`, if there is such an entry and its block can be found.
 pub(super) fn block_at<'a>(stream: &'a Stream<'_>, position: usize) -> Option<Block<'a>> {
     if position >= stream.len() || !is_aligned(stream) {
@@ -98,11 +130,25 @@ pub(super) fn block_at<'a>(stream: &'a Stream<'_>, position: usize) -> Option<Bl
     }
     let limits = Limits::current();
     let removed = removed_from_first_block(stream, limits.entries);
+    let first = stream.first()?;
+    let start = Start { origin: stream.tree(ENTRIES).origin(), first: first.id, removed, limits };
     let bytes = (removed + 1) * limits.share();
     let mut block = Block { start: 0, follows_full_blocks: true, first: None, entries: removed, bytes };
-    let mut budget = SEARCHED_BYTES_MAX;
-    for (at, entry) in (0..=position).zip(stream.range(StreamId::ALL)) {
-        budget = budget.checked_sub(ID_BYTES_MAX + entry.byte_len())?;
+    let mut search = Search { start, position, last: first.id, block_bytes: 0, read_bytes: 0 };
+    let mut next = 0;
+    if let Some(earlier) = Search::remembered(stream, start, position) {
+        next = earlier.position + 1;
+        block.first = (removed == 0).then_some(first);
+        block.entries = removed + next;
+        block.bytes = earlier.block_bytes;
+        search = Search { position, ..earlier };
+    }
+    for (at, entry) in (next..).zip(stream.at(next..position + 1)) {
+        search.last = entry.id;
+        search.read_bytes += ID_BYTES_MAX + entry.byte_len();
+        if search.read_bytes > SEARCHED_BYTES_MAX {
+            return None;
+        }
         if block.entries == 0 || block.entries == limits.entries {
             block = Block::new(at, entry, block.follows_full_blocks);
         } else if !block.has_room_for(entry, limits) {
@@ -110,6 +156,9 @@ pub(super) fn block_at<'a>(stream: &'a Stream<'_>, position: usize) -> Option<Bl
         }
         block.entries += 1;
         block.bytes += entry_bytes(entry, block.first);
+    }
+    if block.start == 0 {
+        Search::with_place(start, |place| *place = Some(Search { block_bytes: block.bytes, ..search }));
     }
     Some(block)
 }

@@ -131,11 +131,19 @@ fn approximate_trimming_keeps_fewer_extra_entries_the_larger_they_are() {
 }
 
 #[test]
-fn the_lengths_of_entries_never_hide_the_end_of_a_block() {
-    for value in (0..200).map(|bytes| "x".repeat(bytes)).chain(["-1".to_owned(), "200".to_owned()]) {
-        let stream = with_entries(150, &value);
-        let sure = (0..150).rfind(|&position| super::blocks::is_surely_in_first_block(&stream, position)).unwrap();
-        assert_eq!(super::blocks::block_at(&stream, sure).unwrap().start, 0, "{value}");
+fn a_search_that_goes_on_finds_the_same_block_as_a_new_one() {
+    let start_at = |stream: &Stream<'_>, position| super::blocks::block_at(stream, position).map(|block| block.start);
+    for (bytes, removed) in [(1, 0), (1, 30), (33, 0), (33, 7), (100, 0), (3000, 0)] {
+        let new_stream = || {
+            let mut stream = with_entries(250, &"x".repeat(bytes));
+            stream.trim(Trim { threshold: Threshold::MaxLen(250 - removed), is_approximate: false, limit: usize::MAX });
+            stream
+        };
+        let searched_before = new_stream();
+        let positions = || (0..120).chain([3, 50, 110]);
+        let resumed: Vec<_> = positions().map(|position| start_at(&searched_before, position)).collect();
+        let fresh: Vec<_> = positions().map(|position| start_at(&new_stream(), position)).collect();
+        assert_eq!(resumed, fresh, "{bytes} bytes, {removed} removed");
     }
 }
 

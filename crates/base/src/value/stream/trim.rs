@@ -30,11 +30,14 @@ impl Stream<'_> {
     /// Removes old entries, and returns how many.
     pub fn trim(&mut self, trim: Trim) -> usize {
         let excess = self.excess(trim);
-        if excess == 0 || trim.is_approximate && blocks::is_surely_in_first_block(self, excess) {
+        if excess == 0 {
             return 0;
         }
         let block = blocks::block_at(self, excess);
         let count = block.as_ref().filter(|_| trim.is_approximate).map_or(excess, |block| block.start);
+        if count == 0 {
+            return 0;
+        }
         if !block.is_some_and(|block| blocks::stays_aligned(self, &block, count)) {
             self.forget_blocks();
         }
