@@ -192,7 +192,7 @@ async fn a_strict_client_that_is_woken_passes_over_no_key_without_a_quorum() {
 #[tokio::test(start_paused = true)]
 async fn a_strict_pop_keeps_its_priorities_while_a_later_key_has_no_quorum() {
     let cluster = distant_cluster(5, 2).await;
-    let names = || (0..1000).map(|number| format!("k{number}"));
+    let names = || (0..2000).map(|number| format!("k{number}"));
     let dead_replicas = |key: &String| cluster.replicas_of(key).iter().filter(|&&node| node >= 3).count();
     let lost = names().find(|key| dead_replicas(key) == 2).unwrap();
     let mut kept = names().filter(|key| dead_replicas(key) == 0);
@@ -200,7 +200,7 @@ async fn a_strict_pop_keeps_its_priorities_while_a_later_key_has_no_quorum() {
     cluster.crash(4);
     cluster.until_in_sync().await;
     let mut outcomes = Vec::new();
-    for quarters in 0..32 {
+    for quarters in 0..40 {
         let (high, low) = (kept.next().unwrap(), kept.next().unwrap());
         let pop = async {
             sleep(2 * ROUND_TRIP).await;

@@ -179,7 +179,17 @@ impl Simulation {
         if let Some(model) = &simulation.model {
             model.check().await?;
         }
-        crate::quiet::check(&simulation.cluster).await
+        simulation.check_quiet().await
+    }
+
+    async fn check_quiet(&self) -> Result<(), Violation> {
+        let verdict = crate::quiet::check(&self.cluster).await;
+        if verdict.is_err() && self.are_clocks_wrong.load(Ordering::Relaxed) {
+            // After a clock was set back, an abort marker may stay for a minute longer. Its slot is compared meanwhile.
+            self.cluster.sleep_ms(60_000).await;
+            return crate::quiet::check(&self.cluster).await;
+        }
+        verdict
     }
 
     /// Makes the settings and the keys that the clients begin with.

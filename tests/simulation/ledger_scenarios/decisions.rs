@@ -37,6 +37,8 @@ async fn count_in_two_processes(is_dialled_first: bool) {
         let sent_at = Instant::now();
         assert_eq!(cluster.call(origin, "INCR k").await, ClientReply::value(count));
         assert!(sent_at.elapsed().as_millis() < TIMEOUT_MS.into(), "it had to be decided and sent again");
+        // A result that is not acknowledged would count as lost, and have the next update decided at once.
+        cluster.sleep_ms(TIMEOUT_MS / 2).await;
         crash(&cluster, origin).await;
     }
 }
