@@ -21,4 +21,5 @@ pub mod task;
 pub mod threads;
 pub mod url;
 pub mod vec_map;
+pub mod wakeups;
 pub mod window;

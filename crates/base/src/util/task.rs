@@ -2,7 +2,7 @@
 //! decide when they run.
 //!
 //! The compiler generates tokio's code for a task again for each type of future or closure that is spawned, which slows the build.
-//! Boxed work shares that code, for one more allocation per task. Tasks that a common request spawns are not boxed.
+//! Boxed work shares that code, for one more allocation per task. Small tasks that a common request spawns are not boxed.
 
 mod lockstep;
 

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::task::{self, BoxedFuture};
+use super::wakeups::when_woken;
 
 /// A thread with a runtime of its own.
 #[derive(Clone, Debug)]
@@ -75,7 +76,7 @@ impl Threads {
                 tokio::select! {
                     biased;
                     () = &mut work => None,
-                    Ok(()) = next_change.changed() => Some(work),
+                    Ok(()) = when_woken(next_change.changed()) => Some(work),
                 }
             }));
             match AbortOnDropHandle::new(task).await {

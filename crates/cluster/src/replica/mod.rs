@@ -23,6 +23,7 @@ use ringkv_base::ring::{NodeNumber, NodeTable, Slot};
 use ringkv_base::time::{UnixMs, WallClock};
 use ringkv_base::timeouts::COMMIT_TIMEOUTS;
 use ringkv_base::topology::{CurrentTopology, Topology, Versioned};
+use ringkv_base::util::wakeups::SharedTimer;
 use ringkv_base::version::{Hlc, Incarnation, Version};
 use ringkv_peer::{Capabilities, Release, Watermark};
 use ringkv_store::{LocalKvStore, StoreOptions, ValueCache};
@@ -107,6 +108,8 @@ pub struct Replica {
     pub(crate) behind: BehindReplicas,
     /// Updates that peers have forwarded here, and those that this node has forwarded.
     pub forwarded: ForwardedUpdates,
+    /// Tells the requests that wait for peers when to look whether these are silent.
+    silence_checks: SharedTimer,
     pub(crate) progress: Progress,
     /// The results that this node has sent to the peers which have forwarded the updates.
     pub(crate) sent_results: SentResults,
@@ -182,6 +185,7 @@ impl Replica {
             backlog: Backlog::default(),
             behind: BehindReplicas::default(),
             forwarded: ForwardedUpdates::new(incarnation),
+            silence_checks: SharedTimer::default(),
             progress: Progress::default(),
             sent_results: SentResults::default(),
             limits: UpdateLimits::default(),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::phases;
 use ringkv_peer::{Health, NodeCommunicator};
-use tokio::time::timeout;
 
 use crate::replica::Replica;
 
@@ -48,13 +47,22 @@ impl Silence<'_> {
         gives_up
     }
 
+    /// Waits for something from a peer; `None` if it is time to look whether that is silent. This takes between half a
+    /// [`Self::check_interval`] and a whole one.
+    pub(crate) async fn wait_until_check<T>(self, awaited: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            arrived = awaited => Some(arrived),
+            () = self.replica.silence_checks.sleep_up_to(self.check_interval()) => None,
+        }
+    }
+
     /// Waits for something that `node` has to send; `None` if that node is given up first.
     pub async fn wait_for<T>(self, node: NodeNumber, mut awaited: impl Future<Output = T> + Unpin) -> Option<T> {
         loop {
-            match timeout(self.check_interval(), &mut awaited).await {
-                Ok(arrived) => return Some(arrived),
-                Err(_) if self.gives_up(node) => return None,
-                Err(_) => {}
+            let arrived = self.wait_until_check(&mut awaited).await;
+            if arrived.is_some() || self.gives_up(node) {
+                return arrived;
             }
         }
     }
