@@ -22,6 +22,11 @@
 //! idle link sends a watermark every four ticks as a heartbeat. [`Health`] decides for both communicators what a peer's
 //! silence means. Once a second the link also measures the peer's clock.
 //!
+//! # Notices
+//!
+//! The peer may keep its `OK` to a [notice](PeerRequest::is_notice) until it has another reply to send. So a link whose last
+//! message has a notice sends a heartbeat at its next tick, and the times above hold for notices, too.
+//!
 //! # Resets
 //!
 //! If the other end closes the connection, the link stays up for one new dial: see `transport/redial.rs`.
@@ -86,7 +91,7 @@ pub use messages::conditional_writes::ConditionalWrite;
 pub use messages::digest::{Digest, DigestScope, DigestState};
 pub use messages::disk_request::{DiskReport, DiskRequest, LogState};
 pub use messages::ledger_request::LedgerRequest;
-pub use messages::message::PeerMessage;
+pub use messages::message::{Departure, PeerMessage};
 pub use messages::payload::{Format, Payload, PayloadRef, ReadValue, Reference, Summary, WireRecord};
 pub use messages::reads::{ReadResult, ReadResults, ReadResultsWriter};
 pub use messages::records::{ListedRecord, ReadRecord};
@@ -199,7 +204,8 @@ pub trait NodeCommunicator: Send + Sync + 'static {
         false
     }
 
-    /// Sends what is queued without waiting for more. The caller has already waited for others to join.
+    /// Sends what is queued without waiting for more, unless all of it waits for the next message. The caller has already waited
+    /// for others to join.
     fn send_now(&self) {}
 
     /// The incarnation of the process that the link is connected to; 0 when the link is down.

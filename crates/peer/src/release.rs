@@ -23,6 +23,8 @@
 //!
 //! Its searchers cannot list the documents of an aggregation, or load some of them, so a cursor keeps all rows (`command/services/search/paging.rs`).
 //!
+//! Its links do not ask for the replies to notices, so it gets each at once (`command/request/batch/acks.rs`).
+//!
 //! It does not save its data when a restore asks for that, so its log is synced by a request (`command/admin/standby.rs`).
 //! It cannot be asked for its setting of keyspace events (`command/services/notifications/setting.rs`).
 //!

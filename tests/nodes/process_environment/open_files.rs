@@ -5,7 +5,7 @@ use crate::harness::{Cluster, Layout, RawClient, Reply, ringkv_command, wait_unt
 /// So few that clients get half of them at most.
 const FILES: usize = 64;
 /// What is left of them for clients beside two other nodes and a second thread.
-const CLIENTS: usize = 21;
+const CLIENTS: usize = 19;
 
 /// The present `maxclients` of a node.
 fn clients_max(client: &mut RawClient) -> Reply {

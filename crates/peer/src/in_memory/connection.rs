@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringkv_base::version::Incarnation;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::network::ProcessId;
 use super::remote_end::{ExchangeId, RemoteEnd};
+use crate::messages::message::WAIT_FOR_NEXT_MAX;
 use crate::transport::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessInputs};
 use crate::transport::link_status::LinkStatusCell;
 use crate::transport::links::COALESCED_BYTES_MAX;
-use crate::{Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse};
+use crate::{Departure, Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse};
 
 /// A message that is to be sent next.
 #[derive(Debug)]
@@ -33,6 +35,10 @@ pub(super) struct SimConnection {
     pending: BTreeMap<ExchangeId, PendingExchange>,
     /// Messages that are not sent yet.
     outbound: VecDeque<OutboundMessage>,
+    /// If they all wait for the next one: when they leave without it.
+    pub(super) due_at: Option<Instant>,
+    /// Whether the last message has a notice, so that the peer may be keeping replies.
+    ends_with_notice: bool,
     /// The bytes of all pending exchanges.
     bytes: usize,
     /// Ticks since the connection was made.
@@ -64,6 +70,8 @@ impl SimConnection {
             remote_end: Ok(remote_end),
             pending: BTreeMap::new(),
             outbound: VecDeque::new(),
+            due_at: None,
+            ends_with_notice: false,
             bytes: 0,
             now: 0,
             last_reply_at: 0,
@@ -95,6 +103,12 @@ impl SimConnection {
     /// Queues a message as exchange `id`, which is larger than every earlier one.
     pub(super) fn push(&mut self, id: ExchangeId, message: PeerMessage, sender: Option<oneshot::Sender<PeerResponse>>) {
         let (expected_replies, returns_unacked) = (message.len(), message.returns_unacked());
+        self.ends_with_notice = message.has_notices();
+        if message.departure() != Departure::WithNext {
+            self.due_at = None;
+        } else if self.outbound.is_empty() {
+            self.due_at = Some(Instant::now() + WAIT_FOR_NEXT_MAX);
+        }
         let repeatable = message.is_repeatable().then(|| message.bytes().to_vec());
         let bytes = message.into_bytes();
         let unacked = returns_unacked.then(|| bytes.clone());
@@ -107,7 +121,8 @@ impl SimConnection {
     }
 
     pub(super) fn pop_outbound(&mut self) -> Option<OutboundMessage> {
-        let next = self.outbound.pop_front()?;
+        self.due_at = self.due_at.filter(|&due_at| due_at > Instant::now());
+        let next = self.outbound.pop_front_if(|_| self.due_at.is_none())?;
         self.sent_at = self.now;
         Some(next)
     }
@@ -162,9 +177,16 @@ impl SimConnection {
         self.pending.is_empty() && self.now - self.sent_at >= HEARTBEAT_TICKS
     }
 
+    /// Whether the peer has to be asked for the replies that it keeps.
+    pub(super) fn needs_heartbeat(&self) -> bool {
+        self.ends_with_notice && !self.pending.is_empty()
+    }
+
     /// Goes on after a redial, as the TCP link's pipeline does.
     pub(super) fn resume(&mut self, remote_end: RemoteEnd, fault: &LinkFault, status_cell: &LinkStatusCell) {
         self.remote_end = Ok(remote_end);
+        self.due_at = None;
+        self.ends_with_notice = true;
         let sent = ..self.outbound.front().map_or(ExchangeId::MAX, |first| first.id);
         for (_, lost) in self.pending.extract_if(sent, |_, pending| pending.repeatable.is_none()) {
             self.bytes -= lost.bytes;

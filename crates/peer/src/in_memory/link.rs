@@ -230,7 +230,8 @@ impl MemoryLink {
             self.send_replies(&mut transit);
             self.send_outbound(&mut transit);
             self.deliver_due(&mut transit);
-            let next = transit.in_transit.peek().map(|Reverse(message)| message.at);
+            let arrival = transit.in_transit.peek().map(|Reverse(message)| message.at);
+            let next = arrival.into_iter().chain(self.next_departure()).min();
             tokio::select! {
                 biased;
                 () = ticker.tick(length) => self.tick(),
@@ -239,6 +240,11 @@ impl MemoryLink {
                 () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
             }
         }
+    }
+
+    /// When the messages leave that wait for the next one, unless a redial is under way.
+    fn next_departure(&self) -> Option<Instant> {
+        self.queue.lock().connection.as_ref().filter(|connection| connection.remote_end.is_ok())?.due_at
     }
 
     fn notice_dead_peer(&self) {
@@ -251,8 +257,10 @@ impl MemoryLink {
     }
 
     fn tick(&self) {
-        let (health, idle) = match &mut self.queue.lock().connection {
-            Some(connection) => (connection.tick(&self.status_cell), connection.is_idle()),
+        let (health, idle, needs_heartbeat) = match &mut self.queue.lock().connection {
+            Some(connection) => {
+                (connection.tick(&self.status_cell), connection.is_idle(), connection.needs_heartbeat())
+            }
             None => return,
         };
         if health == Health::Down {
@@ -265,6 +273,9 @@ impl MemoryLink {
         if idle {
             // An empty message: the watermark goes ahead of each. If it is refused, the link is not idle.
             drop(self.push(PeerMessage::new(), None));
+        }
+        if needs_heartbeat {
+            drop(self.push(PeerRequest::Heartbeat.into(), None));
         }
     }
 

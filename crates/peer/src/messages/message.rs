@@ -6,6 +6,8 @@
 //! A message takes only [`PeerRequest`]s. The frequent ones can also be put together from parts that were encoded once for
 //! several peers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ringkv_base::codec::{LARGE_BULK_BYTES, reply};
 use ringkv_base::mutation::{Mutation, is_on};
@@ -17,6 +19,21 @@ use super::request;
 use super::value_request::{ValueRequest, encode_use};
 use crate::{BatchedWrite, ConditionalWrite, PeerRequest, ReadResults, ServerRequest, StepWriter};
 
+/// How long a message with [`Departure::WithNext`] waits. A tick would be too long, since other updates may wait for it.
+pub(crate) const WAIT_FOR_NEXT_MAX: Duration = Duration::from_millis(1);
+
+/// When a message leaves. It takes all with it that were queued before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Departure {
+    /// Once the tasks that are ready have added their messages.
+    #[default]
+    Soon,
+    /// When its sender calls [`send_now`](crate::NodeCommunicator::send_now), which it has to do at once.
+    OnCall,
+    /// With the next message, or after a millisecond.
+    WithNext,
+}
+
 /// Encoded requests to one peer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a choice of its own")]
@@ -26,6 +43,9 @@ pub struct PeerMessage {
     large: Option<Box<LargeValues>>,
     /// Requests in `bytes`.
     count: u32,
+    /// Whether one of them is a [notice](PeerRequest::is_notice).
+    has_notices: bool,
+    departure: Departure,
     /// Whether the sender wants the bytes back if not all requests are answered.
     returns_unacked: bool,
     /// Whether later messages may overtake this one while its large values are being transferred.
@@ -71,6 +91,22 @@ impl PeerMessage {
     pub fn push(&mut self, request: &PeerRequest<'_>) {
         request.encode(&mut self.bytes);
         self.count += 1;
+        self.has_notices |= request.is_notice();
+    }
+
+    /// The same message with another time of departure.
+    #[must_use]
+    pub fn departing(self, departure: Departure) -> Self {
+        Self { departure, ..self }
+    }
+
+    pub(crate) fn departure(&self) -> Departure {
+        self.departure
+    }
+
+    /// Whether the peer may keep its replies until a later request needs one.
+    pub(crate) fn has_notices(&self) -> bool {
+        self.has_notices
     }
 
     /// Appends a new write ([`PeerRequest::Write`]). A large value is not copied: the message shares its memory.

@@ -17,7 +17,7 @@ mod golden_tests;
 #[cfg(test)]
 mod ledger_golden_tests;
 pub(super) mod ledger_request;
-pub(super) mod message;
+pub(crate) mod message;
 pub(super) mod payload;
 mod publish;
 pub(super) mod reads;

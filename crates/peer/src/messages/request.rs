@@ -207,6 +207,17 @@ const NAME_BYTES_MAX: usize = 8;
 const COMMITTED: &[u8] = b"DECIDED";
 
 impl<'a> PeerRequest<'a> {
+    /// Whether its sender needs the reply soon only if that is a refusal. The receiver may keep its `OK` until another reply is due.
+    #[inline]
+    #[must_use]
+    pub fn is_notice(&self) -> bool {
+        matches!(
+            self,
+            Self::Update(UpdateRequest::Forward { .. } | UpdateRequest::ForwardResult { .. })
+                | Self::Transaction(TransactionRequest::Resolve { .. } | TransactionRequest::Assign { .. })
+        )
+    }
+
     /// The request that carries a flush marker.
     #[must_use]
     pub fn flush(FlushMarker { database, version }: FlushMarker, is_committed: bool) -> Self {

@@ -194,13 +194,11 @@ pub(crate) fn parse_number(text: &[u8]) -> Option<u64> {
     if text.is_empty() {
         return None;
     }
-    text.iter().try_fold(0_u64, |number, byte| {
-        let digit = byte.wrapping_sub(b'0');
-        if digit > 9 {
-            return None;
-        }
-        number.checked_mul(10)?.checked_add(u64::from(digit))
-    })
+    let digit = |byte: &u8| Some(u64::from(byte.wrapping_sub(b'0'))).filter(|&digit| digit <= 9);
+    // So many digits cannot overflow.
+    let (first, rest) = text.split_at(text.len().min(u64::MAX.ilog10() as usize));
+    let number = first.iter().try_fold(0, |number, byte| Some(10 * number + digit(byte)?))?;
+    rest.iter().try_fold(number, |number: u64, byte| number.checked_mul(10)?.checked_add(digit(byte)?))
 }
 
 pub(super) fn wrong_arguments(name: &[u8]) -> ParseError {

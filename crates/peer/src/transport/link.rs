@@ -1,22 +1,23 @@
 //! The TCP link to one peer: connect, do the handshake, transport messages, start over.
 //!
 //! One task per link does everything that waits: it reads, writes, ticks and reconnects. So whatever ends one of these
-//! ends them all, and only the queues outlast a connection (`redial.rs`). Sessions only touch the queues,
-//! under a lock that is held for a few assignments and the copy of their message.
+//! ends them all, and only the queues outlast a connection (`redial.rs`). Sessions touch the queues under a lock that is held
+//! for a few assignments and the copy of their message. `writer.rs` says when they write to the socket themselves.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 use ringkv_base::codec::DecodeLimits;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::WallClock;
 use ringkv_base::tls::Tls;
 use ringkv_base::util::threads::Threads;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use ringkv_base::util::wakeups::when_woken;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,22 +29,20 @@ use super::health::TICKS_PER_TIMEOUT;
 use super::link_status::LinkStatusCell;
 use super::links::PeerLink;
 use super::moving_stream::MovingStream;
-use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply};
+use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply, Wake};
 use super::redial::{ConnectionEnd, redial};
 use super::ticker::Ticker;
-use super::write_buffer::WriteBuffer;
+use super::writer::{self, Writer};
 use crate::greeting::dialback::{Dialback, DialbackQuestion};
 use crate::messages::reply_reader::{ReadError, ReplyReader};
 use crate::values::{TransferQueue, ValueTransfer};
 use crate::{
     Exchange, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply, PeerRequest,
-    UserDirectory, Watermark,
+    UserDirectory,
 };
 
-/// How many times the writer yields to other tasks while they still add messages.
-const COALESCE_ROUNDS_MAX: usize = 3;
 /// Bytes that are read or written at a time. Before the rest, the tasks of the clients get their turn.
-const IO_BYTES_MAX: usize = 128 << 10;
+pub(super) const IO_BYTES_MAX: usize = 128 << 10;
 /// How many exchanges of a broken link end before other tasks get their turn.
 const FINISHED_AT_ONCE: usize = 64;
 
@@ -105,14 +104,25 @@ pub struct TcpLink {
     /// Large values to be sent or fetched in chunks.
     pub(crate) transfers: TransferQueue,
     /// Tells the writer that something is queued.
-    writer_wakeup: Notify,
+    pub(super) writer_wakeup: Notify,
+    /// Starts the timer for messages that wait for the next one.
+    pub(super) timer_wakeup: Notify,
+    /// The writer of the current connection, while the link's task does not use it.
+    pub(super) idle_writer: Mutex<Option<Writer>>,
 }
 
 impl TcpLink {
     pub(crate) fn new(peer: NodeNumber, address: String, options: LinkOptions, node: Arc<dyn LocalNode>) -> Self {
         let status_cell = LinkStatusCell::new(peer, address, options.tls.is_some(), node);
-        let (pipeline, transfers) = (Mutex::new(None), TransferQueue::default());
-        Self { status_cell, options, pipeline, transfers, writer_wakeup: Notify::new() }
+        Self {
+            status_cell,
+            options,
+            pipeline: Mutex::new(None),
+            transfers: TransferQueue::default(),
+            writer_wakeup: Notify::new(),
+            timer_wakeup: Notify::new(),
+            idle_writer: Mutex::new(None),
+        }
     }
 
     async fn connect_and_serve(&self, backoff: &mut Backoff) {
@@ -182,85 +192,27 @@ impl TcpLink {
     /// for minutes to send what has already failed here, and nothing may arrive that late.
     async fn serve(&self, Connection { stream, reader, .. }: Connection, ticker: &mut Ticker) -> ConnectionEnd {
         let mut stream = MovingStream::new(stream);
-        let end = self.transport(tokio::io::split(&mut stream), reader, ticker).await;
+        let for_senders = stream.plain_socket();
+        let (read_half, write_half) = tokio::io::split(&mut stream);
+        let end = tokio::select! {
+            biased;
+            end = when_woken(writer::run(self, write_half, for_senders)) => end,
+            never = when_woken(writer::send_overdue(self)) => match never {},
+            fault = when_woken(self.maintain(ticker)) => ConnectionEnd::GivenUp(fault),
+            end = when_woken(self.read_replies(read_half, reader)) => end,
+        };
         // This fails only if the connection is gone already.
         let _ = stream.socket().set_zero_linger();
         end
     }
 
-    async fn transport(
-        &self,
-        (read_half, write_half): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
-        reader: ReplyReader,
-        ticker: &mut Ticker,
-    ) -> ConnectionEnd {
+    /// Does all that no ordinary request needs, until the peer is given up.
+    async fn maintain(&self, ticker: &mut Ticker) -> LinkFault {
         tokio::select! {
-            end = self.read_replies(read_half, reader) => end,
-            end = self.write_messages(write_half) => end,
-            fault = self.monitor_liveness(ticker) => ConnectionEnd::GivenUp(fault),
+            fault = self.monitor_liveness(ticker) => fault,
             never = self.run_transfers() => match never {},
             never = clock_probe::run(&self.status_cell, &self.options.clock, |message| self.exchange(message)) => match never {},
         }
-    }
-
-    /// Writes everything that is queued, all of it at once.
-    async fn write_messages(&self, mut socket: impl AsyncWrite + Unpin) -> ConnectionEnd {
-        let mut writing = WriteBuffer::default();
-        let mut watermark_sender = WatermarkSender::default();
-        loop {
-            self.writer_wakeup.notified().await;
-            self.coalesce().await;
-            self.take_queued(&mut watermark_sender, &mut writing);
-            while writing.has_remaining() {
-                let written = match writing.remaining() {
-                    ..=IO_BYTES_MAX => socket.write_buf(&mut writing).await,
-                    _ => socket.write_buf(&mut (&mut writing).take(IO_BYTES_MAX)).await,
-                };
-                match written {
-                    Ok(0) => return ConnectionEnd::Reset("the socket takes no more".to_owned()),
-                    Ok(count) => self.with_pipeline(|pipeline| pipeline.wrote(count)),
-                    Err(error) => return ConnectionEnd::Reset(error.to_string()),
-                }
-                if writing.has_remaining() {
-                    tokio::task::yield_now().await;
-                }
-            }
-            if let Err(error) = socket.flush().await {
-                return ConnectionEnd::Reset(error.to_string());
-            }
-        }
-    }
-
-    /// Lets the sessions that are ready add their messages, and those that become ready meanwhile, as long as some do:
-    /// a write costs both nodes much more than a message in it. A single message waits for one yield only.
-    async fn coalesce(&self) {
-        let mut queued = self.queued_messages();
-        for _ in 0..COALESCE_ROUNDS_MAX {
-            if self.is_urgent() {
-                return;
-            }
-            tokio::task::yield_now().await;
-            let before = std::mem::replace(&mut queued, self.queued_messages());
-            if queued == before || !self.can_piggyback() {
-                return;
-            }
-        }
-    }
-
-    fn is_urgent(&self) -> bool {
-        self.pipeline.lock().as_ref().is_some_and(Pipeline::is_urgent)
-    }
-
-    fn queued_messages(&self) -> usize {
-        self.pipeline.lock().as_ref().map_or(0, Pipeline::queued_messages)
-    }
-
-    fn take_queued(&self, watermark_sender: &mut WatermarkSender, writing: &mut WriteBuffer) {
-        let changed = watermark_sender.update(self.status_cell.node().watermark());
-        self.with_pipeline(|pipeline| {
-            let watermark = (changed || pipeline.watermark_due()).then_some(watermark_sender.bytes.as_slice());
-            pipeline.take_queued(watermark, writing);
-        });
     }
 
     /// Reads replies and completes the exchanges that wait for them, with one wake-up per message.
@@ -327,8 +279,9 @@ impl TcpLink {
                 return fault;
             }
             self.status_cell.set_health(outcome.health);
-            if outcome.wake_writer {
-                self.writer_wakeup.notify_one();
+            self.wake(outcome.wake);
+            if outcome.needs_heartbeat {
+                drop(self.queue(PeerRequest::Heartbeat.into()));
             }
         }
     }
@@ -346,20 +299,22 @@ impl TcpLink {
         }
         let replies = Vec::with_capacity(message.len());
         let (sender, receiver) = oneshot::channel();
-        let wake_writer = match &mut *self.pipeline.lock() {
+        let wake = match &mut *self.pipeline.lock() {
             None => return Exchange::unsent(LinkFault::Down, message),
             Some(pipeline) if !pipeline.has_room(self.options.queue_bytes_max) => {
                 return Exchange::unsent(LinkFault::Overloaded, message);
             }
             Some(pipeline) => pipeline.push(message, (sender, replies)),
         };
-        self.wake_writer(wake_writer);
+        self.wake(wake);
         Exchange::waiting(receiver)
     }
 
-    pub(crate) fn wake_writer(&self, is_needed: bool) {
-        if is_needed {
-            self.writer_wakeup.notify_one();
+    pub(crate) fn wake(&self, wake: Wake) {
+        match wake {
+            Wake::Nobody => {}
+            Wake::Writer => self.writer_wakeup.notify_one(),
+            Wake::Timer => self.timer_wakeup.notify_one(),
         }
     }
 
@@ -409,7 +364,7 @@ impl PeerLink for TcpLink {
     }
 
     fn send_now(&self) {
-        self.with_pipeline(Pipeline::send_now);
+        writer::send_now(self);
     }
 
     /// Queues a message for the next write.
@@ -442,35 +397,18 @@ impl PeerLink for TcpLink {
     /// Keeps the link up until `cancel`.
     async fn run(&self, cancel: CancellationToken) {
         let mut backoff = Backoff::new(RandomState::new().hash_one(self.status_cell.peer()));
-        let stopped = cancel.run_until_cancelled(async {
+        let keep_connected = async {
             loop {
                 self.connect_and_serve(&mut backoff).await;
                 self.status_cell.wait_to_redial(backoff.next()).await;
             }
-        });
-        stopped.await;
-        self.close(&LinkFault::Lost("this node is shutting down".to_owned())).await;
-    }
-}
-
-/// The watermark that was last written on a connection.
-#[derive(Default)]
-struct WatermarkSender {
-    watermark: Option<Watermark>,
-    /// The encoded request with it.
-    bytes: Vec<u8>,
-}
-
-impl WatermarkSender {
-    /// Stores the current watermark; true if it has changed.
-    fn update(&mut self, watermark: Watermark) -> bool {
-        if self.watermark == Some(watermark) {
-            return false;
+        };
+        tokio::select! {
+            biased;
+            () = when_woken(cancel.cancelled()) => {}
+            () = keep_connected => {}
         }
-        self.watermark = Some(watermark);
-        self.bytes.clear();
-        PeerRequest::Watermark(watermark).encode(&mut self.bytes);
-        true
+        self.close(&LinkFault::Lost("this node is shutting down".to_owned())).await;
     }
 }
 

@@ -13,3 +13,4 @@ pub(super) mod redial;
 pub(super) mod resp;
 pub(super) mod ticker;
 mod write_buffer;
+mod writer;

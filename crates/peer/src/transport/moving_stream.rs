@@ -1,6 +1,7 @@
 //! The connection of a link, whose task may move to another thread. The socket is then watched by the runtime of that thread.
 
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::thread::{self, ThreadId};
@@ -33,6 +34,12 @@ impl MovingStream {
             Either::Left(socket) => socket,
             Either::Right(stream) => stream.get_mut().0,
         }
+    }
+
+    /// A second handle of the socket, for any thread. `None` if the connection is encrypted, or the process has no file left to open.
+    pub(super) fn plain_socket(&self) -> Option<std::net::TcpStream> {
+        let Either::Left(socket) = &self.stream else { return None };
+        socket.as_fd().try_clone_to_owned().ok().map(Into::into)
     }
 
     /// One task reads and writes, and polls both after a move. So no waker stays behind with the former runtime.

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 use ringkv_base::codec::LARGE_BULK_BYTES;
+use ringkv_base::util::wakeups::BatchSizes;
 use ringkv_base::version::Incarnation;
 use tokio::sync::oneshot;
 
@@ -21,7 +22,7 @@ use super::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessI
 use super::links::COALESCED_BYTES_MAX;
 use super::write_buffer::{MessageBytes, WriteBuffer};
 use crate::values::RemoteValues;
-use crate::{Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse, ValueRequest};
+use crate::{Departure, Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse, ValueRequest};
 
 /// An exchange takes no longer than ten timeouts, even if its bytes flow.
 const TRANSFER_TICKS_MAX: u64 = 10 * TICKS_PER_TIMEOUT as u64;
@@ -32,6 +33,7 @@ const REQUESTS_MAX: usize = 1 << 20;
 
 /// The queues of one connection.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Pipeline {
     /// The incarnation of the peer's process.
     incarnation: Incarnation,
@@ -53,6 +55,12 @@ pub(crate) struct Pipeline {
     writer_woken: bool,
     /// Whether the writer must not wait for more: the senders have already let others join.
     is_urgent: bool,
+    /// How many messages the last writes have had.
+    write_sizes: BatchSizes,
+    /// Whether the timer runs for messages that wait for the next one.
+    is_timer_running: bool,
+    /// Whether the last message has a notice, so that the peer may be keeping replies.
+    ends_with_notice: bool,
     /// Whether the next write must include the watermark even if it has not changed.
     watermark_due: bool,
     /// When the writer last took a watermark.
@@ -106,9 +114,21 @@ pub(crate) struct TickResult {
     pub(crate) finished: Vec<FinishedExchange>,
     /// The peer's health. If it is down, the connection must be closed.
     pub(crate) health: Health,
-    pub(crate) wake_writer: bool,
+    pub(crate) wake: Wake,
+    /// Whether the peer has to be asked for the replies that it keeps.
+    pub(crate) needs_heartbeat: bool,
     /// Requests that release values which the peer need not hold any more.
     pub(super) unused_values: Vec<ValueRequest<'static>>,
+}
+
+/// The part of the link's task that has to be woken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Wake {
+    #[default]
+    Nobody,
+    Writer,
+    /// The timer for messages that wait for the next one.
+    Timer,
 }
 
 /// A reply came that belongs to no request. It is the peer's fault.
@@ -149,6 +169,9 @@ impl Pipeline {
             requests: 0,
             writer_woken: false,
             is_urgent: false,
+            write_sizes: BatchSizes::default(),
+            is_timer_running: false,
+            ends_with_notice: false,
             watermark_due: false,
             watermark_sent_at: 0,
             now: 0,
@@ -189,26 +212,41 @@ impl Pipeline {
         !self.queued.is_empty() && self.unwritten < COALESCED_BYTES_MAX
     }
 
-    /// Lets the writer send what is queued without waiting for more.
-    pub(crate) fn send_now(&mut self) {
+    /// Lets what is due leave without waiting for more. True if the caller has to write it, since the writer was not woken.
+    pub(super) fn send_now(&mut self) -> bool {
+        self.is_urgent |= self.writer_woken && !self.queued.is_empty();
+        self.is_urgent && !self.writer_woken
+    }
+
+    /// The timer has run out, so the messages are due that still wait for the next one.
+    pub(super) fn end_wait_for_next(&mut self) {
+        self.is_timer_running = false;
         self.is_urgent = !self.queued.is_empty();
     }
 
-    pub(super) fn is_urgent(&self) -> bool {
-        self.is_urgent
+    /// How many messages are queued, if there are any and they may wait for more.
+    pub(super) fn joinable_messages(&self) -> Option<usize> {
+        let may_wait = !self.is_urgent && self.write_sizes.is_worth_waiting();
+        Some(self.queued.len()).filter(|&count| may_wait && count > 0)
+    }
+
+    fn wake_writer(&mut self) -> Wake {
+        if std::mem::replace(&mut self.writer_woken, true) { Wake::Nobody } else { Wake::Writer }
     }
 
     pub(super) fn queued_messages(&self) -> usize {
         self.queued.len()
     }
 
-    /// Queues a message. True if the writer must be woken.
+    /// Queues a message.
     pub(crate) fn push(
         &mut self,
         message: PeerMessage,
         recipient: (oneshot::Sender<PeerResponse>, Vec<PeerReply>),
-    ) -> bool {
+    ) -> Wake {
         let (sender, replies) = recipient;
+        let departure = message.departure();
+        self.ends_with_notice = message.has_notices();
         let (missing, returns_unacked) = (message.len(), message.returns_unacked());
         let is_repeatable = message.is_repeatable();
         let before = self.outgoing.remaining();
@@ -234,7 +272,12 @@ impl Pipeline {
             end,
             queued_at: self.now,
         });
-        !std::mem::replace(&mut self.writer_woken, true)
+        self.is_urgent |= departure == Departure::OnCall;
+        match departure {
+            Departure::Soon => self.wake_writer(),
+            Departure::WithNext if !std::mem::replace(&mut self.is_timer_running, true) => Wake::Timer,
+            Departure::WithNext | Departure::OnCall => Wake::Nobody,
+        }
     }
 
     #[cold]
@@ -250,6 +293,10 @@ impl Pipeline {
 
     /// Moves everything queued to `into`, which must be written out, after `watermark` if there is one.
     pub(super) fn take_queued(&mut self, watermark: Option<&[u8]>, into: &mut WriteBuffer) {
+        // An urgent message has many requests, so it does not show that the link has little to do.
+        if !self.is_urgent || self.queued.len() > 1 {
+            self.write_sizes.note(self.queued.len());
+        }
         self.writer_woken = false;
         self.is_urgent = false;
         self.outgoing.swap(into);
@@ -339,7 +386,14 @@ impl Pipeline {
         // The peer may have read older data after the last watermark, from a `HelloReply` that was written before it.
         self.watermark_due |= self.now - self.watermark_sent_at >= HEARTBEAT_TICKS;
         let unused_values = self.remote_values.take_unused();
-        TickResult { finished: self.expire_overdue(), health, wake_writer: self.heartbeat_if_idle(), unused_values }
+        let needs_heartbeat = self.ends_with_notice && self.requests > 0;
+        TickResult {
+            finished: self.expire_overdue(),
+            health,
+            wake: self.wake_if_idle(),
+            needs_heartbeat,
+            unused_values,
+        }
     }
 
     fn update_flow(&mut self) {
@@ -377,10 +431,11 @@ impl Pipeline {
         exchanges.filter(overdue).filter_map(|exchange| exchange.time_out(incarnation)).collect()
     }
 
-    fn heartbeat_if_idle(&mut self) -> bool {
-        let idle = self.requests == 0 && self.now - self.last_taken_at >= HEARTBEAT_TICKS;
-        self.watermark_due |= idle;
-        idle && !std::mem::replace(&mut self.writer_woken, true)
+    /// An idle link sends a watermark. No message stays queued beyond a tick either, whatever has become of its sender.
+    fn wake_if_idle(&mut self) -> Wake {
+        let is_idle = self.requests == 0 && self.now - self.last_taken_at >= HEARTBEAT_TICKS;
+        self.watermark_due |= is_idle;
+        if is_idle || !self.queued.is_empty() { self.wake_writer() } else { Wake::Nobody }
     }
 
     /// The connection was reset, and a redial begins. What is queued may name large values of that connection, so it ends as not
@@ -417,6 +472,8 @@ impl Pipeline {
         self.requests = self.queued.iter().map(|exchange| exchange.missing).sum();
         self.unwritten = self.outgoing.remaining();
         self.writer_woken = true;
+        self.is_timer_running = false;
+        self.ends_with_notice = true;
         lost.into_iter().filter_map(|exchange| exchange.finish(Some(fault.clone()), self.incarnation)).collect()
     }
 

@@ -115,11 +115,11 @@ fn the_writer_is_woken_once_until_it_takes_what_waits() {
         message.push(&PeerRequest::Clock);
         bench.pipeline.push(message, (oneshot::channel().0, Vec::new()))
     };
-    assert!(push(&mut bench));
-    assert!(!push(&mut bench));
+    assert_eq!(push(&mut bench), Wake::Writer);
+    assert_eq!(push(&mut bench), Wake::Nobody);
     bench.take();
     bench.write(bench.writing.remaining());
-    assert!(push(&mut bench));
+    assert_eq!(push(&mut bench), Wake::Writer);
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn flow_of_a_finished_exchange_gives_the_next_no_time() {
 #[test]
 fn an_idle_link_sends_a_watermark() {
     let mut bench = Bench::new();
-    let wakes: Vec<bool> = (0..=HEARTBEAT_TICKS).map(|_| bench.pipeline.tick().wake_writer).collect();
+    let wakes: Vec<bool> = (0..=HEARTBEAT_TICKS).map(|_| bench.pipeline.tick().wake == Wake::Writer).collect();
     assert_eq!(wakes, [false, false, false, true, false]);
     assert!(bench.pipeline.watermark_due());
     bench.pipeline.take_queued(Some(b"mark"), &mut bench.writing);
@@ -265,7 +265,7 @@ fn a_busy_link_repeats_its_watermark() {
         let _exchange = bench.push(1, 5);
         bench.write_out();
         bench.reply().unwrap();
-        assert!(!bench.pipeline.tick().wake_writer, "it is not idle");
+        assert_eq!(bench.pipeline.tick().wake, Wake::Nobody, "it is not idle");
         assert_eq!(bench.pipeline.watermark_due(), tick == HEARTBEAT_TICKS);
     }
     bench.pipeline.take_queued(Some(b"mark"), &mut bench.writing);
@@ -366,14 +366,46 @@ fn a_message_coalesces_until_the_writer_takes_it_or_it_is_long() {
 #[test]
 fn only_what_was_queued_before_is_urgent() {
     let mut bench = Bench::new();
-    bench.pipeline.send_now();
+    assert!(!bench.pipeline.send_now());
     let _one = bench.push(1, 10);
-    assert!(!bench.pipeline.is_urgent(), "nothing had been queued");
-    bench.pipeline.send_now();
-    assert!(bench.pipeline.is_urgent());
+    assert_eq!(bench.pipeline.joinable_messages(), Some(1), "nothing had been queued");
+    assert!(!bench.pipeline.send_now(), "the writer has been woken");
+    assert_eq!(bench.pipeline.joinable_messages(), None);
     bench.take();
     let _other = bench.push(1, 10);
-    assert!(!bench.pipeline.is_urgent(), "the writer has taken what was");
+    assert_eq!(bench.pipeline.joinable_messages(), Some(1), "the writer has taken what was");
+}
+
+#[test]
+fn a_message_waits_for_the_next_one_or_for_the_timer() {
+    let mut bench = Bench::new();
+    let push = |bench: &mut Bench, departure| {
+        let message = PeerMessage::from(PeerRequest::Heartbeat).departing(departure);
+        bench.pipeline.push(message, (oneshot::channel().0, Vec::new()))
+    };
+    assert_eq!([Departure::WithNext; 2].map(|departure| push(&mut bench, departure)), [Wake::Timer, Wake::Nobody]);
+    assert!(!bench.pipeline.send_now());
+    assert_eq!(push(&mut bench, Departure::OnCall), Wake::Nobody);
+    assert!(bench.pipeline.send_now());
+    bench.write_out();
+    bench.pipeline.end_wait_for_next();
+    assert!(!bench.pipeline.send_now(), "they have left");
+
+    assert_eq!(push(&mut bench, Departure::WithNext), Wake::Timer);
+    bench.pipeline.end_wait_for_next();
+    assert!(bench.pipeline.send_now());
+    assert_eq!(bench.pipeline.tick().wake, Wake::Writer, "nobody has written it");
+}
+
+#[test]
+fn a_tick_asks_for_the_replies_to_notices() {
+    let mut bench = Bench::new();
+    let resolve = crate::TransactionRequest::Resolve { ballot: Version::default(), has_settled: false };
+    let _notice = bench.push_message(PeerRequest::Transaction(resolve).into(), 0, 0);
+    bench.write_out();
+    assert!(bench.pipeline.tick().needs_heartbeat);
+    let _request = bench.push(1, 10);
+    assert!(!bench.pipeline.tick().needs_heartbeat, "the reply to this request brings the other one");
 }
 
 #[test]

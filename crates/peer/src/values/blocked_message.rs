@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::{RemoteValueGuard, Transfer};
-use crate::transport::pipeline::Pipeline;
+use crate::transport::pipeline::{Pipeline, Wake};
 use crate::{Exchange, LinkFault, PeerMessage, PeerResponse};
 
 /// A message that waits for its values.
@@ -56,15 +56,15 @@ impl BlockedMessage {
         true
     }
 
-    /// Queues the message, or fails if a value has not arrived. True if the writer must be woken.
-    pub(super) fn send(mut self, pipeline: &mut Pipeline) -> bool {
+    /// Queues the message, or fails if a value has not arrived.
+    pub(super) fn send(mut self, pipeline: &mut Pipeline) -> Wake {
         let remote_values = pipeline.remote_values();
         let is_complete = self.values.is_empty()
             || self.guards.len() == self.values.len()
                 && self.message.refer_to_values(|value| remote_values.number_of(value)).is_some();
         if !is_complete {
             self.fail(LinkFault::Overloaded);
-            return false;
+            return Wake::Nobody;
         }
         let replies = Vec::with_capacity(self.message.len());
         pipeline.push(self.message, (self.sender, replies))

@@ -118,17 +118,15 @@ impl TcpLink {
 
     /// Sends the messages whose wait is over. They move under the pipeline's lock, so that no new one gets between them.
     fn send_unblocked(&self) {
-        let mut wakes = false;
         self.with_pipeline(|pipeline| {
             for message in self.transfers.blocked.lock().extract_if(.., BlockedMessage::poll_done) {
-                wakes |= message.send(pipeline);
+                self.wake(message.send(pipeline));
             }
             let mut published = self.transfers.published.lock();
             while let Some(message) = published.pop_unblocked() {
-                wakes |= message.send(pipeline);
+                self.wake(message.send(pipeline));
             }
         });
-        self.wake_writer(wakes);
     }
 
     /// Tells the peer to forget values that are no longer used.

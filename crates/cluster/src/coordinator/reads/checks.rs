@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
-use ringkv_peer::{CheckedKey, Difference, Health, PeerMessage, PeerReply, PeerRequest};
+use ringkv_peer::{CheckedKey, Departure, Difference, Health, PeerMessage, PeerReply, PeerRequest};
 use tokio::sync::oneshot;
 
 use super::check_groups::Group;
@@ -118,7 +118,7 @@ async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
     let Group { to, entries, waiters, .. } = coordinator.checks.0.lock().groups.remove(0);
     let mut message = PeerMessage::with_capacity(2 * entries.len());
     message.push(&PeerRequest::Check(&entries));
-    let exchange = coordinator.peers.exchange(to, message);
+    let exchange = coordinator.peers.exchange(to, message.departing(Departure::OnCall));
     coordinator.peers.send_now();
     if let Some(response) = coordinator.silence().wait_for(to, exchange).await
         && let [PeerReply::Text(reply)] = &response.replies[..]

@@ -15,8 +15,10 @@ use super::RuntimeConfig;
 /// Files besides served connections: standard streams, what the runtime and the listening sockets need, name look-ups,
 /// what INFO reads below /proc, and connections that are about to be rejected. Redis reserves as many.
 const OWN_FILES: usize = 32;
+/// Files of the link to another node: its task and its senders each have a handle of the socket.
+const FILES_PER_LINK: usize = 2;
 /// Files for each other node: the link to it, the link from it, and a dead link that has not been noticed yet.
-const FILES_PER_PEER: usize = 3;
+const FILES_PER_PEER: usize = FILES_PER_LINK + 2;
 /// Files that the runtime of each worker thread takes, except the first.
 const FILES_PER_THREAD: usize = 5;
 /// Files that cold values keep open: the parts of a snapshot that has doubled, the logs, and the spill files.
@@ -40,7 +42,7 @@ impl RuntimeConfig {
     #[must_use]
     pub fn connections_max(peers: usize) -> usize {
         // Links to peers are outgoing connections.
-        soft_limit().saturating_sub(OWN_FILES + peers)
+        soft_limit().saturating_sub(OWN_FILES + FILES_PER_LINK * peers)
     }
 
     /// How many connections the Sentinel port takes.
