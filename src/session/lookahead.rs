@@ -152,12 +152,15 @@ impl Lookahead {
     /// run.
     #[inline(never)]
     fn prefetch(&mut self, store: &LocalKvStore) {
-        let next = (self.next..self.batch.len()).take(PREFETCH_KEYS_MAX);
-        let mut keys = next.filter_map(|index| self.batch.get(index)).map(|request| first_argument(&request));
-        if self.batch.len() - self.next > 1 {
-            store.prefetch(keys, &mut self.slots);
-        } else if let Some(key) = keys.next() {
-            self.slots[0] = store.prefetch_slot(key);
+        let mut requests =
+            (self.next..self.batch.len()).take(PREFETCH_KEYS_MAX).filter_map(|index| self.batch.get(index));
+        // A peer's single request mostly follows a watermark, which has no key.
+        let watermarks =
+            usize::from(self.left() == 2 && self.at(self.next).is_some_and(|first| first.arg(0) == b"RMARK"));
+        if self.left() > 1 + watermarks {
+            store.prefetch(requests.map(|request| first_argument(&request)), &mut self.slots);
+        } else if let Some(only) = requests.nth(watermarks) {
+            self.slots[watermarks] = store.prefetch_slot(first_argument(&only));
         }
     }
 }

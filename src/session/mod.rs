@@ -382,7 +382,9 @@ impl Session {
             end = BatchEnd::Close;
         }
         let is_complete = matches!(end, BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close);
-        if is_complete && let Some(hold) = self.server.node.persistence.hold_replies(began) {
+        let keeps_acks = self.batch.acks.end_batch(&mut self.batch.out, end == BatchEnd::Drained && !has_pending);
+        let sends_replies = is_complete && !keeps_acks;
+        if sends_replies && let Some(hold) = self.server.node.persistence.hold_replies(began) {
             if self.serves_while_held() {
                 self.held.add_hold(hold);
             } else {
@@ -399,12 +401,7 @@ impl Session {
             let queued = phases.map_or(Duration::ZERO, |phases| began - phases.began);
             end = Box::pin(self.serve_last_command(end, (began, queued), killed)).await?;
         }
-        if self.resume_at.is_none_or(|argument| argument == 0) {
-            self.client.progress.end_using_keys();
-        }
-        if is_activity {
-            sampling::count(&self.server, &self.client, self.state.database, &self.requests, first);
-        }
+        self.note_batch_served(first, is_activity);
         if self.batch.timer.pressure.any() {
             sampling::note_error(self, first);
             Box::pin(pressure::respond(&self.server, &self.client, &mut self.batch)).await;
@@ -436,6 +433,17 @@ impl Session {
         sent.map(|()| end)
     }
 
+    /// Notes the end of a batch whose first request has this position.
+    #[inline]
+    fn note_batch_served(&mut self, first: usize, is_activity: bool) {
+        if self.resume_at.is_none_or(|argument| argument == 0) {
+            self.client.progress.end_using_keys();
+        }
+        if is_activity {
+            sampling::count(&self.server, &self.client, self.state.database, &self.requests, first);
+        }
+    }
+
     /// Lets go of the requests that were served, so that an idle connection keeps no buffer.
     #[inline]
     fn release_input(&mut self) {
@@ -449,6 +457,7 @@ impl Session {
         // This comes first, so that a new lock of a restore is either seen below or waits for this batch.
         self.client.progress.begin_using_keys(now);
         self.batch.out = buffers::acquire_output();
+        self.batch.acks.begin_batch(&mut self.batch.out);
         let (node, replica) = (&self.server.node, &self.server.replica);
         self.batch.checks_writes = node.refuses_writes()
             | node.subscriptions.events.active().is_some()

@@ -60,6 +60,7 @@ impl Session {
         };
         phases::spent(Phase::Work);
         speculative_retry.set_start(began);
+        let has_only_updates = strict_reads.is_none() && pending.is_none() && !batch.has_queries();
         let operation_outcomes = async {
             if let Some(reads) = &strict_reads {
                 return ringkv_command::read_strictly(server, batch, quorum, reads, now).await;
@@ -85,6 +86,10 @@ impl Session {
         };
         let (outcomes, mut updated) = match (updates.is_empty(), updates_wait) {
             (true, _) => (operation_outcomes.await, Vec::new()),
+            (false, _) if has_only_updates => {
+                drop(operation_outcomes);
+                (Outcomes::new(), Box::pin(ringkv_command::run_batch(server, updates, is_strict)).await)
+            }
             (false, true) => {
                 Box::pin(async {
                     (operation_outcomes.await, ringkv_command::run_batch(server, updates, is_strict).await)

@@ -8,7 +8,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_peer::{ArrivedValue, LedgerRequest, PeerReply, PeerRequest, ServerRequest, ValueRequest};
 
 use super::{Node, membership, persistence, removals, steps};
-use crate::replica::{LargeRecord, Trees};
+use crate::replica::{ForwardedUpdate, LargeRecord, Trees, Unserved};
 
 /// What a node leaves to the session of the peer's connection. No reply has been written yet.
 pub enum Unanswered<'r> {
@@ -20,6 +20,17 @@ pub enum Unanswered<'r> {
     Server(ServerRequest<'r>),
     /// Only the coordinator knows which requests are open.
     Ledger(LedgerRequest<'r>),
+    /// The update engine carries it out.
+    Forwarded(ForwardedUpdate),
+}
+
+impl<'r> From<Unserved<'r>> for Unanswered<'r> {
+    fn from(unserved: Unserved<'r>) -> Self {
+        match unserved {
+            Unserved::LargeRecord(key, record) => Self::LargeRecord(key, record),
+            Unserved::Forwarded(update) => Self::Forwarded(update),
+        }
+    }
 }
 
 impl Node {
@@ -105,8 +116,7 @@ impl Node {
                     .encode(out);
             }
             PeerRequest::Update(request) => {
-                let (key, large) = replica.serve_update(from, request, &[], now, out)?;
-                return Some(Unanswered::LargeRecord(key, large));
+                return replica.serve_update(from, request, &[], now, out).map(Unanswered::from);
             }
             PeerRequest::Transaction(request) => replica.serve_transaction(request, &[], now).encode(out),
             PeerRequest::Steps(request) => steps::serve(replica, from, request, &[], now, out),
@@ -137,8 +147,7 @@ impl Node {
                 replica.write_large(Slot::of_key(record.key), record, version, now).encode(out);
             }
             (PeerRequest::Update(request), _) => {
-                let (key, large) = replica.serve_update(from, request, values, now, out)?;
-                return Some(Unanswered::LargeRecord(key, large));
+                return replica.serve_update(from, request, values, now, out).map(Unanswered::from);
             }
             (PeerRequest::Transaction(request), _) => replica.serve_transaction(request, values, now).encode(out),
             (PeerRequest::Steps(request), _) => steps::serve(replica, from, request, values, now, out),

@@ -5,7 +5,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_peer::{ArrivedValue, Payload, PeerReply, Step, Steps, Summary};
 
-use crate::replica::{LargeRecord, Replica};
+use crate::replica::{LargeRecord, Replica, Unserved};
 
 /// About the length of a reply with a short value.
 const REPLY_BYTES: usize = 96;
@@ -24,11 +24,13 @@ pub(super) fn serve(
     for step in steps.into_vec() {
         match step {
             Step::Transaction(request) => replica.serve_transaction(request, values, now).encode(&mut frames),
-            Step::Update(request) => {
-                if let Some((_, large)) = replica.serve_update(from, request, values, now, &mut frames) {
-                    encode_large(&large, &mut frames);
+            Step::Update(request) => match replica.serve_update(from, request, values, now, &mut frames) {
+                None => {}
+                Some(Unserved::LargeRecord(_, large)) => encode_large(&large, &mut frames),
+                Some(Unserved::Forwarded(_)) => {
+                    PeerReply::Refused("ERR a step cannot forward an update".to_owned()).encode(&mut frames);
                 }
-            }
+            },
         }
     }
     Steps::encode_reply(&frames, out);

@@ -54,9 +54,11 @@ pub(crate) use requests::writes::listed;
 
 pub use ringkv_base::memory::working::{Charge, WorkingMemory};
 pub(crate) use update::assignments::Upkeep;
-pub(crate) use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
+pub use update::forwarded::ForwardedUpdate;
+pub(crate) use update::forwarded::ForwardedUpdates;
 pub(crate) use update::forwarded::{PendingForward, Repair, SettleCause, TimedResult};
 pub(crate) use update::limits::UpdateLimits;
+pub(crate) use update::updates::Unserved;
 
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;

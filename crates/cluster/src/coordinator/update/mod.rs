@@ -43,6 +43,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::admission::{Admission, Ticket};
 use ringkv_base::util::phases;
 use ringkv_base::util::task::BoxedFuture;
+use ringkv_base::util::wakeups::BatchSizes;
 use ringkv_peer::{Place, ReplyHold, UpdateResult};
 use tokio::time::Instant;
 
@@ -53,7 +54,7 @@ use crate::replica::Replica;
 
 use forwarding::Target;
 use forwarding::assigner::{Assigner, allows_one_round};
-use forwarding::batch_results::{BatchResults, Resolution};
+use forwarding::batch_results::{BatchResults, OwnResults, Resolution};
 use forwarding::recent_proposers::RecentProposers;
 use forwarding::rewrites::Rewrites;
 use forwarding::scripts::ForwardedScripts;
@@ -91,6 +92,8 @@ pub struct UpdateEngine {
     queues: KeyQueues,
     /// The groups that have their keys and need two rounds, until these begin.
     for_two_rounds: Mutex<Vec<UpdateGroup>>,
+    /// How many updates the last rounds have had.
+    round_sizes: BatchSizes,
     missed_keys: MissedKeys,
     waves: Mutex<Waves<QueuedUpdate>>,
     recent_proposers: RecentProposers,
@@ -116,6 +119,7 @@ impl UpdateEngine {
             coordinator,
             executor,
             for_two_rounds: Mutex::default(),
+            round_sizes: BatchSizes::default(),
             missed_keys: MissedKeys::default(),
             waves: Mutex::default(),
             scripts: ForwardedScripts::default(),
@@ -154,15 +158,16 @@ impl UpdateEngine {
     async fn update_within(self: &Arc<Self>, mut updates: Vec<Update>, mut deadline: Deadline) -> Vec<UpdateResult> {
         let rewrites = Rewrites::plan(&self.coordinator, &mut updates);
         let _floor = FloorGuard::new(&self.coordinator);
-        let (results, resolved) = BatchResults::new(updates.len());
-        let (positions, others) = self.propose_own(updates, &results);
+        let (own, (positions, others)) = self.propose_own(updates);
+        let mut forwarded = Vec::new();
         if !others.is_empty() {
             // The first attempts of this node's own updates may end much later.
             let mut deadline = deadline;
-            let forwarded = Box::pin(forward_until_done(self, &others, Vec::new(), &mut deadline)).await;
-            for (position, result) in positions.into_iter().zip(forwarded) {
-                results.set(position, Resolution::Ended(result));
-            }
+            forwarded = Box::pin(forward_until_done(self, &others, Vec::new(), &mut deadline)).await;
+        }
+        let Some((results, resolved)) = own else { return rewrites.finish(forwarded) };
+        for (position, result) in positions.into_iter().zip(forwarded) {
+            results.set(position, Resolution::Ended(result));
         }
         drop(results);
         let mut positions = Vec::new();
@@ -190,21 +195,26 @@ impl UpdateEngine {
         rewrites.finish(results)
     }
 
-    /// Queues the updates of which this node is the proposer, without a copy for a further attempt. Returns the others, with their positions.
-    fn propose_own(self: &Arc<Self>, updates: Vec<Update>, results: &Arc<BatchResults>) -> (Vec<usize>, Vec<Update>) {
+    /// Queues the updates of which this node is the proposer, without a copy for a further attempt. Returns where their results go
+    /// if there are any, and the other updates with their positions.
+    fn propose_own(self: &Arc<Self>, updates: Vec<Update>) -> (Option<OwnResults>, (Vec<usize>, Vec<Update>)) {
         let replica = &*self.replica;
-        let arrived_at = Instant::now();
+        let count = updates.len();
         if !allows_one_round(replica) {
-            return ((0..updates.len()).collect(), updates);
+            return (None, (Vec::new(), updates));
         }
+        let arrived_at = Instant::now();
         let assigner = Assigner::new(&self.coordinator, arrived_at);
+        let is_own = |update: &Update| update.has_effect() && assigner.proposer_of(update) == Some(replica.number);
+        let Some(first_own) = updates.iter().position(is_own) else { return (None, (Vec::new(), updates)) };
         let now = replica.wall.now_at(arrived_at);
-        let mut own = Vec::with_capacity(updates.len());
+        let (results, resolved) = BatchResults::new(count);
+        let mut own = Vec::with_capacity(count - first_own);
         let mut others = (Vec::new(), Vec::new());
         for (position, update) in updates.into_iter().enumerate() {
-            if update.has_effect() && assigner.proposer_of(&update) == Some(replica.number) {
+            if position == first_own || position > first_own && is_own(&update) {
                 let id = Some(RequestId::new(replica.next_id_at(now)));
-                let reply_to = ReplyTo::Batch(Arc::clone(results), position);
+                let reply_to = ReplyTo::Batch(Arc::clone(&results), position);
                 own.push(QueuedUpdate { id, ..QueuedUpdate::arrived(update, reply_to, arrived_at) });
             } else {
                 others.extend([(position, update)]);
@@ -212,7 +222,7 @@ impl UpdateEngine {
         }
         self.queues.submit(own);
         one_round::schedule(self);
-        others
+        (Some((results, resolved)), others)
     }
 
     /// Waits until groups with open updates may be computed.

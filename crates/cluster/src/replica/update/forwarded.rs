@@ -1,8 +1,7 @@
 //! Updates that are forwarded between coordinators and proposers.
 //!
 //! A proposer accepts a forwarded update at once and runs it later; the reply comes back as a request of its own. Here
-//! updates wait for this node's proposer, and this node's own updates for their replies. Both are bounded, and what no
-//! session waits for any more is dropped.
+//! this node's own updates wait for their replies, and keys wait for the proposer's upkeep. What no session waits for any more is dropped.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,9 +18,6 @@ use ringkv_base::version::{Incarnation, Version};
 use ringkv_peer::{PeerReply, UpdateResult};
 use tokio::sync::{Notify, oneshot};
 
-/// Updates of all peers that can wait for the proposer, and their bytes. Further ones are refused.
-const WAITING_MAX: usize = 1 << 16;
-const WAITING_BYTES_MAX: usize = 256 << 20;
 /// Ids that are remembered, so that an update that arrives twice runs once.
 const SEEN_MAX: usize = 1 << 16;
 /// Keys that can wait for a refresh, and as many transactions. Others come again when replicas compare.
@@ -38,7 +34,7 @@ pub(crate) type TimedResult = (UpdateResult, PhaseTimes);
 
 /// An update that a peer has forwarded to this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ForwardedUpdate {
+pub struct ForwardedUpdate {
     /// The coordinator, which gets the reply.
     pub(crate) from: NodeNumber,
     /// The coordinator's id for the update.
@@ -47,13 +43,6 @@ pub(crate) struct ForwardedUpdate {
     pub(crate) protocol: Protocol,
     /// The client's command.
     pub(crate) command: Vec<Bytes>,
-}
-
-#[derive(Default)]
-struct IncomingUpdates {
-    updates: Vec<ForwardedUpdate>,
-    bytes: usize,
-    seen: SeenUpdates,
 }
 
 /// The ids of the updates that arrived lately.
@@ -109,7 +98,7 @@ struct AnnouncedStop {
 
 /// Updates that peers have forwarded here, and those that this node has forwarded.
 pub struct ForwardedUpdates {
-    incoming: Mutex<IncomingUpdates>,
+    seen: Mutex<SeenUpdates>,
     /// Single keys that have to be written again, as this node has refused a copy. Sorted, since the simulation relies on the same order in every run.
     needs_refresh: Mutex<BTreeSet<Bytes>>,
     /// The same for all keys of a transaction that its proposer has left.
@@ -128,7 +117,7 @@ impl ForwardedUpdates {
     pub(in crate::replica) fn new(incarnation: Incarnation) -> Self {
         let next_id = AtomicU64::new(incarnation.get() << IDS_PER_MS_BITS);
         Self {
-            incoming: Mutex::default(),
+            seen: Mutex::default(),
             needs_refresh: Mutex::default(),
             needs_settling: Mutex::default(),
             needs_repair: Mutex::default(),
@@ -146,40 +135,14 @@ impl ForwardedUpdates {
         }
     }
 
-    /// Queues an update that a peer has forwarded.
-    pub(super) fn enqueue(
-        &self,
-        from: NodeNumber,
-        id: u64,
-        protocol: Protocol,
-        command: impl Iterator<Item = Bytes>,
-    ) -> PeerReply {
-        let mut incoming = self.incoming.lock();
-        if incoming.updates.len() >= WAITING_MAX || incoming.bytes > WAITING_BYTES_MAX {
-            return PeerReply::Refused("ERR too many updates wait at this node".to_owned());
-        }
-        if incoming.seen.insert((from, id)) {
-            let command: Vec<Bytes> = command.collect();
-            incoming.bytes += command.iter().map(Bytes::len).sum::<usize>();
-            incoming.updates.push(ForwardedUpdate { from, id, protocol, command });
-            self.arrived.notify_one();
-        }
-        PeerReply::Ok
+    /// Notes the arrival of an update that a peer has forwarded. False if it has arrived before.
+    pub(crate) fn note_arrival(&self, from: NodeNumber, id: u64) -> bool {
+        self.seen.lock().insert((from, id))
     }
 
     /// Refuses an update for good, because there is no link on which its result could be returned, unless it has arrived before.
     pub fn refuse(&self, from: NodeNumber, id: u64) -> PeerReply {
-        match self.incoming.lock().seen.insert((from, id)) {
-            true => PeerReply::no_link_to_sender(),
-            false => PeerReply::Ok,
-        }
-    }
-
-    /// Takes the updates that wait for the proposer.
-    pub(crate) fn drain(&self) -> Vec<ForwardedUpdate> {
-        let mut incoming = self.incoming.lock();
-        incoming.bytes = 0;
-        std::mem::take(&mut incoming.updates)
+        if self.note_arrival(from, id) { PeerReply::no_link_to_sender() } else { PeerReply::Ok }
     }
 
     /// Has this node's coordinator write these keys again unchanged, all at once.
@@ -313,20 +276,11 @@ impl Drop for PendingForward<'_> {
 mod tests {
     use super::*;
 
-    fn enqueue(updates: &ForwardedUpdates, from: u16, id: u64, words: &[&[u8]]) -> PeerReply {
-        let words = words.iter().map(|word| Bytes::copy_from_slice(word));
-        updates.enqueue(NodeNumber(from), id, Protocol::Resp2, words)
-    }
-
     #[test]
-    fn an_update_that_comes_twice_is_drained_once() {
+    fn an_update_that_comes_twice_is_new_once() {
         let updates = ForwardedUpdates::new(Incarnation::FIRST);
-        for (from, id) in [(1, 7), (1, 8), (1, 7), (2, 7)] {
-            assert_eq!(enqueue(&updates, from, id, &[b"INCR", b"k"]), PeerReply::Ok);
-        }
-        let drained: Vec<_> = updates.drain().into_iter().map(|update| (update.from.0, update.id)).collect();
-        assert_eq!(drained, [(1, 7), (1, 8), (2, 7)]);
-        assert!(updates.drain().is_empty());
+        let are_new = [(1, 7), (1, 8), (1, 7), (2, 7)].map(|(from, id)| updates.note_arrival(NodeNumber(from), id));
+        assert_eq!(are_new, [true, true, false, true]);
     }
 
     #[test]
@@ -341,17 +295,6 @@ mod tests {
         assert_eq!((begin(), begin()), (first.to_vec(), Vec::new()));
         updates.end_repair(&first[0]);
         assert_eq!(begin(), [next]);
-    }
-
-    #[test]
-    fn updates_beyond_the_limit_are_refused_until_drained() {
-        let updates = ForwardedUpdates::new(Incarnation::FIRST);
-        let value = vec![b'x'; WAITING_BYTES_MAX / 2];
-        let words = [b"APPEND".as_slice(), b"k", &value];
-        let accepted: Vec<bool> = (0..4).map(|id| enqueue(&updates, 1, id, &words) == PeerReply::Ok).collect();
-        assert_eq!(accepted, [true, true, false, false]);
-        updates.drain();
-        assert_eq!(enqueue(&updates, 1, 9, &words), PeerReply::Ok);
     }
 
     #[test]

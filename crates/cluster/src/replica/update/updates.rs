@@ -17,18 +17,25 @@ use ringkv_store::{
     AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, StoredRecord, UpdateWrite, WriteResult,
 };
 
-use super::forwarded::Repair;
+use super::forwarded::{ForwardedUpdate, Repair};
 use crate::replica::requests::payloads::{ReceivedValue, Rounds, Trees, UnknownValue, encode_lookup, share};
 use crate::replica::{LargeRecord, Replica};
 
 /// Up to this length, sending a value costs no more than leaving it out.
 const SMALL_VALUE_BYTES: usize = 1 << 10;
 
+/// What a replica leaves to its caller. No reply has been written yet.
+pub(crate) enum Unserved<'r> {
+    /// A prepare of this key has found a record that is too large to be copied into the reply.
+    LargeRecord(&'r [u8], LargeRecord),
+    /// An update for the proposer.
+    Forwarded(ForwardedUpdate),
+}
+
 impl Replica {
     /// Serves one request of the peer `from` for an update.
     ///
-    /// Arguments that lie in `values` are stored without a copy; all others are copied. A large record that a prepare
-    /// finds is returned with its key, for the caller to send.
+    /// Arguments that lie in `values` are stored without a copy; all others are copied.
     pub(crate) fn serve_update<'r>(
         &self,
         from: NodeNumber,
@@ -36,12 +43,12 @@ impl Replica {
         values: &[ArrivedValue],
         now: UnixMs,
         out: &mut Vec<u8>,
-    ) -> Option<(&'r [u8], LargeRecord)> {
+    ) -> Option<Unserved<'r>> {
         match request {
             UpdateRequest::Prepare { key, ballot, force, omitted, oldest_id } => {
                 return self
                     .reply_to_prepare(key, (ballot, force, oldest_id), omitted, now, out)
-                    .map(|large| (key, large));
+                    .map(|large| Unserved::LargeRecord(key, large));
             }
             UpdateRequest::Accept { record, ballot, base, entry } => {
                 let reply = match self.written_value(*record, (ballot, base), Rounds::Two, values) {
@@ -77,8 +84,8 @@ impl Replica {
             }
 
             UpdateRequest::Forward { id, protocol, command } => {
-                let command = command.iter().map(|word| share(word, values));
-                self.forwarded.enqueue(from, id, protocol, command).encode(out);
+                let command = command.iter().map(|word| share(word, values)).collect();
+                return Some(Unserved::Forwarded(ForwardedUpdate { from, id, protocol, command }));
             }
             UpdateRequest::ForwardResult { id, result, versions, times } => {
                 for (key, version) in versions {

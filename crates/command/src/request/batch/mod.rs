@@ -5,6 +5,7 @@
 //! position and the number of operations whose outcomes it is made from. When all operations have completed,
 //! [`RequestBatch::finish`] puts the replies together.
 
+mod acks;
 pub(crate) mod expected_replies;
 mod finish;
 pub(crate) mod joined;
@@ -104,6 +105,8 @@ pub struct RequestBatch {
     pub(crate) own_writes: Option<Box<OwnWrites>>,
     /// Replies that are known during dispatch; after [`Self::finish`], all replies.
     pub out: Vec<u8>,
+    /// The replies to a peer's notices, which may wait for a later batch.
+    pub acks: acks::Acks,
     /// Large values that belong between the bytes of `out`, in order, and their total size.
     large: Vec<LargeValue>,
     large_bytes: usize,

@@ -14,7 +14,7 @@ use ringkv_cluster::coordinator::{AllNodes, serve_claim, serve_ledger};
 use ringkv_cluster::node::Unanswered;
 use ringkv_cluster::node::addresses::Trust;
 use ringkv_peer::{
-    DialbackQuestion, LinkReport, LocalNode, PeerReply, PeerRequest, ServerRequest, SignedAnnouncement,
+    DialbackQuestion, LinkReport, LocalNode, PeerReply, PeerRequest, Release, ServerRequest, SignedAnnouncement,
     TransactionRequest, UpdateRequest,
 };
 
@@ -51,6 +51,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     if context.batch.cold.is_in_use && !cold_admission::admits_peer(context, &request) {
         return Ok(Flow::Barrier);
     }
+    context.batch.acks.note(&request, || server.replica.peer_has(peer, Release::V0_6));
     let out = &mut context.batch.out;
     let membership = &server.node.membership;
     let _admission = match membership.is_active().then(|| membership.fence(peer, &request)) {
@@ -89,6 +90,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         request => match server.node.serve(peer, request, Some(slot), now, out) {
             None => {}
             Some(Unanswered::LargeRecord(key, record)) => value_transfer::reply_large(context, key, &record),
+            Some(Unanswered::Forwarded(update)) => server.updates.accept_forwarded(update).encode(out),
             Some(Unanswered::Value(request)) => return Ok(value_transfer::serve(context, peer, request)),
             Some(Unanswered::Ledger(request)) => serve_ledger(&server.coordinator, peer, &request).encode(out),
             Some(Unanswered::Server(request)) => return serve(context, peer, request),

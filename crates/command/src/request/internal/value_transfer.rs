@@ -96,6 +96,7 @@ fn serve_with_values(
         Ok(parsed) => match context.server.node.serve_with_values(peer, parsed, &values, now, out) {
             None => {}
             Some(Unanswered::LargeRecord(key, record)) => reply_large(context, key, &record),
+            Some(Unanswered::Forwarded(update)) => context.server.updates.accept_forwarded(update).encode(out),
             Some(Unanswered::Value(_) | Unanswered::Server(_) | Unanswered::Ledger(_)) => {
                 reply::error(out, NO_LARGE_VALUES);
             }

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use ringkv_peer::{
     ServerRequest, UpdateRequest, UpdateResult, WaitQueueRequest,
 };
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::{Forwarding, Target};
 use crate::coordinator::deadline::Deadline;
@@ -32,6 +33,9 @@ use crate::replica::{PendingForward, TimedResult};
 /// How long an update waits for an unreachable proposer at most, as a fraction of `request_timeout`: its result may still come on the other link.
 const UNREACHABLE_DIVISOR: u32 = 2;
 
+/// About what is sent of a short update.
+const UPDATE_BYTES: usize = 256;
+
 /// How long an update waits for its proposer. Each kind also ends where the next one does.
 #[derive(Clone, Copy)]
 enum WaitUntil {
@@ -42,6 +46,15 @@ enum WaitUntil {
     Lost,
     /// No result can come any more. That is for an update that cannot be decided.
     Overdue,
+}
+
+/// How the wait for a proposer has ended.
+enum Answer {
+    Result(UpdateResult),
+    /// It has certainly not accepted the update.
+    Rejection,
+    /// The update is in doubt.
+    None,
 }
 
 /// An update that waits for its result.
@@ -63,7 +76,10 @@ struct Proposer<'a> {
     count: usize,
     /// The places that some of them have in waves.
     places: Vec<Place>,
-    /// Whether it has accepted them; `None` if it has fallen silent before it said so.
+    /// Whether one of them cannot be decided, so that a reset before its ack would leave it in doubt for good.
+    needs_ack: bool,
+    /// The exchange of the message, and then its response. A refusal comes at once, but an ack may come after the results.
+    exchange: Option<Exchange>,
     response: Option<PeerResponse>,
     /// When it was last known to be at work on them, and how much longer they may take because they run scripts.
     active_at: Instant,
@@ -86,7 +102,7 @@ pub(in crate::coordinator::update) async fn run(
     // No claim helps against a transaction that lacks its quorum.
     let starved_since =
         deadline.starved_since(&engine.replica).filter(|_| engine.coordinator.blocked_by_dead_nodes().is_none());
-    let (sent, mut proposers) = send(engine, updates, targets, starved_since).await;
+    let (sent, mut proposers) = send(engine, updates, targets, starved_since);
     let mut in_doubt = Vec::new();
     let node_of = |sent: &Sent<'_>, proposers: &[Proposer<'_>]| {
         sent.peer.as_ref().map_or(engine.replica.number, |(proposer, ..)| proposers[*proposer].node)
@@ -99,11 +115,7 @@ pub(in crate::coordinator::update) async fn run(
                 let result = (&mut sent.result).await;
                 Some(result.map_or_else(|_| engine.unknown_outcome(node), |result| take_times(update, result, None)))
             }
-            Some((proposer, place, _)) if proposers[*proposer].has_rejected(*place) => {
-                forwarding.rejected(sent.position, node);
-                continue;
-            }
-            Some((proposer, _, pending)) => {
+            Some((proposer, place, pending)) => {
                 let until = if sent.id.is_none() && update.has_effect() {
                     WaitUntil::Overdue
                 } else if ClusterView::of(&engine.replica).is_large(update.keys.len())
@@ -113,7 +125,14 @@ pub(in crate::coordinator::update) async fn run(
                 } else {
                     WaitUntil::Silent
                 };
-                proposers[*proposer].wait((update, pending.id), &mut sent.result, until).await
+                match proposers[*proposer].wait(update, (*place, pending.id), &mut sent.result, until).await {
+                    Answer::Result(result) => Some(result),
+                    Answer::None => None,
+                    Answer::Rejection => {
+                        forwarding.rejected(sent.position, node);
+                        continue;
+                    }
+                }
             }
         };
         if let Some(result) = &result {
@@ -137,9 +156,16 @@ pub(in crate::coordinator::update) async fn run(
             // The result that was lost may have said that it was killed.
             (Decision::NoEffect, None, _) if may_be_killed => Some(refused_with(KILLED)),
             (Decision::NoEffect, ..) => Some(fenced(id.version.hlc())),
-            (Decision::Unknown, None, Some((proposer, _, pending))) => {
-                let update = (&updates[sent.position], pending.id);
-                proposers[*proposer].wait(update, &mut sent.result, WaitUntil::Overdue).await
+            (Decision::Unknown, None, Some((proposer, place, pending))) => {
+                let update = &updates[sent.position];
+                match proposers[*proposer]
+                    .wait(update, (*place, pending.id), &mut sent.result, WaitUntil::Overdue)
+                    .await
+                {
+                    Answer::Result(result) => Some(result),
+                    Answer::Rejection => Some(fenced(id.version.hlc())),
+                    Answer::None => None,
+                }
             }
             (Decision::Unknown, result, _) => result,
         };
@@ -157,8 +183,8 @@ fn take_times(update: &Update, (result, times): TimedResult, peer: Option<NodeNu
     result
 }
 
-/// Queues this node's own updates, and sends the others. Returns when each proposer has responded or is silent.
-async fn send<'a>(
+/// Queues this node's own updates, and sends the others.
+fn send<'a>(
     engine: &'a UpdateEngine,
     updates: &[Update],
     targets: Vec<(usize, Target)>,
@@ -195,18 +221,7 @@ async fn send<'a>(
         }
     }
     engine.enqueue_updates(own);
-    let send =
-        |proposer: &mut Proposer<'_>| engine.send_to_proposer(proposer.node, std::mem::take(&mut proposer.message));
-    let exchanges: Vec<Exchange> = proposers.iter_mut().map(send).collect();
-    for (proposer, exchange) in proposers.iter_mut().zip(exchanges) {
-        proposer.response = match waits_for_suspects(starved_since) {
-            // Otherwise it could miss a refusal, and then wait for a result that never comes.
-            true => Some(exchange.await),
-            false => engine.coordinator.silence().wait_for(proposer.node, exchange).await,
-        };
-        proposer.active_at = Instant::now();
-        proposer.pass_unconfirmed_places();
-    }
+    proposers.iter_mut().for_each(Proposer::send);
     (sent, proposers)
 }
 
@@ -243,9 +258,11 @@ impl<'a> Proposer<'a> {
             engine,
             node,
             incarnation: engine.coordinator.peers.incarnation(node),
-            message: PeerMessage::new(),
+            message: PeerMessage::with_capacity(UPDATE_BYTES),
             count: 0,
             places: Vec::new(),
+            needs_ack: false,
+            exchange: None,
             response: None,
             active_at: Instant::now(),
             script_time: Duration::ZERO,
@@ -268,16 +285,17 @@ impl<'a> Proposer<'a> {
         self.engine.coordinator.count_forwarded(update.slot);
         let mut words = update.to_words_with(&mut |digest, text| self.engine.scripts.form_for(self.node, digest, text));
         if let Some(id) = id {
-            words::mark_id(words.to_mut(), id.version, &update.keys[id.key]);
+            words::mark_id(&mut words, id.version, &update.keys[id.key]);
         }
+        self.needs_ack |= id.is_none() && update.has_effect();
         if update.traits.contains(Traits::REWRITE) {
-            words::mark_rewrite(words.to_mut(), replica.clock.last());
+            words::mark_rewrite(&mut words, replica.clock.last());
         }
         if let Some(since) = starved_since {
-            words::mark_starved(words.to_mut(), since);
+            words::mark_starved(&mut words, since);
         }
         if let Some(place) = place_in_wave {
-            words::mark_place(words.to_mut(), place);
+            words::mark_place(&mut words, place);
             self.places.push(place);
         }
         if update.action.has_script() {
@@ -288,15 +306,27 @@ impl<'a> Proposer<'a> {
         self.count - 1
     }
 
-    /// Tells it not to hold a wave up for a pop that it has refused, or that may have been lost on the way.
-    fn pass_unconfirmed_places(&self) {
-        let is_confirmed = |response: &PeerResponse| {
-            response.fault.is_none() && response.replies.iter().all(|reply| *reply == PeerReply::Ok)
-        };
-        if self.places.is_empty() || self.response.as_ref().is_some_and(is_confirmed) {
-            return;
+    fn send(&mut self) {
+        self.exchange = Some(self.engine.send_to_proposer(self.node, std::mem::take(&mut self.message)));
+        if self.needs_ack {
+            drop(self.engine.coordinator.peers.exchange(self.node, PeerRequest::Heartbeat.into()));
         }
-        for &place in &self.places {
+    }
+
+    /// Ready when the response to the message has just arrived.
+    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Poll::Ready(response) = take_response(&mut self.exchange, context) else { return Poll::Pending };
+        if response.fault.is_some() || response.replies.iter().any(|reply| *reply != PeerReply::Ok) {
+            self.pass_places();
+        }
+        self.response = Some(response);
+        self.active_at = Instant::now();
+        Poll::Ready(())
+    }
+
+    /// Tells it not to hold a wave up for a pop that it has refused, or that may have been lost on the way.
+    fn pass_places(&mut self) {
+        for place in self.places.drain(..) {
             let message = PeerMessage::from(ServerRequest::WaitQueue(WaitQueueRequest::Pass(place)));
             drop(self.engine.coordinator.peers.exchange(self.node, message.repeatable()));
         }
@@ -310,25 +340,40 @@ impl<'a> Proposer<'a> {
         })
     }
 
-    /// Waits for the result of the update with this number; `None` if it is in doubt.
+    /// Waits for the result of the update with this place in the message and this number.
     async fn wait(
         &mut self,
-        (update, number): (&Update, u64),
+        update: &Update,
+        (place, number): (usize, u64),
         result: &mut oneshot::Receiver<TimedResult>,
         until: WaitUntil,
-    ) -> Option<UpdateResult> {
-        let interval = self.engine.coordinator.silence().check_interval();
+    ) -> Answer {
+        let silence = self.engine.coordinator.silence();
+        _ = self.poll_response(&mut Context::from_waker(Waker::noop()));
         loop {
+            if self.has_rejected(place) {
+                return Answer::Rejection;
+            }
             if self.is_given_up(number, until) {
                 phases::waited_for(self.node.0);
-                return result.try_recv().ok().map(|(result, _)| result);
+                if self.exchange.is_some() {
+                    self.pass_places();
+                }
+                return result.try_recv().map_or(Answer::None, |(result, _)| Answer::Result(result));
             }
-            if let Ok(result) = timeout(interval, &mut *result).await {
-                self.active_at = Instant::now();
-                let result = result.map(|result| take_times(update, result, Some(self.node)));
-                return Some(result.unwrap_or_else(|_| self.engine.unknown_outcome(self.node)));
+            let news = poll_fn(|context| match Pin::new(&mut *result).poll(context) {
+                Poll::Ready(result) => Poll::Ready(Some(result)),
+                Poll::Pending => self.poll_response(context).map(|()| None),
+            });
+            match silence.wait_until_check(news).await {
+                Some(Some(result)) => {
+                    self.active_at = Instant::now();
+                    let result = result.map(|result| take_times(update, result, Some(self.node)));
+                    return Answer::Result(result.unwrap_or_else(|_| self.engine.unknown_outcome(self.node)));
+                }
+                Some(None) => {}
+                None => self.ask_for_losses(),
             }
-            self.ask_for_losses().await;
         }
     }
 
@@ -343,7 +388,10 @@ impl<'a> Proposer<'a> {
             >= renewed_at.into_iter().fold(self.active_at, Ord::max)
                 + request_timeout * REPLY_TIMEOUTS
                 + self.script_time;
-        if is_overdue || self.response.as_ref().is_some_and(|response| response.fault.is_some()) {
+        // The link limits the time of the exchange, which may be long for a large message.
+        if is_overdue && self.exchange.is_none()
+            || self.response.as_ref().is_some_and(|response| response.fault.is_some())
+        {
             return true;
         }
         let is_gone = self.unreachable_since.is_some_and(|since| now - since >= request_timeout / UNREACHABLE_DIVISOR);
@@ -359,20 +407,24 @@ impl<'a> Proposer<'a> {
     }
 
     /// Takes the answer to the last question if it is there, or asks again.
-    async fn ask_for_losses(&mut self) {
-        if let Some(question) = &mut self.question {
-            // The update has waited for its proposer's work, and not for this answer.
-            let answer = poll_fn(|context| phases::unmeasured(|| Pin::new(&mut *question).poll(context)));
-            let Ok(response) = timeout(Duration::ZERO, answer).await else { return };
-            self.question = None;
-            if let [PeerReply::Integer(last_lost)] = response.replies[..] {
-                self.last_lost = last_lost;
-            }
-        } else {
+    fn ask_for_losses(&mut self) {
+        if self.question.is_none() {
             let message = PeerMessage::from(PeerRequest::Ledger(LedgerRequest::Lost));
             self.question = Some(self.engine.coordinator.peers.exchange(self.node, message));
+        } else if let Poll::Ready(response) = take_response(&mut self.question, &mut Context::from_waker(Waker::noop()))
+            && let [PeerReply::Integer(last_lost)] = response.replies[..]
+        {
+            self.last_lost = last_lost;
         }
     }
+}
+
+/// Ends an exchange if its response is there. An update waits for its proposer's work, so this counts as no wait of its own.
+fn take_response(exchange: &mut Option<Exchange>, context: &mut Context<'_>) -> Poll<PeerResponse> {
+    let Some(pending) = exchange else { return Poll::Pending };
+    let response = phases::unmeasured(|| Pin::new(pending).poll(context));
+    exchange.take_if(|_| response.is_ready());
+    response
 }
 
 /// Appends the request that forwards the words of an update under this id.

@@ -33,8 +33,11 @@ pub(in crate::coordinator::update) struct BatchResults {
     session: Option<oneshot::Sender<Resolved>>,
 }
 
+/// The handle through which the results are set, and the end at which the session gets them.
+pub(in crate::coordinator::update) type OwnResults = (Arc<BatchResults>, oneshot::Receiver<Resolved>);
+
 impl BatchResults {
-    pub(in crate::coordinator::update) fn new(count: usize) -> (Arc<Self>, oneshot::Receiver<Resolved>) {
+    pub(in crate::coordinator::update) fn new(count: usize) -> OwnResults {
         let (session, resolved) = oneshot::channel();
         let results = Mutex::new(Resolved { each: (0..count).map(|_| Resolution::Missing).collect(), last: None });
         (Arc::new(Self { results, session: Some(session) }), resolved)

@@ -125,6 +125,7 @@ impl<'a> Computation<'a> {
             ledger_entry: 0..0,
             votes: [Vote::Absent; 2],
             is_refused: false,
+            is_assigned: false,
             is_decided: false,
             is_committed: false,
         })

@@ -57,6 +57,7 @@ pub(super) enum Messages {
 }
 
 /// One group of a round. The positions and ranges are those of its parts in [`Computed`].
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Group {
     pub(super) queued: usize,
     /// All its keys, sorted.
@@ -70,6 +71,8 @@ pub(super) struct Group {
     pub(super) votes: [Vote; 2],
     /// Whether a replica, which may be this one, has refused it.
     pub(super) is_refused: bool,
+    /// Whether its keys are assigned to this node, so that their next updates come here, too.
+    pub(super) is_assigned: bool,
     pub(super) is_decided: bool,
     pub(super) is_committed: bool,
 }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::version::Incarnation;
-use ringkv_peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
+use ringkv_peer::{Departure, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -138,11 +138,11 @@ impl<'a> Peers<'a> {
         }
     }
 
-    /// Sends the first messages.
+    /// Queues the first messages. They leave with `send_now`.
     pub(super) fn send(&mut self) {
         for (position, peer) in self.all.iter_mut().enumerate().filter(|(_, peer)| !peer.entries.is_empty()) {
             let message = conditional_writes(peer.votes.len(), &std::mem::take(&mut peer.entries));
-            let exchange = self.coordinator.peers.exchange(peer.node, message);
+            let exchange = self.coordinator.peers.exchange(peer.node, message.departing(Departure::OnCall));
             self.in_flight.push(InFlight { peer: position, request: Request::First, exchange });
         }
     }
@@ -229,10 +229,13 @@ impl<'a> Peers<'a> {
         }
     }
 
-    /// Ends the intents of the groups at these ascending places.
+    /// Ends the intents of the groups at these ascending places. The next update of assigned keys follows on the same links,
+    /// so it can take that message with it.
     pub(super) fn resolve(&self, places: &[usize], groups: &[Group]) {
+        let may_wait = places.iter().all(|&place| groups[place].is_assigned && groups[place].is_committed);
+        let departure = if may_wait { Departure::WithNext } else { Departure::Soon };
         for peer in &self.all {
-            let mut message = PeerMessage::with_capacity(places.len() * KEY_BYTES / 2);
+            let mut message = PeerMessage::with_capacity(places.len() * KEY_BYTES / 2).departing(departure);
             let sent = peer.votes.iter().filter(|(place, _)| places.binary_search(place).is_ok());
             for ballot in sent.filter_map(|&(place, _)| groups[place].intent()) {
                 message.push(&PeerRequest::Transaction(TransactionRequest::Resolve { ballot, has_settled: false }));

@@ -16,7 +16,7 @@ use ringkv_base::util::admission::Ticket;
 use ringkv_base::util::phases::{self, Phase, PhaseTimer};
 use ringkv_base::util::task::{self, BoxedFuture};
 use ringkv_base::version::{Hlc, Version};
-use ringkv_peer::{Reason, UpdateResult};
+use ringkv_peer::{Departure, Reason, UpdateResult};
 use ringkv_store::PREFETCH_KEYS_MAX;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -88,10 +88,14 @@ pub(in crate::coordinator::update) fn next_groups(engine: &Arc<UpdateEngine>) ->
 
 /// Starts a round with these groups, or if there are none, with the next ones.
 fn spawn(engine: Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>) {
-    tokio::spawn(async move {
+    // The future is large, and the runtime would copy it several times.
+    tokio::spawn(task::boxed(async move {
         if groups.is_empty() {
-            gather(|| engine.queues.submitted()).await;
+            if engine.round_sizes.is_worth_waiting() {
+                gather(|| engine.queues.submitted()).await;
+            }
             groups = next_groups(&engine);
+            engine.round_sizes.note(groups.iter().take(2).map(|group| group.updates.len()).sum());
         }
         while groups.len() > GROUPS_MAX {
             spawn(Arc::clone(&engine), groups.split_off(groups.len() - GROUPS_MAX));
@@ -99,7 +103,7 @@ fn spawn(engine: Arc<UpdateEngine>, mut groups: Vec<UpdateGroup>) {
         if !groups.is_empty() {
             run(&engine, groups, None).await;
         }
-    });
+    }));
 }
 
 /// Starts further rounds with the groups that one has left. Those with open updates wait if their keys have no room, and keep their `turn`.
@@ -143,7 +147,7 @@ async fn propose(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Opt
             if timeout_at(ask_at, round.receive()).await.is_err() {
                 round.peers.ask_others(&mut round.groups, &round.computed);
             }
-        } else if timeout(engine.coordinator.silence().check_interval(), round.receive()).await.is_err() {
+        } else if engine.coordinator.silence().wait_until_check(round.receive()).await.is_none() {
             round.peers.give_up_silent(&mut round.groups);
         }
         round.advance(engine.replica.wall.now());
@@ -239,8 +243,9 @@ impl<'a> Round<'a> {
             let proposer = assigner.note_group(queued);
             move_to(engine, queued, proposer);
             if !queued.updates.is_empty()
-                && let Some(group) = computation.add(number, &mut self.computed)
+                && let Some(mut group) = computation.add(number, &mut self.computed)
             {
+                group.is_assigned = proposer == Some(engine.replica.number);
                 let named = &self.computed.queued[number].keys;
                 let large = group.keys(&self.computed).iter().filter(|key| key.is_large).map(|key| &key.name);
                 if group.messages.is_some() || large.clone().any(|key| named.binary_search(key).is_err()) {
@@ -323,11 +328,15 @@ impl<'a> Round<'a> {
         drop(assigner);
         self.undecided -= ended.len();
         engine.replica.convergence.one_round_updates.fetch_add(committed as u64, Ordering::Relaxed);
-        engine.send_all_replies(&mut self.replies, self.began);
         let answered = ended.iter().filter(|(_, decision)| *decision != Decision::FallBack);
         let keys = answered.flat_map(|&(place, _)| self.groups[place].keys(&self.computed));
         if engine.queues.release_at_once(keys.map(|key| &key.name)) {
+            // The replies may share a write with the next round.
+            engine.send_all_replies(&mut self.replies, self.began);
             schedule(engine);
+        } else if !self.replies.is_empty() {
+            engine.queue_replies(&mut self.replies, self.began, Departure::OnCall);
+            engine.coordinator.peers.send_now();
         }
     }
 

@@ -27,7 +27,7 @@ use ringkv_base::util::phases::{Phase, PhaseTimer, PhaseTimes};
 use ringkv_base::util::task;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::Version;
-use ringkv_peer::{Place, Reason, ReplyHold, UpdateResult};
+use ringkv_peer::{Departure, PeerReply, Place, Reason, ReplyHold, UpdateResult};
 use smallvec::{SmallVec, smallvec};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -63,9 +63,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let mut refreshes = Refreshes::default();
     let threads = &engine.coordinator.node.threads;
     loop {
-        let forwarded = engine.replica.forwarded.drain();
         let unsettled = engine.settling.admit(engine.replica.forwarded.drain_unsettled(), Instant::now);
-        engine.queues.submit(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
         let wave_due_at = engine.queue_overdue_waves();
         refreshes.begin_waiting(&engine, &mut tasks);
         let mut groups = std::mem::take(&mut *engine.for_two_rounds.lock());
@@ -160,7 +158,7 @@ async fn send_held(engine: Arc<UpdateEngine>, (hold, to, mut replies): (ReplyHol
     for reply in &mut replies {
         reply.times.add(Phase::Disk, waited);
     }
-    replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies);
+    replies::send(&engine.replica, &*engine.coordinator.peers, to, &replies, Departure::Soon);
 }
 
 /// The update that settles the transactions of these keys. Nobody gets its reply.
@@ -169,6 +167,21 @@ fn settling_update(keys: Vec<Bytes>) -> QueuedUpdate {
 }
 
 impl UpdateEngine {
+    /// Queues an update that a peer has forwarded, unless it has arrived before. Returns the reply to that request.
+    pub fn accept_forwarded(self: &Arc<Self>, forwarded: ForwardedUpdate) -> PeerReply {
+        if self.replica.forwarded.note_arrival(forwarded.from, forwarded.id)
+            && let Some(update) = self.parse_forwarded(forwarded)
+        {
+            if allows_one_round(&self.replica) {
+                self.queues.submit(vec![update]);
+                self.coordinator.node.threads.on_any(|| one_round::schedule(self));
+            } else {
+                self.enqueue_updates(vec![update]);
+            }
+        }
+        PeerReply::Ok
+    }
+
     /// The update that a peer has forwarded; `None` if it waits for its wave, or is answered at once because it is none or only reads.
     fn parse_forwarded(&self, forwarded: ForwardedUpdate) -> Option<QueuedUpdate> {
         let ForwardedUpdate { from, id, protocol, command: mut words } = forwarded;
@@ -386,12 +399,17 @@ impl UpdateEngine {
     /// Sends replies to the nodes that have forwarded the updates, once this node's part in them since `began` is on disk
     /// as far as it has to be. If it never is, they count as lost.
     pub(super) fn send_all_replies(&self, replies: &mut PeerReplies, began: Instant) {
+        self.queue_replies(replies, began, Departure::Soon);
+    }
+
+    /// The same for replies that have such a departure if they do not wait for the disk.
+    pub(super) fn queue_replies(&self, replies: &mut PeerReplies, began: Instant, departure: Departure) {
         for (to, replies) in replies.0.drain(..) {
             if let Some(hold) = self.coordinator.node.persistence.hold_replies(began) {
                 self.held.lock().push((hold, to, replies));
                 self.replica.forwarded.arrived.notify_one();
             } else {
-                replies::send(&self.replica, &*self.coordinator.peers, to, &replies);
+                replies::send(&self.replica, &*self.coordinator.peers, to, &replies, departure);
             }
         }
     }

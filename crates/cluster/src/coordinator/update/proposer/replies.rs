@@ -9,13 +9,16 @@ use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::phases::{Phase, PhaseTimes};
 use ringkv_base::version::Version;
-use ringkv_peer::{NodeCommunicator, PeerMessage, PeerRequest, Reason, UpdateRequest, UpdateResult};
+use ringkv_peer::{Departure, NodeCommunicator, PeerMessage, PeerRequest, Reason, UpdateRequest, UpdateResult};
 use smallvec::SmallVec;
 
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::forwarding::batch_results::Resolution;
 use crate::coordinator::update::request::result::note_answer;
 use crate::replica::{Replica, TimedResult};
+
+/// About what is sent of a short reply.
+const REPLY_BYTES: usize = 192;
 
 /// The reply to an update that a peer has forwarded.
 pub(in crate::coordinator::update) struct UpdateReply {
@@ -47,6 +50,10 @@ impl UpdateReply {
 pub(in crate::coordinator::update) struct PeerReplies(pub(super) Vec<(NodeNumber, Vec<UpdateReply>)>);
 
 impl PeerReplies {
+    pub(in crate::coordinator::update) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Passes on the result of an update, which has left its keys with these versions. A session of this node gets it at once.
     #[inline]
     pub(in crate::coordinator::update) fn answer(
@@ -115,11 +122,12 @@ pub(in crate::coordinator::update) fn send(
     peers: &dyn NodeCommunicator,
     to: NodeNumber,
     replies: &[UpdateReply],
+    departure: Departure,
 ) {
     let is_large = |reply: &&UpdateReply| reply.result.bytes().len() >= LARGE_BULK_BYTES;
     let small = replies.iter().filter(|reply| !is_large(reply));
     if let Some(last) = small.clone().map(|reply| reply.id).max() {
-        let mut message = PeerMessage::new();
+        let mut message = PeerMessage::with_capacity(replies.len() * REPLY_BYTES).departing(departure);
         small.for_each(|reply| message.push(&reply.request(reply.result.bytes())));
         replica.sent_results.note(to, peers.exchange(to, message.repeatable()), last);
     }

@@ -21,7 +21,6 @@
 //!
 //! A length is a number of words. The client's words stay as they are, without a copy.
 
-use std::borrow::Cow;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::vec::IntoIter;
@@ -60,6 +59,8 @@ const MODES: [(ScriptMode, &[u8]); 3] =
 /// The traits that the members of a series bring with them.
 const MEMBER_MARKS: [(Traits, &[u8]); 2] = [(Traits::BLOCKS, b"RBLOCKS"), (Traits::DIVIDED, b"RDIVIDED")];
 
+/// Enough for most updates, with their ids.
+const USUAL_WORDS: usize = 16;
 /// The words of a script before its keys.
 const SCRIPT_HEADER_WORDS: usize = 5;
 const MALFORMED: &str = "ERR syntax error";
@@ -79,13 +80,10 @@ type ChooseForm<'a> = dyn FnMut(ScriptDigest, &Bytes) -> ScriptForm + 'a;
 
 impl Update {
     /// Its words, with its scripts in these forms.
-    pub(in crate::coordinator::update) fn to_words_with(&self, form_of: &mut ChooseForm<'_>) -> Cow<'_, [Bytes]> {
-        if let Action::Command(words) = &self.action {
-            return words.into();
-        }
-        let mut words = Vec::new();
+    pub(in crate::coordinator::update) fn to_words_with(&self, form_of: &mut ChooseForm<'_>) -> Vec<Bytes> {
+        let mut words = Vec::with_capacity(USUAL_WORDS);
         self.encode(form_of, &mut words);
-        words.into()
+        words
     }
 
     fn encode(&self, form_of: &mut ChooseForm<'_>, words: &mut Vec<Bytes>) {
