@@ -62,7 +62,7 @@ impl Disk {
         began: Instant,
         time_limit: Option<Duration>,
     ) -> Option<ReplyHold> {
-        let wait = Wait { needed: self.appended(), began, time_limit };
+        let wait = Wait { needed: self.journal.awaited(), began, time_limit };
         if self.is_over(wait) {
             return None;
         }

@@ -43,6 +43,9 @@ pub struct Journal {
     /// The number of the last change. Written under the lock, as `backlog_bytes` is.
     appended: AtomicU64,
     backlog_bytes: AtomicUsize,
+    /// The number of the last change for which no reply waits, and that of the last one before it for which replies do.
+    last_optional: AtomicU64,
+    awaited_before: AtomicU64,
     /// The number of the last change that has to be on disk before the node replies, whatever `appendfsync` says.
     required: AtomicU64,
     /// The format that the changes so far need. It is raised before the change that needs it is added.
@@ -163,6 +166,16 @@ impl Journal {
         self.change(|changes| entry.encode(&mut changes.encoded));
     }
 
+    /// The same for one whose loss would only cost time, so that no reply has to wait for it.
+    pub(crate) fn append_optional(&self, entry: &Entry<'_>) {
+        self.change(|changes| {
+            entry.encode(&mut changes.encoded);
+            let number = self.appended();
+            self.awaited_before.store(self.awaited_up_to(number - 1), Ordering::Relaxed);
+            self.last_optional.store(number, Ordering::Release);
+        });
+    }
+
     fn require_format(&self, needed: DiskFormat) {
         let mut format = self.format.lock();
         *format = needed.max(*format);
@@ -199,6 +212,16 @@ impl Journal {
     /// The number of the last change.
     pub fn appended(&self) -> u64 {
         self.appended.load(Ordering::Acquire)
+    }
+
+    /// The number of the last change that a reply may rest on.
+    pub fn awaited(&self) -> u64 {
+        self.awaited_up_to(self.appended())
+    }
+
+    fn awaited_up_to(&self, number: u64) -> u64 {
+        let is_optional = number == self.last_optional.load(Ordering::Acquire);
+        if is_optional { self.awaited_before.load(Ordering::Relaxed) } else { number }
     }
 
     /// The number of the last change for which replies wait in any case.

@@ -263,7 +263,8 @@ impl LocalKvStore {
         }
         self.intents.change(|lists| {
             if let Some(journal) = self.journal() {
-                journal.append(&Entry::Resolved { ballot, has_settled });
+                // An intent that a restart brings back is settled.
+                journal.append_optional(&Entry::Resolved { ballot, has_settled });
             }
             if let Some(intent) = lists.remove(ballot)
                 && has_settled
