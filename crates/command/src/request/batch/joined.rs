@@ -12,7 +12,7 @@ pub(crate) enum JoinedCommand {
     Watch(Vec<Bytes>),
     /// PUBSUB NUMSUB or SHARDNUMSUB, with its channels.
     CountSubscribers(SubscriptionKind, Vec<Bytes>),
-    /// A subscription is confirmed when other nodes know of it, and not before this time.
+    /// A subscription or its end is confirmed when other nodes know of it, and not before this time.
     Confirm(Option<Instant>),
     /// FT.SEARCH or FT.AGGREGATE.
     Search(Box<SearchRequest>),

@@ -22,6 +22,7 @@ use crate::request::batch::RequestBatch;
 use crate::request::batch::messages::QueuedMessage;
 use crate::request::updates;
 use crate::server::Server;
+use crate::services::scripting::subscribers;
 
 /// How many of the queued messages have to travel with these updates of their batch.
 pub fn messages_with_updates(server: &Server, batch: &RequestBatch, updates: &[Update]) -> usize {
@@ -148,11 +149,14 @@ pub(crate) async fn wait_for_earlier_updates(server: &Server, carrier: Option<&U
     }
 }
 
-/// The subscribers of each message, at all nodes. There are no numbers if those of the proposer have to do: no other node can be
-/// reached, or one does not answer or has more patterns than it lists.
+/// The subscribers of each message, at all nodes. These are asked only while their reports do not serve. There are no numbers
+/// if those of the proposer have to do: no other node can be reached, or one does not answer or has more patterns than it lists.
 pub(crate) async fn count_subscribers(coordinator: &ConsistentHashingKvStore, messages: &[Message<'_>]) -> Vec<u64> {
     if messages.is_empty() || coordinator.linked_nodes().next().is_none() {
         return Vec::new();
+    }
+    if let Some(counts) = subscribers::count_all(coordinator, messages) {
+        return counts;
     }
     let named = async |kind, is_sharded| {
         let of_kind = messages.iter().filter(|message| message.is_sharded == is_sharded);

@@ -262,6 +262,9 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         confirm(context, &subscriber, (kind, word), None);
     }
     put_subscriber(context, subscriber);
+    if rest.is_none() && subscribers::reported(&server.coordinator).is_some() {
+        context.batch.join(request, JoinedCommand::Confirm(None), context.state.protocol);
+    }
     rest.map_or(Flow::Next, Flow::Resume)
 }
 

@@ -1,8 +1,8 @@
-//! The subscribers of other nodes, for the reply that a script gets to PUBLISH.
+//! The subscribers of other nodes, for the reply that a script or a transaction gets to PUBLISH.
 //!
-//! A script needs that number before its message is sent, and a round trip for each would make it slow. So a node whose
-//! scripts publish *follows* its peers: they report their numbers of subscribers, and then each change. A subscription is
-//! confirmed only when the followers know of it. Where no script publishes, only slow nodes are followed (`node/pace`).
+//! These need that number before their message is sent, and a round trip for each would make them slow. So a node that has such
+//! messages *follows* its peers: they report their numbers of subscribers, and then each change. A subscription and its end are
+//! confirmed only when the followers know of them. Where there are no such messages, only slow nodes are followed (`node/pace`).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -55,15 +55,43 @@ fn counts_of<'a>(
     all.get(&node).filter(|counts| counts.incarnation == coordinator.peers.incarnation(node))
 }
 
+/// The numbers of all subscribers of these messages, if each other node has reported them and can report changes in time.
+/// Otherwise the nodes are followed from now on.
+pub(crate) fn count_all(coordinator: &ConsistentHashingKvStore, messages: &[Message<'_>]) -> Option<Vec<u64>> {
+    let all_nodes = AllNodes(coordinator);
+    let running = all_nodes.others().filter(|&node| all_nodes.runs(node));
+    if coordinator.replica.slow_nodes.contains(coordinator.replica.number) || !reporting_nodes(coordinator).eq(running)
+    {
+        return None;
+    }
+    let count_one = |&message: &Message<'_>| {
+        let RemoteReceivers { known, unknown_nodes: 0 } = count(coordinator, message) else {
+            start_following(coordinator);
+            return None;
+        };
+        Some((known + coordinator.node.subscriptions.receiver_count(message)) as u64)
+    };
+    messages.iter().map(count_one).collect()
+}
+
+fn reporting_nodes(coordinator: &ConsistentHashingKvStore) -> impl Iterator<Item = NodeNumber> {
+    peers::alive(coordinator).filter(|&node| coordinator.is_reached_by(node))
+}
+
+/// Asks the nodes for their reports that have not begun with them. If that is lost, the next message asks again.
+fn start_following(coordinator: &ConsistentHashingKvStore) {
+    let peer_counts = &coordinator.node.subscriptions.peer_counts;
+    for node in reporting_nodes(coordinator).filter(|&node| counts_of(coordinator, &peer_counts.read(), node).is_none())
+    {
+        drop(coordinator.peers.exchange(node, ServerRequest::Follow(FollowRequest::Start).into()));
+    }
+}
+
 /// Follows the nodes that have not reported yet, and waits for their reports, but not for long.
 pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
     let subscriptions = &coordinator.node.subscriptions;
-    let nodes: Vec<_> = peers::alive(coordinator).filter(|&node| coordinator.is_reached_by(node)).collect();
-    for &node in nodes.iter().filter(|&&node| counts_of(coordinator, &subscriptions.peer_counts.read(), node).is_none())
-    {
-        // If it is lost, the next script asks again.
-        drop(coordinator.peers.exchange(node, ServerRequest::Follow(FollowRequest::Start).into()));
-    }
+    let nodes: Vec<_> = reporting_nodes(coordinator).collect();
+    start_following(coordinator);
     let has_reported = |&node: &NodeNumber| {
         counts_of(coordinator, &subscriptions.peer_counts.read(), node).is_some_and(|counts| counts.is_complete)
     };
