@@ -16,8 +16,8 @@ use crate::support::rng::SeededRng;
 
 /// Nodes give up on a request long before this time.
 const REPLY_TIMEOUT: Duration = Duration::from_mins(2);
-/// No request has more pipelines.
-const PIPELINES_MAX: usize = 4;
+/// No request has more pipelines, with those that prepare it.
+const PIPELINES_MAX: usize = 5;
 
 /// Takes the pipelines of a connection. Each is sent when the one before has its replies.
 pub(super) type Connection = mpsc::Sender<Vec<Command>>;

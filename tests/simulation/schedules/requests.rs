@@ -13,8 +13,15 @@ type Way = &'static [&'static str];
 
 const PLAIN_WRITES: Way = &["SET $a $v"];
 const UPDATES: Way = &["INCR $a", "INCR $a", "DEL $a", "SET $a $v NX", "APPEND $a $v", "EVAL INCR $a"];
-const READS: Way =
-    &["GET $a", "MGET $a $b", "MGET $a $b", "EXISTS $a $b", "MULTI GET $a, GET $b", "EVAL_RO GET $a, GET $b"];
+const READS: Way = &[
+    "GET $a",
+    "MGET $a $b",
+    "MGET $a $b",
+    "EVAL GET $a, GET $b",
+    "EXISTS $a $b",
+    "MULTI GET $a, GET $b",
+    "EVAL_RO GET $a, GET $b",
+];
 const WRITES_OF_BOTH: Way = &[
     "MSET $a $v $b $v",
     "MSETNX $a $v $b $v",

@@ -7,7 +7,7 @@ use super::faults::{Fault, Faults};
 use super::holds::{self, Holds, Odds};
 use super::requests::{Request, Workload};
 use crate::checker::Violation;
-use crate::checker::one_redis::Command;
+use crate::checker::one_redis::{Command, Form};
 use crate::support::cluster::TestCluster;
 use crate::support::cluster::members::tags;
 use crate::support::rng::SeededRng;
@@ -16,6 +16,8 @@ use crate::support::rng::SeededRng;
 const STEPS_MAX: usize = 40;
 /// How often the keys are read amid the requests, at most.
 const READS_MAX: usize = 3;
+/// After so many calls of a script that write nothing, the next one is tried as a read.
+const CALLS_BEFORE_READ: usize = 4;
 /// Before a trial, each clock is set ahead, so that they differ by less than this.
 const SKEW_MS_MAX: u64 = 20;
 /// Messages that are held for longer than this fraction of `request_timeout` may cause errors.
@@ -86,6 +88,7 @@ impl<'a> Trial<'a> {
             self.clients.send(write, &mut self.rng);
         }
         self.clients.finish().await?;
+        self.repeat_reading_scripts();
         self.cluster.sleep_ms(1).await;
         self.set_clocks();
         if let Some(rules) = self.rules {
@@ -112,6 +115,18 @@ impl<'a> Trial<'a> {
             self.faults.end(self.cluster).await;
         }
         Ok(self.clients)
+    }
+
+    /// Sends each script that only reads so often beforehand that its node takes the next call for a read.
+    fn repeat_reading_scripts(&mut self) {
+        for (request, connection) in &mut self.unsent {
+            if request[0][0].form == Form::Script && !request[0][0].may_write() {
+                let connection = connection.insert(self.clients.connect(&mut self.rng));
+                for _ in 0..CALLS_BEFORE_READ {
+                    connection.try_send(request[0].clone()).unwrap();
+                }
+            }
+        }
     }
 
     /// In half of the trials, the order of versions is not that of the requests.

@@ -70,8 +70,8 @@ pub use throttle::{Cost, pass as pass_throttle, run as run_throttle};
 pub use update::transaction::TransactionError;
 pub use update::{
     Action, ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, Keys, LocalResult, RunScope, ScriptCall,
-    ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update, UpdateEngine, UpdateRef,
-    WatchedKey, Word, WordList,
+    ScriptCode, ScriptHistory, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update, UpdateEngine,
+    UpdateRef, WatchedKey, Word, WordList,
 };
 pub use update::{Guess, KILLED, Registration, Seen};
 

@@ -52,6 +52,7 @@ use super::ledger::floors::FloorGuard;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::replica::Replica;
 
+use compute::script_history::ScriptHistories;
 use forwarding::Target;
 use forwarding::assigner::{Assigner, allows_one_round};
 use forwarding::batch_results::{BatchResults, OwnResults, Resolution};
@@ -72,6 +73,7 @@ pub(crate) use compute::executor::KeyListings;
 pub use compute::executor::{ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, RunScope};
 pub use compute::guesses::Guess;
 pub use compute::local::LocalResult;
+pub use compute::script_history::ScriptHistory;
 pub use request::result::KILLED;
 pub use request::watched::WatchedKey;
 pub use request::watched::{Registration, Seen};
@@ -98,6 +100,7 @@ pub struct UpdateEngine {
     waves: Mutex<Waves<QueuedUpdate>>,
     recent_proposers: RecentProposers,
     scripts: ForwardedScripts,
+    script_histories: ScriptHistories,
     settling: Settling,
     /// For groups with open updates, for slow updates, and for settling. None of them waits for the others.
     open_keys: Arc<Admission>,
@@ -123,6 +126,7 @@ impl UpdateEngine {
             missed_keys: MissedKeys::default(),
             waves: Mutex::default(),
             scripts: ForwardedScripts::default(),
+            script_histories: ScriptHistories::default(),
             recent_proposers: RecentProposers::default(),
             queues: KeyQueues::default(),
             settling: Settling::default(),

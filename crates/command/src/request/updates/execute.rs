@@ -10,7 +10,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::task::BoxedFuture;
-use ringkv_cluster::coordinator::{Cost, LocalResult, Traits, Update, UpdateEngine};
+use ringkv_cluster::coordinator::{Cost, LocalResult, ScriptHistory, Traits, Update, UpdateEngine};
 use ringkv_peer::{Reason, UpdateResult};
 
 use crate::admin::audit;
@@ -132,16 +132,28 @@ async fn run_in_cluster(engine: &Arc<UpdateEngine>, update: Update) -> UpdateRes
 /// Carries out the updates of one client's batch and returns their results. Those that have a key in common take effect in
 /// order.
 pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
+    let history = if let [only] = &updates[..] { engine.history_of(only) } else { None };
+    let expects_read = history.is_some_and(ScriptHistory::suggests_read);
     if let [only] = &updates[..]
-        && engine.only_reads(only)
-        && let Some(reply) = Box::pin(engine.read_by_script(only)).await
+        && (expects_read || engine.only_reads(only))
+        && let Some(reply) = engine.read_by_script(only).await
     {
+        if let Some(history) = history {
+            history.note(true);
+        }
         return vec![UpdateResult::unchanged(reply)];
     }
-    if are_independent(&updates) && updates.first().and_then(in_steps::move_of).is_none() {
-        return engine.update(updates).await;
+    let results = if are_independent(&updates) && updates.first().and_then(in_steps::move_of).is_none() {
+        engine.update(updates).await
+    } else {
+        Box::pin(run_chains(engine, updates, Order::ByKey)).await
+    };
+    if let Some(history) = history {
+        let is_unchanged =
+            matches!(&results[..], [UpdateResult::Done { changed_slots, .. }] if changed_slots.is_empty());
+        history.note(is_unchanged && !expects_read);
     }
-    Box::pin(run_chains(engine, updates, Order::ByKey)).await
+    results
 }
 
 async fn run_in_stages(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {

@@ -7,6 +7,7 @@ pub(super) mod key_set;
 pub(super) mod local;
 mod read_only;
 mod run;
+pub(super) mod script_history;
 pub(super) mod slow;
 pub(super) mod time_readings;
 pub(super) mod working_copy;
