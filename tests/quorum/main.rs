@@ -19,6 +19,7 @@ mod hints;
 mod indeterminate_writes;
 mod large_values;
 mod members;
+mod notices;
 mod one_round;
 mod overload;
 mod persistence;
