@@ -12,7 +12,7 @@
 #   --help             this text
 #
 # Measures: decode-set, decode-get, local-set, local-get, limited-get, coordinator-set; and local-X and coordinator-X, where X is
-# incr, hset, exec, script, series or group.
+# incr, hset, exec, script, series or group; and lone-incr, lone-setbit and lone-forwarded.
 # Environment: RINGKV_BIN names the binary to measure (default: the release build).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh

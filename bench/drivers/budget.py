@@ -22,6 +22,9 @@ neither the instructions that the kernel executes for the process nor the cost o
   coordinator-incr, coordinator-hset, coordinator-exec, coordinator-script, coordinator-series, coordinator-group
                           The same updates, sent to one of three nodes, which is counted as for coordinator-set. All their keys
                           have this node as their first replica, so it proposes each update itself and forwards none.
+  lone-incr, lone-setbit  One client, which waits for each reply, at one of four nodes with N=3. That node is the first replica of the
+                          key, so each update has a round of its own there. The bitmap has 12 MB.
+  lone-forwarded          The same INCR of a key of which the node has no copy, so it only forwards the update.
 
 Before the counting begins, the node is started and filled, and a few rounds warm it up. Periodic work (comparing replicas, cleaning
 up) is not counted, as a slower machine does more of it per operation. The slow log is off, as every request is slow under valgrind.
@@ -51,7 +54,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from measure.basics import build_preload
+from measure.basics import build_preload, slots_by
 
 HOST = "127.0.0.1"
 KEYS = 100_000
@@ -67,6 +70,8 @@ WINDOWS = 3
 # Updates take up to 50 times the instructions of a GET, so they have fewer keys and fewer rounds.
 UPDATE_ROUNDS = 2
 UPDATE_KEYS = UPDATE_ROUNDS * BATCH_OPERATIONS
+LONE_OPERATIONS = 200
+BITMAP_BITS = 10**8
 SLOTS = 16384
 FILL_BATCH = 1000
 # How far a measure may differ from its budget: memcpy depends on the processor, and the generated code on the compiler.
@@ -76,6 +81,8 @@ SECONDS_MAX = 60
 # The longest that a node accepts. It trims its ledger ten times in this time, which costs the updates after it up to a tenth more
 # in the allocator. With a shorter one, the speed of the machine would decide how many of the counted windows that strikes.
 REQUEST_TIMEOUT_MS = 600_000
+# With more nodes than copies, the counted node starts last and waits for one timeout before it catches up.
+SHORT_REQUEST_TIMEOUT_MS = 10_000
 ANTI_ENTROPY_MS = 3_600_000
 START_TRIES = 5
 
@@ -92,6 +99,7 @@ BACKGROUND = (
 )
 DECODER = "ringkv_base::codec::request_decoder::RequestDecoder::decode_up_to"
 UPDATE_NAMES = ("incr", "hset", "exec", "script", "series", "group")
+LONE_NAMES = ("incr", "setbit", "forwarded")
 # The profile of each measure, and the function whose instructions count (`None`: the whole profile).
 SOURCES = {
     "decode-set": ("local-set", DECODER),
@@ -101,6 +109,7 @@ SOURCES = {
     "limited-get": ("limited-get", None),
     "coordinator-set": ("coordinator-set", None),
 } | {f"{kind}-{name}": (f"{kind}-{name}", None) for kind in ("local", "coordinator") for name in UPDATE_NAMES}
+SOURCES |= {f"lone-{name}": (f"lone-{name}", None) for name in LONE_NAMES}
 MEASURES = tuple(SOURCES)
 
 
@@ -360,11 +369,12 @@ def free_ports(count: int) -> list[int]:
 
 
 def config(ports: list[int]) -> str:
-    """A configuration with every key on every node, and with a timeout that is long enough for valgrind."""
+    """A configuration with up to three copies of each key, and with a timeout that is long enough for valgrind."""
+    copies = min(len(ports), 3)
     head = f"""[cluster]
-replication_factor = {len(ports)}
-write_quorum = {len(ports) // 2 + 1}
-request_timeout_ms = {REQUEST_TIMEOUT_MS}
+replication_factor = {copies}
+write_quorum = {copies // 2 + 1}
+request_timeout_ms = {REQUEST_TIMEOUT_MS if copies == len(ports) else SHORT_REQUEST_TIMEOUT_MS}
 [server]
 worker_threads = 1
 anti_entropy_interval_ms = {ANTI_ENTROPY_MS}
@@ -406,28 +416,36 @@ class Cluster:
 
     def wait_until_linked(self) -> None:
         """Waits until the first node counts all others as available."""
-        others = self.count - 1
         deadline = time.monotonic() + SECONDS_MAX
-        while self.nodes[0].counted_replicas(others) != others:
+        while not self.is_linked():
             if time.monotonic() > deadline:
                 sys.exit(f"budget.py: the nodes do not find each other:\n{self.logs()}")
+
+    def is_linked(self) -> bool:
+        """Whether the first node counts all other replicas of a key as available."""
+        others = min(self.count, 3) - 1
+        return self.nodes[0].counted_replicas(others) == others
 
     def logs(self) -> str:
         """The logs of all nodes."""
         return "".join(node.log.read_text() for node in self.nodes)
 
-    def profiles(self, commands: list[str], is_limited: bool) -> list[list[Path]]:
+    def profiles(self, commands: list[str], kind: str) -> list[list[Path]]:
         """Runs the load of each command. Returns its profiles, one for each time that it was counted."""
         counted, order = self.nodes[0], random.Random(5)
         if counted.ask(b"CONFIG SET slowlog-log-slower-than -1\r\n") != b"+OK\r\n":
             sys.exit("budget.py: the slow log cannot be switched off")
         clients = Clients(counted.port)
-        clients.fill()
-        if is_limited and counted.ask(b"ACL SETUSER default resetkeys ~key:* -@all +@read +ping +wait\r\n") != b"+OK\r\n":
+        if kind != "lone":
+            clients.fill()
+        if kind == "limited" and counted.ask(b"ACL SETUSER default resetkeys ~key:* -@all +@read +ping +wait\r\n") != b"+OK\r\n":
             sys.exit("budget.py: the user cannot be limited")
         counted.send_to_valgrind("instrumentation", "on")
         found = []
         for command in commands:
+            if kind == "lone":
+                found.append(self.lone_profiles(clients.sockets[0], command))
+                continue
             if command in UPDATES:
                 found.append(self.update_profiles(clients, UPDATES[command]))
                 continue
@@ -439,7 +457,7 @@ class Cluster:
                 windows.append(counted.dump())
             found.append(windows)
         clients.close()
-        if counted.counted_replicas(self.count - 1) != self.count - 1:
+        if not self.is_linked():
             sys.exit(f"budget.py: a node was lost meanwhile:\n{self.logs()}")
         return found
 
@@ -460,6 +478,25 @@ class Cluster:
             clients.update(counted, update, tags, passes)
             windows.append(counted.dump())
         return windows
+
+    def lone_profiles(self, connection: socket.socket, name: str) -> list[Path]:
+        """Runs the load of one client that waits for each reply. Returns its profiles."""
+        counted = self.nodes[0]
+        ranges = (text.split("-") for text in slots_by(counted.port, "none" if name == "forwarded" else "first"))
+        key = tags_in({slot for first, last in ranges for slot in range(int(first), int(last) + 1)})[0] + name.encode()
+        if name == "setbit":
+            bits = itertools.chain([BITMAP_BITS], random.Random(5).sample(range(BITMAP_BITS), (WINDOWS + 1) * LONE_OPERATIONS))
+            exchanges = ((encode(b"SETBIT", key, b"%d" % bit, b"1"), b":0\r\n") for bit in bits)
+        else:
+            exchanges = ((encode(b"INCR", key), b":%d\r\n" % count) for count in itertools.count(1))
+        windows = []
+        for _ in range(WINDOWS + 1):
+            for request, reply in itertools.islice(exchanges, LONE_OPERATIONS):
+                connection.sendall(request)
+                expect(connection, reply)
+            windows.append(counted.dump())
+        # The first window warms the node up.
+        return windows[1:]
 
 
 # ---- reading profiles ----
@@ -588,17 +625,18 @@ def collect_profiles(arguments: argparse.Namespace, names: set[str]) -> dict[str
     """Starts the clusters that these profiles need, and takes the profiles."""
     profiles = {}
     shapes = ((1, "local"), (1, "limited"), (3, "coordinator"))
-    loads = ((tuple(REQUESTS), None), (UPDATE_NAMES, build_preload("paused_clock", arguments.directory)))
-    for (count, kind), (commands, preload) in itertools.product(shapes, loads):
+    paused_clock = build_preload("paused_clock", arguments.directory)
+    loads = ((tuple(REQUESTS), None), (UPDATE_NAMES, paused_clock))
+    for (count, kind), (commands, preload) in [*itertools.product(shapes, loads), ((4, "lone"), (LONE_NAMES, paused_clock))]:
         wanted = [command for command in commands if f"{kind}-{command}" in names]
         if not wanted:
             continue
         with Cluster(arguments.binary, count, arguments.directory, preload) as cluster:
             cluster.start()
-            for command, paths in zip(wanted, cluster.profiles(wanted, is_limited=kind == "limited")):
+            for command, paths in zip(wanted, cluster.profiles(wanted, kind)):
                 name = f"{kind}-{command}"
                 operations = UPDATE_KEYS if command in UPDATES else ROUNDS * BATCH_OPERATIONS
-                profiles[name] = [Profile(path, operations) for path in paths]
+                profiles[name] = [Profile(path, LONE_OPERATIONS if kind == "lone" else operations) for path in paths]
                 if arguments.keep:
                     shutil.copy(paths[0], arguments.keep / f"{name}.callgrind")
     return profiles
