@@ -9,14 +9,14 @@ import signal
 import statistics
 import subprocess
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import partial
 from pathlib import Path
 
 from measure.basics import CLIENTS, VALUE_BYTES, ask, child, info, machine, redis_version
-from measure.patterns import CONNECTIONS, PATTERNS, Pattern, Rate, measure_pattern
+from measure.patterns import CONNECTIONS, PATTERNS, Cost, Pattern, Rate, measure_pattern
 from measure.plain import KEYS, MEMORY_KEYS, PLAIN_COMMANDS, compare_processor_time, measure_memory, measure_plain
 from measure.results import markdown_table, publish
 from measure.round_trips import REQUESTS, ROUND_TRIP_US, TRIES, count_round_trips
@@ -110,6 +110,8 @@ class Bench:
     celery: Path | None
     # The errors of all runs, by row, server and text.
     errors: Counter[tuple[str, str, str]] = field(default_factory=Counter)
+    # The cost of each run of a pattern, by its title and server.
+    costs: defaultdict[tuple[str, Kind], list[Cost]] = field(default_factory=lambda: defaultdict(list))
 
     def run_plain(self, title: str, target: Target) -> dict[str, Rate]:
         """The load of a plain command."""
@@ -127,7 +129,7 @@ class Bench:
 
     def run_pattern(self, pattern: Pattern, target: Target) -> dict[str, Rate]:
         """The load of a pattern."""
-        return {f"pattern: {pattern.title}": measure_pattern(pattern, target.ports(), self.seconds, target.wait)}
+        return {f"pattern: {pattern.title}": measure_pattern(pattern, target.server, target.ports(), self.seconds, target.wait)}
 
     def loads(self) -> Iterator[Load]:
         """The loads that have a wanted row."""
@@ -151,6 +153,8 @@ class Bench:
         ask(server.ports[0], "FLUSHALL", seconds=FLUSH_SECONDS_MAX)
         for title, rate in rates.items():
             self.errors.update({(title, kind_text(kind), text): count for text, count in rate.errors.items()})
+            if rate.cost:
+                self.costs[title.removeprefix("pattern: "), kind].append(rate.cost)
             if isinstance(kind, Redis) and not rate.per_second:
                 sys.exit(f"{title}: no operation has succeeded at {kind_text(kind)}: {dict(self.errors)}")
         return {title: rate.per_second for title, rate in rates.items()}
@@ -188,7 +192,7 @@ class Bench:
         if waited := {title: turns for title, turns in rates.items() if VALKEY_REPLICATED in turns[0]}:
             yield "## Three copies in both systems"
             yield (
-                "Here Valkey has two replicas, and each operation or pipeline ends with `WAIT 1`. So in both systems two of three\n"
+                "Here Valkey has two replicas, and each pipeline that writes ends with `WAIT 1`. So in both systems two of three\n"
                 "copies have a write before the client goes on. Each pair of columns has Valkey's operations per second, and the ratio\n"
                 "of three ringkv nodes to that. In the last pair, all servers have `appendfsync always` and share one disk.\n"
                 "BullMQ and Celery send no WAIT, so they have no row. Most calls of the limiter's script write nothing, and then\n"
@@ -197,6 +201,24 @@ class Bench:
             rows = [[title, *(cell for pair in PEERS.values() for cell in compared(turns, *pair))] for title, turns in waited.items()]
             yield markdown_table(["load", *(f"{system}, {name}" for name in PEERS for system in ("Valkey", "ringkv"))], rows)
         yield self.errors_text()
+
+    def cost_section(self) -> Iterator[str]:
+        """The paragraphs about the processor time and the waits in the runs of the patterns."""
+        rows = []
+        for pattern in PATTERNS:
+            valkey, ringkv = (self.costs[pattern.title, kind] for kind in PEERS["no disk"])
+            if valkey and ringkv:
+                rows.append([pattern.title, *compared_costs(valkey, ringkv)])
+        if not rows:
+            return
+        yield "## Processor time and percentiles"
+        yield (
+            "These are the same runs without a disk, in microseconds for one operation. Processor time is that of all three servers together.\n"
+            "Each pair of columns has the figure of Valkey with two replicas and `WAIT 1`, and the ratio of ringkv to it, so lower is better.\n"
+            "The clients send as fast as they can, so the percentiles include the time that a reply waits for the Python process."
+        )
+        headings = (f"{system}, {name}" for name in ("processor time", "p50", "p99") for system in ("Valkey", "ringkv"))
+        yield markdown_table(["load", *headings], rows)
 
     def strict_section(self) -> Iterator[str]:
         """The paragraphs about the processor time of reads with R = 2."""
@@ -247,6 +269,7 @@ class Bench:
             "Clusters have N = 3 and W = 2, and R = 1 unless a column says otherwise. The clients are spread over their nodes."
         )
         yield from self.rate_sections()
+        yield from self.cost_section()
         yield from self.strict_section()
         yield from self.memory_section()
         self.servers.stop_all_except()
@@ -275,6 +298,14 @@ def compared(turns: list[Turn], peer: Kind, *others: Kind) -> list[str]:
     """The rate of `peer`, and that of each other server as a ratio to it in the same turn."""
     ratios = (statistics.median(turn[other] / turn[peer] for turn in turns) for other in others)
     return [f"{statistics.median(turn[peer] for turn in turns):,.0f}", *map(ratio_text, ratios)]
+
+
+def compared_costs(peer: list[Cost], other: list[Cost]) -> Iterator[str]:
+    """Each figure of `peer`, and that of `other` as a ratio to it in the same turn."""
+    for figure in fields(Cost):
+        figures = [(getattr(first, figure.name), getattr(second, figure.name)) for first, second in zip(peer, other, strict=True)]
+        yield f"{statistics.median(first for first, _ in figures):,.0f}"
+        yield ratio_text(statistics.median(second / first for first, second in figures))
 
 
 def ratio_text(ratio: float) -> str:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import product
 
 from measure.pipeline import REPLY_SECONDS_MAX, Command, Connection, multi, spread_connections
+from measure.servers import Server
 
 CONNECTIONS = 24
 BODY = "x" * 200
@@ -24,6 +25,17 @@ ADD_JOB = (
 
 
 @dataclass(frozen=True)
+class Cost:
+    """The microseconds of one operation."""
+
+    # Those of all the server's processes together.
+    processor_time: float
+    # Two percentiles of the client's wait.
+    p50: float
+    p99: float
+
+
+@dataclass(frozen=True)
 class Rate:
     """The result of a run."""
 
@@ -31,6 +43,19 @@ class Rate:
     per_second: float
     # How many operations failed, by the text of their error.
     errors: Counter[str]
+    cost: Cost | None = None
+
+
+@dataclass(frozen=True)
+class Step:
+    """Commands that are sent in one piece."""
+
+    commands: Callable[[], list[Command]]
+    writes: bool
+
+    def ending_with(self, wait: list[Command]) -> Callable[[], list[Command]]:
+        """What makes its commands, with `wait` after them if they write."""
+        return (lambda: self.commands() + wait) if self.writes else self.commands
 
 
 @dataclass(frozen=True)
@@ -44,8 +69,8 @@ class Pattern:
     setup: Sequence[Command] = ()
     # What it holds besides for each second of the run.
     supply: Sequence[Command] = ()
-    # Make the pieces that precede `operation`. Each piece waits for the replies to the one before.
-    first_steps: Sequence[Callable[[], list[Command]]] = ()
+    # The steps that precede `operation`. Each waits for the replies to the one before.
+    first_steps: Sequence[Step] = ()
     connections: int = CONNECTIONS
 
 
@@ -67,6 +92,8 @@ def count_request(key: str) -> list[Command]:
 PATTERNS = (
     Pattern("cache: GET, SET EX", lambda: [("GET", f"c:{below()}"), ("SET", f"c:{below()}", BODY, "EX", 900)]),
     Pattern("session: HSET, EXPIRE, HGETALL", lambda: touch_session(f"s:{below()}")),
+    Pattern("counter: INCR, many keys", lambda: [("INCR", f"n:{below()}")]),
+    Pattern("counter: INCR, one hot key", lambda: [("INCR", "visits")]),
     Pattern("limiter: MULTI INCR EXPIRE", lambda: count_request(f"r:{below(1000)}")),
     Pattern("limiter: script, one hot key", lambda: [("EVAL", SLIDING_WINDOW, 1, "window", int(time.time() * 1000), below(10**9))]),
     Pattern("enqueue: MULTI SADD LPUSH", lambda: multi(("SADD", "queues", "default"), ("LPUSH", "queue:default", BODY))),
@@ -81,7 +108,10 @@ PATTERNS = (
         lambda: multi(("LREM", "active", 1, "job"), ("ZADD", "completed", below(), below()), ("PUBLISH", "completed", "job")),
         setup=[("HSET", f"job:{number}", "data", BODY) for number in range(1000)],
         supply=[("LPUSH", "waiting", *["job"] * 1000)] * 100,
-        first_steps=[lambda: [("BRPOPLPUSH", "waiting", "active", 0)], lambda: [("HGET", f"job:{below(1000)}", "data")]],
+        first_steps=[
+            Step(lambda: [("BRPOPLPUSH", "waiting", "active", 0)], writes=True),
+            Step(lambda: [("HGET", f"job:{below(1000)}", "data")], writes=False),
+        ],
         connections=3,
     ),
     Pattern(
@@ -89,6 +119,7 @@ PATTERNS = (
         lambda: [("XADD", "log", "*", "a", BODY), ("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "log", ">")],
         setup=[("XGROUP", "CREATE", "log", "g", "$", "MKSTREAM")],
     ),
+    Pattern("stream: XADD MAXLEN ~ 1000", lambda: [("XADD", "events", "MAXLEN", "~", 1000, "*", "event", "added", "id", below())]),
     Pattern("ranking: ZINCRBY, ZREVRANK", lambda: [("ZINCRBY", "board", 1, below()), ("ZREVRANK", "board", below())]),
     Pattern("bitmap of 12 MB: SETBIT", lambda: [("SETBIT", "seen", below(10**8), 1)], setup=[("SETBIT", "seen", 10**8, 1)]),
     Pattern(
@@ -99,38 +130,57 @@ PATTERNS = (
 )
 
 
-def measure_pattern(pattern: Pattern, ports: Sequence[int], seconds: float, wait: int | None) -> Rate:
+def measure_pattern(pattern: Pattern, server: Server, ports: Sequence[int], seconds: float, wait: int | None) -> Rate:
     """Empties the server. Then each connection begins its next operation as soon as it has the replies to the last one.
 
-    With `wait`, each operation ends with a WAIT for so many replicas."""
+    With `wait`, each step that writes ends with a WAIT for so many replicas."""
     ending: list[Command] = [("WAIT", wait, 0)] if wait else []
-    steps: list[Callable[[], list[Command]]] = [*pattern.first_steps, lambda: pattern.operation() + ending]
-    done, errors = 0, Counter[str]()
-    with spread_connections(ports, pattern.connections) as connections, selectors.DefaultSelector() as busy:
+    steps = [step.ending_with(ending) for step in (*pattern.first_steps, Step(pattern.operation, writes=True))]
+    errors = Counter[str]()
+    with spread_connections(ports, pattern.connections) as connections:
         connections[0].run([("FLUSHALL",), *pattern.setup, *[*pattern.supply] * math.ceil(seconds), *ending])
         # The first operations are not measured: they may wait for the setup to reach all replicas.
         for connection, step in product(connections, steps):
             connection.send(step())
             if error := connection.receive():
                 errors[error] += 1
+        cpu_before = server.cpu_seconds()
         began = time.monotonic()
-        positions = dict.fromkeys(connections, 0)
+        waits = sorted(repeat(steps, connections, began + seconds, errors))
+        per_second = len(waits) / (time.monotonic() - began)
+    if not waits:
+        return Rate(per_second, errors)
+    processor_time = (server.cpu_seconds() - cpu_before) / len(waits)
+    return Rate(per_second, errors, Cost(1e6 * processor_time, 1e6 * waits[len(waits) // 2], 1e6 * waits[len(waits) * 99 // 100]))
+
+
+def repeat(steps: Sequence[Callable[[], list[Command]]], connections: list[Connection], until: float, errors: Counter[str]) -> list[float]:
+    """Begins operations until that time. Returns the seconds of each one that has succeeded, and counts the others in `errors`."""
+    waits = []
+    positions = dict.fromkeys(connections, 0)
+    sent_at = {}
+    with selectors.DefaultSelector() as busy:
         for connection in connections:
             busy.register(connection.socket, selectors.EVENT_READ, connection)
+            sent_at[connection] = time.monotonic()
             connection.send(steps[0]())
         while busy.get_map():
             for connection in answered(busy):
                 error = connection.receive()
-                position = positions[connection] = 0 if error else (positions[connection] + 1) % len(steps)
+                now = time.monotonic()
+                position = 0 if error else (positions[connection] + 1) % len(steps)
+                positions[connection] = position
                 if error:
                     errors[error] += 1
                 elif position == 0:
-                    done += 1
-                if position or time.monotonic() - began < seconds:
+                    waits.append(now - sent_at[connection])
+                if position == 0:
+                    sent_at[connection] = now
+                if position or now < until:
                     connection.send(steps[position]())
                 else:
                     busy.unregister(connection.socket)
-        return Rate(done / (time.monotonic() - began), errors)
+    return waits
 
 
 def answered(busy: selectors.BaseSelector) -> list[Connection]:
