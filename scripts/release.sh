@@ -2,7 +2,8 @@
 # Builds and checks the files of a release, and puts them into target/dist: a stripped binary and a wheel each for x86-64 and ARM64,
 # the Debian package for x86-64, the source package, and SHA256SUMS. The binaries need glibc 2.28 or later, and that for ARM64 works
 # with pages of up to 64 KiB. Runs smoke.sh on the server of each package, for ARM64 under qemu. Uploads nothing, and leaves no
-# target/dist if a build or a check fails.
+# target/dist if a build or a check fails. The binary for x86-64 is built twice: the first build runs bench/drivers/train.py, and the
+# compiler optimises the second one by that profile.
 #
 # Usage: scripts/release.sh [--tag TAG] [--only PART] [--help]
 #
@@ -10,8 +11,9 @@
 #   --only PART  makes only the files of source, x86_64 or aarch64
 #
 # Needs Debian or Ubuntu on x86-64, and cargo-deb. Installs maturin and zig from PyPI into target/release-tools, and a missing Rust
-# target with rustup. Other missing tools are installed or, where that is not possible, named.
+# target and llvm-profdata with rustup. Other missing tools are installed or, where that is not possible, named.
 # Environment: QEMU_LD_PREFIX names the directory with the C library for ARM64 (default: that of the package libc6-arm64-cross).
+# LLVM_PROFDATA names an llvm-profdata of the LLVM version that `rustc -vV` shows, such as that of conda-forge's llvm-tools.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -38,6 +40,17 @@ require_rust_target() {
     if [[ -d $(rustc --print target-libdir --target "$1") ]]; then return; fi
     command -v rustup >/dev/null || die "Rust's standard library for $1 is missing: install it, or install Rust with rustup"
     rustup target add "$1" </dev/null || die "rustup could not add the target $1, see above"
+}
+
+# Sets LLVM_PROFDATA to the program that merges profiles.
+require_llvm_profdata() {
+    if [[ -n ${LLVM_PROFDATA:-} ]]; then
+        command -v "$LLVM_PROFDATA" >/dev/null || die "LLVM_PROFDATA is '$LLVM_PROFDATA', which is no program: correct or unset it"
+        return
+    fi
+    LLVM_PROFDATA=$(rustc --print target-libdir)/../bin/llvm-profdata
+    [[ -x $LLVM_PROFDATA ]] || rustup component add llvm-tools </dev/null \
+        || die "rustup could not add llvm-tools: install llvm-profdata in another way, and set LLVM_PROFDATA"
 }
 
 # Sets QEMU_LD_PREFIX to a directory with the C library for ARM64, and notes if that is missing.
@@ -86,6 +99,7 @@ require_tools() {
         [[ $part != source ]] || continue
         require_rust_target "$part-unknown-linux-gnu"
         require_maturin
+        [[ $part != x86_64 ]] || require_llvm_profdata
     done
 }
 
@@ -96,20 +110,34 @@ binary_of() {
     printf '%s/ringkv-%s-linux-%s' "$STAGE" "$VERSION" "$1"
 }
 
-# install_wheel PYTHON OPTION...: installs the wheel that pip chooses among those of this release.
+# install_wheel PYTHON DIRECTORY OPTION...: installs the wheel that pip chooses among those in DIRECTORY.
 install_wheel() {
-    "$1" -m pip install --quiet --disable-pip-version-check --no-index --find-links "$STAGE" "${@:2}" ringkv </dev/null \
+    "$1" -m pip install --quiet --disable-pip-version-check --no-index --find-links "$2" "${@:3}" ringkv </dev/null \
         || die "pip could not install the wheel, see above"
 }
 
-# build_wheel_and_binary ARCH: the binary is taken from the wheel, so that each architecture is compiled only once.
-build_wheel_and_binary() {
-    say "Building ringkv $VERSION for $1."
-    run_interruptible env -C deploy/wheel JEMALLOC_SYS_WITH_LG_PAGE="${PAGE_BITS[$1]}" \
+# build_wheel ARCH DIRECTORY BINARY FLAGS [OPTION...]: builds the wheel into DIRECTORY, with further flags for the compiler and
+# options for maturin. BINARY is taken from the wheel, so that it needs no build of its own.
+build_wheel() {
+    local unpacked
+    run_interruptible env -C deploy/wheel JEMALLOC_SYS_WITH_LG_PAGE="${PAGE_BITS[$1]}" RUSTFLAGS="${RUSTFLAGS:-} $4" \
         maturin build --release --locked --strip --zig --target "$1-unknown-linux-gnu" \
-        --compatibility "$MANYLINUX" --auditwheel check --out "$STAGE" || die "the build for $1 failed, see above"
-    install_wheel python3 --platform "${MANYLINUX}_$1" --only-binary :all: --target "$TEMP/wheel-$1"
-    install "$TEMP/wheel-$1/bin/ringkv" "$(binary_of "$1")"
+        --compatibility "$MANYLINUX" --out "$2" "${@:5}" || die "the build for $1 failed, see above"
+    unpacked=$(mktemp -d --tmpdir="$TEMP")
+    install_wheel python3 "$2" --platform "${MANYLINUX}_$1" --only-binary :all: --target "$unpacked"
+    install "$unpacked/bin/ringkv" "$3"
+}
+
+# make_profile FILE: the names of functions in a profile depend on how they were built. So it is made anew for each release, by a
+# build that differs from the final one only in its flags.
+make_profile() {
+    say "Building ringkv $VERSION for x86_64 with counters, and running the training loads."
+    # zig cannot link the library that writes the counts. This binary runs only here, so it may need this machine's glibc.
+    build_wheel x86_64 "$TEMP/counting-wheel" "$TEMP/counting-ringkv" "-Cprofile-generate=$TEMP/counts -Clinker=cc" --auditwheel skip
+    mkdir "$TEMP/training"
+    run_interruptible env RINGKV_BIN="$TEMP/counting-ringkv" python3 bench/drivers/train.py "$TEMP/training" \
+        || die "the training loads failed, see above"
+    "$LLVM_PROFDATA" merge --output "$1" "$TEMP"/counts/*.profraw || die "llvm-profdata could not merge the counts, see above"
 }
 
 build_debian_package() {
@@ -208,18 +236,22 @@ release_source() {
 }
 
 release_x86_64() {
-    build_wheel_and_binary x86_64
+    make_profile "$TEMP/ringkv.profdata"
+    say "Building ringkv $VERSION for x86_64 with that profile."
+    # The second flag keeps the compiler from optimising for size what the training has rarely run.
+    build_wheel x86_64 "$STAGE" "$(binary_of x86_64)" "-Cprofile-use=$TEMP/ringkv.profdata -Cllvm-args=-pgso=false" --auditwheel check
     check_binary "$(binary_of x86_64)" x86_64
     build_debian_package
     check_debian_package
     say "Installing the wheel into a new virtual environment, and running the smoke test on its server."
     python3 -m venv "$TEMP/venv" </dev/null || die "python3 -m venv failed, see above"
-    install_wheel "$TEMP/venv/bin/python"
+    install_wheel "$TEMP/venv/bin/python" "$STAGE"
     smoke_test "$TEMP/venv/bin/ringkv"
 }
 
 release_aarch64() {
-    build_wheel_and_binary aarch64
+    say "Building ringkv $VERSION for aarch64."
+    build_wheel aarch64 "$STAGE" "$(binary_of aarch64)" '' --auditwheel check
     check_binary "$(binary_of aarch64)" aarch64 "$ARM_EMULATOR"
     say "Running the smoke test under $ARM_EMULATOR."
     smoke_test "$(binary_of aarch64)" --emulator "$ARM_EMULATOR"
