@@ -43,7 +43,6 @@ impl Stored {
 
     /// Whether `later` has at most half of its bytes, of its keys, or of those in one database.
     fn drops_to(&self, later: &Self) -> bool {
-        let is_sharp = |before: u64, after: u64| before > 0 && after <= before / 2;
         let loses_keys = |(before, after): (&KeyCounts, &KeyCounts)| {
             let mut large = before.iter().filter(|&(_, &count)| count >= DATABASE_KEYS_MIN);
             is_sharp(total(before), total(after))
@@ -52,6 +51,22 @@ impl Stored {
         self.bytes.zip(later.bytes).is_some_and(|(before, after)| is_sharp(before, after))
             || self.keys.as_ref().zip(later.keys.as_ref()).is_some_and(loses_keys)
     }
+
+    /// Whether `later` lacks half of its keys, but a moment of that chain with so many `keys` does not.
+    pub(super) fn is_regained(&self, later: &Self, keys: u64) -> bool {
+        let totals = self.keys.as_ref().map(total).zip(later.keys.as_ref().map(total));
+        totals.is_some_and(|(before, after)| is_sharp(before, after) && !is_sharp(before, keys))
+    }
+}
+
+pub(super) fn is_sharp(before: u64, after: u64) -> bool {
+    before > 0 && after <= before / 2
+}
+
+/// A held backup, and a later one that has far less.
+pub(super) struct SharpDrop {
+    pub(super) from: Stored,
+    pub(super) to: Stored,
 }
 
 impl fmt::Display for Stored {
@@ -227,6 +242,14 @@ mod tests {
         let uncounted = counted.map(|stored| Stored { keys: None, ..stored });
         assert_eq!(to_hold(&uncounted, OWN, &new), Some(0));
         assert_eq!(fuller(&uncounted[..1], &uncounted[1]), [&uncounted[0]]);
+    }
+
+    #[test]
+    fn only_a_drop_of_all_keys_is_made_up_for_by_their_number() {
+        let before = sized(1, 1000, &[900, 100]);
+        assert_eq!([500, 501].map(|keys| before.is_regained(&sized(2, 10, &[1]), keys)), [false, true]);
+        assert!(!before.is_regained(&sized(2, 1000, &[900, 1]), 2000));
+        assert!(!before.is_regained(&sized(2, 10, &[900, 100]), 2000));
     }
 
     #[test]

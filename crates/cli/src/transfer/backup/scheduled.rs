@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use ringkv_base::time::WallClock;
 
 use super::names::{Name, Series};
-use super::retention::{Stored, displaced, fuller, to_hold};
+use super::retention::{SharpDrop, Stored, displaced, fuller, to_hold};
 use super::setup::Setup;
 use super::store::{HELD, Stage, Store};
 use super::{BackupArguments, file, info_field, report_backup, write_moment};
@@ -30,9 +30,9 @@ pub(super) fn run(
 }
 
 /// Tells the cluster what [`keep_staged`] has returned.
-pub(super) fn report_held(cluster: &mut Client, held: Option<&Name>) {
+pub(super) fn report_held(cluster: &mut Client, held: Option<&SharpDrop>) {
     if let Some(held) = held {
-        report_backup(cluster, &[b"SHRUNK", held.to_string().as_bytes()]);
+        report_backup(cluster, &[b"SHRUNK", held.from.name.to_string().as_bytes()]);
     }
 }
 
@@ -41,7 +41,7 @@ fn add(
     store: &Store,
     keep: NonZeroUsize,
     arguments: &BackupArguments,
-) -> Result<Option<Name>, Failure> {
+) -> Result<Option<SharpDrop>, Failure> {
     if let Some(name) = info_field(cluster, "persistence", "restore_name")? {
         return Err(failure(format!("the cluster has only a part of {name}; let `ringkv restore` finish first")));
     }
@@ -62,7 +62,7 @@ fn add(
 }
 
 /// Stores the backup in `stage`, which is of the cluster with the series `own`, and deletes the `earlier` ones that it displaces.
-/// Returns the largest held backup that has far more than it.
+/// Returns the drop to it from the largest held backup that has far more.
 pub(super) fn keep_staged(
     store: &Store,
     stage: &Stage,
@@ -70,7 +70,7 @@ pub(super) fn keep_staged(
     (name, own): (Name, Series),
     written: &Written,
     keep: NonZeroUsize,
-) -> Result<Option<Name>, Failure> {
+) -> Result<Option<SharpDrop>, Failure> {
     let bytes = stage.path().join(file::NAME).metadata().map_err(file::unwritable(stage.path()))?.len();
     let new = Stored {
         name,
@@ -105,8 +105,8 @@ pub(super) fn keep_staged(
     describe_held(store, &earlier, &new)
 }
 
-/// Lists the `held` backups, and warns of those that have far more than `new`. Returns the largest of these.
-fn describe_held(store: &Store, held: &[Stored], new: &Stored) -> Result<Option<Name>, Failure> {
+/// Lists the `held` backups, and warns of those that have far more than `new`. Returns the drop from the largest of these.
+fn describe_held(store: &Store, held: &[Stored], new: &Stored) -> Result<Option<SharpDrop>, Failure> {
     for stored in held {
         print(&format!("Kept {stored}, the last backup before a sharp drop\n"))?;
     }
@@ -117,5 +117,8 @@ fn describe_held(store: &Store, held: &[Stored], new: &Stored) -> Result<Option<
             store.locate(&stored.name, HELD)
         ));
     }
-    Ok(fuller.into_iter().max_by_key(|stored| stored.bytes).map(|stored| stored.name.clone()))
+    Ok(fuller
+        .into_iter()
+        .max_by_key(|stored| stored.bytes)
+        .map(|from| SharpDrop { from: from.clone(), to: new.clone() }))
 }

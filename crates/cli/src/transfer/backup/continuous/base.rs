@@ -50,11 +50,11 @@ fn store_base(options: &Options<'_>) -> Result<Recorder, Failure> {
     })?;
     report_base(&mut source.cluster, options);
     scheduled::report_held(&mut source.cluster, held.as_ref());
-    Ok(Recorder::new(source, name, id, inventory))
+    Ok(Recorder::new(source, name, id, inventory, held))
 }
 
-/// The report names the interval, without which no alert would notice that the backup stops.
-fn report_base(cluster: &mut Client, options: &Options<'_>) {
+/// The report ends the warning of a drop. It names the interval, without which no alert would notice that the backup stops.
+pub(super) fn report_base(cluster: &mut Client, options: &Options<'_>) {
     let seconds = options.every.as_secs().to_string();
     if report(cluster, &[b"GOOD", seconds.as_bytes(), b"WHOLE"]).is_err() {
         // A node of 0.5.0 needs two reports for that.

@@ -26,7 +26,7 @@ use crate::transfer::signals::watch_signals;
 use crate::transfer::summary::keys;
 use crate::transfer::{failure, reason_of, with_advice};
 use crate::{Failure, print};
-use base::begin_chain;
+use base::{begin_chain, report_base};
 use recorder::{Recorder, Stored};
 
 /// How often a wait looks for a signal.
@@ -234,6 +234,11 @@ impl Run<'_, '_> {
                     "its changes took {reading_time:.1?} to read, so moments are further apart. The largest was {key}, with {bytes} bytes"
                 ));
             }
+        }
+        if let Some(recorder) = &mut self.recorder
+            && recorder.sharp_drop.take_if(|drop| drop.from.is_regained(&drop.to, name.keys)).is_some()
+        {
+            report_base(&mut recorder.source.cluster, self.options);
         }
         if let Some(recorder) = self.recorder.as_mut().filter(|_| has_recovered || now >= self.report_at) {
             self.report_at = now + REPORT_INTERVAL;

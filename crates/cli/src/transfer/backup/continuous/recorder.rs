@@ -16,6 +16,7 @@ use crate::transfer::backup::file;
 use crate::transfer::backup::increment::{self, Definitions, FileId};
 use crate::transfer::backup::names::{IncrementName, Name};
 use crate::transfer::backup::report_backup;
+use crate::transfer::backup::retention::SharpDrop;
 use crate::transfer::backup::store::Store;
 use crate::transfer::capture::{CaptureError, Captured, Exported};
 use crate::transfer::describe_key;
@@ -36,6 +37,8 @@ pub(super) struct Stored {
 
 pub(super) struct Recorder {
     pub(super) source: Source,
+    /// The drop to its base of which the cluster warns.
+    pub(super) sharp_drop: Option<SharpDrop>,
     base: Name,
     inventory: Inventory,
     /// When the store was last found to have those files.
@@ -49,9 +52,16 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(source: Source, base: Name, id: FileId, inventory: Inventory) -> Self {
+    pub(super) fn new(
+        source: Source,
+        base: Name,
+        id: FileId,
+        inventory: Inventory,
+        sharp_drop: Option<SharpDrop>,
+    ) -> Self {
         Self {
             source,
+            sharp_drop,
             base,
             inventory,
             checked_at: Instant::now(),

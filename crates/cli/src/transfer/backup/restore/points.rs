@@ -4,7 +4,7 @@ use ringkv_base::time::UnixMs;
 
 use crate::Failure;
 use crate::transfer::backup::names::{IncrementName, Name, Series, show_time};
-use crate::transfer::backup::retention::{DAY_MS, Stored, fuller, total};
+use crate::transfer::backup::retention::{DAY_MS, Stored, fuller, is_sharp, total};
 use crate::transfer::backup::store::Store;
 use crate::transfer::failure;
 use crate::transfer::progress::Warnings;
@@ -124,11 +124,12 @@ failure(format!("{at} is outside of what is kept; name a time from {first} to {l
     fn warn_of_drop(&self, point: &Point, warnings: &Warnings) {
         let (earlier, rest) = self.all.split_at(self.all.partition_point(|stored| stored.name < point.base));
         let chosen = &rest[0];
-        for stored in fuller(earlier, chosen) {
+        let is_regained = |stored: &Stored| point.increment.is_some_and(|last| stored.is_regained(chosen, last.keys));
+        for stored in fuller(earlier, chosen).into_iter().filter(|stored| !is_regained(stored)) {
             warnings.add(format!("the data has dropped sharply from {stored} to {chosen}. To have the former, restore into an empty cluster with --name {}", stored.name));
         }
-        if let Some((before @ 1.., IncrementName { keys, .. })) = chosen.keys.as_ref().map(total).zip(point.increment)
-            && keys <= before / 2
+        if let Some((before, IncrementName { keys, .. })) = chosen.keys.as_ref().map(total).zip(point.increment)
+            && is_sharp(before, keys)
         {
             warnings.add(format!(
                 "the keys have dropped sharply from {before} to {keys}; --list shows when, and --at goes back"
