@@ -1,6 +1,7 @@
 //! The texts of the files that `ringkv init` writes.
 
 use super::plan::{Host, Plan};
+use crate::network::ip_of;
 
 // Both are symbolic links into deploy/, so that `cargo package` takes the files along.
 const HAPROXY: &str = include_str!("haproxy.cfg");
@@ -72,10 +73,17 @@ rules = "on >{monitor_password} +info"
 
 /// The settings of the documented example, with this cluster's nodes, login and TLS.
 pub(super) fn haproxy(plan: &Plan) -> String {
-    let bound = if plan.balancers.is_empty() { "127.0.0.1" } else { "" };
+    let port = plan.balancer_port();
+    let bound = if plan.balancers.is_empty() {
+        format!("127.0.0.1:{port}")
+    } else if plan.balancers.iter().all(|name| ip_of(name).is_some_and(|ip| ip.is_ipv4())) {
+        format!(":{port}")
+    } else {
+        format!(":::{port} v4v6")
+    };
     let adapted = HAPROXY.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
         ["#" | "server", ..] => None,
-        ["bind", _] => Some(format!("    bind {bound}:{}\n", plan.balancer_port())),
+        ["bind", _] => Some(format!("    bind {bound}\n")),
         ["tcp-check", "send", _] => {
             Some(format!("    tcp-check send AUTH\\ balancer\\ {}\\r\\nREADY\\r\\n\n", plan.balancer_password))
         }
@@ -84,10 +92,35 @@ pub(super) fn haproxy(plan: &Plan) -> String {
         }
         _ => Some(format!("{line}\n")),
     });
-    let servers = plan.nodes().map(|(id, host)| format!("    server {id} {}:{}\n", host.name, plan.port));
     let head =
         "# One address in front of all nodes. The TLS of clients passes through.\nglobal\n    default-path config\n";
-    head.to_owned() + &adapted.chain(servers).collect::<String>()
+    head.to_owned() + &adapted.collect::<String>() + &haproxy_servers(plan)
+}
+
+/// The end of the backend. A node with a name listens only on IPv4, and the address of its name may change.
+fn haproxy_servers(plan: &Plan) -> String {
+    let port = plan.port;
+    let mut text = String::new();
+    let mut backups = String::new();
+    for (id, host @ Host { name, .. }) in plan.nodes() {
+        if host.is_named() {
+            text.extend([format!("    server {id} ipv4@{name}:{port} resolvers system resolve-prefer ipv4\n")]);
+            backups.extend([format!("    server {id}-as-at-start ipv4@{name}:{port} backup\n")]);
+        } else {
+            text.extend([format!("    server {id} {}:{port}\n", host.bound())]);
+        }
+    }
+    if backups.is_empty() {
+        return text;
+    }
+    format!(
+        "{text}    # These serve while the DNS knows no name of a ready node, as when the names are only in /etc/hosts.
+    option allbackups
+{backups}
+resolvers system
+    parse-resolv-conf
+"
+    )
 }
 
 pub(super) fn prometheus(Plan { hosts, http_port, monitor_password, .. }: &Plan) -> String {
@@ -138,4 +171,37 @@ pub(super) fn join_unit(plan: &Plan) -> String {
         "[Service]\nExecStart=\nExecStart=/usr/bin/ringkv {} --supervised systemd\n",
         join_arguments(plan, "/etc/ringkv/cluster.toml")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn haproxy_for(hosts: [&str; 3], balancers: &[&str]) -> String {
+        haproxy(&Plan {
+            hosts: hosts.map(|host| Host::parse(host).unwrap()).into(),
+            port: 7,
+            http_port: 9,
+            balancers: balancers.iter().map(ToString::to_string).collect(),
+            authority: String::new(),
+            balancer_password: String::new(),
+            monitor_password: String::new(),
+        })
+    }
+
+    #[test]
+    fn the_balancer_follows_names_to_where_their_nodes_listen() {
+        let text = haproxy_for(["db1", "fd00::2", "10.0.0.3"], &["redis.example"]);
+        for line in [
+            "bind :::8 v4v6\n",
+            "node-1 ipv4@db1:7 resolvers system resolve-prefer ipv4\n",
+            "node-1-as-at-start ipv4@db1:7 backup\n",
+            "node-2 [fd00::2]:7\n",
+            "\nresolvers system\n",
+        ] {
+            assert!(text.contains(line), "no {line:?} in\n{text}");
+        }
+        let text = haproxy_for(["10.0.0.1", "10.0.0.2", "10.0.0.3"], &["10.0.0.9"]);
+        assert!(text.contains("bind :8\n") && !text.contains("resolvers"), "{text}");
+    }
 }

@@ -55,6 +55,11 @@ impl Host {
         Ok(Self { name: parse_name(name)?, zone: zone.map(str::to_owned) })
     }
 
+    /// Whether its address has to be looked up.
+    pub(super) fn is_named(&self) -> bool {
+        self.name != "localhost" && ip_of(&self.name).is_none()
+    }
+
     /// What its node listens on. On the host itself, its name often stands for a loopback address.
     pub(super) fn bound(&self) -> &str {
         match self.name.as_str() {
