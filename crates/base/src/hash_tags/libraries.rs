@@ -24,6 +24,12 @@ pub(super) const LIBRARIES: [Library; 4] = [
 ];
 
 impl Library {
+    /// The library with this name, in any case.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        LIBRARIES.into_iter().find(|library| library.name.eq_ignore_ascii_case(name))
+    }
+
     /// The library to which a name seems to belong.
     #[must_use]
     pub fn of(name: &[u8]) -> Option<Self> {

@@ -7,7 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::libraries::LIBRARIES;
+use super::libraries::{LIBRARIES, Library};
 use crate::database::{Database, Prefix, Tag, name_of};
 use crate::ring::{Slot, has_hash_tag};
 use crate::util::sort;
@@ -152,8 +152,7 @@ impl HashTags {
 /// The prefixes for which an entry of a rule stands.
 fn expand(entry: &str) -> Result<Vec<&str>, String> {
     let Some(name) = entry.strip_prefix(LIBRARY) else { return Ok(vec![entry]) };
-    let library = LIBRARIES.iter().find(|library| library.name.eq_ignore_ascii_case(name));
-    library.map(|library| library.prefixes.to_vec()).ok_or_else(|| {
+    Library::named(name).map(|library| library.prefixes.to_vec()).ok_or_else(|| {
         let known = LIBRARIES.map(|library| library.name).join(", ");
         format!("no library is named {name:?}; write one of {known}, or a tag with its prefixes, such as mail=mail:")
     })

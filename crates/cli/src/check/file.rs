@@ -15,6 +15,9 @@ use crate::network::is_loopback;
 use crate::secrets::node_warnings;
 use crate::{Failure, ServeArguments, ServeOptions};
 
+/// A smaller `cold_bytes_max` was most likely meant in another unit.
+const COLD_BYTES_MIN: u64 = 1 << 20;
+
 /// A summary of the configuration in `file`, with warnings. `arguments` outrank the file, as for a node.
 pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<Checked, Failure> {
     let (mut config, config_warnings) = ClusterConfig::load_with_warnings(file)?;
@@ -68,6 +71,10 @@ fn finish(
     let users = Users::new(config.server.requirepass.as_ref());
     warnings.extend(users.declare(&config.cluster).map_err(|error| Failure::usage_error(error.to_string()))?);
     warnings.extend(node_warnings(&config.cluster, &config.server));
+    if let Some(bytes) = nodes.iter().map(|node| node.cold_bytes_max).find(|bytes| (1..COLD_BYTES_MIN).contains(bytes))
+    {
+        warnings.push(format!("`cold_bytes_max` is only {bytes} bytes; write it with a unit, such as \"{bytes}gb\""));
+    }
     let facts = facts(config, nodes, &users);
     let findings = facts.findings();
     let is_trial = facts.weak.is_empty() && facts.hosts().iter().all(|host| is_loopback(host));
@@ -195,6 +202,28 @@ mod tests {
         assert!(!is_clean && !text.contains(": good") && !text.contains("PASSWORD"), "{text}");
         for part in ["`secret` is easy to guess", "`requirepass` is easy to guess", "set `maxmemory` "] {
             assert!(text.contains(part), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_valid_but_hardly_meant_is_warned_of() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let nodes = "[[nodes]]\nid = 'a'\naddr = 'a:1'\n[[nodes]]\nid = 'b'\naddr = 'b:1'\n";
+        for (text, warning) in [
+            ("[hash_tags]\njobs = ['bullmq']", Some("write \"@bullmq\"")),
+            ("[hash_tags]\njobs = ['celery']", Some("write \"@celery\"")),
+            ("[hash_tags]\njobs = ['celery', 'unacked']\nmail = ['@bullmq']", None),
+            ("[hash_tags]\njobs = ['cart\u{200b}:']", Some("U+200B")),
+            ("[server]\ndir = 'd'\nmaxmemory = '1gb'\ncold_bytes_max = 40", Some("only 40 bytes")),
+        ] {
+            std::fs::write(&file, format!("{text}\n{nodes}")).unwrap();
+            let shown = check(file.path(), &ServeArguments::default()).unwrap().text;
+            let found = shown.lines().find(|line| line.starts_with("warning: "));
+            assert_eq!(
+                found.map(|line| warning.is_some_and(|part| line.contains(part))),
+                warning.map(|_| true),
+                "{shown}"
+            );
         }
     }
 

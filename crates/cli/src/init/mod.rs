@@ -14,7 +14,7 @@ use clap::{ArgGroup, Args, value_parser};
 use ring::rand::{SystemRandom, generate};
 use ringkv_base::config::ClusterConfig;
 
-use super::output::failure;
+use super::output::{failure, warn};
 use super::{Failure, print};
 use certificates::Authority;
 use files::Founding;
@@ -87,6 +87,7 @@ impl InitArguments {
             monitor_password: random_text()?,
         };
         plan.check().map_err(mistake)?;
+        warn(plan.warnings());
         let local = path::absolute(to.join("data")).map_err(failure)?;
         let default = if plan.is_local() { local.to_str() } else { Some("/var/lib/ringkv") };
         let data_directory =
@@ -129,6 +130,7 @@ impl InitArguments {
         plan.hosts.extend(self.add);
         plan.balancers.extend(self.balancers);
         plan.check().map_err(mistake)?;
+        warn(plan.warnings());
         let authority = Authority::new(&plan.authority, Some(&read(self.to.join(AUTHORITY_KEY))?));
         let authority = authority.map_err(|error| unreadable(&self.to.join(AUTHORITY_KEY), io::Error::other(error)))?;
         let mut files = files_of(&plan, &authority, read(self.to.join(CLUSTER))?, &read(self.to.join(TRUSTED))?)?;

@@ -91,6 +91,14 @@ impl Plan {
         Ok(())
     }
 
+    /// What works for the nodes, but not for all clients.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let names = self.hosts.iter().map(|host| &host.name).chain(&self.balancers);
+        let warning =
+            |name| format!("{name} has an underscore, which Java refuses in URLs and for TLS; use a name without one");
+        names.filter(|name| name.contains('_')).map(warning).collect()
+    }
+
     /// Whether all nodes run on this machine.
     pub(super) fn is_local(&self) -> bool {
         is_loopback(&self.hosts[0].name)

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use toml::{Spanned, Value};
 
-use super::super::characters::visual_form;
+use super::super::characters::{is_invisible, visual_form};
 use super::super::raw::Document;
 use super::super::{ClusterConfig, ConfigError, Kind, LoadedConfig, Secret, Setting};
 use super::read;
+use crate::hash_tags::Library;
 
 impl ClusterConfig {
     /// Reads the file at `path` as [`Self::load`] does, and returns warnings as well.
@@ -28,7 +29,9 @@ impl ClusterConfig {
         document.reject_lookalikes(ids.flatten())?;
         let secrets = Setting::all().filter(|setting| matches!(setting.kind, Kind::Password));
         let warnings = secrets.filter_map(|secret| document.line_break_warning(secret.key, raw.value_of(secret)?));
-        Ok((config, warnings.chain(of_files).collect()))
+        let rules = raw.hash_tags.iter().flat_map(|table| &table.0);
+        let of_rules = rules.flat_map(|(_, entry)| document.prefix_warnings(entry));
+        Ok((config, warnings.chain(of_rules).chain(of_files).collect()))
     }
 }
 
@@ -48,6 +51,26 @@ impl Document<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The warnings about the prefixes of one rule for hash tags.
+    fn prefix_warnings(self, entry: &Spanned<Value>) -> Vec<ConfigError> {
+        let prefixes: Vec<&str> = entry.get_ref().as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let warning = |&prefix: &&str| {
+            // The name of a library may also be one of its prefixes.
+            let lacks_prefixes = |library: Library| library.typical_name() != prefix.as_bytes() || prefixes.len() == 1;
+            if Library::named(prefix).is_some_and(lacks_prefixes) {
+                return Some(format!(
+                    "{prefix:?} is taken as a prefix of names; for the keys of that library, write \"@{prefix}\""
+                ));
+            }
+            let sign = prefix.chars().find(|&sign| is_invisible(sign))?;
+            Some(format!(
+                "the prefix {prefix:?} has the invisible sign U+{:04X}, so it may match no key; remove that",
+                u32::from(sign)
+            ))
+        };
+        prefixes.iter().filter_map(warning).map(|text| self.error_at(entry.span(), text)).collect()
     }
 
     fn line_break_warning(self, key: &str, entry: &Spanned<Value>) -> Option<ConfigError> {
