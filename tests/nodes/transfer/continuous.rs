@@ -9,15 +9,22 @@ use super::setup::{Transfer, ask, run};
 use crate::harness::{Cluster, Layout, RawClient, Reply, require, wait_until};
 
 /// A chain of 0.5.0. Its four increments have `step` from 0 to 3.
-const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nodes/transfer/chain");
+pub(super) const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nodes/transfer/chain");
 
 fn files_below(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(path) else { return vec![path.to_owned()] };
     entries.flat_map(|entry| files_below(&entry.unwrap().path())).collect()
 }
 
+fn copy_sample(store: &Path) {
+    for file in files_below(Path::new(SAMPLE)) {
+        let copy = store.join(file.strip_prefix(SAMPLE).unwrap());
+        fs::create_dir_all(copy.parent().unwrap()).and_then(|()| fs::copy(file, &copy)).unwrap();
+    }
+}
+
 /// The increments in a store with their times, the oldest first.
-fn increments(store: &Path) -> Vec<(String, PathBuf)> {
+pub(super) fn increments(store: &Path) -> Vec<(String, PathBuf)> {
     let with_time = |path: PathBuf| {
         Some((path.file_name()?.to_str()?.strip_suffix(".changes")?.rsplit_once('-')?.0.to_owned(), path))
     };
@@ -27,13 +34,13 @@ fn increments(store: &Path) -> Vec<(String, PathBuf)> {
 }
 
 /// Waits for a moment that begins after the call, and returns its time.
-fn next_moment(store: &Path) -> String {
+pub(super) fn next_moment(store: &Path) -> String {
     let count = increments(store).len() + 2;
     wait_until("a moment is stored", || increments(store).len() >= count);
     increments(store).pop().unwrap().0
 }
 
-fn begin(options: &str, port: u16) -> Transfer {
+pub(super) fn begin(options: &str, port: u16) -> Transfer {
     let mut backup = Transfer::start(&format!("backup {options} --keep 1 --every 1 --max-pause 2000"), port);
     backup.wait_for("Stored the moment");
     backup
@@ -179,10 +186,7 @@ fn a_standby_loads_a_new_chain_but_not_that_of_a_cluster_that_has_lost_its_data(
 #[test]
 fn a_missing_or_damaged_file_restores_nothing_wrong() {
     let store = tempfile::tempdir().unwrap();
-    for file in files_below(Path::new(SAMPLE)) {
-        let copy = store.path().join(file.strip_prefix(SAMPLE).unwrap());
-        fs::create_dir_all(copy.parent().unwrap()).and_then(|()| fs::copy(file, &copy)).unwrap();
-    }
+    copy_sample(store.path());
     let cluster = Cluster::start(&Layout::of(1));
     let port = cluster.ports[0];
     let restore = |options: &str| {
@@ -212,6 +216,58 @@ fn a_missing_or_damaged_file_restores_nothing_wrong() {
     }
     restore(&format!("--at {second}")).expect(0, "The cluster serves");
     assert_eq!(ask(port, "GET step").text(), "1");
+}
+
+#[test]
+fn a_standby_fetches_no_file_again_behind_a_missing_one() {
+    require!(Rclone);
+    let store = tempfile::tempdir().unwrap();
+    copy_sample(store.path());
+    let [_, (_, missing), (_, next), _] = &increments(store.path())[..] else { panic!("the sample has changed") };
+    let saved = fs::read(missing).unwrap();
+    fs::remove_file(missing).unwrap();
+    let cluster = Cluster::start(&Layout::of(1));
+    let port = cluster.ports[0];
+    let arguments = format!("restore --follow --remote :local:{} --addr 127.0.0.1:{port}", store.path().display());
+    let mut follower = Transfer::start_in(&[("RCLONE_VERBOSE", "2")], &arguments);
+    follower.wait_for("the standby waits");
+    let count = |text: &str| follower.text().lines().filter(|line| line.contains(text)).count();
+    let looks = count("\"lsf\"");
+    wait_until("it has looked again", || count("\"lsf\"") >= looks + 6);
+    let name = next.file_name().unwrap().to_str().unwrap();
+    assert!((1..=2).contains(&count(&format!("{name}: Copied"))), "{}", follower.text());
+    assert_eq!(count("not found - using defaults"), 0);
+    let position = || ask(port, "CAPTURE RESTORE POSITION");
+    let before = position();
+    let partial = store.path().join("partial");
+    fs::write(&partial, saved).and_then(|()| fs::rename(&partial, missing)).unwrap();
+    wait_until("it goes on", || position() != before);
+    follower.interrupt();
+    follower.expect(0, "stays a standby");
+}
+
+#[test]
+fn the_warning_of_a_drop_ends_when_the_keys_are_back() {
+    let store = tempfile::tempdir().unwrap();
+    let to = format!("--to {}", store.path().display());
+    let cluster = Cluster::start(&Layout::of(1));
+    let port = cluster.ports[0];
+    let fill = || run(port, &(0..200).map(|number| format!("SET k{number} 1")).collect::<Vec<_>>());
+    let warns = || ask(port, "INFO persistence").text().contains("last_backup_shrunk:1");
+    fill();
+    let mut backup = begin(&to, port);
+    backup.interrupt();
+    backup.expect(0, "Stored the last moment");
+    run(port, &["FLUSHALL", "SET new 1"]);
+    let mut backup = begin(&to, port);
+    assert!(warns());
+    fill();
+    wait_until("the warning ends", || !warns());
+    backup.interrupt();
+    backup.expect(0, "Stored the last moment");
+    let mut restore = Transfer::start(&format!("restore --flush-target --from {}", store.path().display()), port);
+    restore.expect(0, "with 201 keys");
+    assert!(!restore.text().contains("dropped"), "{}", restore.text());
 }
 
 #[test]

@@ -4,7 +4,9 @@
 
 use std::env;
 use std::io::{self, Read};
+use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use crate::Failure;
 use crate::transfer::failure;
@@ -21,6 +23,16 @@ const BUCKET_EXISTS: [&str; 4] = [
     "RCLONE_OOS_NO_CHECK_BUCKET",
     "RCLONE_AZUREBLOB_NO_CHECK_CONTAINER",
 ];
+
+/// Whether rclone would look for its file of settings in vain. It would then say so with each run, unless it is told to use none.
+static LACKS_CONFIG: LazyLock<bool> = LazyLock::new(|| {
+    let asked = Command::new("rclone").args(["config", "file"]).stdin(Stdio::null()).output();
+    // The run that follows reports whatever is wrong with rclone.
+    let text = asked.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let path = text.lines().last().map(Path::new).filter(|path| path.is_absolute());
+    env::var_os(CONFIG).is_none() && path.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists))
+});
+const CONFIG: &str = "RCLONE_CONFIG";
 
 #[expect(clippy::unnecessary_wraps, reason = "it is a reader of the output")]
 pub(super) fn ignore(_: &mut dyn Read) -> Result<(), Failure> {
@@ -43,6 +55,7 @@ pub(super) fn rclone(
     let mut command = Command::new("rclone");
     command.args(words).arg("--").args(paths).stdin(Stdio::null()).stdout(Stdio::piped());
     command.envs(BUCKET_EXISTS.iter().filter(|name| env::var_os(name).is_none()).map(|name| (name, "true")));
+    command.envs(LACKS_CONFIG.then_some((CONFIG, "/dev/null")));
     let unusable = |error| failure(format!("cannot run rclone, which --remote needs on the PATH: {error}"));
     let mut child = command.spawn().map_err(unusable)?;
     let mut output = child.stdout.take().expect("it is piped");

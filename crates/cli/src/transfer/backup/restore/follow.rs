@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::check::{Check, Way};
 use super::points::{Backups, END_OF_TIME, Point};
 use super::position::Position;
-use super::route::Route;
+use super::route::{Rejections, Route};
 use super::standby::Standby;
 use crate::transfer::backup::RestoreArguments;
 use crate::transfer::backup::names::show_time;
@@ -41,6 +41,7 @@ struct Follower<'a> {
     warnings: &'a Warnings,
     check: Check<'a>,
     next: Option<Fetched>,
+    rejections: Rejections,
 }
 
 pub(super) fn run(
@@ -53,7 +54,8 @@ pub(super) fn run(
     store.list()?;
     let (warnings, with_setup) = (Warnings::default(), !arguments.only_data);
     let check = Check::new(target, arguments, &warnings)?;
-    let mut follower = Follower { store, with_setup, warnings: &warnings, check, next: None };
+    let mut follower =
+        Follower { store, with_setup, warnings: &warnings, check, next: None, rejections: Rejections::default() };
     let mut first = if is_locked { None } else { follower.first_route(&mut target.connect()?)? };
     let is_stopping = Arc::new(AtomicBool::new(false));
     watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
@@ -101,7 +103,7 @@ impl Follower<'_> {
     fn first_route(&mut self, cluster: &mut Client) -> Result<Option<Route>, Failure> {
         let position = Position::default();
         // The store may not have a sound backup yet. The standby meets that obstacle again, reports it, and waits.
-        let Ok(Some(route)) = next_route(self.store, &position, true, self.with_setup, self.warnings) else {
+        let Ok(Some(route)) = self.next_route(&position, true) else {
             return Ok(None);
         };
         let checked = self.check.run(cluster, &route, &position, Way::Locked);
@@ -114,7 +116,7 @@ impl Follower<'_> {
         let began = Instant::now();
         if self.next.as_ref().is_none_or(|next| next.until <= began) {
             self.next = None;
-            let route = next_route(self.store, position, searches, self.with_setup, self.warnings)?;
+            let route = self.next_route(position, searches)?;
             self.next = route.map(|route| Fetched { route, until: began + began.elapsed() * REFUSAL_FACTOR });
         }
         if let Some(Fetched { route, .. }) = &self.next {
@@ -122,38 +124,34 @@ impl Follower<'_> {
         }
         Ok(self.next.take().map(|next| next.route))
     }
-}
 
-/// The files that bring the standby to a later moment, if there are any.
-fn next_route(
-    store: &Store,
-    position: &Position,
-    searches: bool,
-    with_setup: bool,
-    warnings: &Warnings,
-) -> Result<Option<Route>, Failure> {
-    let route = match position.start() {
-        Some(mut route) if !searches => {
-            route.extend(store, &route.backup.clone(), END_OF_TIME)?;
-            route
-        }
-        start => {
-            let backups = Backups::list(store)?;
-            let series = if let Some(series) = position.series() { Some(series) } else { backups.newest_series()? };
-            if backups.of(None).last().is_some_and(|newest| Some(newest.name.series) != series) {
-                warnings.add("the newest backups are of another cluster, or of one that has lost its data; the standby does not follow them");
+    /// The files that bring the standby to a later moment, if there are any.
+    fn next_route(&self, position: &Position, searches: bool) -> Result<Option<Route>, Failure> {
+        let &Self { store, with_setup, warnings, ref rejections, .. } = self;
+        let route = match position.start() {
+            Some(mut route) if !searches => {
+                route.extend(store, &route.backup.clone(), END_OF_TIME, rejections)?;
+                route
             }
-            // The first increment of a base may continue the chain before it, which saves loading the base.
-            let is_ahead = |point: &Point| {
-                start.as_ref().is_none_or(|start| point.increment.is_some() && point.time() > start.time())
-            };
-            let points = backups.last_points(&backups.of(series), END_OF_TIME)?;
-            let Some(point) = points.into_iter().filter(is_ahead).max_by_key(Point::time) else { return Ok(None) };
-            position.route_to(&backups, &point, with_setup)?
+            start => {
+                let backups = Backups::list(store)?;
+                let series =
+                    if let Some(series) = position.series() { Some(series) } else { backups.newest_series()? };
+                if backups.of(None).last().is_some_and(|newest| Some(newest.name.series) != series) {
+                    warnings.add("the newest backups are of another cluster, or of one that has lost its data; the standby does not follow them");
+                }
+                // The first increment of a base may continue the chain before it, which saves loading the base.
+                let is_ahead = |point: &Point| {
+                    start.as_ref().is_none_or(|start| point.increment.is_some() && point.time() > start.time())
+                };
+                let points = backups.last_points(&backups.of(series), END_OF_TIME)?;
+                let Some(point) = points.into_iter().filter(is_ahead).max_by_key(Point::time) else { return Ok(None) };
+                position.route_to(&backups, &point, with_setup, rejections)?
+            }
+        };
+        if (route.base.is_some() || !route.increments.is_empty()) && position.is_completed_by(&route) {
+            return Ok(Some(route));
         }
-    };
-    if (route.base.is_some() || !route.increments.is_empty()) && position.is_completed_by(&route) {
-        return Ok(Some(route));
+        route.obstacle.map_or(Ok(None), |obstacle| Err(failure(obstacle)))
     }
-    route.obstacle.map_or(Ok(None), |obstacle| Err(failure(obstacle)))
 }

@@ -4,7 +4,7 @@ use ringkv_base::hash_tags::HashTags;
 use serde::{Deserialize, Serialize};
 
 use super::points::{Backups, Point};
-use super::route::Route;
+use super::route::{Rejections, Route};
 use super::rules::OwnTags;
 use super::settings::{Own, Settings};
 use crate::Failure;
@@ -61,13 +61,19 @@ impl Position {
     }
 
     /// The route to `point`: from here if there is one, and otherwise from its base.
-    pub(super) fn route_to(&self, backups: &Backups<'_>, point: &Point, with_setup: bool) -> Result<Route, Failure> {
+    pub(super) fn route_to(
+        &self,
+        backups: &Backups<'_>,
+        point: &Point,
+        with_setup: bool,
+        rejections: &Rejections,
+    ) -> Result<Route, Failure> {
         if let Some(mut route) =
             self.start().filter(|_| self.series() == Some(point.base.series) && self.begun <= point.time().0)
         {
             let names = route.backup.clone()..=point.base.clone();
             for stored in backups.of(self.series()).into_iter().filter(|stored| names.contains(&stored.name)) {
-                route.extend(backups.store, &stored.name, point.time())?;
+                route.extend(backups.store, &stored.name, point.time(), rejections)?;
             }
             if route.backup == point.base && self.is_completed_by(&route) {
                 return Ok(route);

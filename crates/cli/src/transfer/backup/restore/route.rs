@@ -1,6 +1,8 @@
 //! The files that lead to a moment. All are on this machine and checked before any is applied.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use ringkv_base::rdb::Item;
 use ringkv_base::time::UnixMs;
@@ -16,6 +18,21 @@ use crate::transfer::files::Files;
 use crate::transfer::progress::{Progress, Warnings, bar};
 use crate::transfer::summary::{Omissions, keys};
 use crate::transfer::{failure, reason_of};
+
+/// A rejected increment is fetched again after this time, since a sound file may have replaced it.
+const REJECTION_TIME: Duration = Duration::from_mins(10);
+
+/// The increments that could not be added to a route. A standby remembers them, or it would fetch them with each look at the store.
+#[derive(Default)]
+pub(super) struct Rejections(RefCell<Vec<Rejection>>);
+
+struct Rejection {
+    /// The file behind which it was tried.
+    after: FileId,
+    place: String,
+    obstacle: String,
+    at: Instant,
+}
 
 /// What the items of a file add up to.
 #[derive(Default)]
@@ -41,6 +58,7 @@ impl Contents {
 /// A file that is sound.
 pub(super) struct Checked {
     pub(super) path: PathBuf,
+    pub(super) time: UnixMs,
     /// How many keys it writes or deletes.
     pub(super) keys: u64,
 }
@@ -71,7 +89,7 @@ impl Route {
         let mut route = Self::of_directory(&directory, point.base.clone(), with_setup)?;
         route.stages.extend(stage);
         if point.increment.is_some() {
-            route.extend(store, &point.base, point.time())?;
+            route.extend(store, &point.base, point.time(), &Rejections::default())?;
         }
         Ok(route)
     }
@@ -87,7 +105,11 @@ impl Route {
         })?;
         let Contents { keys, definitions, .. } = contents;
         let end = FileId::of(&path, name.time)?;
-        Ok(Self { base: Some(Checked { path, keys }), definitions: Some(definitions), ..Self::at(name, end) })
+        Ok(Self {
+            base: Some(Checked { path, time: name.time, keys }),
+            definitions: Some(definitions),
+            ..Self::at(name, end)
+        })
     }
 
     pub(super) fn time(&self) -> UnixMs {
@@ -95,10 +117,24 @@ impl Route {
     }
 
     /// Adds the later increments of a backup up to a time, as far as they are sound and follow each other.
-    pub(super) fn extend(&mut self, store: &Store, backup: &Name, until: UnixMs) -> Result<(), Failure> {
-        let names = store.increments(backup, UnixMs(self.end.time + 1)..=until)?;
-        if names.is_empty() {
-            return Ok(());
+    pub(super) fn extend(
+        &mut self,
+        store: &Store,
+        backup: &Name,
+        until: UnixMs,
+        rejections: &Rejections,
+    ) -> Result<(), Failure> {
+        let mut names = store.increments(backup, UnixMs(self.end.time + 1)..=until)?;
+        let Some(first) = names.first().map(|name| store.locate(backup, &name.to_string())) else { return Ok(()) };
+        let mut rejected = rejections.0.borrow_mut();
+        rejected.retain(|rejection| rejection.after == self.end);
+        if let Some(position) = rejected.iter().position(|rejection| rejection.place == first) {
+            if rejected[position].at.elapsed() < REJECTION_TIME {
+                self.obstacle = Some(rejected[position].obstacle.clone());
+                return Ok(());
+            }
+            rejected.swap_remove(position);
+            names.truncate(1);
         }
         let (directory, stage) =
             store.fetch(backup, &names.iter().map(IncrementName::to_string).collect::<Vec<_>>())?;
@@ -107,7 +143,10 @@ impl Route {
         for (name, done) in names.iter().zip(0..) {
             progress.show(|| format!("Checking {} {done} increments", bar(done, names.len() as u64)));
             if let Err(failure) = self.add(directory.join(name.to_string()), name.time) {
-                self.obstacle = Some(format!("{}: {}", store.locate(backup, &name.to_string()), reason_of(&failure)));
+                let place = store.locate(backup, &name.to_string());
+                let obstacle = format!("{place}: {}", reason_of(&failure));
+                self.obstacle = Some(obstacle.clone());
+                rejected.push(Rejection { after: self.end, place, obstacle, at: Instant::now() });
                 break;
             }
             self.backup.clone_from(backup);
@@ -129,7 +168,7 @@ impl Route {
         if header.has_definitions {
             self.definitions = Some(Definitions { setup: header.setup, ..definitions });
         }
-        self.increments.push(Checked { path, keys });
+        self.increments.push(Checked { path, time, keys });
         Ok(())
     }
 
