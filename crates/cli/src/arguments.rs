@@ -152,7 +152,7 @@ pub(crate) enum Command {
     Export(ExportArguments),
     /// Save a running cluster, once or continuously, in a directory or at a remote of rclone
     Backup(BackupArguments),
-    /// Fill an empty cluster from a backup, as it was at any saved time, or keep a standby up to date
+    /// Fill an empty cluster from a backup, as it was at any saved time, put only some keys back, or keep a standby up to date
     Restore(RestoreArguments),
     /// Print the script that completes these arguments in a shell
     Completions {

@@ -15,6 +15,7 @@ mod lock;
 mod moment;
 mod older_tools;
 mod omissions;
+mod partial;
 mod restoring;
 mod scheduled;
 mod setup;

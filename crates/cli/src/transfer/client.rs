@@ -173,11 +173,16 @@ impl Client {
         let replies = self.run_once(0, &[Request::new(words)]).remove(0);
         let reply = replies.ok_or_else(|| failure(format!("{address} has not answered")))?.remove(0);
         if let Some(text) = reply.transient_error() {
-            self.idle = None;
-            self.endpoints.rotate_left(1);
+            self.change_node();
             return Err(failure(format!("{address}: {text}")));
         }
         Ok(reply)
+    }
+
+    /// Makes the next request go to another node.
+    pub(super) fn change_node(&mut self) {
+        self.idle = None;
+        self.endpoints.rotate_left(1);
     }
 
     /// Whether the server has a database with this number.

@@ -16,6 +16,8 @@ use crate::Failure;
 use crate::connection::{Reply, Request};
 
 const PAGE_KEYS: &[u8] = b"256";
+/// Most keys do not match a pattern, and none is read with its page.
+const MATCHED_PAGE_KEYS: &[u8] = b"2048";
 /// How often a key is read whose expiry changes meanwhile.
 const ATTEMPTS_MAX: usize = 4;
 /// Ends the search for databases at a proxy that accepts any SELECT.
@@ -190,7 +192,7 @@ impl<'a> Scan<'a> {
         for (database, _) in std::mem::take(&mut self.databases) {
             let mut cursor = b"0".to_vec();
             loop {
-                let mut keys = next_page(self.server, database, &mut cursor)?;
+                let mut keys = next_page(self.server, database, &mut cursor, None)?;
                 keys.retain(|key| self.seen.is_new(database, key));
                 dump_keys(self.server, database, keys, query, &mut |dumped| visit(dumped.decode()?))?;
                 if cursor == b"0" {
@@ -212,7 +214,7 @@ pub(super) fn find_foreign_types(
     for (database, _) in databases(server)?.into_iter().filter(|&(_, size)| size > 0) {
         let mut cursor = b"0".to_vec();
         loop {
-            let names = next_page(server, database, &mut cursor)?;
+            let names = next_page(server, database, &mut cursor, None)?;
             let requests: Vec<_> = names.iter().map(|key| Request::new(&[b"TYPE", key])).collect();
             server.run(database, &requests, |index, replies| {
                 match &replies[0] {
@@ -237,8 +239,19 @@ pub(super) fn find_foreign_types(
     Ok(Ok(()))
 }
 
-fn next_page(server: &mut Client, database: u64, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, Failure> {
-    let mut reply = server.call(database, &[b"SCAN", cursor, b"COUNT", PAGE_KEYS])?;
+/// The next names of a SCAN, or those of them that match a pattern.
+pub(super) fn next_page(
+    server: &mut Client,
+    database: u64,
+    cursor: &mut Vec<u8>,
+    pattern: Option<&[u8]>,
+) -> Result<Vec<Vec<u8>>, Failure> {
+    let mut words = vec![&b"SCAN"[..], cursor, b"COUNT"];
+    match pattern {
+        Some(pattern) => words.extend([MATCHED_PAGE_KEYS, b"MATCH", pattern]),
+        None => words.push(PAGE_KEYS),
+    }
+    let mut reply = server.call(database, &words)?;
     if let Reply::Array(parts) = &mut reply
         && let (Some(keys), Some(Reply::Bulk(next))) = (parts.pop().and_then(Reply::into_strings), parts.pop())
     {

@@ -1,5 +1,6 @@
 //! The arguments of backup and restore.
 
+use std::ffi::OsString;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 
@@ -59,7 +60,19 @@ pub(crate) struct RestoreArguments {
     /// Take the last moment up to this time, such as 2027-01-01T09:41:07Z or 2027-01-01T10:41:07+01:00
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(super) at: Option<UnixMs>,
-    /// Restore nothing, and show the times that can be reached, with their numbers of keys; with --at, those around it
+    /// Put only the keys back whose names match, such as 'user:*', while the cluster keeps serving. With --list, count only these
+    #[arg(long = "match", value_name = "PATTERN", conflicts_with_all = ["follow", "if_new", "flush_target", "anyway"])]
+    pub(super) pattern: Option<OsString>,
+    /// With --match: take only the keys that have changed between --at and this time, and were not written again since
+    #[arg(long, value_name = "TIME", value_parser = parse_time, requires_all = ["pattern", "at"], conflicts_with_all = ["list", "name"])]
+    pub(super) changed_until: Option<UnixMs>,
+    /// With --match: only show how many keys would change, and some of their names
+    #[arg(long, requires = "pattern", conflicts_with_all = ["list", "yes"])]
+    pub(super) dry_run: bool,
+    /// With --match: do not ask before the keys are written
+    #[arg(long, requires = "pattern", conflicts_with = "list")]
+    pub(super) yes: bool,
+    /// Restore nothing, and show the times that can be reached, with what has changed in each; with --at, those around it
     #[arg(long, conflicts_with_all = ["follow", "if_new", "flush_target"])]
     pub(super) list: bool,
     /// Keep running, and make the cluster a standby. It serves no keys until a restore without this flag has run

@@ -1,13 +1,17 @@
 //! `ringkv restore`: fills a cluster from a backup. The cluster notes that, so the command may be repeated.
 //!
 //! A whole backup is added to an empty cluster as an import would add it, which nodes of any release can do. All else locks the cluster.
-//! Either way, `check/` first finds out whether the cluster can take the backup.
+//! Either way, `check/` first finds out whether the cluster can take the backup. `--match` takes neither way, but that of `partial/`.
 
+mod changes;
 mod check;
+mod fingerprint;
 mod follow;
 mod groups;
 mod list;
 mod members;
+mod partial;
+mod pattern;
 mod points;
 mod position;
 mod route;
@@ -35,9 +39,10 @@ use crate::transfer::{failure, import, scan, with_advice};
 use crate::{Failure, print};
 use check::{Check, Way};
 use members::wait_for_members;
+use pattern::Pattern;
 use points::Backups;
 use position::Position;
-use route::Route;
+use route::{Rejections, Route};
 use settings::Settings;
 use standby::Standby;
 
@@ -74,8 +79,9 @@ fn next_step<'a>(noted: Noted<'a>, has_keys: bool, name: Option<&'a str>, if_new
 
 pub(crate) fn restore(arguments: &RestoreArguments, config: Option<&Path>) -> Result<(), Failure> {
     let store = Store::new(arguments.from.as_deref(), arguments.remote.as_deref())?;
+    let pattern = arguments.pattern.as_deref().map(Pattern::new);
     if arguments.list {
-        return print(&list::text(&Backups::list(&store)?, arguments.name.as_deref(), arguments.at)?);
+        return print(&list::text(&Backups::list(&store)?, arguments.name.as_deref(), arguments.at, pattern)?);
     }
     let target = arguments.cluster.target(config)?;
     wait_for_members(&target, arguments.nodes)?;
@@ -84,12 +90,15 @@ pub(crate) fn restore(arguments: &RestoreArguments, config: Option<&Path>) -> Re
     let begun = info_field(&mut cluster, "persistence", "restore_name")?;
     let is_locked = info_field(&mut cluster, "persistence", "restore_locked")?.is_some();
     let noted = begun.as_deref().map_or(if state.is_some() { Noted::Done } else { Noted::Nothing }, Noted::Running);
+    let restore = Restore { arguments, target: &target, store: &store, warnings: Warnings::default() };
+    if let Some(pattern) = pattern {
+        return restore.put_back(pattern, is_locked);
+    }
     let has_keys = !is_locked && count_keys(&mut cluster)? > 0;
     if arguments.follow {
         check_may_follow(&mut cluster, &store, noted, is_locked, has_keys)?;
         return follow::run(&target, &store, arguments, is_locked);
     }
-    let restore = Restore { arguments, target: &target, store: &store, warnings: Warnings::default() };
     if is_locked || arguments.flush_target {
         return restore.run(&mut cluster, arguments.name.as_deref(), is_locked);
     }
@@ -103,7 +112,7 @@ pub(crate) fn restore(arguments: &RestoreArguments, config: Option<&Path>) -> Re
             "the cluster has a part of {begun}; go on with that backup, or begin again with empty nodes"
         ))),
         (Step::Refuse, _) => Err(failure(
-            "the cluster has keys, so nothing is restored; to replace them, add --flush-target, and to add to them, use `ringkv import`",
+            "the cluster has keys, so nothing is restored; to replace them, add --flush-target, to put only some back, add --match, and to add to them, use `ringkv import`",
         )),
     }
 }
@@ -170,6 +179,26 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Puts only the keys back that match.
+    fn put_back(&self, pattern: Pattern<'_>, is_locked: bool) -> Result<(), Failure> {
+        let &RestoreArguments { ref name, at, changed_until, dry_run, yes, .. } = self.arguments;
+        if is_locked {
+            return Err(failure("the cluster is a standby, or a restore is under way; --match needs one that serves"));
+        }
+        if changed_until.is_some_and(|until| Some(until) <= at) {
+            return Err(Failure::usage_error("ringkv: --changed-until has to be later than --at".to_owned()));
+        }
+        let route = self.route(name.as_deref(), &Position::default())?;
+        let onward =
+            changed_until.map(|until| self.route_until(None, Some(until), &Position::after(&route))).transpose()?;
+        let consent = match (dry_run, yes) {
+            (true, _) => partial::Consent::DryRun,
+            (_, true) => partial::Consent::Given,
+            _ => partial::Consent::Asked,
+        };
+        partial::run(self.target, pattern, (&route, onward.as_ref()), consent)
+    }
+
     /// Writes a route under the lock, and lets the cluster serve. Returns whether it has evicted keys since it has loaded a base.
     fn replace(
         &self,
@@ -196,14 +225,18 @@ impl Restore<'_> {
     }
 
     fn route(&self, name: Option<&str>, position: &Position) -> Result<Route, Failure> {
-        let &RestoreArguments { at, only_data, .. } = self.arguments;
+        self.route_until(name, self.arguments.at, position)
+    }
+
+    fn route_until(&self, name: Option<&str>, at: Option<UnixMs>, position: &Position) -> Result<Route, Failure> {
+        let only_data = self.arguments.only_data || self.arguments.pattern.is_some();
         let unsound = |failure| with_advice(failure, "Nothing of it was restored. Choose another backup with --name.");
         if let Some((directory, own_name)) = self.single_backup(name) {
             return Route::of_directory(directory, own_name, !only_data);
         }
         let backups = Backups::list(self.store)?;
         let point = backups.choose(name, at, position.series(), &self.warnings)?;
-        let route = position.route_to(&backups, &point, !only_data).map_err(unsound)?;
+        let route = position.route_to(&backups, &point, !only_data, &Rejections::default()).map_err(unsound)?;
         route.require(self.store, &point, at).map(|()| route)
     }
 

@@ -46,6 +46,11 @@ impl Position {
         }
     }
 
+    /// That of a cluster to which a route has been applied.
+    pub(super) fn after(route: &Route) -> Self {
+        Self { backup: route.backup.to_string(), applied: Some(route.end), ..Self::default() }
+    }
+
     pub(super) fn series(&self) -> Option<Series> {
         Name::parse(&self.backup).map(|name| name.series)
     }
