@@ -1,5 +1,6 @@
 //! `ringkv init`, by the commands that it prints. Only Linux has several loopback addresses.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -75,8 +76,8 @@ fn its_files_pass_the_checklist_and_are_private_and_never_overwritten() {
 #[test]
 fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certificate() {
     require!(Haproxy, RedisCliWithTls);
-    let (directory, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(3));
-    let (dir, &[port, http, balancer]) = (directory.path(), &ports.numbers[..]) else { unreachable!() };
+    let (directory, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(4));
+    let (dir, &[port, http, balancer, pool]) = (directory.path(), &ports.numbers[..]) else { unreachable!() };
     let printed = expect(
         dir,
         &format!("ringkv init 127.0.0.2 127.0.0.3 127.0.0.4 --port {port} --http-port {http} --maxmemory 100mb"),
@@ -90,7 +91,7 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
         fs::read_to_string(dir.join(file)).unwrap().replace(&format!("1:{}\n", port + 1), &format!("1:{balancer}\n"))
     };
     fs::write(dir.join("ringkv-cluster/haproxy/haproxy.cfg"), read("ringkv-cluster/haproxy/haproxy.cfg")).unwrap();
-    let _balancer = start(dir, &printed, "haproxy");
+    let first_balancer = start(dir, &printed, "haproxy");
     let client =
         format!("redis-cli -u {} --cacert ringkv-cluster/application/ca.crt", read("ringkv-cluster/application/url"));
     wait_until("the balancer serves", || run(dir, &format!("{client} SET greeting hello")).1.contains("OK"));
@@ -106,8 +107,27 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
 
     expect(dir, "ringkv init --renew", 0, "update-1/node/node.pem");
     fs::copy(dir.join("ringkv-cluster/update-1/node/node.pem"), dir.join("ringkv-cluster/node/node.pem")).unwrap();
-    nodes.extend(start(dir, &expect(dir, "ringkv init --add 127.0.0.5", 0, "update-2"), "ringkv join"));
+    expect(dir, &format!("ringkv tags add bullmq {CONFIG}"), 0, "");
+    let added = expect(dir, "ringkv init --add 127.0.0.5 --tag bullmq", 0, &format!("{} for bullmq", port + 2));
+    nodes.extend(start(dir, &added, "ringkv join"));
     wait_until("the node has joined", || run(dir, &format!("ringkv status {CONFIG}")).1.contains("4 nodes alive"));
+
+    drop(first_balancer);
+    let text = read("ringkv-cluster/update-2/haproxy/haproxy.cfg");
+    let (all, tagged) = text.split_once("frontend redis-bullmq").unwrap();
+    let tagged = tagged.replacen(&format!("1:{}\n", port + 2), &format!("1:{pool}\n"), 1);
+    fs::write(dir.join("ringkv-cluster/haproxy/haproxy.cfg"), format!("{all}frontend redis-bullmq{tagged}")).unwrap();
+    let _balancer = start(dir, &printed, "haproxy");
+    let queue_client = client.replace(&format!("1:{balancer}"), &format!("1:{pool}"));
+    let node_at = |client: &str| {
+        let info = run(dir, &format!("{client} CLIENT INFO")).1;
+        info.split(' ').find_map(|field| Some(field.strip_prefix("laddr=")?.split(':').next()?.to_owned()))
+    };
+    let nodes_at = |client: &str| -> BTreeSet<String> { (0..8).filter_map(|_| node_at(client)).collect() };
+    wait_until("the pool has the first three nodes", || {
+        let keepers = ["127.0.0.2", "127.0.0.3", "127.0.0.4"].map(String::from).into();
+        nodes_at(&client).len() == 4 && nodes_at(&queue_client) == keepers
+    });
     drop(nodes.remove(0));
     wait_until("the others serve", || run(dir, &format!("{client} GET greeting")).1.contains("hello"));
 }

@@ -71,9 +71,27 @@ rules = "on >{monitor_password} +info"
     head + &plan.nodes().map(node).collect::<String>()
 }
 
-/// The settings of the documented example, with this cluster's nodes, login and TLS.
+/// The settings of the documented example, with this cluster's nodes, login and TLS, and with a further pool for each tag.
 pub(super) fn haproxy(plan: &Plan) -> String {
-    let port = plan.balancer_port();
+    let lines: Vec<&str> = HAPROXY.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+    let (defaults, pool) =
+        lines.split_at(lines.iter().position(|line| line.starts_with("frontend")).expect("it has one"));
+    let mut text =
+        "# One address in front of all nodes. The TLS of clients passes through.\nglobal\n    default-path config\n"
+            .to_owned();
+    text += &defaults.join("\n");
+    text += &haproxy_pool(plan, pool, None, plan.balancer_port());
+    for (tag, port) in plan.pools() {
+        text += &haproxy_pool(plan, pool, Some(tag), port);
+    }
+    if plan.hosts.iter().any(Host::is_named) {
+        text += "\nresolvers system\n    parse-resolv-conf\n";
+    }
+    text
+}
+
+/// The frontend and the backend in the lines of the `example`, for all nodes or for those that keep a tag.
+fn haproxy_pool(plan: &Plan, example: &[&str], tag: Option<&str>, port: u16) -> String {
     let bound = if plan.balancers.is_empty() {
         format!("127.0.0.1:{port}")
     } else if plan.balancers.iter().all(|name| ip_of(name).is_some_and(|ip| ip.is_ipv4())) {
@@ -81,46 +99,40 @@ pub(super) fn haproxy(plan: &Plan) -> String {
     } else {
         format!(":::{port} v4v6")
     };
-    let adapted = HAPROXY.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["#" | "server", ..] => None,
-        ["bind", _] => Some(format!("    bind {bound}\n")),
-        ["tcp-check", "send", _] => {
+    let suffix = tag.map(|tag| format!("-{tag}")).unwrap_or_default();
+    let check_port = tag.map(|_| format!(" port {}", plan.http_port)).unwrap_or_default();
+    let adapted = example.iter().filter_map(|line| match (&line.split_whitespace().collect::<Vec<_>>()[..], tag) {
+        (["server", ..], _) | (["tcp-check", ..], Some(_)) => None,
+        (["frontend" | "backend" | "default_backend", _], _) => Some(format!("{line}{suffix}\n")),
+        (["bind", _], _) => Some(format!("    bind {bound}\n")),
+        (["option", "tcp-check"], Some(tag)) => Some(format!("    option httpchk GET /health/ready?tag={tag}\n")),
+        (["tcp-check", "send", _], None) => {
             Some(format!("    tcp-check send AUTH\\ balancer\\ {}\\r\\nREADY\\r\\n\n", plan.balancer_password))
         }
-        ["default-server", ..] => {
-            Some(format!("{line} check-ssl verify required ca-file ca.crt init-addr libc,none\n"))
+        (["default-server", ..], _) => {
+            Some(format!("{line} check-ssl verify required ca-file ca.crt init-addr libc,none{check_port}\n"))
         }
         _ => Some(format!("{line}\n")),
     });
-    let head =
-        "# One address in front of all nodes. The TLS of clients passes through.\nglobal\n    default-path config\n";
-    head.to_owned() + &adapted.collect::<String>() + &haproxy_servers(plan)
+    format!("\n{}{}", adapted.collect::<String>(), haproxy_servers(plan))
 }
 
-/// The end of the backend. A node with a name listens only on IPv4, and the address of its name may change.
+/// The end of a backend. A node with a name listens only on IPv4, and the address of its name may change.
 fn haproxy_servers(plan: &Plan) -> String {
     let port = plan.port;
-    let mut text = String::new();
-    let mut backups = String::new();
-    for (id, host @ Host { name, .. }) in plan.nodes() {
-        if host.is_named() {
-            text.extend([format!("    server {id} ipv4@{name}:{port} resolvers system resolve-prefer ipv4\n")]);
-            backups.extend([format!("    server {id}-as-at-start ipv4@{name}:{port} backup\n")]);
-        } else {
-            text.extend([format!("    server {id} {}:{port}\n", host.bound())]);
-        }
+    let server = |(id, host): (String, &Host)| match host.is_named() {
+        true => format!("    server {id} ipv4@{}:{port} resolvers system resolve-prefer ipv4\n", host.name),
+        false => format!("    server {id} {}:{port}\n", host.bound()),
+    };
+    let backup =
+        |(id, host): (String, &Host)| format!("    server {id}-as-at-start ipv4@{}:{port} backup\n", host.name);
+    let mut text: String = plan.nodes().map(server).collect();
+    if plan.hosts.iter().any(Host::is_named) {
+        text += "    # These serve while the DNS knows no name of a ready node, as when the names are only in /etc/hosts.\n";
+        text += "    option allbackups\n";
+        text.extend(plan.nodes().filter(|(_, host)| host.is_named()).map(backup));
     }
-    if backups.is_empty() {
-        return text;
-    }
-    format!(
-        "{text}    # These serve while the DNS knows no name of a ready node, as when the names are only in /etc/hosts.
-    option allbackups
-{backups}
-resolvers system
-    parse-resolv-conf
-"
-    )
+    text
 }
 
 pub(super) fn prometheus(Plan { hosts, http_port, monitor_password, .. }: &Plan) -> String {
@@ -181,8 +193,9 @@ mod tests {
         haproxy(&Plan {
             hosts: hosts.map(|host| Host::parse(host).unwrap()).into(),
             port: 7,
-            http_port: 9,
+            http_port: 20,
             balancers: balancers.iter().map(ToString::to_string).collect(),
+            tags: vec!["jobs".to_owned()],
             authority: String::new(),
             balancer_password: String::new(),
             monitor_password: String::new(),
@@ -198,6 +211,8 @@ mod tests {
             "node-1-as-at-start ipv4@db1:7 backup\n",
             "node-2 [fd00::2]:7\n",
             "\nresolvers system\n",
+            "frontend redis-jobs\n    bind :::9 v4v6\n    default_backend ringkv-jobs\n",
+            "option httpchk GET /health/ready?tag=jobs\n",
         ] {
             assert!(text.contains(line), "no {line:?} in\n{text}");
         }

@@ -77,3 +77,19 @@ The nodes use it within a second. Nothing else changes.
         quoted(update)
     )
 }
+
+/// Where the applications with rules for hash tags connect, once that matters.
+pub(super) fn pools(plan: &Plan, directory: &Path) -> String {
+    let ports: Vec<String> = plan.pools().map(|(tag, port)| format!("{port} for {tag}")).collect();
+    if !ports.is_empty() {
+        let dir = quoted(directory);
+        format!(
+            "With {dir}/haproxy/haproxy.cfg, these ports lead only to the nodes that keep a tag: {}.\n",
+            ports.join(", ")
+        )
+    } else if plan.hosts.len() > 3 {
+        "A queue is faster at the nodes that keep it. If `ringkv tags` lists a rule, run `ringkv init --renew --tag TAG`.\n".to_owned()
+    } else {
+        String::new()
+    }
+}

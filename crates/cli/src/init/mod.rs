@@ -18,7 +18,7 @@ use super::output::{failure, warn};
 use super::{Failure, print};
 use certificates::Authority;
 use files::Founding;
-use plan::{Host, Plan, parse_name};
+use plan::{Host, Plan, parse_name, parse_tag};
 
 const PLAN: &str = "init.json";
 const AUTHORITY_KEY: &str = "ca.key";
@@ -55,6 +55,9 @@ pub(crate) struct InitArguments {
     /// A name or an address by which applications reach the balancer; may be repeated [default: each has its own, at 127.0.0.1]
     #[arg(long = "balancer", value_name = "HOST", value_parser = parse_name)]
     balancers: Vec<String>,
+    /// The tag of a rule of `ringkv tags`. The balancer gets a further port that leads only to the nodes with its keys; may be repeated
+    #[arg(long = "tag", value_name = "TAG", value_parser = parse_tag)]
+    tags: Vec<String>,
     /// The port of the nodes. The balancer has the next one
     #[arg(long, default_value = "6379", value_parser = value_parser!(u16).range(1..65_535))]
     port: u16,
@@ -72,20 +75,22 @@ impl InitArguments {
     }
 
     fn found(self) -> Result<String, Failure> {
-        let Self { hosts, to, maxmemory, balancers, port, http_port, data_dir, .. } = self;
+        let Self { hosts, to, maxmemory, balancers, tags, port, http_port, data_dir, .. } = self;
         if hosts.len() < 3 {
             return Err(mistake("name at least three hosts, since fewer cannot go on when one fails"));
         }
         let authority = format!("ringkv authority {}", &random_text()?[..8]);
-        let plan = Plan {
+        let mut plan = Plan {
             hosts,
             port,
             http_port,
             balancers,
+            tags: Vec::new(),
             authority,
             balancer_password: random_text()?,
             monitor_password: random_text()?,
         };
+        plan.add_tags(tags);
         plan.check().map_err(mistake)?;
         warn(plan.warnings());
         let local = path::absolute(to.join("data")).map_err(failure)?;
@@ -109,7 +114,7 @@ impl InitArguments {
         let url = files::url(&plan, &founding.app_password) + "\n";
         files.extend([(AUTHORITY_KEY, authority.key()), ("application/ca.crt", trusted), ("application/url", url)]);
         write(&to, &files)?;
-        Ok(instructions::after_founding(&plan, &to, &maxmemory))
+        Ok(instructions::after_founding(&plan, &to, &maxmemory) + &instructions::pools(&plan, &to))
     }
 
     fn update(self) -> Result<String, Failure> {
@@ -129,6 +134,7 @@ impl InitArguments {
             serde_json::from_str(&read(path.clone())?).map_err(|error| unreadable(&path, error.into()))?;
         plan.hosts.extend(self.add);
         plan.balancers.extend(self.balancers);
+        plan.add_tags(self.tags);
         plan.check().map_err(mistake)?;
         warn(plan.warnings());
         let authority = Authority::new(&plan.authority, Some(&read(self.to.join(AUTHORITY_KEY))?));
@@ -137,7 +143,9 @@ impl InitArguments {
         files.extend((!self.renew).then(|| ("join.conf", files::join_unit(&plan))));
         let update = self.to.join(format!("{UPDATE}{}", last.unwrap_or(0).saturating_add(1)));
         write(&update, &files)?;
-        Ok(if self.renew { instructions::after_renewal(&update) } else { instructions::after_adding(&plan, &update) })
+        let steps =
+            if self.renew { instructions::after_renewal(&update) } else { instructions::after_adding(&plan, &update) };
+        Ok(steps + &instructions::pools(&plan, &update))
     }
 }
 

@@ -21,6 +21,9 @@ pub(super) struct Plan {
     pub(super) http_port: u16,
     /// The names by which applications reach a balancer on another machine.
     pub(super) balancers: Vec<String>,
+    /// The hash tags of rules, for each of which the balancer has a further port.
+    #[serde(default)]
+    pub(super) tags: Vec<String>,
     /// Tells the authority from those of other clusters, which a client may trust as well.
     pub(super) authority: String,
     pub(super) balancer_password: String,
@@ -40,6 +43,10 @@ pub(super) fn parse_name(text: &str) -> Result<String, &'static str> {
         None if text.split('.').all(is_label) && text.contains(char::is_alphabetic) => Ok(text.to_ascii_lowercase()),
         None => Err("write an IP address, or a name of ASCII letters, digits, dashes and dots"),
     }
+}
+
+pub(super) fn parse_tag(text: &str) -> Result<String, &'static str> {
+    is_word(text).then(|| text.to_owned()).ok_or("write the tag of a rule, as `ringkv tags` lists it")
 }
 
 fn is_word(text: &str) -> bool {
@@ -85,7 +92,11 @@ impl Plan {
                 );
             }
         }
-        if [self.port, self.balancer_port()].contains(&self.http_port) {
+        let last_port = usize::from(self.balancer_port()) + self.tags.len();
+        let Ok(last_port) = u16::try_from(last_port) else {
+            return Err("there are not enough ports for these tags behind --port".to_owned());
+        };
+        if (self.port..=last_port).contains(&self.http_port) {
             return Err("the HTTP port is that of the nodes or of the balancer; choose another --http-port".to_owned());
         }
         Ok(())
@@ -112,6 +123,20 @@ impl Plan {
     /// It differs from that of the nodes, so a balancer can run on any of their hosts.
     pub(super) fn balancer_port(&self) -> u16 {
         self.port.saturating_add(1)
+    }
+
+    /// Adds those tags that it lacks. The others keep their ports.
+    pub(super) fn add_tags(&mut self, tags: Vec<String>) {
+        for tag in tags {
+            if !self.tags.contains(&tag) {
+                self.tags.push(tag);
+            }
+        }
+    }
+
+    /// Each tag with its port of the balancer.
+    pub(super) fn pools(&self) -> impl Iterator<Item = (&String, u16)> {
+        self.tags.iter().zip((self.balancer_port()..=u16::MAX).skip(1))
     }
 
     /// What clients may call a node or the balancer in front of it.
