@@ -219,6 +219,56 @@ fn a_missing_or_damaged_file_restores_nothing_wrong() {
 }
 
 #[test]
+fn the_first_site_learns_of_a_takeover_and_serves_again_without_a_loss() {
+    let [first_store, second_store] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [of_first, of_second] = [&first_store, &second_store].map(|store| store.path().display());
+    let sites = [(); 2].map(|()| Cluster::start(&Layout::of(3)));
+    let [first, second] = [0, 1].map(|site| sites[site].ports[0]);
+    let is_replaced = |port| {
+        let mut status = Transfer::start("status", port);
+        status.exit_code();
+        status.text().contains("a standby has taken over")
+    };
+    let stop = |mut backup: Transfer| {
+        backup.interrupt();
+        backup.expect(0, "Stored the last moment");
+    };
+    let follow = |store: &dyn std::fmt::Display, options: &str, port| {
+        Transfer::start(&format!("restore --from {store} --follow {options}"), port)
+    };
+    ask(first, "SET total 1");
+    let backup = begin(&format!("--to {of_first}"), first);
+    let mut follower = follow(&of_first, "--if-new", second);
+    follower.wait_for("The standby has the moment");
+    Transfer::start(&format!("restore --from {of_first}"), second).expect(0, "The cluster serves");
+    assert_eq!(follower.exit_code(), Some(1));
+    follow(&of_first, "--if-new", second).expect(0, "not made a standby");
+    ask(first, "SET stray 1");
+    stop(backup);
+    assert!(is_replaced(first) && !is_replaced(second));
+    stop(begin(&format!("--to {of_first}"), first));
+    assert!(is_replaced(first));
+
+    // Each site is the standby of the other in turn, and the second one has been that before.
+    let turns = [(second, &of_second, first), (first, &of_first, second)];
+    for (total, (serving, store, standby)) in (2..).zip(turns) {
+        let backup = begin(&format!("--to {store}"), serving);
+        assert!(!is_replaced(serving));
+        follow(store, "", standby).expect(1, "add --flush-target");
+        follow(store, "--flush-target", serving).expect(1, "is its own");
+        let mut follower = follow(store, "--flush-target", standby);
+        follower.wait_for("The standby has the moment");
+        assert!(error_of(RawClient::connect(standby).ask(&["GET", "total"])).starts_with("LOADING"));
+        assert_eq!(ask(serving, "INCR total"), Reply::Integer(total));
+        stop(backup);
+        Transfer::start(&format!("restore --from {store}"), standby).expect(0, "The cluster serves");
+        let replies = run(standby, &["QUORUM READ 2", "GET total", "EXISTS stray"]);
+        assert_eq!(replies[1..], [Reply::bulk(&total.to_string()), Reply::Integer(0)]);
+        ask(serving, "SET stray 1");
+    }
+}
+
+#[test]
 fn a_standby_fetches_no_file_again_behind_a_missing_one() {
     require!(Rclone);
     let store = tempfile::tempdir().unwrap();

@@ -100,6 +100,8 @@ pub struct NodeReport {
     pub(crate) backups: Option<Backups>,
     /// An earlier backup that has far more than the last one.
     pub(crate) fuller_backup: Option<String>,
+    /// The backup from which a standby has taken over.
+    pub(crate) replaced_from: Option<String>,
     /// The backup whose restore has begun and not ended.
     pub(crate) unfinished_restore: Option<String>,
     pub(crate) is_standby: bool,
@@ -256,6 +258,7 @@ impl NodeReport {
                 interval_seconds: number(&fields, "backup_interval_seconds"),
             }),
             fuller_backup: fields.get("last_backup_shrunk_from").copied().map(sanitize),
+            replaced_from: fields.get("replaced_from_backup").copied().map(sanitize),
             unfinished_restore: fields.get("restore_name").copied().map(sanitize),
             is_standby: fields.get("restore_state") == Some(&"standby"),
             standby_age_seconds: match number::<u8>(&fields, "standby_loading") {

@@ -29,6 +29,7 @@ pub(super) fn of(reports: &[&NodeReport], rows: &[Row], backups: Option<Backups>
                 .any(|report| report.seconds_without_backup > Some(DAILY_BACKUP_SECONDS))
                 .then(|| NO_BACKUP.to_owned()),
         )
+        .chain(takeover_warning(reports))
         .chain(drop_warning(reports))
         .chain(standby_warning(reports))
         .chain(recovery_advice(verdict, rows))
@@ -121,6 +122,13 @@ fn recovery_advice(verdict: &Verdict, rows: &[Row]) -> Option<String> {
 fn refusal_warning(reports: &[&NodeReport]) -> Option<String> {
     let error = reports.iter().find_map(|report| report.refusal.as_ref())?;
     Some(format!("a change was refused: {error}. If pods were scaled away, set their number back before they stop"))
+}
+
+fn takeover_warning(reports: &[&NodeReport]) -> Option<String> {
+    let name = reports.iter().find_map(|report| report.replaced_from.as_ref())?;
+    Some(format!(
+        "a standby has taken over from the backup {name}, so keep clients away; see the log of the last backup"
+    ))
 }
 
 fn drop_warning(reports: &[&NodeReport]) -> Option<String> {

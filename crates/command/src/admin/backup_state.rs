@@ -24,6 +24,8 @@ const STATUS: &str = "backup.status";
 const GOOD_AT: &str = "backup.time";
 /// An earlier backup that has far more than the last good one.
 const SHRUNK_FROM: &str = "backup.shrunk_from";
+/// The backup from which a standby has taken over.
+const REPLACED_FROM: &str = "backup.replaced_from";
 /// The seconds between two moments of a continuous backup.
 const INTERVAL: &str = "backup.interval";
 /// What the names of continuous backups have in place of an id, if the cluster had none.
@@ -44,7 +46,7 @@ pub(super) fn owns(key: &str) -> bool {
     key.starts_with("backup.") || key.starts_with("restore.")
 }
 
-/// CAPTURE REPORT GOOD \[seconds \[WHOLE\]\] | SHRUNK name | FAILED | NONE | RESTORING name | RESTORED.
+/// CAPTURE REPORT GOOD \[seconds \[WHOLE\]\] | SHRUNK name | REPLACED name | FAILED | NONE | RESTORING name | RESTORED.
 pub(crate) fn report(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words: Vec<&[u8]> = context.request.args().skip(2).collect();
     let values = values_of(&words, context.server.replica.wall.now()).ok_or(CommandError::Syntax)?;
@@ -64,17 +66,20 @@ pub(crate) fn report(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 fn values_of(words: &[&[u8]], now: UnixMs) -> Option<Values> {
     let text = |text: &str| Some(text.to_owned());
     let good = vec![(STATUS, text("ok")), (GOOD_AT, Some(now.0.to_string()))];
+    // A whole backup reports these again if they still hold.
+    let no_warnings = vec![(SHRUNK_FROM, None), (REPLACED_FROM, None)];
     let interval = |seconds: &[u8]| Some((INTERVAL, Some(u32::try_from(parse_i64(seconds)?).ok()?.to_string())));
     let (what, rest) = words.split_first()?;
     Some(match (what.to_ascii_uppercase().as_slice(), rest) {
-        (b"GOOD", []) => [good, vec![(INTERVAL, None), (SHRUNK_FROM, None)]].concat(),
+        (b"GOOD", []) => [good, vec![(INTERVAL, None)], no_warnings].concat(),
         (b"GOOD", [seconds]) => [good, vec![interval(seconds)?]].concat(),
         (b"GOOD", [seconds, whole]) if whole.eq_ignore_ascii_case(b"WHOLE") => {
-            [good, vec![interval(seconds)?, (SHRUNK_FROM, None)]].concat()
+            [good, vec![interval(seconds)?], no_warnings].concat()
         }
         (b"SHRUNK", [name]) => vec![(SHRUNK_FROM, text(backup_name(name)?))],
+        (b"REPLACED", [name]) => vec![(REPLACED_FROM, text(backup_name(name)?))],
         (b"FAILED", []) => vec![(STATUS, text("err"))],
-        (b"NONE", []) => vec![(STATUS, None), (GOOD_AT, None), (INTERVAL, None), (SHRUNK_FROM, None)],
+        (b"NONE", []) => [vec![(STATUS, None), (GOOD_AT, None), (INTERVAL, None)], no_warnings].concat(),
         (b"RESTORING", [name]) => vec![(RESTORE, text(RUNNING)), (RESTORE_NAME, text(backup_name(name)?))],
         (b"RESTORED", []) => restored_state(),
         _ => return None,
@@ -83,7 +88,7 @@ fn values_of(words: &[&[u8]], now: UnixMs) -> Option<Values> {
 
 /// What a cluster is from its lock on, unless a restore reports that it runs to its end.
 pub(super) fn standby_state() -> Values {
-    vec![(RESTORE, Some(STANDBY.to_owned())), (RESTORE_NAME, None)]
+    vec![(RESTORE, Some(STANDBY.to_owned())), (RESTORE_NAME, None), (REPLACED_FROM, None)]
 }
 
 /// What it is after a restore.
@@ -152,6 +157,7 @@ pub(super) fn info_fields(server: &Server, now: UnixMs) -> impl Iterator<Item = 
         ("backup_interval_seconds", table.value(INTERVAL)),
         ("last_backup_shrunk", time(GOOD_AT).and(flag(has(SHRUNK_FROM)))),
         ("last_backup_shrunk_from", table.value(SHRUNK_FROM)),
+        ("replaced_from_backup", table.value(REPLACED_FROM)),
         ("restore_state", table.value(RESTORE)),
         ("restore_name", table.value(RESTORE_NAME)),
         ("restore_unfinished", flag(has(RESTORE_NAME))),

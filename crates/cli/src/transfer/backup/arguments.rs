@@ -76,9 +76,10 @@ pub(crate) struct RestoreArguments {
     #[arg(long, conflicts_with_all = ["follow", "if_new", "flush_target"])]
     pub(super) list: bool,
     /// Keep running, and make the cluster a standby. It serves no keys until a restore without this flag has run
-    #[arg(long, conflicts_with_all = ["at", "name", "if_new", "flush_target"])]
+    #[arg(long, conflicts_with_all = ["at", "name"])]
     pub(super) follow: bool,
-    /// Delete the keys that the cluster has, once it is checked that the cluster can take the backup
+    /// Delete the keys that the cluster has, once it is checked that the cluster can take the backup. With --follow, this turns a
+    /// cluster that has served into a standby
     #[arg(long, conflicts_with = "if_new")]
     pub(super) flush_target: bool,
     /// Even if the backup does not seem to fit into the memory or the disks of the nodes

@@ -15,6 +15,7 @@ mod setup;
 mod state;
 mod store;
 mod survivors;
+mod takeover;
 
 use std::fs::File;
 use std::io::Seek;

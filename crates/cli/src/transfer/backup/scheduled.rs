@@ -8,7 +8,7 @@ use super::names::{Name, Series};
 use super::retention::{SharpDrop, Stored, displaced, fuller, to_hold};
 use super::setup::Setup;
 use super::store::{HELD, Stage, Store};
-use super::{BackupArguments, file, info_field, report_backup, write_moment};
+use super::{BackupArguments, file, info_field, report_backup, takeover, write_moment};
 use crate::transfer::client::Client;
 use crate::transfer::export::{Moment, Written};
 use crate::transfer::failure;
@@ -23,8 +23,9 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let outcome = add(cluster, store, keep, arguments);
     report_backup(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]);
-    if let Ok(held) = &outcome {
+    if let Ok((own, held)) = &outcome {
         report_held(cluster, held.as_ref());
+        takeover::look_for(cluster, store, *own);
     }
     outcome.map(drop)
 }
@@ -36,12 +37,13 @@ pub(super) fn report_held(cluster: &mut Client, held: Option<&SharpDrop>) {
     }
 }
 
+/// Returns the cluster's series, and what [`keep_staged`] has returned.
 fn add(
     cluster: &mut Client,
     store: &Store,
     keep: NonZeroUsize,
     arguments: &BackupArguments,
-) -> Result<Option<SharpDrop>, Failure> {
+) -> Result<(Series, Option<SharpDrop>), Failure> {
     if let Some(name) = info_field(cluster, "persistence", "restore_name")? {
         return Err(failure(format!("the cluster has only a part of {name}; let `ringkv restore` finish first")));
     }
@@ -58,7 +60,7 @@ fn add(
         _ => own,
     };
     let name = Name::new(began, series).ok_or_else(|| failure("the clock of this machine is wrong"))?;
-    keep_staged(store, &stage, earlier, (name, own), &written, keep)
+    keep_staged(store, &stage, earlier, (name, own), &written, keep).map(|held| (own, held))
 }
 
 /// Stores the backup in `stage`, which is of the cluster with the series `own`, and deletes the `earlier` ones that it displaces.

@@ -15,9 +15,9 @@ use crate::Failure;
 use crate::transfer::backup::file;
 use crate::transfer::backup::increment::{self, Definitions, FileId};
 use crate::transfer::backup::names::{IncrementName, Name};
-use crate::transfer::backup::report_backup;
 use crate::transfer::backup::retention::SharpDrop;
-use crate::transfer::backup::store::Store;
+use crate::transfer::backup::store::{Store, TAKEN_OVER};
+use crate::transfer::backup::{report_backup, takeover};
 use crate::transfer::capture::{CaptureError, Captured, Exported};
 use crate::transfer::describe_key;
 use crate::transfer::export::{unwritable, whole_key};
@@ -118,6 +118,9 @@ impl Recorder {
         if let Some((path, damage)) = self.inventory.first_damage(&found) {
             report_backup(&mut self.source.cluster, &[b"FAILED"]);
             return Err(CaptureError::Lost(format!("{} {damage}", store.locate(&self.base, path))));
+        }
+        if found.contains_key(TAKEN_OVER) {
+            takeover::report(&mut self.source.cluster, store, &self.base);
         }
         self.checked_at = began;
         Ok(())

@@ -60,6 +60,9 @@ pub(super) fn run(
     let is_stopping = Arc::new(AtomicBool::new(false));
     watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
     let mut standby = Standby::lock(target, None, with_setup)?;
+    if !is_locked || arguments.flush_target {
+        standby.forget_files()?;
+    }
     let mut progress = Progress::new();
     let (mut idle_looks, mut last_obstacle) = (0, String::new());
     while !is_stopping.load(Ordering::Relaxed) {

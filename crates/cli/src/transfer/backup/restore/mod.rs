@@ -28,6 +28,7 @@ use ringkv_base::time::UnixMs;
 use super::names::{Name, Series, show_time};
 use super::store::Store;
 use super::{RestoreArguments, file, info_field, report, state};
+use crate::transfer::capture::Capture;
 use crate::transfer::client::{Client, Target};
 use crate::transfer::durability::Durability;
 use crate::transfer::eviction::EvictionCounts;
@@ -35,7 +36,7 @@ use crate::transfer::files::Files;
 use crate::transfer::loader::{Loader, Mode};
 use crate::transfer::progress::Warnings;
 use crate::transfer::summary::keys;
-use crate::transfer::{failure, import, scan, with_advice};
+use crate::transfer::{failure, import, reason_of, scan, with_advice};
 use crate::{Failure, print};
 use check::{Check, Way};
 use members::wait_for_members;
@@ -96,14 +97,26 @@ pub(crate) fn restore(arguments: &RestoreArguments, config: Option<&Path>) -> Re
     }
     let has_keys = !is_locked && count_keys(&mut cluster)? > 0;
     if arguments.follow {
-        check_may_follow(&mut cluster, &store, noted, is_locked, has_keys)?;
+        let has_served = has_keys || !is_locked && has_taken_over(&mut cluster, &store)?;
+        if has_served && arguments.if_new {
+            return print("The cluster is not made a standby, since it has keys or has taken over\n");
+        }
+        check_may_follow(&mut cluster, &store, noted, has_served, arguments.flush_target)?;
         return follow::run(&target, &store, arguments, is_locked);
     }
     if is_locked || arguments.flush_target {
-        return restore.run(&mut cluster, arguments.name.as_deref(), is_locked);
+        let backup = restore.run(&mut cluster, arguments.name.as_deref(), is_locked)?;
+        // A restore that runs to its end would have noted its backup, so this was a standby.
+        if is_locked
+            && begun.is_none()
+            && let Err(failure) = store.note_takeover(&backup)
+        {
+            Warnings::last(format!("the former cluster will not learn of this takeover: {}", reason_of(&failure)));
+        }
+        return Ok(());
     }
     match (next_step(noted, has_keys, arguments.name.as_deref(), arguments.if_new), noted) {
-        (Step::Restore(name), _) => restore.run(&mut cluster, name, false),
+        (Step::Restore(name), _) => restore.run(&mut cluster, name, false).map(drop),
         (Step::Skip, _) => {
             report(&mut cluster, &[b"RESTORED"])?;
             print("Nothing is restored, since the cluster has keys or was restored before\n")
@@ -121,21 +134,40 @@ fn count_keys(cluster: &mut Client) -> Result<u64, Failure> {
     Ok(scan::databases(cluster)?.iter().map(|&(_, keys)| keys).sum())
 }
 
+/// The time of the moment that the cluster got from the last restore that has locked it.
+pub(super) fn restored_time(cluster: &mut Client) -> Result<Option<UnixMs>, Failure> {
+    Ok(Position::of(cluster)?.applied.map(|applied| UnixMs(applied.time)))
+}
+
+/// Whether a cluster that serves was restored from these backups.
+fn has_taken_over(cluster: &mut Client, store: &Store) -> Result<bool, Failure> {
+    let former = Position::of(cluster)?.series();
+    Ok(store.list()?.iter().any(|stored| Some(stored.name.series) == former))
+}
+
+/// Whether the newest backup in the store is one of this cluster.
+fn has_own_backup_last(cluster: &mut Client, store: &Store) -> Result<bool, Failure> {
+    let (capture, id) = Capture::chain(cluster)?;
+    capture.close(cluster);
+    Ok(store.list()?.last().is_some_and(|newest| newest.name.series == Series::Cluster(id)))
+}
+
 /// A follower that was forgotten must not lock a cluster that has taken over, even if that is empty for a moment.
 fn check_may_follow(
     cluster: &mut Client,
     store: &Store,
     noted: Noted<'_>,
-    is_locked: bool,
-    has_keys: bool,
+    has_served: bool,
+    may_flush: bool,
 ) -> Result<(), Failure> {
-    let former = Position::of(cluster)?.series().filter(|_| !is_locked);
     let has_directory = info_field(cluster, "persistence", "disk_state")?.is_some_and(|state| state != "none");
     let reason = match noted {
         Noted::Running(_) => "a restore is under way, or was interrupted; let that finish",
-        _ if has_keys => "it has keys; begin with empty nodes",
-        _ if store.list()?.iter().any(|stored| Some(stored.name.series) == former) => {
-            "it has taken over from these backups; begin again with empty nodes"
+        _ if has_served && !may_flush => {
+            "it has keys, or has taken over from these backups; to delete all that it has, add --flush-target"
+        }
+        _ if has_served && has_own_backup_last(cluster, store)? => {
+            "the newest backup there is its own; name the backups of the cluster that serves now"
         }
         _ if has_directory && info_field(cluster, "persistence", "aof_enabled")?.is_some_and(|flag| flag == "0") => {
             "its nodes would lose increments in a crash; run `ringkv set appendonly=yes`"
@@ -154,9 +186,11 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    fn run(&self, cluster: &mut Client, name: Option<&str>, is_locked: bool) -> Result<(), Failure> {
+    /// Returns the backup that it has restored.
+    fn run(&self, cluster: &mut Client, name: Option<&str>, is_locked: bool) -> Result<Name, Failure> {
         let position = if is_locked { Position::of(cluster)? } else { Position::default() };
         let route = self.route(name, &position)?;
+        let backup = route.backup.clone();
         let needs_lock = is_locked || self.arguments.flush_target || !route.increments.is_empty();
         let way = if needs_lock { Way::Locked } else { Way::Import };
         let mut check = Check::new(self.target, self.arguments, &self.warnings)?;
@@ -176,7 +210,7 @@ impl Restore<'_> {
                 "the cluster lacks keys that it has evicted as a standby. To have all, raise maxmemory and restore with --flush-target.",
             ));
         }
-        Ok(())
+        Ok(backup)
     }
 
     /// Puts only the keys back that match.

@@ -60,6 +60,19 @@ impl Standby {
         Ok(Self { position, loader: Loader::new(cluster, Mode::Mirror, false)?, with_setup, durability, evictions })
     }
 
+    /// Notes that the cluster has no file of a backup. One that has served has changed since its last restore.
+    pub(super) fn forget_files(&mut self) -> Result<(), Failure> {
+        self.position.applied = None;
+        self.position.backup.clear();
+        self.position.begun = 0;
+        self.note_position()
+    }
+
+    fn note_position(&mut self) -> Result<(), Failure> {
+        let note = note_of(&self.position)?;
+        call(&mut self.loader.cluster, &note.iter().map(Vec::as_slice).collect::<Vec<_>>()).map(drop)
+    }
+
     /// Its connection, which passes the lock, and its position.
     pub(super) fn parts(&mut self) -> (&mut Client, &Position) {
         (&mut self.loader.cluster, &self.position)
@@ -91,8 +104,7 @@ impl Standby {
             self.position.backup = route.backup.to_string();
             self.position.has_evicted = false;
         }
-        let note = note_of(&self.position)?;
-        call(&mut self.loader.cluster, &note.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        self.note_position()?;
         if route.base.is_some() {
             require(&mut self.loader.cluster, "FLUSHALL", &[b"FLUSHALL"])?;
         }

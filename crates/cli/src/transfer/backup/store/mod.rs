@@ -36,8 +36,12 @@ const KEYS: &str = "keys.json";
 pub(super) const HELD: &str = "held.txt";
 const HELD_TEXT: &str =
     "This is the last backup before a sharp drop. Delete this file to let `ringkv backup --keep` delete the backup.\n";
+/// The note of the backup from which a standby has taken over.
+pub(super) const TAKEN_OVER: &str = "taken-over.txt";
+const TAKEN_OVER_TEXT: &str =
+    "A standby has taken over from this backup. If that was only a drill, delete this file.\n";
 /// The files that ringkv puts into the directory of a backup.
-const FILES: [&str; 5] = [file::NAME, file::PARTIAL_NAME, KEYS, HELD, setup::FILE];
+const FILES: [&str; 6] = [file::NAME, file::PARTIAL_NAME, KEYS, HELD, TAKEN_OVER, setup::FILE];
 
 /// It names its backup, since those of a remote are read in one piece.
 #[derive(Serialize, Deserialize)]
@@ -103,14 +107,7 @@ impl Store {
 
     /// The backups, the oldest first. All else is left out.
     pub(super) fn list(&self) -> Result<Vec<Stored>, Failure> {
-        let mut files = match self {
-            Self::Directory(directory) => list_directory(directory).map_err(unreadable(directory))?,
-            Self::Remote(remote) => {
-                let words = ["lsf", "--recursive", "--max-depth=2", "--files-only", "--format=sp", "--separator=;"];
-                output_of(&words, remote)?.lines().filter_map(listed_in).collect()
-            }
-        };
-        sort::ascending(&mut files);
+        let files = self.files()?;
         // An archive may take hours to hand out a file, which is no reason to go without a backup.
         let mut counts = self.read_counts(&files).unwrap_or_else(|Failure { message, .. }| {
             Warnings::last(format!("backups are compared only by their bytes ({message})"));
@@ -130,6 +127,23 @@ impl Store {
             }
         });
         Ok(backups.collect())
+    }
+
+    /// The backups from which a standby has taken over, the oldest first.
+    pub(super) fn taken_over(&self) -> Result<Vec<Name>, Failure> {
+        Ok(self.files()?.into_iter().filter(|(_, file, _)| *file == TAKEN_OVER).map(|(name, ..)| name).collect())
+    }
+
+    fn files(&self) -> Result<Vec<Listed>, Failure> {
+        let mut files = match self {
+            Self::Directory(directory) => list_directory(directory).map_err(unreadable(directory))?,
+            Self::Remote(remote) => {
+                let words = ["lsf", "--recursive", "--max-depth=2", "--files-only", "--format=sp", "--separator=;"];
+                output_of(&words, remote)?.lines().filter_map(listed_in).collect()
+            }
+        };
+        sort::ascending(&mut files);
+        Ok(files)
     }
 
     /// The notes with the numbers of keys, by the names of the backups. A damaged note counts as none.
@@ -178,6 +192,10 @@ impl Store {
 
     pub(super) fn hold(&self, name: &Name) -> Result<(), Failure> {
         self.add_note(name, HELD, HELD_TEXT)
+    }
+
+    pub(super) fn note_takeover(&self, name: &Name) -> Result<(), Failure> {
+        self.add_note(name, TAKEN_OVER, TAKEN_OVER_TEXT)
     }
 
     fn add_note(&self, name: &Name, note: &str, text: &str) -> Result<(), Failure> {
@@ -249,7 +267,7 @@ fn temporary() -> Result<Stage, Failure> {
 
 /// Whether a file is a note of a backup, and so has nothing to import.
 pub(in crate::transfer) fn is_note(path: &Path) -> bool {
-    path.ends_with(KEYS) || path.ends_with(HELD) || path.ends_with(setup::FILE)
+    [KEYS, HELD, TAKEN_OVER, setup::FILE].iter().any(|note| path.ends_with(note))
 }
 
 fn write_note(directory: &Path, note: &str, text: &str) -> Result<(), Failure> {
