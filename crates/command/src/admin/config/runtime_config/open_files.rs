@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_node_keeps_files_for_itself_for_every_peer_and_for_every_thread() {
         // redis-server 7.0.15 keeps 32 for itself.
-        for (threads, peers, reserved) in [(1, 0, 32), (1, 2, 38), (2, 2, 43), (8, 0, 67)] {
+        for (threads, peers, reserved) in [(1, 0, 32), (1, 2, 40), (2, 2, 45), (8, 0, 67)] {
             assert_eq!(reserved_files(&config(threads), peers), reserved, "{threads} threads, {peers} peers");
         }
     }
