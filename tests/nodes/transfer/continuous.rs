@@ -237,6 +237,7 @@ fn the_first_site_learns_of_a_takeover_and_serves_again_without_a_loss() {
         Transfer::start(&format!("restore --from {store} --follow {options}"), port)
     };
     ask(first, "SET total 1");
+    follow(&of_second, "--flush-target", first).expect(1, "has no sound backup yet");
     let backup = begin(&format!("--to {of_first}"), first);
     let mut follower = follow(&of_first, "--if-new", second);
     follower.wait_for("The standby has the moment");

@@ -57,6 +57,9 @@ pub(super) fn run(
     let mut follower =
         Follower { store, with_setup, warnings: &warnings, check, next: None, rejections: Rejections::default() };
     let mut first = if is_locked { None } else { follower.first_route(&mut target.connect()?)? };
+    if arguments.flush_target && !is_locked && first.is_none() {
+        return Err(failure(format!("{store} has no sound backup yet, so the cluster was not made a standby")));
+    }
     let is_stopping = Arc::new(AtomicBool::new(false));
     watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
     let mut standby = Standby::lock(target, None, with_setup)?;
