@@ -10,6 +10,7 @@ use crate::runner::{self, Search};
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::FullDiskEvictsColdKeys => Some(a_full_disk_evicts_about_as_much_as_is_written),
+        Mutation::FullNodeTakesCopies => Some(moved_values_do_not_fill_a_node_whose_disk_is_full),
         Mutation::SnapshotKeepsLoadedValue => Some(a_stalled_backup_keeps_no_loaded_values),
         Mutation::AllKeysCanMoveToDisk => Some(a_node_leaves_only_if_the_others_have_memory_for_its_small_keys),
         Mutation::ForecastOmitsLedger => Some(a_leave_that_is_accepted_fills_no_node),
@@ -111,4 +112,9 @@ fn a_cache_that_cannot_log_its_evictions_does_not_count_as_full() {
 #[test]
 fn a_standby_without_room_for_new_rules_gets_the_keys_all_the_same() {
     assert_holds("MemoryLimit,EvictsVolatileKeys,Join,ChangeOfRules,Standby,HotKeys,SmallKeys", 65_698_381..65_698_382);
+}
+
+#[test]
+fn moved_values_do_not_fill_a_node_whose_disk_is_full() {
+    assert_holds("MemoryLimit,ColdValues,ChangeOfRules,FullDisk,Backlog,MassDeletion", 989_712_595..989_712_596);
 }

@@ -1,7 +1,7 @@
 //! A node's `maxmemory`: the settings, and whether it or a peer is full.
 //!
 //! Only coordinators refuse writes. A replica that is full still takes what peers send, or replicas would differ for
-//! ever. `coordinator/eviction` makes room.
+//! ever. `coordinator/eviction` makes room. Only one whose disk has failed, too, declines copies until that works again.
 
 mod budget;
 mod census;

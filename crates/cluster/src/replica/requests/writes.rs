@@ -132,6 +132,9 @@ impl Replica {
         if let Err(refusal) = self.observe_version(version, record.expires_at, now) {
             return refusal;
         }
+        if record.value.is_some() && self.declines_copies() {
+            return PeerReply::Refused("OOM this node's memory is full, and its disk takes no writes".to_owned());
+        }
         let slot = Slot::of_key(record.key);
         let received = record.value.map(|value| match value.format {
             Format::Summary => self.summarized_value(slot, record.key, version),

@@ -31,7 +31,7 @@ struct Table {
     /// The version that each key has to reach, and when that was noted.
     keys: HashMap<Bytes, (Version, UnixMs), RandomState>,
     bytes: usize,
-    /// When a key last found no room.
+    /// When all keys were last noted as lagging, as when one found no room.
     overflowed_at: Option<UnixMs>,
 }
 
@@ -47,6 +47,12 @@ impl LaggingKeys {
         } else {
             table.overflowed_at = Some(now);
         }
+        self.may_exist.store(true, Ordering::Release);
+    }
+
+    /// Notes that any key may lag, for `request_timeout` from now on.
+    pub(in crate::replica) fn insert_all(&self, now: UnixMs) {
+        self.table.lock().overflowed_at = Some(now);
         self.may_exist.store(true, Ordering::Release);
     }
 

@@ -151,6 +151,9 @@ impl Replica {
     }
 
     pub(crate) fn sweep_lagging_keys(&self, now: UnixMs) {
+        if self.declines_copies() {
+            self.lagging_keys.insert_all(now);
+        }
         self.lagging_keys.sweep(self.config.request_timeout_ms, now, |key, version| self.has_reached(key, version));
     }
 
@@ -319,7 +322,8 @@ impl Replica {
     /// Has a key repaired that `proposer` writes, unless this replica has something newer than `lacking`.
     pub(crate) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
         let slot = Slot::of_key(key);
-        if self.may_serve_reads(slot) && self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking) {
+        let is_behind = self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking);
+        if is_behind && self.may_serve_reads(slot) && !self.declines_copies() {
             self.forwarded.repair(key, Repair { lacking, proposer });
         }
     }
