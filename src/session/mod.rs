@@ -468,8 +468,12 @@ impl Session {
             self.state.follow_quorum(replica.topology.quorum);
         }
         self.batch.cold.begin_batch(&self.server);
-        self.batch.is_strict = self.state.is_strict();
-        self.batch.is_ordered = replica.orders_pipelines();
+        // After a change, a single node serves its clients as a cluster does. They still expect the order of one Redis.
+        let is_single = self.state.quorum.replicas == 1
+            && !replica.topology.is_unreplicated()
+            && replica.topology.is_fully_replicated();
+        self.batch.is_strict = is_single || self.state.is_strict();
+        self.batch.is_ordered = is_single || replica.orders_pipelines();
         self.batch.share_with(self.server.coordinator.throttle.waiting());
     }
 

@@ -118,3 +118,8 @@ fn a_standby_without_room_for_new_rules_gets_the_keys_all_the_same() {
 fn moved_values_do_not_fill_a_node_whose_disk_is_full() {
     assert_holds("MemoryLimit,ColdValues,ChangeOfRules,FullDisk,Backlog,MassDeletion", 989_712_595..989_712_596);
 }
+
+#[test]
+fn a_single_node_keeps_the_order_of_a_pipeline_after_a_change() {
+    assert_holds("SingleNode,ChangeOfRules,AllCommands", 989_712_891..989_712_892);
+}
