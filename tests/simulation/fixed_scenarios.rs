@@ -42,6 +42,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         large_transaction_scenarios::scenario_of,
         waits::scenario_of,
         crate::chains::scenario_of,
+        crate::overlap_scenarios::scenario_of,
         crate::cold_scenarios::scenario_of,
         crate::combinations::scenario_of,
         crate::blocking_scenarios::scenario_of,

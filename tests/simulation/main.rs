@@ -35,6 +35,7 @@ mod logs;
 mod member_scenarios;
 mod model;
 mod mutations;
+mod overlap_scenarios;
 mod overlapping_intents;
 mod phases;
 mod power_cuts;

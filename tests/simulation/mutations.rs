@@ -127,6 +127,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::AnyBaseIsAccepted
         | Mutation::OneRoundIgnoresPromises
         | Mutation::ProposerStoresFirst
+        | Mutation::ChildIgnoresNewerWrite
+        | Mutation::ChildLeavesNoMinBallot
+        | Mutation::ChildOmitsReceipts
+        | Mutation::AbandonedIntentAdmitsChildren
         | Mutation::RetryWithoutRevert
         | Mutation::EarlierIncarnationIsHeard
         | Mutation::UnchangedIsNotChecked => &["updates in one round"],

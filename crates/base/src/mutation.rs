@@ -121,6 +121,14 @@ mutations! {
     OneRoundLeavesNoIntent,
     /// The proposer of such a transaction only reserves its keys.
     ProposerNotesNoIntent,
+    /// The proposer reserves a key for a child although it has stored a write above the parent.
+    ChildIgnoresNewerWrite,
+    /// A child of unknown outcome leaves no minimum ballot.
+    ChildLeavesNoMinBallot,
+    /// The entry of a child of one key has only its own base and receipts.
+    ChildOmitsReceipts,
+    /// An intent that its proposer has given up is in the way of none of its later groups in one round.
+    AbandonedIntentAdmitsChildren,
     /// A transaction that only reads is answered although its keys have changed at its proposer meanwhile.
     ReadsAreNotRechecked,
     /// A distributed transaction is answered before its keys are written.

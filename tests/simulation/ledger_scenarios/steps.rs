@@ -95,7 +95,7 @@ pub(super) async fn increment_across(
 }
 
 /// Ends the process of `node`, and lets the others notice it.
-pub(super) async fn crash(cluster: &TestCluster, node: usize) {
+pub(crate) async fn crash(cluster: &TestCluster, node: usize) {
     cluster.crash(node);
     cluster.until_unlinked(node).await;
 }

@@ -113,6 +113,12 @@ impl Setup {
         self
     }
 
+    /// The rounds of a key overlap however quickly the acks come.
+    pub(crate) fn with_overlap(mut self) -> Self {
+        self.fast_paths.overlap_after = Duration::ZERO;
+        self
+    }
+
     /// Tombstones go only by digests.
     pub(crate) fn without_early_drop(mut self) -> Self {
         self.fast_paths.early_tombstone_drop = false;

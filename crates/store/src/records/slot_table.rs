@@ -370,7 +370,7 @@ impl SlotTable {
 }
 
 #[inline]
-fn found(record: &StoredRecord, now: UnixMs) -> Lookup<'_> {
+pub(crate) fn found(record: &StoredRecord, now: UnixMs) -> Lookup<'_> {
     if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
 }
 

@@ -11,8 +11,10 @@
 //! Like a prepare, both let the base count as read (`held_base.rs`).
 //!
 //! All this holds for any number of keys. With more than one, both replicas also note the intent (`intents.rs`).
+//!
+//! A *child* is computed on the reserved result of an undecided group, and reserves its keys as well. The proposer then
+//! counts as showing that result. `docs/internals/overlap.md` has the rules.
 
-use bytes::Bytes;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
@@ -105,14 +107,22 @@ impl LocalKvStore {
         })
     }
 
-    /// Reserves a key for this node's update under `ballot`, if it still holds `base` and no other update is under way.
-    /// [`Self::commit_reserved`] or [`Self::release`] has to follow.
-    pub fn reserve(&self, slot: Slot, key: &[u8], base: Base, ballot: Version, now: UnixMs) -> bool {
-        let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
-        if !self.make_free_for(ballot, slot, key, now) {
+    /// Reserves a key for this node's update under `ballot`, if it still holds `base` and no other update is under way than
+    /// its `ancestors`. [`Self::commit_reserved`] or [`Self::release`] has to follow.
+    pub fn reserve(&self, key: &ConditionalKey<'_>, ballot: Version, ancestors: &[Version], now: UnixMs) -> bool {
+        let &ConditionalKey { slot, record, base, .. } = key;
+        let key = self.hashed(record.key);
+        let table = self.slots[slot.as_usize()].lock();
+        if !self.make_free_for(ballot, ancestors, slot, key, now) {
             return false;
         }
-        let Some(held) = HeldBase::of(&table, key, base, BaseUse::Reserve, now) else { return false };
+        let is_reserved =
+            ancestors.contains(&base.version) && self.promises.reservations.contains(key.hash, base.version);
+        let held = match is_reserved {
+            true => HeldBase::of_reserved(&table, key, base),
+            false => HeldBase::of(&table, key, base, BaseUse::Reserve, now),
+        };
+        let Some(held) = held else { return false };
         debug_assert!(base.version < ballot, "a key is reserved above the version that it holds");
         debug_assert!(self.promises.active(key.hash, now).is_none(), "a key with a promise is not reserved");
         table.count_update(key, now);
@@ -144,9 +154,9 @@ impl LocalKvStore {
                 } else {
                     self.promises.insert_fulfilled(key.slot, hashed.hash, ballot, context);
                 }
-                let reserved = self.promises.reservations.remove(hashed.hash);
+                let was_reserved = self.promises.reservations.remove(hashed.hash, ballot);
                 debug_assert!(
-                    reserved == Some(ballot) || is_on(Mutation::ProposerStoresFirst),
+                    was_reserved || is_on(Mutation::ProposerStoresFirst),
                     "a reservation lasts until its update is decided"
                 );
             }
@@ -158,17 +168,14 @@ impl LocalKvStore {
         is_stored
     }
 
-    /// Ends a reservation without a write. The ballot of a write that may be `left` on another replica is not forgotten.
-    pub fn release(&self, slot: Slot, key: &[u8], left: Option<Version>) {
-        let (hash, _table) = (self.hashed(key).hash, self.slots[slot.as_usize()].lock());
-        if let Some(ballot) = left {
+    /// Ends a reservation, if there is one, without a write. The ballot of a write that may be left on another replica is not forgotten.
+    pub fn release(&self, slot: Slot, key: &[u8], ballot: Version, may_be_left: bool) {
+        let hash = self.hashed(key).hash;
+        let _table = self.slots[slot.as_usize()].lock();
+        if may_be_left {
             self.promises.raise_min_ballot(slot, hash, ballot);
         }
-        let reserved = self.promises.reservations.remove(hash);
-        debug_assert!(
-            reserved.zip(left).is_none_or(|(reserved, left)| reserved == left),
-            "a reservation of unknown outcome leaves its own ballot as a minimum ballot"
-        );
+        self.promises.reservations.remove(hash, ballot);
     }
 
     /// Stores the writes of another node's update, as ones that may be reverted, if all its keys hold their bases and no other
@@ -217,7 +224,8 @@ impl LocalKvStore {
         table.count_update(hashed, context.now);
         // A tombstone that was dropped may have been newer.
         let is_free = table.superseding_version(hashed) < ballot
-            && (self.make_free_for(ballot, key.slot, hashed, context.now) || is_on(Mutation::OneRoundIgnoresPromises))
+            && (self.make_free_for(ballot, &[], key.slot, hashed, context.now)
+                || is_on(Mutation::OneRoundIgnoresPromises))
             && !table.pending.is_aborted(hashed.hash, ballot, context);
         let usage = BaseUse::Accept { is_written: key.is_written };
         is_free.then(|| HeldBase::of(table, hashed, key.base, usage, context.now))?
@@ -225,8 +233,8 @@ impl LocalKvStore {
 
     /// False if another transaction has just begun, which takes no lock of a slot.
     fn note_intent(&self, keys: &[ConditionalKey<'_>], ballot: Version, now: UnixMs) -> bool {
-        self.begin_transaction(ballot, keys.iter().map(|key| Bytes::copy_from_slice(key.record.key)), false, now);
-        self.intents.conflict(self.hashed(keys[0].record.key).hash, ballot).is_none()
+        self.begin_in_one_round(ballot, keys.iter().map(|key| key.record.key), now);
+        self.intents.admit_in_one_round(self.hashed(keys[0].record.key).hash, ballot)
     }
 
     /// Stores the new record of a key, if it has one.
@@ -277,13 +285,22 @@ impl LocalKvStore {
         false
     }
 
-    /// Ends a promise that the same proposer has left unused. Returns whether no other update of the key is under way.
-    fn make_free_for(&self, ballot: Version, slot: Slot, key: HashedKey<'_>, now: UnixMs) -> bool {
-        if self.intents.conflict(key.hash, ballot).is_some() {
+    /// Ends a promise that the same proposer has left unused. Returns whether no other update of the key is under way than
+    /// the `ancestors`.
+    fn make_free_for(
+        &self,
+        ballot: Version,
+        ancestors: &[Version],
+        slot: Slot,
+        key: HashedKey<'_>,
+        now: UnixMs,
+    ) -> bool {
+        if !self.intents.admit_in_one_round(key.hash, ballot) {
             return false;
         }
         self.promises.end_superseded(key.hash, ballot, now);
         self.promises.is_free_for(ballot, slot, key.hash, now)
+            && self.promises.reservations.ballot(key.hash).is_none_or(|reserved| ancestors.contains(&reserved))
     }
 }
 

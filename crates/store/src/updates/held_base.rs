@@ -42,6 +42,11 @@ impl<'a> HeldBase<'a> {
         Some(Self(key))
     }
 
+    /// The same for a base that is the reserved result of an undecided group. `None` if a newer write has been stored.
+    pub(super) fn of_reserved(table: &SlotTable, key: HashedKey<'a>, base: Base) -> Option<Self> {
+        (table.superseding_version(key) <= base.version || is_on(Mutation::ChildIgnoresNewerWrite)).then_some(Self(key))
+    }
+
     pub(super) fn key(self) -> HashedKey<'a> {
         self.0
     }

@@ -26,6 +26,7 @@ const REPORTED_KEYS_PER_MS: usize = 4;
 const REPORT_PAUSE_MS_MAX: u8 = 32;
 
 /// The keys of one transaction.
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Intent {
     pub(super) keys: IntentKeys,
     /// Set if the transaction is large.
@@ -37,6 +38,8 @@ pub(super) struct Intent {
     pub(super) is_restored: bool,
     /// Whether a commit record is among its keys.
     pub(super) is_distributed: bool,
+    /// Whether it is of a group in one round that may have children. Only its proposer knows if it has given that up.
+    pub(super) admits_children: bool,
     /// The transaction that was in its way when it began. Then it gets no promise here, and is in nobody's way.
     pub(super) refused_for: Option<Version>,
     /// Whether it covers the intents that it has met. Each of its keys asks, and an answer takes a look at all of theirs.
@@ -60,6 +63,7 @@ impl Intent {
             begun_at: now,
             is_restored: false,
             is_distributed,
+            admits_children: false,
             refused_for: None,
             covered: RefCell::default(),
             reported: RefCell::default(),
@@ -87,6 +91,11 @@ impl Intent {
             && !self.settles
             && !self.is_restored
             && self.refused_for.is_none()
+    }
+
+    /// Whether this intent, whose ballot is `own`, is not in the way of a group in one round under `ballot`.
+    pub(super) fn admits(&self, own: Version, ballot: Version) -> bool {
+        self.admits_children && own < ballot && own.writer_id() == ballot.writer_id()
     }
 
     /// Whether all its keys have arrived.
@@ -212,10 +221,13 @@ impl IntentLists {
         if cfg!(debug_assertions) {
             let intent = &self.by_ballot[&ballot];
             let may_share = intent.settles || intent.is_restored || intent.refused_for.is_some();
-            let is_alone = |hash: &u64| self.standing(*hash).all(|(other, _)| other == ballot);
+            let is_no_rival = |(other, theirs): (Version, &Intent)| {
+                other == ballot || intent.admits_children && theirs.admits(other, ballot)
+            };
+            let is_alone = |hash: &u64| self.standing(*hash).all(is_no_rival);
             assert!(
                 may_share || intent.keys.hashes[before..].iter().all(is_alone),
-                "a transaction that meets an intent is refused, unless it settles others or is restored"
+                "a transaction that meets an intent is refused, unless it is a child, settles others or is restored"
             );
         }
     }

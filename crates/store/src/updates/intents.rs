@@ -33,6 +33,9 @@
 //! *released* from its intents. The keys that are left may then be behind a transaction that has taken effect, so no
 //! record of them is given away once such an intent is *overdue*.
 //!
+//! The intent of a group in one round *admits* the later groups in one round of the same process, which may be its children.
+//! Their intents then stand side by side, and are settled together.
+//!
 //! The intent of a large transaction arrives in parts: see `large_intents.rs`.
 //!
 //! There are no more intents than transactions that their proposers have in flight, and those that are about to be
@@ -55,7 +58,7 @@ use super::intent_lists::{Intent, IntentLists};
 use super::large_intents::{Large, LargeIntents};
 use crate::changes::entry::Entry;
 use crate::records::record::StoredRecord;
-use crate::records::slot_table::HashedKey;
+use crate::records::slot_table::{HashedKey, found};
 use crate::{LocalKvStore, Lookup};
 
 /// One search for abandoned transactions ends with the one with which it has so many keys.
@@ -122,6 +125,16 @@ impl Intents {
         lists.blocking(hash, ballot).map(|(other, _)| other).max().or(refused_for)
     }
 
+    /// Whether no transaction keeps a group in one round under `ballot` from this key.
+    pub(super) fn admit_in_one_round(&self, hash: u64, ballot: Version) -> bool {
+        if !self.may_exist() || is_on(Mutation::IntentIsIgnored) {
+            return true;
+        }
+        let lists = self.lists.lock();
+        lists.by_ballot.get(&ballot).is_none_or(|own| own.refused_for.is_none())
+            && lists.blocking(hash, ballot).all(|(other, intent)| intent.admits(other, ballot))
+    }
+
     /// Whether a transaction that settles others has begun under this ballot.
     pub(super) fn settles(&self, ballot: Version) -> bool {
         self.may_exist() && self.lists.lock().by_ballot.get(&ballot).is_some_and(|intent| intent.settles)
@@ -139,8 +152,12 @@ impl Intents {
     ) -> bool {
         let lists = self.lists.lock();
         let ballots @ [_, ..] = lists.by_key.ballots(key.hash) else { return false };
+        // A replica that has a child has its ancestors, so W replicas that hold it have decided these, too.
+        let is_counted_child =
+            purpose == Purpose::Count && ballots.contains(&version) && lists.by_ballot[&version].admits_children;
         let is_in_doubt = |(ballot, intent): (Version, &Intent)| {
-            ballot < version && !is_on(Mutation::DeferredWriteIsRead)
+            let is_ancestor = is_counted_child && intent.admits(ballot, version);
+            ballot < version && !is_ancestor && !is_on(Mutation::DeferredWriteIsRead)
                 || intent.is_overdue(request_timeout_ms, now) && !is_on(Mutation::OverdueKeyIsRead)
         };
         let may_count = || purpose == Purpose::Count && lists.by_ballot[&version].is_accepted_whole();
@@ -158,7 +175,19 @@ impl LocalKvStore {
         settles: bool,
         now: UnixMs,
     ) {
-        self.add_intent((ballot, settles), self.intent_keys(keys), false, now);
+        self.add_intent(ballot, self.new_intent(keys, settles, now));
+    }
+
+    /// Notes the keys of a transaction in one round, before they are reserved or written.
+    pub fn begin_in_one_round(&self, ballot: Version, keys: impl Iterator<Item = impl AsRef<[u8]>>, now: UnixMs) {
+        self.add_intent(ballot, Intent { admits_children: true, ..self.new_intent(keys, false, now) });
+    }
+
+    /// Notes that this node has given up its transaction in one round. Its later groups have to wait until that is settled.
+    pub fn abandon_in_one_round(&self, ballot: Version) {
+        if let Some(intent) = self.intents.lists.lock().by_ballot.get_mut(&ballot) {
+            intent.admits_children &= is_on(Mutation::AbandonedIntentAdmitsChildren);
+        }
     }
 
     /// Notes a transaction from the disk or from another replica, which may have promises already.
@@ -169,24 +198,31 @@ impl LocalKvStore {
         settles: bool,
         now: UnixMs,
     ) {
-        self.add_intent((ballot, settles), self.intent_keys(keys), true, now);
+        self.add_intent(ballot, Intent { is_restored: true, ..self.new_intent(keys, settles, now) });
     }
 
     pub(super) fn intent_keys(&self, names: impl Iterator<Item = impl AsRef<[u8]>>) -> IntentKeys {
         IntentKeys::new(names, |name| self.hashed(name).hash)
     }
 
-    fn add_intent(&self, (ballot, settles): (Version, bool), keys: IntentKeys, is_restored: bool, now: UnixMs) {
+    fn new_intent(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>, settles: bool, now: UnixMs) -> Intent {
+        let keys = self.intent_keys(keys);
+        let large = Large::of_all(&keys, now);
+        Intent::new(keys, large, settles, now)
+    }
+
+    fn add_intent(&self, ballot: Version, mut intent: Intent) {
         self.intents.change(|lists| {
             let known = lists.remove(ballot);
-            let refused_for = match &known {
-                _ if settles || is_restored => None,
+            let is_rival =
+                |(other, theirs): &(Version, &Intent)| !intent.admits_children || !theirs.admits(*other, ballot);
+            let rival_at = |hash: &u64| Some(lists.blocking(*hash, ballot).find(is_rival)?.0);
+            intent.refused_for = match &known {
+                _ if intent.settles || intent.is_restored => None,
                 Some(known) => known.refused_for,
                 // The order of the hashes differs in each process, and must not decide.
-                None => keys.hashes.iter().filter_map(|hash| Some(lists.blocking(*hash, ballot).next()?.0)).min(),
+                None => intent.keys.hashes.iter().filter_map(rival_at).min(),
             };
-            let large = Large::of_all(&keys, now);
-            let intent = Intent { is_restored, refused_for, ..Intent::new(keys, large, settles, now) };
             self.insert_intent(lists, ballot, intent);
             if known.is_none() {
                 lists.assert_exclusive(ballot, 0);
@@ -450,6 +486,25 @@ impl LocalKvStore {
         f: impl FnOnce(Lookup<'_>) -> T,
     ) -> Option<T> {
         self.read_for(Purpose::Count, is_use, slot, key, now, f).ok()
+    }
+
+    /// As [`Self::read_accepted`], for the record of `version` if that lies below a newer one, for which it may be restored.
+    pub fn read_replaced<T>(
+        &self,
+        slot: Slot,
+        key: &[u8],
+        version: Version,
+        now: UnixMs,
+        f: impl FnOnce(Lookup<'_>) -> T,
+    ) -> Option<T> {
+        let table = self.slots[slot.as_usize()].lock();
+        let record = table.pending.undo_of(key, version).filter(|record| record.unloaded().is_none())?;
+        let timeout_ms = self.commit_rules.commit_timeout_ms() / 2;
+        if self.intents.withhold(self.hashed(key), version, Purpose::Count, timeout_ms, now) {
+            return None;
+        }
+        record.mark_observed();
+        Some(f(found(record, now)))
     }
 
     #[inline]

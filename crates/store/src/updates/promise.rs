@@ -153,7 +153,7 @@ impl Promises {
         }
     }
 
-    /// Whether no update of a key is under way, and `ballot` is above those that were.
+    /// Whether a key has no active promise, and `ballot` is above all that were promised or reserved for it.
     pub(super) fn is_free_for(&self, ballot: Version, slot: Slot, hash: u64, now: UnixMs) -> bool {
         if self.count.load(Ordering::Relaxed) > 0 {
             let promise = self.shard(hash).lock().get(hash);
@@ -166,7 +166,7 @@ impl Promises {
                 self.remove(hash, promise.ballot, PromiseEnd::Unused);
             }
         }
-        self.reservations.ballot(hash).is_none() && self.conflict_with(slot, hash, ballot, now).is_none()
+        self.conflict_with(slot, hash, ballot, now).is_none()
     }
 
     /// The time up to which an earlier incarnation of this node, or an earlier replica of its slots, may have made promises.
@@ -465,7 +465,9 @@ impl LocalKvStore {
         if self.promises.is_above_all(version) || is_on(Mutation::PromiseIsIgnored) {
             return None;
         }
-        if let Some(reserved) = self.promises.reservations.ballot(hash).filter(|&reserved| version < reserved) {
+        if let Some(reserved) = self.promises.reservations.ballot(hash).filter(|&reserved| version < reserved)
+            && !self.promises.reservations.contains(hash, version)
+        {
             return Some(CopyResult::Conflict(reserved));
         }
         match self.promises.active(hash, context.now) {

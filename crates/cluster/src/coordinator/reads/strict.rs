@@ -17,6 +17,7 @@ use ringkv_base::util::phases;
 use ringkv_base::value::ValueInfo;
 use ringkv_base::version::Base;
 use ringkv_peer::{CheckedKey, Difference, ReadRecord, ReadValue, Summary};
+use ringkv_store::Lookup;
 
 use super::checks::{check, choose_pairs, choose_peer};
 use crate::coordinator::batch::convert::copy_record;
@@ -213,19 +214,18 @@ impl<'a> StrictReads<'a> {
             let mut changed = Vec::new();
             for Difference { position, shown } in differences {
                 let read = &self.reads[position];
-                match (own_copy(replica, read, self.is_use, now), shown) {
-                    // The peer has not marked what it has shown.
-                    (Some(own), Some(shown))
-                        if state_of(&own) == Some(shown)
-                            && shown.version > state_of(&outcomes[position]).unwrap_or_default().version
-                            && !replica.is_open_write(&read.key, shown.version) =>
-                    {
-                        outcomes[position] = own;
-                    }
-                    (Some(own), _) if state_of(&own) != state_of(&outcomes[position]) && checks < CHECKS_MAX => {
-                        changed.push(position);
-                    }
-                    _ => left.push(position),
+                let first = state_of(&outcomes[position]);
+                let own = own_copy(replica, read, self.is_use, now);
+                let has_changed = own.as_ref().is_some_and(|own| state_of(own) != first);
+                // The peer has not marked what it has shown.
+                let is_usable = |shown: &Base| {
+                    shown.version > first.unwrap_or_default().version
+                        && !replica.is_open_write(&read.key, shown.version)
+                };
+                match shown.filter(is_usable).and_then(|shown| copy_in_state(replica, read, own?, shown, now)) {
+                    Some(copy) => outcomes[position] = copy,
+                    None if has_changed && checks < CHECKS_MAX => changed.push(position),
+                    None => left.push(position),
                 }
             }
             let reads: Vec<_> = changed.iter().map(|&position| self.reads[position].clone()).collect();
@@ -275,18 +275,24 @@ impl<'a> StrictReads<'a> {
 
 /// `None` if this replica does not count for the key.
 #[inline]
-fn own_copy(
-    replica: &Replica,
-    Operation { slot, key, kind }: &Operation,
-    is_use: bool,
-    now: UnixMs,
-) -> Option<Outcome> {
-    let summary =
-        |info: ValueInfo| matches!(kind, OperationKind::ReadBrief).then_some(ReadValue::Summary(Summary::from(info)));
+fn own_copy(replica: &Replica, read: &Operation, is_use: bool, now: UnixMs) -> Option<Outcome> {
     replica
-        .may_serve_reads(*slot)
-        .then(|| replica.store.read_accepted(*slot, key, is_use, now, |lookup| copy_record(lookup, summary)))?
-        .map(Outcome::Read)
+        .may_serve_reads(read.slot)
+        .then(|| replica.store.read_accepted(read.slot, &read.key, is_use, now, |lookup| outcome_of(read, lookup)))?
+}
+
+/// This node's copy in the state that the peer has `shown`. Where rounds overlap, that has been replaced by the `newest` one.
+fn copy_in_state(replica: &Replica, read: &Operation, newest: Outcome, shown: Base, now: UnixMs) -> Option<Outcome> {
+    let replaced =
+        || replica.store.read_replaced(read.slot, &read.key, shown.version, now, |lookup| outcome_of(read, lookup));
+    let is_shown = |copy: &Outcome| state_of(copy) == Some(shown);
+    Some(newest).filter(is_shown).or_else(|| replaced().filter(is_shown))
+}
+
+#[inline]
+fn outcome_of(read: &Operation, lookup: Lookup<'_>) -> Outcome {
+    let is_brief = matches!(read.kind, OperationKind::ReadBrief);
+    Outcome::Read(copy_record(lookup, |info: ValueInfo| is_brief.then_some(ReadValue::Summary(Summary::from(info)))))
 }
 
 /// What a read has found; `None` if it has failed.

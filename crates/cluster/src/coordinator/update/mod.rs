@@ -59,7 +59,7 @@ use forwarding::batch_results::{BatchResults, OwnResults, Resolution};
 use forwarding::recent_proposers::RecentProposers;
 use forwarding::rewrites::Rewrites;
 use forwarding::scripts::ForwardedScripts;
-use one_round::MissedKeys;
+use one_round::{MissedKeys, Overlaps};
 use proposer::key_limit::KEYS_IN_FLIGHT_MAX;
 use proposer::queue::{KeyQueues, UpdateGroup};
 use proposer::queued_update::{QueuedUpdate, ReplyTo};
@@ -97,6 +97,7 @@ pub struct UpdateEngine {
     /// How many updates the last rounds have had.
     round_sizes: BatchSizes,
     missed_keys: MissedKeys,
+    overlaps: Overlaps,
     waves: Mutex<Waves<QueuedUpdate>>,
     recent_proposers: RecentProposers,
     scripts: ForwardedScripts,
@@ -124,6 +125,7 @@ impl UpdateEngine {
             for_two_rounds: Mutex::default(),
             round_sizes: BatchSizes::default(),
             missed_keys: MissedKeys::default(),
+            overlaps: Overlaps::default(),
             waves: Mutex::default(),
             scripts: ForwardedScripts::default(),
             script_histories: ScriptHistories::default(),
@@ -145,7 +147,7 @@ impl UpdateEngine {
 
     /// Whether this node is the proposer of no update at present.
     pub fn is_idle(&self) -> bool {
-        self.queues.is_empty()
+        self.queues.is_empty() && self.overlaps.is_empty()
     }
 
     /// Has the peers forward no further updates to this node, and returns when they have the results of the earlier ones.

@@ -28,6 +28,8 @@ const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 pub struct FastPaths {
     /// Whether updates are tried in one round.
     pub one_round_updates: bool,
+    /// The rounds of a key overlap once each round has had to wait for its first ack, for so long in all.
+    pub overlap_after: Duration,
     /// Whether tombstones are dropped without waiting for the proof by digests.
     pub early_tombstone_drop: bool,
     /// Whether plain writes go as updates for a while after one of their slot was left in doubt.
@@ -44,6 +46,7 @@ impl FastPaths {
     /// All of them, as every real node has.
     pub const ALL: Self = Self {
         one_round_updates: true,
+        overlap_after: Duration::from_millis(64),
         early_tombstone_drop: true,
         contended_writes_as_updates: true,
         ledger_decisions: true,

@@ -153,6 +153,11 @@ impl Workspace {
         self.result_bytes = 0;
     }
 
+    /// Notes that the group follows others whose changes the store does not show yet.
+    pub(in crate::coordinator::update) fn follow_changes(&mut self) {
+        self.has_changes = true;
+    }
+
     /// Takes the keys with which the group has begun, and then the further ones.
     pub(in crate::coordinator::update) fn drain_keys(&mut self) -> impl Iterator<Item = WorkspaceKey> {
         self.keys.drain(..)

@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::ring::Slot;
+use ringkv_base::time::UnixMs;
 use ringkv_base::timeouts::REPLY_TIMEOUTS;
 use ringkv_base::value::Value;
 use ringkv_base::version::{Base, Version};
 use ringkv_peer::Payload;
+use ringkv_store::StoredRecord;
 use tokio::time::Instant;
 
 use super::group::{Computed, Group, Messages, RoundKey};
+use super::overlap::{Ancestors, try_acquire};
 use super::votes::Vote;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::compute::content::SharedContent;
@@ -86,19 +89,21 @@ impl<'a> Computation<'a> {
         self.workspace.take_replies()
     }
 
-    /// Computes the queued group at this position, and takes its further keys. `None` if it needs two rounds.
+    /// Computes the queued group at this position, and takes its further keys. `None` if it needs two rounds, or
+    /// cannot be the child of these `ancestors`. Otherwise it takes them.
     #[inline]
-    pub(super) fn add(&mut self, position: usize, computed: &mut Computed) -> Option<Group> {
+    pub(super) fn add(&mut self, position: usize, ancestors: &mut Ancestors, computed: &mut Computed) -> Option<Group> {
         let queued = &mut computed.queued[position];
+        queued.updates[0].needs_two_rounds |= self.engine.missed_keys.take(&queued.keys, self.began);
         if !self.is_eligible(queued) {
             return None;
         }
         let first_key = computed.keys.len();
-        let has_run = self.run(queued);
+        let has_run = self.run(queued, ancestors);
         if has_run && has_open(&queued.updates) {
             queued.charge = Some(self.engine.open_keys.charge(uncovered_keys(self.workspace.count(), &queued.updates)));
         }
-        let is_added = has_run && self.add_keys(queued, &mut computed.keys);
+        let is_added = has_run && self.add_keys(queued, ancestors, &mut computed.keys);
         let is_command = matches!(&queued.updates[..], [only] if matches!(only.command.action, Action::Command(_)));
         if !is_added || !is_command || computed.outputs.len() % COMMANDS_PER_TIME_CHECK == COMMANDS_PER_TIME_CHECK - 1 {
             self.checked_at = Instant::now();
@@ -121,6 +126,8 @@ impl<'a> Computation<'a> {
             keys: first_key..computed.keys.len(),
             first_output,
             messages,
+            ancestors: std::mem::take(ancestors),
+            sent: None,
             ballot: None,
             ledger_entry: 0..0,
             votes: [Vote::Absent; 2],
@@ -135,15 +142,15 @@ impl<'a> Computation<'a> {
     #[inline]
     fn is_eligible(&self, group: &UpdateGroup) -> bool {
         let is_ordinary = |update: &QueuedUpdate| {
-            !update.command.traits.contains(Traits::REWRITE)
+            !update.needs_two_rounds
+                && !update.command.traits.contains(Traits::REWRITE)
                 && update.starved_since.is_none()
                 && !matches!(update.command.action, Action::Repair)
                 && update.company != Company::Slow
                 && Some(update.arrived_at) > self.overdue_before
         };
         let slot = group.updates[0].command.slot;
-        !self.engine.missed_keys.take(&group.keys, self.began)
-            && group.updates.iter().all(is_ordinary)
+        group.updates.iter().all(is_ordinary)
             && !self.is_claimed(&group.keys)
             && group.updates[0].command.argument_bytes() <= BYTES_MAX
             && self.engine.coordinator.is_replica(slot)
@@ -166,12 +173,12 @@ impl<'a> Computation<'a> {
 
     /// Runs as many of its updates as a group may have, and puts the others back. False if one was interrupted.
     #[inline]
-    fn run(&mut self, group: &mut UpdateGroup) -> bool {
+    fn run(&mut self, group: &mut UpdateGroup, ancestors: &Ancestors) -> bool {
         let now = self.workspace.now;
         self.bases.clear();
         self.workspace.begin_group(group.keys.iter().map(|name| {
             let slot = if group.keys.len() == 1 { group.updates[0].command.slot } else { Slot::of_key(name) };
-            let (base, record) = self.engine.replica.store.base(slot, name, now);
+            let (base, record) = base_of(&self.engine.replica, ancestors, slot, name, now);
             self.bases.push(base);
             (
                 name.clone(),
@@ -179,6 +186,9 @@ impl<'a> Computation<'a> {
                 WorkingCopy::of_content(record.map_or(SharedContent::Absent, SharedContent::Record), base.version),
             )
         }));
+        if !ancestors.is_empty() {
+            self.workspace.follow_changes();
+        }
         let Err(stop) = self.workspace.compute(self.engine, &group.updates, false, None, self.checked_at) else {
             return true;
         };
@@ -194,14 +204,17 @@ impl<'a> Computation<'a> {
 
     /// Appends the keys of the group that has just run, and takes those that it does not name. False if it needs two rounds.
     #[inline]
-    fn add_keys(&mut self, group: &UpdateGroup, all: &mut Vec<RoundKey>) -> bool {
+    fn add_keys(&mut self, group: &UpdateGroup, ancestors: &Ancestors, all: &mut Vec<RoundKey>) -> bool {
         let replica = &*self.engine.replica;
         let now = self.workspace.now;
         let first = all.len();
         let mut bytes = self.workspace.stored_bytes();
         for (position, key) in self.workspace.drain_keys().enumerate() {
-            let base =
-                self.bases.get(position).copied().unwrap_or_else(|| replica.store.base(key.slot, &key.name, now).0);
+            let base = self
+                .bases
+                .get(position)
+                .copied()
+                .unwrap_or_else(|| base_of(replica, ancestors, key.slot, &key.name, now).0);
             if base.is_live.then_some(base.version) != key.assumption() || position >= self.keys_max {
                 return false;
             }
@@ -213,7 +226,7 @@ impl<'a> Computation<'a> {
                 encoded: None,
                 is_large: false,
             };
-            bytes += key.name.len() + encode(replica, &mut key);
+            bytes += key.name.len() + encode(replica, ancestors, &mut key);
             if bytes > BYTES_MAX {
                 return false;
             }
@@ -228,32 +241,60 @@ impl<'a> Computation<'a> {
         let cold_values = || Unloaded::of(&replica.store, &mut keys.iter().map(|key| &key.name[..]), now);
         if !self.workspace.messages.is_empty() && !may_publish()
             || keys.len() > 1 && replica.store.cold().has_any() && cold_values().are_many()
+            || !may_be_child(keys, ancestors)
         {
             return false;
         }
         self.bytes += bytes;
-        keys.len() == group.keys.len() || self.take_further_keys(group, keys)
+        keys.len() == group.keys.len() || self.take_further_keys(group, ancestors, keys)
     }
 
-    fn take_further_keys(&self, group: &UpdateGroup, keys: &mut [RoundKey]) -> bool {
+    fn take_further_keys(&self, group: &UpdateGroup, ancestors: &Ancestors, keys: &mut [RoundKey]) -> bool {
         let further: Vec<Bytes> = keys[group.keys.len()..].iter().map(|key| key.name.clone()).collect();
         keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         let last_arrival = group.updates.iter().map(|update| update.arrived_at).max().unwrap_or(self.began);
         self.go_together(keys.iter().map(|key| key.slot))
             && !self.is_claimed(&further)
-            && self.engine.queues.try_acquire(&further, last_arrival)
+            && try_acquire(self.engine, &further, last_arrival, ancestors)
     }
+}
+
+/// What a key holds after these ancestors, and its record if that is live.
+#[inline]
+fn base_of(
+    replica: &Replica,
+    ancestors: &Ancestors,
+    slot: Slot,
+    key: &[u8],
+    now: UnixMs,
+) -> (Base, Option<StoredRecord>) {
+    let Some(record) = ancestors.iter().find_map(|ancestor| ancestor.result(key)) else {
+        return replica.store.base(slot, key, now);
+    };
+    let base = Base { version: record.version(), is_live: record.is_live(now) };
+    (base, base.is_live.then_some(record))
+}
+
+/// A child has to write, and to use a key that its parent writes. So only a replica that has the parent accepts it.
+#[inline]
+fn may_be_child(keys: &[RoundKey], ancestors: &Ancestors) -> bool {
+    ancestors.first().is_none_or(|parent| {
+        keys.iter().any(|key| key.content.is_some()) && keys.iter().any(|key| parent.writes(&key.name))
+    })
 }
 
 /// Makes what is sent of a key's new value, unless that is too much for a round. Returns its size.
 #[inline]
-fn encode(replica: &Replica, key: &mut RoundKey) -> usize {
+fn encode(replica: &Replica, ancestors: &Ancestors, key: &mut RoundKey) -> usize {
     let Some((Some(value), _)) = &key.content else { return 0 };
     let mut bytes = value.as_ref().byte_len();
     key.is_large = !fits_in_hint(value.as_ref());
     if (bytes >= LONG_BYTES || key.is_large)
         && key.base.is_live
-        && let Some(record) = replica.store.record_at(key.slot, &key.name, key.base.version)
+        && let Some(record) = match ancestors.iter().find(|ancestor| ancestor.ballot == key.base.version) {
+            Some(ancestor) => ancestor.result(&key.name),
+            None => replica.store.record_at(key.slot, &key.name, key.base.version),
+        }
         && record.unloaded().is_none()
         && let Some(before) = record.to_value()
         && let Some(delta) = delta_of(&before, value)

@@ -1,6 +1,7 @@
 //! The computed groups of a round, and what the proposer's own replica does with one.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::ledger::{Entry, KeyUse, Receipt};
@@ -13,7 +14,9 @@ use ringkv_base::value::Value;
 use ringkv_base::version::{Base, Hlc, Version};
 use ringkv_peer::{ConditionalWrite, Format, Payload};
 use ringkv_store::{ConditionalKey, NewValue};
+use smallvec::SmallVec;
 
+use super::overlap::{Ancestors, SentGroup, SingleKeyEntry};
 use super::votes::{Decision, Vote, decide};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::ledger::publications::Publication;
@@ -21,6 +24,7 @@ use crate::coordinator::update::compute::content::KeyContent;
 use crate::coordinator::update::compute::workspace::Output;
 use crate::coordinator::update::proposer::queue::UpdateGroup;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
+use crate::coordinator::update::request::RequestId;
 use crate::coordinator::update::two_rounds::key_write::keep_delta;
 use crate::coordinator::update::two_rounds::proposal::KeyVersions;
 use crate::replica::Replica;
@@ -64,6 +68,9 @@ pub(super) struct Group {
     pub(super) keys: Range<usize>,
     pub(super) first_output: usize,
     pub(super) messages: Option<Box<Messages>>,
+    pub(super) ancestors: Ancestors,
+    /// Set from when it has released its keys for a child until it is decided.
+    pub(super) sent: Option<Arc<SentGroup>>,
     /// Set once its keys are reserved.
     pub(super) ballot: Option<Version>,
     pub(super) ledger_entry: Range<usize>,
@@ -110,11 +117,23 @@ fn with_conditional<T>(keys: &[RoundKey], act: impl FnOnce(&[ConditionalKey<'_>]
     }
 }
 
-/// Ends the reservations of keys whose writes under a ballot may be `left` on another replica.
-fn release(replica: &Replica, keys: &[RoundKey], left: Option<Version>) {
+/// Ends the reservations of keys under a ballot, whose writes may be left on another replica or not.
+fn release(replica: &Replica, keys: &[RoundKey], ballot: Version, may_be_left: bool) {
     for key in keys {
-        replica.store.release(key.slot, &key.name, left);
+        replica.store.release(key.slot, &key.name, ballot, may_be_left);
     }
+}
+
+/// The updates of a group that get receipts.
+#[inline]
+fn with_receipts<'a>(
+    group: &'a UpdateGroup,
+    outputs: &'a [Output],
+) -> impl Iterator<Item = (RequestId, &'a QueuedUpdate, &'a Output)> + Clone {
+    let with_effect = group.updates.iter().zip(outputs).filter(|(_, output)| output.has_effect());
+    with_effect
+        .filter(|_| !is_on(Mutation::NoReceipts))
+        .filter_map(|(update, output)| Some((update.id?, update, output)))
 }
 
 impl Group {
@@ -148,11 +167,12 @@ impl Group {
         }
         let ballot = coordinator.stamp_above(keys.iter().map(|key| key.base.version).max().unwrap_or_default(), now);
         if keys.len() > 1 && !is_on(Mutation::ProposerNotesNoIntent) {
-            store.begin_transaction(ballot, keys.iter().map(|key| &key.name), false, now);
+            store.begin_in_one_round(ballot, keys.iter().map(|key| &key.name), now);
         }
-        self.is_refused = !keys.iter().all(|key| store.reserve(key.slot, &key.name, key.base, ballot, now));
+        let ancestors: SmallVec<[Version; 3]> = self.ancestors.iter().map(|ancestor| ancestor.ballot).collect();
+        self.is_refused = !keys.iter().all(|key| store.reserve(&key.conditional(), ballot, &ancestors, now));
         if self.is_refused || self.is_fenced(replica, computed) {
-            release(replica, keys, None);
+            release(replica, keys, ballot, false);
             if keys.len() > 1 {
                 replica.resolve_transaction(ballot, false);
             }
@@ -185,10 +205,14 @@ impl Group {
         for key in keys.iter().filter(|key| key.content.is_some()) {
             entry.keys.push(KeyUse::written(&key.name, key.base.version));
         }
-        let updates = computed.queued[self.queued].updates.iter().zip(&computed.outputs[self.first_output..]);
-        let with_receipts = updates
-            .filter(|(_, output)| output.has_effect() && !is_on(Mutation::NoReceipts))
-            .filter_map(|(update, output)| Some((update.id?, update, output)));
+        if keys.len() == 1 && !is_on(Mutation::ChildOmitsReceipts) {
+            // No intent makes a later update spread the entries of these ancestors, so this one stands for them all.
+            for ancestor in self.ancestors.iter().map_while(|ancestor| ancestor.entry.as_ref()) {
+                entry.keys[0].base = ancestor.base;
+                entry.receipts.extend(ancestor.receipts.iter().map(|(id, reply)| Receipt { id: *id, reply }));
+            }
+        }
+        let with_receipts = with_receipts(&computed.queued[self.queued], &computed.outputs[self.first_output..]);
         for (id, _, output) in with_receipts.clone() {
             entry.receipts.push(Receipt { id: id.version, reply: &computed.replies[output.reply.clone()] });
         }
@@ -211,6 +235,20 @@ impl Group {
         self.ledger_entry.end = computed.ledger_entries.len();
     }
 
+    /// What its children need. `None` if it can have none: it has no ballot, or their entries would have to repeat its messages.
+    pub(super) fn as_parent(&self, computed: &Computed) -> Option<SentGroup> {
+        let keys = self.keys(computed);
+        let has_recorded_messages = matches!(self.messages.as_deref(), Some(Messages::Recorded(_)));
+        let ballot = self.ballot.filter(|_| keys.len() > 1 || !has_recorded_messages)?;
+        let entry = (keys.len() == 1).then(|| {
+            let updates = with_receipts(&computed.queued[self.queued], &computed.outputs[self.first_output..]);
+            let receipts = updates.map(|(id, _, output)| (id.version, computed.replies.slice(output.reply.clone())));
+            SingleKeyEntry { base: keys[0].base.version, receipts: receipts.collect() }
+        });
+        let keys = keys.iter().map(|key| (key.name.clone(), key.content.clone())).collect();
+        Some(SentGroup::new(ballot, keys, entry, self.ancestors.first().cloned()))
+    }
+
     /// Appends what another replica is sent, with or without the entry for its ledger.
     #[inline]
     pub(super) fn encode(&self, computed: &Computed, with_entry: bool, out: &mut Vec<u8>) {
@@ -231,6 +269,15 @@ impl Group {
     /// Decides by the votes, and changes the store accordingly.
     #[inline]
     pub(super) fn decide(&mut self, replica: &Replica, computed: &Computed, now: UnixMs) -> Decision {
+        match self.ancestors.first().map(|parent| parent.outcome()) {
+            Some(None) => return Decision::Wait,
+            Some(Some(false)) => {
+                // Its refusals say nothing of other updates.
+                self.is_refused = false;
+                self.discount_acks();
+            }
+            Some(Some(true)) | None => {}
+        }
         let decision = decide(self.votes, self.ballot.is_some());
         match decision {
             Decision::Commit if self.commit(replica, computed, now) => self.is_committed = true,
@@ -239,21 +286,30 @@ impl Group {
                 return Decision::FallBack;
             }
             Decision::Commit => {
-                self.votes = self.votes.map(|vote| if vote == Vote::Accepted { Vote::Unknown } else { vote });
+                self.discount_acks();
                 return self.decide(replica, computed, now);
             }
-            Decision::FallBack if self.ballot.is_some() => release(replica, self.keys(computed), None),
+            Decision::FallBack if let Some(ballot) = self.ballot => {
+                release(replica, self.keys(computed), ballot, false)
+            }
             Decision::Indeterminate => self.abandon(replica, computed),
             Decision::FallBack | Decision::Wait | Decision::Ask | Decision::Revert => {}
         }
         decision
     }
 
+    /// Has the writes reverted where they are accepted, since this node cannot store them.
+    fn discount_acks(&mut self) {
+        self.votes = self.votes.map(|vote| if vote == Vote::Accepted { Vote::Unknown } else { vote });
+    }
+
     /// Ends its reservations although another replica may have its writes. A transaction is then settled.
     #[cold]
     pub(super) fn abandon(&self, replica: &Replica, computed: &Computed) {
         let keys = self.keys(computed);
-        release(replica, keys, self.ballot);
+        let Some(ballot) = self.ballot else { return };
+        replica.store.abandon_in_one_round(ballot);
+        release(replica, keys, ballot, self.ancestors.is_empty() || !is_on(Mutation::ChildLeavesNoMinBallot));
         if self.intent().is_some() {
             replica.forwarded.refresh(keys.iter().map(|key| key.name.clone()).collect());
         }

@@ -5,10 +5,14 @@
 //! (`store/updates/conditional.rs`). A group that changes nothing only has the versions checked.
 //!
 //! A group that is refused has had no effect. It keeps its keys and takes two rounds, as does one that cannot be tried at all.
+//! Where acks take long, the rounds of a key overlap (`overlap.rs`).
 
 mod computation;
 mod group;
 mod missed_keys;
+mod overlap;
+#[cfg(test)]
+mod overlap_tests;
 mod peers;
 mod round;
 #[cfg(test)]
@@ -18,4 +22,5 @@ mod tests;
 mod votes;
 
 pub(super) use missed_keys::MissedKeys;
+pub(super) use overlap::{Overlaps, try_acquire};
 pub(super) use round::{next_groups, schedule};

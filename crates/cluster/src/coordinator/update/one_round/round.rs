@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::computation::Computation;
 use super::group::{Computed, Group, Messages};
+use super::overlap::Wait;
 use super::peers::{KEY_BYTES, Peers};
 use super::votes::{Decision, Vote};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
@@ -52,15 +53,16 @@ const GROUPS_MAX: usize = 256;
 struct Round<'a> {
     engine: &'a Arc<UpdateEngine>,
     began: Instant,
-
+    /// When its messages have left, until the first group is committed.
+    sent_at: Option<Instant>,
     groups: Vec<Group>,
     undecided: usize,
     computed: Computed,
     peers: Peers<'a>,
     /// The replies for other nodes.
     replies: PeerReplies,
-    /// Each answers a group once its messages have arrived.
-    publishing: Vec<BoxedFuture<'a, ()>>,
+    /// Each ends when the parent of a group is decided, or answers a group once its messages have arrived.
+    waits: Vec<BoxedFuture<'a, ()>>,
 }
 
 /// Has the groups that can start proposed on this thread, once all ready clients have added their updates.
@@ -73,6 +75,7 @@ pub(in crate::coordinator::update) fn schedule(engine: &Arc<UpdateEngine>) {
 /// The groups that can start now. Those that wait for cold values get rounds of their own.
 pub(in crate::coordinator::update) fn next_groups(engine: &Arc<UpdateEngine>) -> Vec<UpdateGroup> {
     let mut groups = engine.queues.next(engine.group_keys_max());
+    engine.overlaps.wake();
     if engine.replica.store.cold().has_any() {
         for cold in ColdGroups::take(engine, &mut groups) {
             let engine = Arc::clone(engine);
@@ -137,6 +140,10 @@ async fn propose(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Opt
     let now = engine.replica.wall.now_at(round.began);
     round.compute(turn);
     let (mut guard, is_all_sent) = round.send(now);
+    round.sent_at = Some(Instant::now());
+    if engine.overlaps.is_worthwhile(&engine.replica) {
+        round.release_for_children();
+    }
     phases::spent(Phase::Work);
     if !is_all_sent {
         round.advance(now);
@@ -161,9 +168,9 @@ async fn propose(engine: &Arc<UpdateEngine>, groups: Vec<UpdateGroup>, turn: Opt
         .collect();
     loop {
         // The watermark tells the next proposer that the messages have arrived.
-        guard.take_if(|_| round.publishing.is_empty());
+        guard.take_if(|_| round.waits.is_empty());
         round.peers.note_missed_writes(&round.groups, &round.computed, &engine.missed_keys);
-        if !round.peers.awaits_any() && round.publishing.is_empty() {
+        if !round.peers.awaits_any() && round.waits.is_empty() {
             return;
         }
         if charges.is_empty() {
@@ -181,6 +188,18 @@ fn take_two_rounds(engine: &UpdateEngine, group: UpdateGroup) {
     }
     engine.for_two_rounds.lock().push(group);
     engine.replica.forwarded.arrived.notify_one();
+}
+
+/// Puts a group back that cannot begin yet. It keeps its keys meanwhile, and is then formed again with the updates that have come.
+fn postpone(engine: &Arc<UpdateEngine>, group: UpdateGroup, wait: Wait) {
+    let UpdateGroup { keys, updates, .. } = group;
+    engine.queues.put_back(updates.into_iter());
+    let engine = Arc::clone(engine);
+    tokio::spawn(async move {
+        engine.overlaps.wait(wait).await;
+        engine.queues.release(&keys);
+        schedule(&engine);
+    });
 }
 
 /// If a group's keys are assigned to another node, sends the first attempts of this node's clients there. The others stay,
@@ -205,6 +224,7 @@ impl<'a> Round<'a> {
         Self {
             engine,
             began: Instant::now(),
+            sent_at: None,
             groups: Vec::with_capacity(count),
             undecided: 0,
             computed: Computed {
@@ -215,7 +235,7 @@ impl<'a> Round<'a> {
             },
             peers: Peers::new(&engine.coordinator),
             replies: PeerReplies::default(),
-            publishing: Vec::new(),
+            waits: Vec::new(),
         }
     }
 
@@ -240,10 +260,17 @@ impl<'a> Round<'a> {
                 engine.replica.store.prefetch_writes(next.map(|update| (update.slot, &update.keys[0][..])));
             }
             let queued = &mut self.computed.queued[number];
+            let mut ancestors = match engine.overlaps.ancestors(&queued.keys, self.began) {
+                Ok(ancestors) => ancestors,
+                Err(wait) => {
+                    postpone(self.engine, std::mem::take(queued), wait);
+                    continue;
+                }
+            };
             let proposer = assigner.note_group(queued);
             move_to(engine, queued, proposer);
             if !queued.updates.is_empty()
-                && let Some(mut group) = computation.add(number, &mut self.computed)
+                && let Some(mut group) = computation.add(number, &mut ancestors, &mut self.computed)
             {
                 group.is_assigned = proposer == Some(engine.replica.number);
                 let named = &self.computed.queued[number].keys;
@@ -253,7 +280,12 @@ impl<'a> Round<'a> {
                 } else if large.clone().next().is_some() {
                     assigner.keep_order(named, &large.cloned().collect::<Vec<_>>());
                 }
+                self.waits
+                    .extend(group.ancestors.first().map(|parent| task::boxed(Arc::clone(parent).until_decided())));
                 self.groups.push(group);
+            } else if let Some(parent) = ancestors.into_iter().next() {
+                let wait = Wait { for_group: parent, until: None };
+                postpone(self.engine, std::mem::take(&mut self.computed.queued[number]), wait);
             } else {
                 take_two_rounds(engine, std::mem::take(&mut self.computed.queued[number]));
             }
@@ -290,13 +322,25 @@ impl<'a> Round<'a> {
         (batch.map(|batch| WatermarkGuard::new(coordinator, batch, now)), is_all_sent)
     }
 
-    /// Waits until a peer has voted, or the messages of a group have arrived.
+    /// Releases the keys of the groups that may have children.
+    fn release_for_children(&mut self) {
+        let engine = self.engine;
+        for group in &mut self.groups {
+            group.sent = group.as_parent(&self.computed).map(Arc::new).inspect(|sent| engine.overlaps.insert(sent));
+        }
+        let keys = self.groups.iter().filter(|group| group.sent.is_some()).flat_map(|group| group.keys(&self.computed));
+        if engine.queues.release_at_once(keys.map(|key| &key.name)) {
+            schedule(engine);
+        }
+    }
+
+    /// Waits until a peer has voted, a parent is decided, or the messages of a group have arrived.
     async fn receive(&mut self) {
         poll_fn(|context| {
-            let publishing = self.publishing.len();
-            self.publishing.retain_mut(|answer| answer.as_mut().poll(context).is_pending());
+            let before = self.waits.len();
+            self.waits.retain_mut(|wait| wait.as_mut().poll(context).is_pending());
             let votes = self.peers.poll_votes(&mut self.groups, context);
-            if self.publishing.len() < publishing { Poll::Ready(()) } else { votes }
+            if self.waits.len() < before { Poll::Ready(()) } else { votes }
         })
         .await;
     }
@@ -307,6 +351,7 @@ impl<'a> Round<'a> {
         let ended = self.decide(now);
         let Some(&(first, decision)) = ended.first() else { return };
         if decision == Decision::Commit {
+            self.sent_at.take().inspect(|sent_at| engine.overlaps.note_wait(sent_at.elapsed()));
             report_progress(
                 &engine.coordinator,
                 self.began
@@ -329,8 +374,13 @@ impl<'a> Round<'a> {
         self.undecided -= ended.len();
         engine.replica.convergence.one_round_updates.fetch_add(committed as u64, Ordering::Relaxed);
         let answered = ended.iter().filter(|(_, decision)| *decision != Decision::FallBack);
-        let keys = answered.flat_map(|&(place, _)| self.groups[place].keys(&self.computed));
-        if engine.queues.release_at_once(keys.map(|key| &key.name)) {
+        let with_keys = answered.map(|&(place, _)| &self.groups[place]).filter(|group| group.sent.is_none());
+        let is_awaited =
+            engine.queues.release_at_once(with_keys.flat_map(|group| group.keys(&self.computed)).map(|key| &key.name));
+        for &(place, decision) in &ended {
+            self.groups[place].sent.take().inspect(|sent| engine.overlaps.end(sent, decision == Decision::Commit));
+        }
+        if is_awaited {
             // The replies may share a write with the next round.
             engine.send_all_replies(&mut self.replies, self.began);
             schedule(engine);
@@ -418,7 +468,7 @@ impl<'a> Round<'a> {
         if let Some(publication) = publication {
             let arrival = publication.publish(&engine.coordinator);
             let began = self.began;
-            self.publishing.push(task::boxed(async move {
+            self.waits.push(task::boxed(async move {
                 arrival.await;
                 let mut replies = PeerReplies::default();
                 for (mut update, result, versions) in later {
@@ -455,6 +505,11 @@ impl<'a> Round<'a> {
         }
         let waits_for = if group.is_refused { Phase::Conflicts } else { Phase::Queue };
         queued.updates.iter_mut().for_each(|update| update.begin_wait(waits_for));
+        if group.sent.is_some() {
+            queued.updates.iter_mut().for_each(|update| update.needs_two_rounds = true);
+            engine.queues.put_back(queued.updates.into_iter());
+            return schedule(self.engine);
+        }
         keys.retain(|key| queued.keys.binary_search(key).is_err());
         engine.release_keys(&keys, false);
         take_two_rounds(engine, queued);
@@ -469,7 +524,10 @@ impl Drop for Round<'_> {
         }
         for group in self.groups.iter().filter(|group| !group.is_decided) {
             group.abandon(&self.engine.replica, &self.computed);
-            self.engine.queues.release_at_once(group.keys(&self.computed).iter().map(|key| &key.name));
+            match &group.sent {
+                Some(sent) => self.engine.overlaps.end(sent, false),
+                None => _ = self.engine.queues.release_at_once(group.keys(&self.computed).iter().map(|key| &key.name)),
+            }
         }
         let computed = self.groups.last().map_or(0, |group| group.queued + 1);
         for group in &self.computed.queued[computed..] {

@@ -1,4 +1,4 @@
-//! Plays the transcripts of `tests.rs` to the engine of node 0, whose two peers answer as the transcript says.
+//! Plays the transcripts of `tests.rs` and `overlap_tests.rs` to the engine of node 0, whose two peers answer as the transcript says.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -22,7 +22,7 @@ use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo}
 use crate::coordinator::{Action, ConsistentHashingKvStore, Executor, Keys, RunScope, Traits, Update, UpdateEngine};
 use crate::handler::{Change, UpdateContext};
 use crate::node::Node;
-use crate::replica::Replica;
+use crate::replica::{FastPaths, Replica};
 
 /// The other nodes, and the commands.
 #[derive(Default)]
@@ -34,8 +34,17 @@ struct Surroundings {
 
 /// Checks that the node does all that the transcript shows, and nothing else.
 pub(super) async fn play(transcript: &str) {
+    play_with(FastPaths::ALL, transcript).await;
+}
+
+/// The same for a node whose rounds overlap from the first one on.
+pub(super) async fn play_overlapping(transcript: &str) {
+    play_with(FastPaths { overlap_after: Duration::ZERO, ..FastPaths::ALL }, transcript).await;
+}
+
+async fn play_with(fast_paths: FastPaths, transcript: &str) {
     let around = Arc::new(Surroundings::default());
-    let engine = engine_in(&around);
+    let engine = engine_in(&around, fast_paths);
     for line in transcript.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let next = around.output.lock().pop_front();
         let Some(input) = line.strip_prefix("> ") else {
@@ -59,7 +68,7 @@ pub(super) async fn play(transcript: &str) {
     assert_eq!(around.output.lock().pop_front(), None, "at the end");
 }
 
-fn engine_in(around: &Arc<Surroundings>) -> Arc<UpdateEngine> {
+fn engine_in(around: &Arc<Surroundings>, fast_paths: FastPaths) -> Arc<UpdateEngine> {
     let node = |number| NodeConfig {
         id: NodeId::from(format!("node-{number}").as_str()),
         addr: format!("127.0.0.1:700{number}"),
@@ -71,7 +80,7 @@ fn engine_in(around: &Arc<Surroundings>) -> Arc<UpdateEngine> {
         write_quorum: 2,
         ..ClusterConfig::single_node()
     };
-    let replica = Replica::new(cluster, NodeNumber(0), WallClock::System);
+    let replica = Replica::new(cluster, NodeNumber(0), WallClock::System).with_fast_paths(fast_paths);
     Slot::all().for_each(|slot| replica.syncing.set_in_sync(slot));
     for peer in [1, 2] {
         replica.set_peer_sync_state(NodeNumber(peer), SyncState::InSync);

@@ -1,5 +1,4 @@
-//! The proposer of updates: carries out what this node's sessions and its peers send it, one round at a time for each
-//! key.
+//! The proposer of updates: carries out what this node's sessions and its peers send it, in one order for each key.
 
 pub(super) mod cold_groups;
 mod fairness;

@@ -1,6 +1,6 @@
 //! Updates that wait at their proposer, and the groups in which they are proposed: a plain state machine.
 //!
-//! A key is in one group at a time. An update enters the queues of all its keys at the same moment, so there is no
+//! A key is in one group at a time, until that is decided or may have a child (`one_round/overlap.rs`). An update enters the queues of all its keys at the same moment, so there is no
 //! deadlock, and it never overtakes an earlier one with which it shares a key. When keys become free, the first waiting
 //! update is taken, and with it every further one whose keys are free or already in the group. Updates that would not
 //! have waited for each other are in different groups.
@@ -46,7 +46,7 @@ pub(in crate::coordinator::update) struct UpdateGroup {
 pub(in crate::coordinator::update) struct KeyQueues(Mutex<QueueState>, Notify);
 
 /// Orders the updates that have a key in common.
-type Ticket = i64;
+type Ticket = u64;
 
 #[derive(Default)]
 struct QueueState {
@@ -65,8 +65,6 @@ struct QueueState {
     has_new_finishing: bool,
     /// The updates that have come to the front of a queue, or whose key has become free.
     candidates: Vec<Ticket>,
-    /// The tickets that were given out so far are `first..next`.
-    first: Ticket,
     next: Ticket,
     /// How often groups were formed.
     pass: u64,
@@ -235,15 +233,17 @@ impl KeyQueues {
         self.1.notified()
     }
 
-    /// Puts members of a running group back, before all that wait. The group has all their keys.
+    /// Puts members of a group back, in the places that they have had.
     pub(in crate::coordinator::update) fn put_back(&self, updates: impl DoubleEndedIterator<Item = QueuedUpdate>) {
         let mut state = self.0.lock();
         for update in updates.rev() {
-            state.first -= 1;
             let keys = sorted_keys(&update);
             state.add_queues(&keys);
-            let ticket = state.first;
-            state.enqueue(QueuedUpdate { ticket, ..update }, keys, VecDeque::push_front);
+            // A group whose keys were released for its children has no later release.
+            if !keys.iter().any(|key| state.keys.get(key).is_some_and(|queue| queue.user != User::Nobody)) {
+                state.candidates.push(update.ticket);
+            }
+            state.enqueue(update, keys);
         }
     }
 
@@ -335,9 +335,15 @@ impl QueueState {
         }
     }
 
-    fn enqueue(&mut self, update: QueuedUpdate, keys: Keys, push: fn(&mut VecDeque<Ticket>, Ticket)) {
+    fn enqueue(&mut self, update: QueuedUpdate, keys: Keys) {
         for key in &keys {
-            push(&mut self.keys.entry(key.clone()).or_default().tickets, update.ticket);
+            let tickets = &mut self.keys.entry(key.clone()).or_default().tickets;
+            match tickets.back() {
+                Some(&last) if last > update.ticket => {
+                    tickets.insert(tickets.partition_point(|&ticket| ticket < update.ticket), update.ticket);
+                }
+                _ => tickets.push_back(update.ticket),
+            }
         }
         if update.command.action.finishes_others() {
             self.finishing += 1;
@@ -395,7 +401,7 @@ impl QueueState {
                 pass.add_group(update, keys, place.load);
             }
             Some(place) => self.join(update, keys, &place, pass),
-            None => self.enqueue(update, keys, VecDeque::push_back),
+            None => self.enqueue(update, keys),
         }
     }
 

@@ -32,8 +32,10 @@ pub(in crate::coordinator::update) struct QueuedUpdate {
     pub(in crate::coordinator::update) discoveries: u8,
     /// Whether these were so many that it reads its keys before the next prepare.
     pub(in crate::coordinator::update) reads_first: bool,
+    /// Whether its group has to take two rounds, as after a refusal of one.
+    pub(in crate::coordinator::update) needs_two_rounds: bool,
     /// Orders the updates that have a key in common.
-    pub(in crate::coordinator::update) ticket: i64,
+    pub(in crate::coordinator::update) ticket: u64,
 }
 
 /// Whether an update may be in a group with others.
@@ -66,6 +68,7 @@ impl QueuedUpdate {
             listings: KeyListings::default(),
             discoveries: 0,
             reads_first: false,
+            needs_two_rounds: false,
             ticket: 0,
         }
     }
