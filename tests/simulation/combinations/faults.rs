@@ -32,6 +32,9 @@ pub(super) async fn run(site: &Site, count_max: usize) {
         let delay_ms_max = rng.pick(&[20, 200, 800]);
         site.cluster.sleep_ms(rng.within(0..delay_ms_max)).await;
         let _turn = site.turn_to_fail.lock().await;
+        if site.plan.has(Feature::BusyKeys) {
+            site.counters.prepare_for_fault().await;
+        }
         let node = choose_victim(site, || site.any_member(&mut rng)).await;
         site.log(format!("{fault:?} at {node}"));
         let excuse = match fault {

@@ -94,6 +94,8 @@ features! {
     Notifications 25,
     Tracking 25,
     Indexes 25,
+    /// Several clients count up the same keys, so that the rounds of these overlap.
+    BusyKeys 35,
 }
 
 /// A set of features.
@@ -138,6 +140,8 @@ impl Feature {
             Self::RollingRestart | Self::ChangeOfRules => has_peers || has_directory,
             Self::Crash => has_peers || has_log,
             Self::PowerCutOfOne | Self::LostDisk => has_peers && has_directory,
+            // A single node may lose its last writes.
+            Self::BusyKeys => has_peers && !others.has(Self::EvictsAllKeys),
             // These two models do not know that a key may vanish.
             Self::AllCommands | Self::Notifications => !others.has(Self::EvictsAllKeys),
             _ => true,

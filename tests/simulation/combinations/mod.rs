@@ -4,7 +4,7 @@
 //!
 //! | rule | where |
 //! |---|---|
-//! | Replies are those of one Redis, as far as the settings promise that. | `writes.rs`, and the trials of `../model` |
+//! | Replies are those of one Redis, as far as the settings promise that. | `writes.rs`, `counters.rs`, and the trials of `../model` |
 //! | What was on the disks outlasts a power cut. | `power_cuts.rs` |
 //! | Memory stays within its margin, and about as much is evicted as is written. | `memory.rs` |
 //! | No client gets an error, and no bystander waits long, except for the reasons that the manual states. | `excuses.rs` |
@@ -12,6 +12,7 @@
 //! | The cluster comes to rest. | this file |
 
 mod backups;
+mod counters;
 mod coverage;
 mod excuses;
 mod faults;
@@ -95,6 +96,9 @@ async fn serve(site: &Arc<Site>, power_cuts: &PowerCuts) -> Result<Option<backup
     site.log("the clients have ended".to_owned());
     site.cluster.until_in_sync().await;
     site.verdict()?;
+    if site.plan.has(Feature::BusyKeys) {
+        site.counters.check(site).await?;
+    }
     for (_, model) in models {
         model.check().await?;
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ringkv::topology::Role;
 use tokio::time::{Instant, timeout};
 
+use super::counters::Counters;
 use super::excuses::{Complaint, Excuses, Grievance};
 use super::features::Feature;
 use super::plan::{Assignment, Plan, has_expiry};
@@ -31,6 +32,7 @@ pub(super) struct Site {
     pub(super) cluster: Arc<TestCluster>,
     pub(super) history: Arc<History>,
     pub(super) excuses: Excuses,
+    pub(super) counters: Counters,
     /// Whoever takes a node out holds it, so that only one is missing at a time.
     pub(super) turn_to_fail: tokio::sync::Mutex<()>,
     /// Notified at the beginning of each step of the operator.
@@ -89,6 +91,7 @@ impl Site {
             cluster,
             history,
             excuses: Excuses::default(),
+            counters: Counters::default(),
             turn_to_fail: tokio::sync::Mutex::default(),
             step_begins: tokio::sync::Notify::new(),
             saved_at: AtomicU64::new(0),

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::counters;
 use super::excuses::Excuse;
 use super::features::Feature;
 use super::plan::Plan;
@@ -220,6 +221,7 @@ impl Clients {
                 Feature::Cache => _ = clients.tasks.spawn(client.use_cache()),
                 Feature::Backlog => _ = clients.tasks.spawn(client.work_off_backlog()),
                 Feature::MassDeletion => _ = clients.tasks.spawn(client.delete_many()),
+                Feature::BusyKeys => clients.count(client),
                 _ => {}
             }
         }
@@ -228,6 +230,14 @@ impl Clients {
             clients.tasks.spawn(client.run_trials(*feature, Arc::clone(model)));
         }
         clients
+    }
+
+    /// Starts several clients of the busy counters, each with its own random numbers.
+    fn count(&mut self, mut first: Client) {
+        for _ in 0..counters::CLIENTS {
+            let client = self.client(&first.site, first.rng.fork());
+            self.tasks.spawn(client.count());
+        }
     }
 
     fn client(&self, site: &Arc<Site>, rng: SeededRng) -> Client {
@@ -297,6 +307,13 @@ impl Client {
             }
             self.write(node, &taken, None).await;
             jobs.start += taken.len();
+        }
+    }
+
+    async fn count(mut self) {
+        while self.pause(1..8).await {
+            let node = self.any_member();
+            self.site.counters.count(&self.site, node, &mut self.rng).await;
         }
     }
 

@@ -105,6 +105,16 @@ impl Clients {
         }
     }
 
+    /// Assigns all keys to a running replica of the first one.
+    pub(super) fn assign_keys(&self, rng: &mut SeededRng) {
+        let keys = self.keys();
+        let mut replicas = self.cluster.replicas_of(&keys[0]);
+        replicas.retain(|&node| self.cluster.is_running(node));
+        let proposer = rng.pick(&replicas);
+        self.log(format!("the keys are assigned to {proposer}"));
+        keys.iter().for_each(|key| self.cluster.assign(key, proposer));
+    }
+
     /// Whether all connections have ended.
     pub(super) fn are_done(&mut self) -> bool {
         while let Some(ended) = self.tasks.try_join_next() {

@@ -83,15 +83,16 @@ fn draw_setup(rng: &mut SeededRng) -> Setup {
     setup.disks = rng.happens(10).then_some(AppendFsync::default());
     // Comparing replicas costs more than many trials, and often hides what they have left.
     setup.anti_entropy = Some(Duration::from_secs(rng.pick(&[1, 10, 10, 10])));
-    setup
+    if rng.happens(50) { setup.with_overlap() } else { setup }
 }
 
 fn describe(Setup { config, fast_paths, part_keys, disks, .. }: &Setup) -> String {
     let quorum = (config.replication_factor, config.write_quorum, config.read_quorum);
     format!(
-        "{} nodes, N/W/R {quorum:?}, timeout {} ms, one round: {}, keys of a part: {part_keys:?}, disks: {disks:?}",
+        "{} nodes, N/W/R {quorum:?}, timeout {} ms, one round: {}, overlap after {:?}, keys of a part: {part_keys:?}, disks: {disks:?}",
         config.nodes.len(),
         config.request_timeout_ms,
-        fast_paths.one_round_updates
+        fast_paths.one_round_updates,
+        fast_paths.overlap_after
     )
 }

@@ -57,6 +57,13 @@ const ON_STRINGS: &[Way] = &[
     READS_WITH_WRITES,
     SEQUENCES,
 ];
+/// Updates that follow each other at one proposer, and the writes that may come between them.
+const ON_BUSY_KEYS: &[Way] = &[
+    &["INCR $a"],
+    &["INCR $a"],
+    &["MULTI INCR $a, INCR $b", "MULTI INCR $a, INCR $b", "EVAL_OPEN INCR $a, INCR $b", "MULTI GET $a, INCR $b"],
+    PLAIN_WRITES,
+];
 const ON_LISTS: &[Way] = &[
     &["RPUSH $a $v", "RPUSH $a $v", "MULTI RPUSH $a $v, RPUSH $b $v"],
     &["BLPOP $a 0.05", "BLPOP $a 0.5", "BLPOP $a $b 0.05"],
@@ -76,12 +83,14 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn draw(trial: u32, may_have_tag: bool, rng: &mut SeededRng) -> Self {
+    pub(super) fn draw(trial: u32, may_have_tag: bool, is_busy: bool, rng: &mut SeededRng) -> Self {
         let (ways, write, read) = match rng.happens(12) {
+            _ if is_busy => (ON_BUSY_KEYS, "SET $a $v", "GET $a"),
             true => (ON_LISTS, "RPUSH $a $v", "LRANGE $a 0 -1"),
             false => (ON_STRINGS, "SET $a $v", "GET $a"),
         };
-        let suffix = if rng.happens(60) && may_have_tag { format!("{{{trial}}}") } else { trial.to_string() };
+        let suffix =
+            if (rng.happens(60) || is_busy) && may_have_tag { format!("{{{trial}}}") } else { trial.to_string() };
         let keys = ["a", "b"].map(|letter| format!("{letter}:{suffix}"));
         let mut value = 0;
         let mut fill = |template: &str, first: usize| {
@@ -94,7 +103,7 @@ impl Workload {
             text
         };
         let mut requests = Vec::<Request>::new();
-        for _ in 0..rng.pick(&[2, 3, 3, 4, 4]) {
+        for _ in 0..rng.pick(&[2, 3, 3, 4, 4]) + usize::from(is_busy) {
             let way = rng.pick(ways);
             let text = fill(rng.pick(way), rng.happens(15).into());
             requests.push(text.split("; ").map(|part| part.split(" & ").map(Command::parse).collect()).collect());

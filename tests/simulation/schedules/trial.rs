@@ -18,6 +18,8 @@ const STEPS_MAX: usize = 40;
 const READS_MAX: usize = 3;
 /// After so many calls of a script that write nothing, the next one is tried as a read.
 const CALLS_BEFORE_READ: usize = 4;
+/// Where rounds overlap, so many of a hundred trials have busy keys.
+const BUSY_PERCENT: u64 = 50;
 /// Before a trial, each clock is set ahead, so that they differ by less than this.
 const SKEW_MS_MAX: u64 = 20;
 /// Messages that are held for longer than this fraction of `request_timeout` may cause errors.
@@ -45,6 +47,8 @@ pub(super) struct Trial<'a> {
     rules: Option<&'a str>,
     clients: Clients,
     initial: Vec<Command>,
+    /// Whether its keys are assigned to one proposer, as busy keys are.
+    is_busy: bool,
     /// What has still to be sent, with the connection if there is one already.
     unsent: Vec<(Request, Option<Connection>)>,
     reads_left: usize,
@@ -62,7 +66,9 @@ impl<'a> Trial<'a> {
         (number, rules): (u32, Option<&'a str>),
         mut rng: SeededRng,
     ) -> Self {
-        let Workload { initial, requests, reads } = Workload::draw(number, rules.is_none(), &mut rng);
+        let overlaps = cluster.node(cluster.running()[0]).replica().fast_paths.overlap_after.is_zero();
+        let is_busy = overlaps && rng.happens(BUSY_PERCENT);
+        let Workload { initial, requests, reads } = Workload::draw(number, rules.is_none(), is_busy, &mut rng);
         Self {
             cluster,
             holds,
@@ -70,6 +76,7 @@ impl<'a> Trial<'a> {
             rules,
             clients: Clients::new(cluster, reads),
             initial,
+            is_busy,
             unsent: requests.into_iter().map(|request| (request, None)).collect(),
             reads_left: READS_MAX,
             waits_left: rng.pick(&[0, 0, 0, 1, 3]),
@@ -96,6 +103,9 @@ impl<'a> Trial<'a> {
             // The switch comes with the driver's first tick after one timeout.
             let timeout_ms = self.cluster.config.request_timeout_ms;
             self.cluster.sleep_ms(timeout_ms - 5 + self.rng.within(0..timeout_ms / 8)).await;
+        }
+        if self.is_busy {
+            self.clients.assign_keys(&mut self.rng);
         }
         self.take_steps().await;
         self.clients.log("all messages arrive from now on".to_owned());
