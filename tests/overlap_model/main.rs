@@ -3,6 +3,8 @@
 //! This is a model, and runs none of the product's code. Node 0 proposes up to three groups, and node 2 may propose one against
 //! them. Messages arrive in any order or never. The protocol of two rounds, by which a later update decides what is left, is one step.
 
+#![allow(clippy::print_stdout, reason = "the counts and the ways to the faults are shown with `--nocapture`")]
+
 mod judge;
 mod state;
 mod steps;

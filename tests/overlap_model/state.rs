@@ -68,7 +68,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn newest(&self, key: usize) -> Version {
+    pub(crate) fn newest(self, key: usize) -> Version {
         self.held[key].newest()
     }
 

@@ -156,7 +156,7 @@ impl Model<'_> {
         }
         let last = self.state.reservations(self.scenario, proposal.proposer, proposal.keys).newest();
         let parent = self.scenario.proposals.iter().position(|other| other.ballot == last);
-        group.parent = parent.map(|parent| parent.try_into().unwrap());
+        group.parent = parent.map(|parent| parent.try_into().expect("there are three groups"));
         group.phase = Phase::Sent;
         group.entry_bases = group.bases;
         group.receipts.add(proposal.ballot);

@@ -100,8 +100,8 @@ impl Counters {
         for (key, numbers) in &state.numbers {
             let mut sorted: Vec<u64> = numbers.iter().map(|(number, _)| *number).collect();
             sorted.sort_unstable();
-            if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
-                return Err(format!("an increment is lost:\n{key} gives {} twice", pair[0]));
+            if let Some([number, _]) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
+                return Err(format!("an increment is lost:\n{key} gives {number} twice"));
             }
             let since_starts = sorted.chunk_by(|one, other| one / START_STEP == other / START_STEP);
             let skipped: u64 = since_starts.map(|run| run[run.len() - 1] % START_STEP - run.len() as u64).sum();

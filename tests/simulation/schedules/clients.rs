@@ -112,7 +112,9 @@ impl Clients {
         replicas.retain(|&node| self.cluster.is_running(node));
         let proposer = rng.pick(&replicas);
         self.log(format!("the keys are assigned to {proposer}"));
-        keys.iter().for_each(|key| self.cluster.assign(key, proposer));
+        for key in &keys {
+            self.cluster.assign(key, proposer);
+        }
     }
 
     /// Whether all connections have ended.

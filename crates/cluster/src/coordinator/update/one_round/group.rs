@@ -290,7 +290,7 @@ impl Group {
                 return self.decide(replica, computed, now);
             }
             Decision::FallBack if let Some(ballot) = self.ballot => {
-                release(replica, self.keys(computed), ballot, false)
+                release(replica, self.keys(computed), ballot, false);
             }
             Decision::Indeterminate => self.abandon(replica, computed),
             Decision::FallBack | Decision::Wait | Decision::Ask | Decision::Revert => {}
