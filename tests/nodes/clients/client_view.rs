@@ -178,3 +178,19 @@ fn only_in_a_single_view_do_the_nodes_share_their_run_id_and_their_password() {
     assert_eq!(ask(&mut client, "CONFIG SET requirepass sesame"), Reply::ok());
     assert_eq!([0, 1].map(|node| is_open(cluster.node(node))), [false, true]);
 }
+
+#[test]
+fn each_master_of_the_cluster_view_accepts_the_same_change_of_functions() {
+    const LIBRARY: &str = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
+    for (view, expected) in [("cluster", 3), ("mixed", 1)] {
+        let cluster = start(3, view);
+        let accepted = |words: &[&str]| {
+            (0..3).filter(|&node| !matches!(cluster.node(node).client().ask(words), Reply::Error(_))).count()
+        };
+        assert_eq!(accepted(&["FUNCTION", "LOAD", LIBRARY]), expected, "{view}");
+        assert!(accepted(&["FUNCTION", "LOAD", LIBRARY]) < 3, "a cluster client has to notice a second load");
+        assert_eq!(accepted(&["FUNCTION", "LOAD", &LIBRARY.replace("return 1", "return 2")]), 0);
+        assert_eq!(accepted(&["FUNCTION", "DELETE", "shop"]), expected, "{view}");
+        assert_eq!(accepted(&["FUNCTION", "DELETE", "other"]), 0);
+    }
+}

@@ -49,6 +49,11 @@ impl<T: Named> Entries<T> {
         Some((*version, entry.as_ref()?))
     }
 
+    /// The version of the latest change of a name, which may be its deletion.
+    pub(crate) fn version_of(&self, name: &str) -> Option<Version> {
+        self.changes.get(name).map(|(version, _)| *version)
+    }
+
     /// Whether the table has the change of `name` with this version, or one that overrules it.
     pub(crate) fn has(&self, name: &str, version: Version) -> bool {
         version < self.flushed || self.changes.get(name).is_some_and(|(known, _)| *known >= version)

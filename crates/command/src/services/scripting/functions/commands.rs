@@ -168,10 +168,10 @@ async fn load_payload(payload: Bytes) -> Result<Vec<Library>, CommandError> {
 
 /// Replies with `success` once the edit is stored by the nodes.
 fn defer_change(edit: impl Future<Output = Result<Edit, CommandError>> + Send + 'static, success: Vec<u8>) -> Flow {
-    Flow::defer(move |DeferredContext { server, batch, .. }| {
+    Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         infallible(async move {
             let (edit, ()) = tokio::join!(edit, catch_up(server));
-            match async { change(server, edit?).await }.await {
+            match async { change(server, edit?, state.view).await }.await {
                 Ok(()) => batch.out.extend(success),
                 Err(error) => batch.push_encoded(&error),
             }

@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
-use super::table::Edit;
+use ringkv_base::config::ClientView;
+
+use super::table::{Edit, LibraryTable};
 use crate::errors::CommandError;
 use crate::request::batch::quorum_errors::EncodedReply;
 use crate::request::context::Flow;
@@ -17,8 +19,17 @@ pub(crate) async fn catch_up(server: &Server) {
 }
 
 /// Carries out a change, and returns once all nodes that can be reached have stored it. These have to be W at least.
-pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), EncodedReply> {
-    named_table::change(&server.libraries.table, &server.coordinator, |table| table.decide(edit)).await
+///
+/// Each master of a Redis Cluster has its own functions, so cluster clients send a change to all. In their view, it is no error
+/// that another node has just made it.
+pub(super) async fn change(server: &Server, edit: Edit, view: ClientView) -> Result<(), EncodedReply> {
+    let decide = |table: &LibraryTable| {
+        if view == ClientView::Cluster && table.was_done_elsewhere(&edit, server.replica.number) {
+            return Ok(named_table::Edit { flushes: false, changes: Vec::new() });
+        }
+        table.decide(edit)
+    };
+    named_table::change(&server.libraries.table, &server.coordinator, decide).await
 }
 
 /// RFUNCTIONS: merges the offer of a peer, and replies with this node's.

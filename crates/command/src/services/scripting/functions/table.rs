@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
+use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::sort;
 use ringkv_base::value::wire::{Reader, put_bytes, put_number};
 use ringkv_base::version::Version;
@@ -124,6 +125,20 @@ impl LibraryTable {
     /// The function with this name, in any case.
     pub(super) fn find(&self, name: &[u8]) -> Option<&FoundFunction> {
         self.lookup.get(&*name.iter().map(u8::to_ascii_lowercase).collect::<SmallVec<[u8; 64]>>())
+    }
+
+    /// Whether another node than `here` has already done exactly what this command asks for.
+    pub(super) fn was_done_elsewhere(&self, edit: &Edit, here: NodeNumber) -> bool {
+        let is_done = |name: &str, library: Option<&Library>| {
+            self.version_of(name).is_some_and(|version| version.node() != here)
+                && self.get(name).map(|(_, known)| &known.source) == library.map(|library| &library.source)
+        };
+        let is_added = |library: &Library| is_done(&library.name, Some(library));
+        match edit {
+            Edit::Delete(name) => is_done(name, None),
+            Edit::Load(library, policy) => *policy == Policy::Append && is_added(library),
+            Edit::Restore(libraries, policy) => *policy == Policy::Append && libraries.iter().all(is_added),
+        }
     }
 
     /// The changes that a command makes.
