@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use ringkv_base::codec::{Protocol, reply};
+use ringkv_base::dialect;
 use ringkv_base::ring::NodeNumber;
-use ringkv_command::{REDIS_VERSION, Server};
+use ringkv_command::Server;
 use ringkv_peer::LinkStatus;
 
 use super::view::{Address, Endpoint, OtherSentinel, QUORUM, View};
@@ -108,8 +109,9 @@ pub(super) fn info(server: &Server, view: &View, endpoint: Endpoint, wanted: &[&
 
 fn server_section(server: &Server) -> String {
     let uptime = server.replica.wall.now().0.saturating_sub(server.started_at.0) / 1000;
+    let version = dialect::version_text();
     format!(
-        "redis_version:{REDIS_VERSION}\r\n\
+        "redis_version:{version}\r\n\
          redis_mode:sentinel\r\n\
          process_id:{}\r\n\
          run_id:{}\r\n\

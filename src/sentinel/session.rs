@@ -4,8 +4,9 @@ use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
 use ringkv_base::codec::{Protocol, reply};
+use ringkv_base::dialect;
 use ringkv_command::errors::CommandError;
-use ringkv_command::{REDIS_VERSION, hex_node_id, parse_protocol, printable, write_pong};
+use ringkv_command::{hex_node_id, parse_protocol, printable, write_pong};
 
 use super::guards::{Guards, Origin};
 use super::monitor::Monitor;
@@ -273,7 +274,7 @@ impl<'a> Session<'a> {
         }
         self.protocol = protocol;
         reply::map(&mut self.out, protocol, 6);
-        self.bulks(&["server", "redis", "version", REDIS_VERSION, "proto"]);
+        self.bulks(&["server", "redis", "version", dialect::version_text(), "proto"]);
         reply::integer(&mut self.out, if protocol == Protocol::Resp2 { 2 } else { 3 });
         self.bulks(&["id"]);
         reply::count(&mut self.out, self.id);

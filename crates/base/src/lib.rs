@@ -20,6 +20,7 @@ pub mod clock;
 pub mod codec;
 pub mod config;
 pub mod database;
+pub mod dialect;
 pub mod flush;
 pub mod hash_tags;
 pub mod health;

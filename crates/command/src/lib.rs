@@ -39,7 +39,7 @@ pub use admin::acl::{Users, UsersError, confirm_peer, replicate_users};
 pub use admin::activity::advance_activity;
 pub use admin::backup_state::is_restored;
 pub use admin::client::commands::printable;
-pub use admin::client::connection::{REDIS_VERSION, parse_protocol, write_pong};
+pub use admin::client::connection::{parse_protocol, write_pong};
 pub use admin::client::eviction::evict_clients;
 pub use admin::client::kill_token::KillToken;
 pub use admin::client::memory::{ClientCharge, Purpose};

@@ -1,11 +1,12 @@
 //! Numbers as text: as C's `printf` writes them with `%.14g` (Lua) and `%.17g` (replies), and as the arguments of commands.
 
+use ringkv_base::dialect;
 use smallvec::SmallVec;
 
 /// The digits with which Lua's `tostring` writes a number.
 pub(super) const LUA_DIGITS: usize = 14;
 /// The digits with which any double reads back as the same.
-pub const EXACT_DIGITS: usize = 17;
+const EXACT_DIGITS: usize = 17;
 
 /// The number as `%.<digits>g` writes it.
 pub(crate) fn general(number: f64, digits: usize) -> String {
@@ -14,13 +15,25 @@ pub(crate) fn general(number: f64, digits: usize) -> String {
 
 /// Calls `use_text` with that text. A number that is written without an exponent needs no allocation.
 #[inline]
-pub fn with_general<T>(number: f64, digits: usize, use_text: impl FnOnce(&[u8]) -> T) -> T {
+pub(super) fn with_general<T>(number: f64, digits: usize, use_text: impl FnOnce(&[u8]) -> T) -> T {
     if let Some(integer) = as_plain_integer(number, digits) {
         use_text(itoa::Buffer::new().format(integer).as_bytes())
     } else if let Some(text) = plain_fraction(number, digits) {
         use_text(&text)
     } else {
         use_text(any_general(number, digits).as_bytes())
+    }
+}
+
+/// Calls `use_text` with the text of a double in a reply: 17 significant digits as in Redis 7.0, or the fewest as in 7.4.
+#[inline]
+pub fn with_reply_text<T>(number: f64, use_text: impl FnOnce(&[u8]) -> T) -> T {
+    if !dialect::is_7_4() || number == 0.0 {
+        with_general(number, EXACT_DIGITS, use_text)
+    } else if let Some(integer) = as_integer_argument(number) {
+        use_text(itoa::Buffer::new().format(integer).as_bytes())
+    } else {
+        use_text(shortest(if number.is_nan() { number.abs() } else { number }).as_bytes())
     }
 }
 

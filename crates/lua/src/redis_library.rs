@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use ringkv_base::codec::Protocol;
+use ringkv_base::dialect;
 use ringkv_base::log;
 
 use super::arguments::{Arguments, to_number};
@@ -11,10 +12,6 @@ use super::c_api::{ArgumentsError, CommandArguments};
 use super::current_host::HOST;
 use super::run_state::RunState;
 use super::{ScriptDigest, ScriptOutcome, Stop, errors, from_reply, numbers};
-
-/// The version that scripts are told: the one that INFO shows.
-const REDIS_VERSION: &str = "7.2.4";
-const REDIS_VERSION_NUM: i64 = 0x0007_0204;
 
 /// The buffer for replies is given back when a reply was larger than this.
 const REPLY_BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -46,8 +43,8 @@ pub(super) fn table(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
     for (name, flags) in [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)] {
         redis.raw_set(name, flags)?;
     }
-    redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
-    redis.raw_set("REDIS_VERSION_NUM", REDIS_VERSION_NUM)?;
+    redis.raw_set("REDIS_VERSION", dialect::version_text())?;
+    redis.raw_set("REDIS_VERSION_NUM", dialect::version_number())?;
     Ok(redis)
 }
 

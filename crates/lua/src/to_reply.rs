@@ -6,7 +6,7 @@ use ringkv_base::memory::job::{self, Use};
 use ringkv_base::memory::working::SMALL_BYTES;
 
 use super::ScriptOutcome;
-use super::numbers::{self, EXACT_DIGITS};
+use super::numbers;
 use super::run_state::RunState;
 
 /// Tables nested deeper than this are an error in the reply, at their place. Redis allows about 8000, which takes more stack than a
@@ -199,11 +199,10 @@ impl<'a> ReplyWriter<'a> {
 
     fn double(&mut self, number: f64) {
         let out = &mut *self.out;
-        let text = numbers::general(number, EXACT_DIGITS);
-        match self.protocol {
-            Protocol::Resp2 => reply::bulk(out, text.as_bytes()),
-            Protocol::Resp3 => reply::line(out, b',', text.as_bytes()),
-        }
+        numbers::with_reply_text(number, |text| match self.protocol {
+            Protocol::Resp2 => reply::bulk(out, text),
+            Protocol::Resp3 => reply::line(out, b',', text),
+        });
     }
 
     fn verbatim(&mut self, text: &[u8], format: &[u8]) {

@@ -40,7 +40,7 @@ const EXCEPTED_SETTINGS: &[(&str, &[&str])] = &[
     ),
     (
         "it holds for the whole process, in which other seeds run at the same time",
-        &["hash_max_*", "set_max_*", "zset_max_*", "stream_node_*", "hll_sparse_max_bytes", "list_*"],
+        &["hash_max_*", "set_max_*", "zset_max_*", "stream_node_*", "hll_sparse_max_bytes", "list_*", "redis_version"],
     ),
     ("it is a remedy for a mistake of the operator, who makes none here", &["ignore_cluster_settings"]),
     (

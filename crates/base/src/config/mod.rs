@@ -39,7 +39,10 @@ use crate::util::vec_map::VecMap;
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use self::{
-    choices::{AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, Supervised, TlsAuthClients},
+    choices::{
+        AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, RedisVersion, Supervised,
+        TlsAuthClients,
+    },
     consistency::Consistency,
     disk::DiskConfig,
     error::ConfigError,
@@ -130,6 +133,8 @@ pub struct ClusterConfig {
     pub users: Vec<UserConfig>,
     /// The channels of the users that this node creates.
     pub acl_pubsub_default: AclPubsubDefault,
+    /// The release of Redis whose number and replies a node gives. It can be changed node by node. 7.2 by default.
+    pub redis_version: RedisVersion,
 }
 
 /// The ports that a node listens on beside its address.
@@ -204,6 +209,7 @@ impl ClusterConfig {
             maxmemory_policy: MaxmemoryPolicy::default(),
             users: Vec::new(),
             acl_pubsub_default: AclPubsubDefault::default(),
+            redis_version: RedisVersion::default(),
         }
     }
 

@@ -22,8 +22,8 @@ use super::setting::Effect::{
 use super::setting::{Kind, Number, Row, Section, Text};
 use super::{
     AclPubsubDefault, AppendFsync, ClientView, ClusterConfig, EventClasses, LogLevel, MaxmemoryClients,
-    MaxmemoryPolicy, OutputLimits, QuorumErrors, SaveRules, Secret, Supervised, TlsAuthClients, parse_http_address,
-    parse_move_rate,
+    MaxmemoryPolicy, OutputLimits, QuorumErrors, RedisVersion, SaveRules, Secret, Supervised, TlsAuthClients,
+    parse_http_address, parse_move_rate,
 };
 use crate::database::Database;
 use crate::value::limits;
@@ -293,6 +293,8 @@ rows! {
     acl_pubsub_default, Kind::Choice(AclPubsubDefault::WORDS), effect(Live), page("users.md");
     /// With R = 2, whether a run of the same command in a pipeline keeps its order across keys, too.
     ordered_pipelines, Kind::Switch, effect(Live), page("consistency.md#ordered-pipelines");
+    /// The release of Redis whose number, doubles, encodings and errors a node gives.
+    redis_version, Kind::Choice(RedisVersion::WORDS), effect(Live), page("differences.md#the-version-of-redis");
     /// Nodes of clusters with different names refuse each other.
     name, Kind::Name, effect(Shared), not_in_config();
     /// N: how many nodes keep each key.

@@ -44,6 +44,7 @@ pub(crate) use self::packed::Packed;
 pub use self::string::{PAGED_BYTES_MIN, StringEditor, StringRef};
 pub use self::tree::freeing_at_once;
 pub use self::{decoding::TreeDecoder, encoding::Encoder};
+use crate::dialect;
 pub use hash::Hash;
 pub use list::List;
 pub use set::Set;
@@ -223,12 +224,27 @@ impl<'a> ValueRef<'a> {
             (Kind::String, _) => return None,
             (Kind::Hash | Kind::SortedSet, true) => "listpack",
             (Kind::Set, true) => "intset",
+            (Kind::Set | Kind::List, _) if dialect::is_7_4() && self.is_small() => "listpack",
             (Kind::Hash | Kind::Set, false) => "hashtable",
             (Kind::SortedSet, false) => "skiplist",
             (Kind::List, _) => "quicklist",
             (Kind::Stream, _) => "stream",
             (Kind::Json, _) => "raw",
         })
+    }
+
+    /// Whether Redis 7.4 would keep this list or set in one block, with its default limits.
+    fn is_small(self) -> bool {
+        const LIST_BYTES_MAX: usize = 8 << 10;
+        match self {
+            _ if self.kind() == Kind::List => self.byte_len() <= LIST_BYTES_MAX,
+            Self::Flat(bytes) => {
+                let set = Flat::open(bytes);
+                set.len() <= limits::SET_ENTRIES.get()
+                    && set.iter().all(|(member, _)| member.len() <= limits::SET_STRING.get())
+            }
+            Self::String(_) | Self::Packed(_) | Self::Tree(_) => false,
+        }
     }
 
     /// The length of its block of bytes, or all that its trees have allocated, in constant time.

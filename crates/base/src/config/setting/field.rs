@@ -9,7 +9,7 @@ use std::str::FromStr;
 use super::kind::Source;
 use crate::config::{
     AclPubsubDefault, AppendFsync, ClientView, EventClasses, LogLevel, MaxmemoryClients, MaxmemoryPolicy, OutputLimits,
-    QuorumErrors, SaveRules, Secret, Supervised, TlsAuthClients,
+    QuorumErrors, RedisVersion, SaveRules, Secret, Supervised, TlsAuthClients,
 };
 
 /// Shown instead of a password.
@@ -43,7 +43,7 @@ macro_rules! plain_fields {
     )+};
 }
 
-plain_fields!(u16, u32, u64, usize, i64, f64, String, EventClasses, MaxmemoryClients);
+plain_fields!(u16, u32, u64, usize, i64, f64, String, EventClasses, MaxmemoryClients, RedisVersion);
 plain_fields!(AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, Supervised, TlsAuthClients);
 
 impl Field for bool {

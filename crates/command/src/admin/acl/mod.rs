@@ -27,7 +27,7 @@ pub(crate) use login::Login;
 pub(crate) use peers::PeerClaim;
 pub use peers::confirm_peer;
 pub(crate) use peers::{check_claim, needs_dialback};
-pub(crate) use permissions::{Denial, Permissions};
+pub(crate) use permissions::Permissions;
 pub use replication::replicate_users;
 pub(crate) use replication::serve_peer;
 pub(crate) use session::{allows, authenticate, check, check_again, check_index, log_out, require};

@@ -1,12 +1,14 @@
 //! All that a user may do, and what a client is told when it tries something else.
 
+use ringkv_base::dialect;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
 
 use crate::catalog::spec::{Access, CommandId, CommandSpec};
-use crate::errors::CommandError;
+use crate::errors::{CommandError, sanitize};
 
 use super::rule::{RuleError, RuleSource, SEPARATOR};
 use super::selector::Selector;
@@ -26,19 +28,37 @@ pub(crate) enum Denial {
 
 impl Denial {
     /// The error for a client's own request.
-    pub(super) fn error(self, spec: &CommandSpec) -> CommandError {
+    pub(super) fn error(self, spec: &CommandSpec, user: &[u8]) -> CommandError {
         let action = match self {
+            Self::Command if dialect::is_7_4() => {
+                let user = sanitize(user);
+                return CommandError::text(format!(
+                    "NOPERM User {user} has no permissions to run the '{}' command",
+                    spec.name
+                ));
+            }
+            Self::Key(_) if dialect::is_7_4() => return CommandError::text("NOPERM No permissions to access a key"),
+            Self::Channel(_) if dialect::is_7_4() => {
+                return CommandError::text("NOPERM No permissions to access a channel");
+            }
             Self::Command => &format!("run the '{}' command", spec.name),
             Self::Key(_) => "access one of the keys used as arguments",
             Self::Channel(_) => "access one of the channels used as arguments",
-            Self::SortOption(_) => return CommandError::text(self.script_error()),
+            Self::SortOption(_) => return CommandError::text(self.script_error(spec)),
         };
         CommandError::text(format!("NOPERM this user has no permissions to {action}"))
     }
 
     /// The error for a request of a script.
-    pub(crate) fn script_error(self) -> String {
+    pub(crate) fn script_error(self, spec: &CommandSpec) -> String {
+        const FAILURE: &str = "ERR ACL failure in script";
         let action = match self {
+            // Only the user's permissions travel with a script, and not its name.
+            Self::Command if dialect::is_7_4() => {
+                return format!("{FAILURE}: This user has no permissions to run the '{}' command", spec.name);
+            }
+            Self::Key(_) if dialect::is_7_4() => return format!("{FAILURE}: No permissions to access a key"),
+            Self::Channel(_) if dialect::is_7_4() => return format!("{FAILURE}: No permissions to access a channel"),
             Self::Command => "run this command or subcommand",
             Self::Key(_) => "access at least one of the keys mentioned in the command arguments",
             Self::Channel(_) => "publish to the channel mentioned in the command",

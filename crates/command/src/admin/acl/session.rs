@@ -125,7 +125,7 @@ pub(crate) fn check_again(
             let now = server.replica.wall.now();
             users.log.add(subject, "toplevel", (&name, &client.line(now)), now);
         }
-        denial.error(spec)
+        denial.error(spec, &name)
     })
 }
 
@@ -156,7 +156,7 @@ fn logged_subject<'a>(denial: Denial, spec: &CommandSpec, args: &[&'a [u8]]) -> 
 
 #[cold]
 fn deny(context: &mut Context<'_>, spec: &CommandSpec, args: &[&[u8]], denial: Denial) -> CommandError {
-    let error = denial.error(spec);
+    let error = denial.error(spec, context.state.login.name());
     let Some((reason, object)) = logged_subject(denial, spec, args) else { return error };
     context.client.record_command(Some(spec.id), context.now);
     log_denial(context, reason, object, context.state.login.name());

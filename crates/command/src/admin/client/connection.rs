@@ -11,6 +11,7 @@
 use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::config::ClientView;
 use ringkv_base::database::Database;
+use ringkv_base::dialect;
 use smallvec::SmallVec;
 
 use crate::admin::acl::{self, DEFAULT_USER, authenticate};
@@ -23,9 +24,6 @@ use crate::services::pubsub;
 
 use super::state::{ReplyMode, SessionState};
 use super::{commands, monitor};
-
-/// The Redis version that ringkv claims to be. Some clients choose their commands by it.
-pub const REDIS_VERSION: &str = "7.2.4";
 
 /// The kind of Redis that a node claims to be, in HELLO and INFO.
 pub(crate) fn redis_mode(server: &Server) -> &'static str {
@@ -177,7 +175,7 @@ fn set_protocol(context: &mut Context<'_>, protocol: Protocol) {
 fn write_hello_reply(context: &mut Context<'_>) {
     let (out, protocol) = (&mut context.batch.out, context.state.protocol);
     reply::map(out, protocol, 7);
-    for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+    for (name, value) in [("server", "redis"), ("version", dialect::version_text())] {
         reply::bulk(out, name.as_bytes());
         reply::bulk(out, value.as_bytes());
     }

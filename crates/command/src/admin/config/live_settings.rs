@@ -3,7 +3,9 @@
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
+use ringkv_base::config::RedisVersion;
 use ringkv_base::config::{ClusterConfig, DiskConfig, LoadedConfig, LogLevel, Secret, ServerConfig};
+use ringkv_base::dialect;
 use ringkv_base::value::limits::{self, Limit};
 
 use crate::server::Server;
@@ -37,6 +39,10 @@ pub fn on_log_level(switch: LogSwitch) {
 
 /// Hands the settings of a node that starts to its parts.
 pub fn apply_settings(server: &Server) {
+    // Other nodes of this process may have set it.
+    if server.replica.config.redis_version != RedisVersion::default() {
+        dialect::set(server.replica.config.redis_version);
+    }
     hand_out(server, ServerConfig::default(), server.settings.clone());
 }
 
@@ -94,6 +100,7 @@ fn of_cluster(server: &Server) -> ClusterConfig {
         move_rate: membership.move_rate.unwrap_or(configured.move_rate),
         maxmemory_policy: server.node.memory.policy(),
         acl_pubsub_default: server.users().pubsub_default(),
+        redis_version: dialect::version(),
         ordered_pipelines: server.replica.orders_pipelines(),
         ..configured
     }

@@ -151,6 +151,7 @@ impl<'a> SettingsChange<'a> {
         // `maxmemory_clients` may be a share of the limit.
         if self.has(Effect::Live) || self.has(Effect::MemoryLimit) {
             server.users().set_pubsub_default(new.cluster.acl_pubsub_default);
+            ringkv_base::dialect::set(new.cluster.redis_version);
             server.replica.set_ordered_pipelines(new.cluster.ordered_pipelines);
             live_settings::hand_out(server, old.clone(), new.server.clone());
         }

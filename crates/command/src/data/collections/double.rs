@@ -1,11 +1,6 @@
-//! Doubles as text, in the forms that C's `strtod` reads and `%.17g` writes, because Redis 7.0 uses both for scores.
+//! Doubles as text: those of replies, and the forms that C's `strtod` reads, as Redis does for scores.
 
-use ringkv_lua::numbers::{EXACT_DIGITS, with_general};
-
-/// Calls `use_text` with the text of a number.
-pub(crate) fn with_text<T>(number: f64, use_text: impl FnOnce(&[u8]) -> T) -> T {
-    with_general(number, EXACT_DIGITS, use_text)
-}
+pub(crate) use ringkv_lua::numbers::with_reply_text as with_text;
 
 /// Parses a score: nothing may surround the number, and it must not overflow or vanish.
 pub(crate) fn parse(text: &[u8]) -> Option<f64> {

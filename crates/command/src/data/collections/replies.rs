@@ -84,7 +84,7 @@ pub(crate) trait Replies {
     fn pair(&mut self);
     /// Replies with the nil that stands for an array.
     fn null_array(&mut self);
-    /// Replies with a double of 17 significant digits.
+    /// Replies with a double.
     fn double(&mut self, number: f64);
     /// Replies with a double that is already text.
     fn double_text(&mut self, text: &[u8]);

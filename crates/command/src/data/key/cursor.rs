@@ -43,10 +43,11 @@ pub(crate) fn without_rules(cursor: u64, tagging: &Tagging) -> u64 {
 /// The COUNT of a SCAN that does not give one, as in Redis.
 pub(crate) const COUNT_DEFAULT: usize = 10;
 
-/// Parses a cursor with C's `strtoul` rules, as Redis does: an empty cursor is 0, and a negative one is far behind the
-/// last key.
+/// Parses a cursor with C's `strtoul` rules, as Redis 7.0 does: an empty cursor is 0, and a negative one is far behind the
+/// last key. Redis 7.4 refuses both.
 pub(crate) fn parse_cursor(text: &[u8]) -> Option<u64> {
     let (is_negative, digits) = match text {
+        [] | [b'-', ..] if ringkv_base::dialect::is_7_4() => return None,
         [] => return Some(0),
         [b'-', digits @ ..] => (true, digits),
         [b'+', digits @ ..] | digits => (false, digits),

@@ -234,7 +234,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
             KEY,
             Argument::block("index", &[START, Argument::block("end_index", &[END, UNIT]).optional()]).optional(),
         ])
-        .handler(|context| read_query::apply(ReadQuery::Part(value_query::count(context.args)), context)),
+        .handler(|context| read_query::apply(ReadQuery::Part(value_query::count(context.args)?), context)),
     bitmap(CommandId::BitPos, "bitpos", -3, "Returns where the first bit is that is set, or clear.")
         .documented(Group::Bitmap, "2.8.7", PER_BYTE)
         .flags(Flags::READONLY)

@@ -1,10 +1,11 @@
 //! Commands that read a part of a value: GETRANGE, GETBIT, BITCOUNT, BITPOS, and BITFIELD with a single GET.
 //!
-//! Redis checks some arguments only after it has found the key, so BITCOUNT of a missing key is 0 whatever follows.
+//! Redis 7.0 checks some arguments only after it has found the key, so BITCOUNT of a missing key is 0 whatever follows.
 //! Clients may rely on that, so a [`ValueQuery`] may hold an [`ArgumentError`], which is reported only if the key
 //! exists.
 
 use ringkv_base::codec::reply;
+use ringkv_base::dialect;
 use ringkv_base::value::StringRef;
 
 use crate::errors::CommandError;
@@ -51,14 +52,19 @@ pub(crate) fn bit(args: &[&[u8]]) -> Result<ValueQuery, CommandError> {
 }
 
 /// BITCOUNT key [start [end [BYTE | BIT]]].
-pub(crate) fn count(args: &[&[u8]]) -> ValueQuery {
-    ValueQuery::Count(count_span(args))
+pub(crate) fn count(args: &[&[u8]]) -> Result<ValueQuery, CommandError> {
+    Ok(ValueQuery::Count(defer_error(count_span(args))?))
+}
+
+/// Keeps an error for the case that the key exists. Redis 7.4 reports it at once.
+fn defer_error(span: Result<Span, ArgumentError>) -> Result<Result<Span, ArgumentError>, ArgumentError> {
+    if dialect::is_7_4() { span.map(Ok) } else { Ok(span) }
 }
 
 fn count_span(args: &[&[u8]]) -> Result<Span, ArgumentError> {
     match args.len() {
         2 => Ok(Span::WHOLE),
-        3 => Ok(span(integer(args, 2)?, -1, SpanUnit::Byte)),
+        3 if !dialect::is_7_4() => Ok(span(integer(args, 2)?, -1, SpanUnit::Byte)),
         length @ (4 | 5) => {
             let (start, end) = (integer(args, 2)?, integer(args, 3)?);
             let unit = if length == 5 && !is_reversed(start, end) { unit(args[4])? } else { SpanUnit::Byte };
@@ -75,7 +81,7 @@ pub(crate) fn position(args: &[&[u8]]) -> Result<ValueQuery, CommandError> {
         1 => true,
         _ => return Err(CommandError::BitArgument),
     };
-    Ok(ValueQuery::Position { on, span: position_span(args), open_ended: args.len() < 5 })
+    Ok(ValueQuery::Position { on, span: defer_error(position_span(args))?, open_ended: args.len() < 5 })
 }
 
 fn position_span(args: &[&[u8]]) -> Result<Span, ArgumentError> {

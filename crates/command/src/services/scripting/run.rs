@@ -16,7 +16,7 @@ use ringkv_lua::{CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::admin::acl::{Denial, Permissions};
+use crate::admin::acl::Permissions;
 use crate::admin::metrics::ScriptTrace;
 use crate::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::catalog::table;
@@ -176,7 +176,7 @@ impl ScriptHost<'_, '_> {
             return Err("ERR This Redis command is not allowed from script".to_owned());
         }
         if let Some(limits) = &self.limits {
-            limits.check(spec, args, name_of).map_err(Denial::script_error)?;
+            limits.check(spec, args, name_of).map_err(|denial| denial.script_error(spec))?;
         }
         if self.is_full && spec.flags.contains(Flags::DENYOOM) {
             return Err(OUT_OF_MEMORY.to_owned());

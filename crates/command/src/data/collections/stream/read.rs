@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringkv_base::codec::Protocol;
 use ringkv_base::database::name_of;
+use ringkv_base::dialect;
 use ringkv_base::value::Stream;
 use ringkv_base::value::stream::{Consumer, ConsumerTimes, Pending, StreamId};
 use ringkv_cluster::handler::UpdateContext;
@@ -20,9 +21,20 @@ use crate::integer::parse_i64;
 use crate::request::updates::UpdateContextExt;
 use crate::request::work::Work;
 
-const UNBALANCED: &str = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
 const NEW_WITHOUT_GROUP: &str =
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
+
+/// The error for more streams than ids.
+fn unbalanced(has_group: bool) -> CommandError {
+    let (command, id) = match (dialect::is_7_4(), has_group) {
+        (false, _) => ("XREAD", '$'),
+        (true, false) => ("'xread'", '$'),
+        (true, true) => ("'xreadgroup'", '>'),
+    };
+    CommandError::text(format!(
+        "ERR Unbalanced {command} list of streams: for each stream key an ID or '{id}' must be specified."
+    ))
+}
 
 /// How XREAD and XREADGROUP wait. What a consumer has read stays pending, so nothing is put back.
 pub(super) const BLOCKING: Blocking = Blocking {
@@ -105,7 +117,7 @@ impl<'a> Options<'a> {
         };
         let keys_and_ids = args.len() - first_key;
         if !keys_and_ids.is_multiple_of(2) {
-            return Err(CommandError::text(UNBALANCED));
+            return Err(unbalanced(has_group));
         }
         if has_group && names.is_none() {
             return Err(CommandError::text("ERR Missing GROUP option for XREADGROUP"));
