@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["ring"],
             &["memory"],
             &["time", "timeouts", "util"],
-            &["log", "mutation"],
+            &["log", "mutation", "dialect"],
         ],
     ),
 ];

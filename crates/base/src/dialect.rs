@@ -2,19 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::config::RedisVersion;
-
 static IS_7_4: AtomicBool = AtomicBool::new(false);
 
 /// Sets the release for all later replies.
-pub fn set(version: RedisVersion) {
-    IS_7_4.store(version == RedisVersion::V7_4, Ordering::Relaxed);
-}
-
-/// The release that was set.
-#[must_use]
-pub fn version() -> RedisVersion {
-    if is_7_4() { RedisVersion::V7_4 } else { RedisVersion::V7_2 }
+pub fn set_7_4(is_7_4: bool) {
+    IS_7_4.store(is_7_4, Ordering::Relaxed);
 }
 
 /// Whether replies have the form of Redis 7.4, where that differs from 7.0.

@@ -40,8 +40,8 @@ pub fn on_log_level(switch: LogSwitch) {
 /// Hands the settings of a node that starts to its parts.
 pub fn apply_settings(server: &Server) {
     // Other nodes of this process may have set it.
-    if server.replica.config.redis_version != RedisVersion::default() {
-        dialect::set(server.replica.config.redis_version);
+    if server.replica.config.redis_version == RedisVersion::V7_4 {
+        dialect::set_7_4(true);
     }
     hand_out(server, ServerConfig::default(), server.settings.clone());
 }
@@ -100,7 +100,7 @@ fn of_cluster(server: &Server) -> ClusterConfig {
         move_rate: membership.move_rate.unwrap_or(configured.move_rate),
         maxmemory_policy: server.node.memory.policy(),
         acl_pubsub_default: server.users().pubsub_default(),
-        redis_version: dialect::version(),
+        redis_version: if dialect::is_7_4() { RedisVersion::V7_4 } else { RedisVersion::V7_2 },
         ordered_pipelines: server.replica.orders_pipelines(),
         ..configured
     }
