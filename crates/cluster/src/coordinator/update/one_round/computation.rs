@@ -13,7 +13,7 @@ use ringkv_store::StoredRecord;
 use tokio::time::Instant;
 
 use super::group::{Computed, Group, Messages, RoundKey};
-use super::overlap::{Ancestors, try_acquire};
+use super::overlap::Ancestors;
 use super::votes::Vote;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::compute::content::SharedContent;
@@ -255,7 +255,7 @@ impl<'a> Computation<'a> {
         let last_arrival = group.updates.iter().map(|update| update.arrived_at).max().unwrap_or(self.began);
         self.go_together(keys.iter().map(|key| key.slot))
             && !self.is_claimed(&further)
-            && try_acquire(self.engine, &further, last_arrival, ancestors)
+            && self.engine.acquire_keys(&further, last_arrival, ancestors)
     }
 }
 

@@ -22,5 +22,5 @@ mod tests;
 mod votes;
 
 pub(super) use missed_keys::MissedKeys;
-pub(super) use overlap::{Overlaps, try_acquire};
+pub(super) use overlap::{Overlaps, SentGroup};
 pub(super) use round::{next_groups, schedule};

@@ -17,7 +17,6 @@ use ringkv_store::{NewValue, StoredRecord};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::compute::content::KeyContent;
 use crate::replica::Replica;
 
@@ -183,6 +182,12 @@ impl Overlaps {
         }
     }
 
+    /// Whether no undecided group uses these keys, except the `ancestors`.
+    pub(in crate::coordinator::update) fn are_free(&self, keys: &[Bytes], ancestors: &[Arc<SentGroup>]) -> bool {
+        let is_free = |key| self.last_users.lock().get(key).is_none_or(|user| is_among(user, ancestors));
+        self.is_empty() || keys.iter().all(is_free)
+    }
+
     /// Lets the groups that wait for a time look at the clock.
     #[inline]
     pub(super) fn wake(&self) {
@@ -229,22 +234,4 @@ impl Overlaps {
 
 fn is_among(group: &Arc<SentGroup>, ancestors: &[Arc<SentGroup>]) -> bool {
     ancestors.iter().any(|ancestor| Arc::ptr_eq(ancestor, group))
-}
-
-/// Takes further keys for a running group, unless another group has one of them, or an undecided one that is no ancestor uses it.
-pub(in crate::coordinator::update) fn try_acquire(
-    engine: &UpdateEngine,
-    keys: &[Bytes],
-    arrived_at: Instant,
-    ancestors: &[Arc<SentGroup>],
-) -> bool {
-    if !engine.queues.try_acquire(keys, arrived_at) {
-        return false;
-    }
-    let is_free = |key| engine.overlaps.last_users.lock().get(key).is_none_or(|user| is_among(user, ancestors));
-    let are_free = engine.overlaps.is_empty() || keys.iter().all(is_free);
-    if !are_free {
-        engine.release_keys(keys, false);
-    }
-    are_free
 }

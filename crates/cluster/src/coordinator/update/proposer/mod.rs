@@ -434,6 +434,23 @@ impl UpdateEngine {
         (ClusterView::of(&self.replica).small_transaction_keys_max() / 4).clamp(1, GROUP_KEYS_MAX)
     }
 
+    /// Takes further keys for a running group, unless another group has one of them, or an undecided one that is no ancestor uses it.
+    pub(super) fn acquire_keys(
+        &self,
+        keys: &[Bytes],
+        arrived_at: Instant,
+        ancestors: &[Arc<one_round::SentGroup>],
+    ) -> bool {
+        if !self.queues.try_acquire(keys, arrived_at) {
+            return false;
+        }
+        let are_free = self.overlaps.are_free(keys, ancestors);
+        if !are_free {
+            self.release_keys(keys, false);
+        }
+        are_free
+    }
+
     /// Releases keys, so that the next updates of them can start.
     pub(super) fn release_keys(&self, keys: &[Bytes], settles: bool) {
         if settles {

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use super::proposal::{Effect, Host, KeysToSettle, Moment, PeerState, Proposal, StepContext};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::operation_state::OperationState;
+use crate::coordinator::update::UpdateEngine;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::compute::time_readings::TimeReadings;
 use crate::coordinator::update::compute::workspace::{Stop, Workspace};
 use crate::coordinator::update::forwarding::assigner::Assigner;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
-use crate::coordinator::update::{UpdateEngine, one_round};
 use crate::node::Unloaded;
 use crate::replica::{Repair, Replica};
 
@@ -118,7 +118,7 @@ impl Host for UpdateEngine {
     }
 
     fn try_acquire(&self, keys: &[Bytes], arrived_at: Instant) -> bool {
-        one_round::try_acquire(self, keys, arrived_at, &[])
+        self.acquire_keys(keys, arrived_at, &[])
     }
 
     fn likely_record(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<StoredRecord> {
