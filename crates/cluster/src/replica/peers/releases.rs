@@ -28,7 +28,8 @@ const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 pub struct FastPaths {
     /// Whether updates are tried in one round.
     pub one_round_updates: bool,
-    /// The rounds of a key overlap once each round has had to wait for its first ack, for so long in all.
+    /// The rounds of a busy key overlap once each round has had to wait for its first ack, for so long in all. With zero,
+    /// those of all keys do.
     pub overlap_after: Duration,
     /// Whether tombstones are dropped without waiting for the proof by digests.
     pub early_tombstone_drop: bool,

@@ -127,15 +127,15 @@ impl Overlaps {
         !self.has_any.load(Ordering::Acquire)
     }
 
-    /// Notes how long a round has waited for its first ack.
+    /// Notes how long a round has worked, and then waited for its first ack. If the work took longer, so may that of the replicas.
     #[inline]
-    pub(super) fn note_wait(&self, wait: Duration) {
+    pub(super) fn note_round(&self, work: Duration, wait: Duration) {
         let micros = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
         let total = self.total_wait.load(Ordering::Relaxed);
-        if wait >= QUICK_ACK {
+        if wait >= QUICK_ACK.max(work) {
             self.last_wait.store(micros(wait), Ordering::Relaxed);
             self.total_wait.store(total.saturating_add(micros(wait.min(COUNTED_WAIT_MAX))), Ordering::Relaxed);
-        } else if total > 0 {
+        } else if wait < QUICK_ACK && total > 0 {
             self.total_wait.store(0, Ordering::Relaxed);
         }
     }

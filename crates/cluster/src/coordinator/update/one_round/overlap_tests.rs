@@ -88,8 +88,8 @@ async fn the_child_of_a_parent_in_doubt_is_reverted_although_it_has_its_ack() {
           to 2: revert
         > node 2 accepts
         > node 2 fails
-          to 2: revert
           reply unknown
+          to 2: revert
         > node 2 confirms
           take two rounds
         ",

@@ -322,11 +322,14 @@ impl<'a> Round<'a> {
         (batch.map(|batch| WatermarkGuard::new(coordinator, batch, now)), is_all_sent)
     }
 
-    /// Releases the keys of the groups that may have children.
+    /// Releases the keys of the groups that may have children. That costs a sixth of a short update, so only busy keys get it.
     fn release_for_children(&mut self) {
         let engine = self.engine;
+        let is_for_all = engine.replica.fast_paths.overlap_after.is_zero();
         for group in &mut self.groups {
-            group.sent = group.as_parent(&self.computed).map(Arc::new).inspect(|sent| engine.overlaps.insert(sent));
+            if is_for_all || !group.ancestors.is_empty() || self.computed.queued[group.queued].updates[0].has_waited {
+                group.sent = group.as_parent(&self.computed).map(Arc::new).inspect(|sent| engine.overlaps.insert(sent));
+            }
         }
         let keys = self.groups.iter().filter(|group| group.sent.is_some()).flat_map(|group| group.keys(&self.computed));
         if engine.queues.release_at_once(keys.map(|key| &key.name)) {
@@ -351,7 +354,7 @@ impl<'a> Round<'a> {
         let ended = self.decide(now);
         let Some(&(first, decision)) = ended.first() else { return };
         if decision == Decision::Commit {
-            self.sent_at.take().inspect(|sent_at| engine.overlaps.note_wait(sent_at.elapsed()));
+            self.sent_at.take().inspect(|sent_at| engine.overlaps.note_round(*sent_at - self.began, sent_at.elapsed()));
             report_progress(
                 &engine.coordinator,
                 self.began

@@ -335,7 +335,8 @@ impl QueueState {
         }
     }
 
-    fn enqueue(&mut self, update: QueuedUpdate, keys: Keys) {
+    fn enqueue(&mut self, mut update: QueuedUpdate, keys: Keys) {
+        update.has_waited = true;
         for key in &keys {
             let tickets = &mut self.keys.entry(key.clone()).or_default().tickets;
             match tickets.back() {

@@ -32,6 +32,8 @@ pub(in crate::coordinator::update) struct QueuedUpdate {
     pub(in crate::coordinator::update) discoveries: u8,
     /// Whether these were so many that it reads its keys before the next prepare.
     pub(in crate::coordinator::update) reads_first: bool,
+    /// Whether it has had to wait for its keys, which shows that these are busy.
+    pub(in crate::coordinator::update) has_waited: bool,
     /// Whether its group has to take two rounds, as after a refusal of one.
     pub(in crate::coordinator::update) needs_two_rounds: bool,
     /// Orders the updates that have a key in common.
@@ -68,6 +70,7 @@ impl QueuedUpdate {
             listings: KeyListings::default(),
             discoveries: 0,
             reads_first: false,
+            has_waited: false,
             needs_two_rounds: false,
             ticket: 0,
         }
