@@ -116,7 +116,12 @@ impl LocalKvStore {
     }
 
     /// How a slot was at the position `since` of an earlier call, or is now. No key may be named twice.
-    pub fn earlier_slot(&self, slot: Slot, since: Option<u64>, keys: &[&[u8]]) -> EarlierSlot {
+    ///
+    /// It removes expired records as a digest does. Otherwise a replica whose digest was taken first would keep those that the
+    /// others have removed, and would not name their keys before its next sweep.
+    pub fn earlier_slot(&self, slot: Slot, since: Option<u64>, keys: &[&[u8]], now: UnixMs) -> EarlierSlot {
+        let mut budget = EXPIRY_RECORDS_PER_DIGEST;
+        self.digest_within(&mut budget, slot, DigestKind::Versions, now);
         let table = self.slots[slot.as_usize()].lock();
         let (position, changes) = self.observers().recent_changes(slot, since);
         let present = |key: &[u8]| state_of(table.newest(self.hashed(key)));

@@ -47,6 +47,16 @@ fn an_expired_record_does_not_count() {
 }
 
 #[test]
+fn a_comparison_names_a_key_that_has_expired_since_it_began() {
+    let bench = Bench::new();
+    bench.store.copy(bench.slot, Record::new(b"k", Some(NewValue::Copied(b"v")), Some(UnixMs(NOW.0 + 700))), v(1), NOW);
+    let since = Some(bench.store.earlier_slot(bench.slot, None, &[], NOW).position);
+    let changed_at = |ms| bench.store.earlier_slot(bench.slot, since, &[], UnixMs(NOW.0 + ms)).changed_keys;
+    assert!(changed_at(699).is_empty());
+    assert_eq!(changed_at(700), ["k"]);
+}
+
+#[test]
 fn a_large_slot_is_listed_in_pages_that_miss_nothing_that_stays() {
     let bench = Bench::new();
     let keys: Vec<String> = (0..5000).map(|number| format!("key-{number:04}")).collect();

@@ -46,7 +46,7 @@ impl Replica {
             return PeerReply::Syncing;
         }
         let flush_marker = self.store.flush_markers().started.newest();
-        let earlier = self.store.earlier_slot(slot, since, &keys);
+        let earlier = self.store.earlier_slot(slot, since, &keys, now);
         let states = keys.iter().zip(earlier.states);
         let states =
             states.map(|(key, earlier)| KeyStates { earlier, present: self.checked_state(slot, key, false, now) });
