@@ -45,7 +45,9 @@ pub(super) async fn watch(site: &Site) {
         }
         loaded_looks = if nodes.iter().any(|(_, process)| is_filled_by_loads(process)) { loaded_looks + 1 } else { 0 };
         if loaded_looks == LOADED_LOOKS {
-            site.fail("loaded values stay in memory".to_owned());
+            let loaded: Vec<_> =
+                nodes.iter().map(|(_, process)| process.replica().store.cold().loaded_bytes()).collect();
+            site.fail(format!("loaded values stay in memory:\nthe nodes have {loaded:?} bytes of them"));
         }
         let is_full = !site.plan.has(Feature::EvictsAllKeys) && nodes.iter().any(|(_, process)| is_full(process));
         full_looks = if is_full { full_looks + 1 } else { 0 };

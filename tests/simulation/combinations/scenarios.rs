@@ -123,3 +123,10 @@ fn moved_values_do_not_fill_a_node_whose_disk_is_full() {
 fn a_single_node_keeps_the_order_of_a_pipeline_after_a_change() {
     assert_holds("SingleNode,ChangeOfRules,AllCommands", 989_712_891..989_712_892);
 }
+
+#[test]
+fn loaded_values_do_not_keep_the_room_of_moves() {
+    let features =
+        "FiveNodes,SyncAlways,MemoryLimit,ColdValues,Rules,Events,ChangeOfRules,SlowNode,LostDisk,Cache,Backlog";
+    assert_holds(features, 310_000_102..310_000_103);
+}

@@ -86,6 +86,8 @@ impl Memory {
             budget.coolable = store.movable_bytes() + cold.loaded_bytes();
         }
         budget.stored += self.indexes.tentative_bytes();
+        // The further room during a change of rules is for the moves, and not for values that could go.
+        budget.limit = self.key_limit();
         budget.bytes_to_cool()
     }
 
