@@ -25,7 +25,7 @@ CHILD_SECONDS_MAX=60
 REDIS_SECONDS_MAX=20
 # Attempts to start a server: another process may take a port between the check and the start.
 START_TRIES=5
-# What a release build takes from scratch; see docs/building.md.
+# What a release build takes from scratch; see docs/internals/building.md.
 FIRST_BUILD_MINUTES='5 to 13'
 BUILD_MEMORY_GIB=3
 # The release of conda-forge's valkey-server that the benchmarks compare with.

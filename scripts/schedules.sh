@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Searches the schedules of very small histories on all cores; see docs/simulation.md.
+# Searches the schedules of very small histories on all cores; see docs/internals/simulation.md.
 #
 # Usage: scripts/schedules.sh [--seeds COUNT] [--first SEED] [--mutations] [--help]
 #

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests. With --quick it needs only Rust, a C compiler and make. Without arguments it is the gate, which a change has to pass,
-# locally and in CI: its three jobs, one after the other. docs/development.md describes them.
+# locally and in CI: its three jobs, one after the other. docs/internals/development.md describes them.
 # Stops at the first stage that fails, and prints the command that goes on from there.
 #
 # Usage: scripts/test.sh [STAGE...] [--job JOB] [--from STAGE] [--quick] [--list] [--help]
