@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-mod command_reference;
 mod cycles;
 mod impls;
 mod manual;

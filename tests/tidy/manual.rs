@@ -1,7 +1,9 @@
-//! The manual holds together: its links lead somewhere, its index has every page, and each alert names its section.
+//! The manual holds together: its links lead somewhere, it has every page and command, and each alert names its section.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use ringkv::command::catalog::table;
 
 use super::{assert_none, root};
 
@@ -51,6 +53,19 @@ fn the_index_has_every_page() {
     let listed = links(&root().join("docs/README.md"));
     let names = pages_in("docs").into_iter().map(|page| page.file_name().unwrap().to_string_lossy().into_owned());
     assert_none(&names.filter(|name| name != "README.md" && !listed.contains(name)).collect::<Vec<_>>());
+}
+
+/// A subcommand stands in one line with its command.
+#[test]
+fn the_page_of_commands_has_every_command() {
+    let lines = prose(&root().join("docs/commands.md"));
+    let is_in = |name: &str, line: &String| {
+        let words: Vec<&str> = line.split([' ', ',', ';', '|', '(', ')']).collect();
+        name.split('|').all(|part| words.contains(&part))
+    };
+    let public = table::everything().filter(|spec| !spec.is_internal() && !spec.name.ends_with("|help"));
+    let names = public.map(|spec| spec.name.to_uppercase());
+    assert_none(&names.filter(|name| !lines.iter().any(|line| is_in(name, line))).collect::<Vec<_>>());
 }
 
 #[test]
