@@ -153,7 +153,7 @@ groups:
         annotations:
           summary: "The continuous backup stores no moments"
           description: "See whether it still runs. Its log says why it fails."
-          runbook: "docs/continuous-backup.md#when-something-fails"
+          runbook: "docs/backups.md#when-something-fails"
 
       - alert: RingkvStandbyBehind
         expr: min without (instance, pod) (ringkv_standby_age_seconds) > 900
@@ -162,7 +162,7 @@ groups:
         annotations:
           summary: "The standby is more than 15 minutes behind"
           description: "See the logs of ringkv restore --follow and of the backup."
-          runbook: "docs/continuous-backup.md#when-something-fails"
+          runbook: "docs/backups.md#when-something-fails"
 
       # Without it, the series of the rules on backups and standbys could vanish unnoticed.
       - alert: RingkvBackupStateLost
@@ -172,7 +172,7 @@ groups:
         annotations:
           summary: "The cluster has forgotten its backups, or that it was a standby"
           description: "All nodes have started without their files. Restore it, and start its backup or follower again, or send CAPTURE REPORT NONE."
-          runbook: "docs/continuous-backup.md#when-something-fails"
+          runbook: "docs/backups.md#when-something-fails"
 
       - alert: RingkvBackupShrunk
         expr: max without (instance, pod) (ringkv_last_backup_shrunk) == 1
