@@ -1,11 +1,11 @@
-//! The manual holds together: its links lead somewhere, it has every page and command, and each alert names its section.
+//! The manual holds together: its links lead somewhere, it has every page and command, and the pages that the product names exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use ringkv::command::catalog::table;
 
-use super::{assert_none, root};
+use super::{assert_none, product_sources, root};
 
 fn pages_in(folder: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path());
@@ -78,4 +78,23 @@ fn every_alert_names_its_section() {
     assert_none(
         &rules.split("- alert: ").skip(1).filter(|rule| !has_section(rule)).map(str::to_owned).collect::<Vec<_>>(),
     );
+}
+
+/// Errors, warnings, the help and comments name pages by their paths.
+#[test]
+fn every_page_that_the_product_names_exists_with_its_section() {
+    let readme = root().join("README.md");
+    let mut named = Vec::new();
+    for source in product_sources() {
+        for (start, _) in source.text.match_indices("docs/") {
+            let is_in_link = |letter: char| letter.is_alphanumeric() || "/.#_-".contains(letter);
+            let link = source.text[start..].split(|letter| !is_in_link(letter)).next().unwrap().trim_end_matches('.');
+            if link.contains(".md") {
+                named.push(link.to_owned());
+            }
+        }
+    }
+    assert!(named.len() > 20, "the product names more pages than these: {named:?}");
+    named.retain(|link| !leads_somewhere(&readme, link));
+    assert_none(&named);
 }
