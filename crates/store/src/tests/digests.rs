@@ -48,7 +48,8 @@ fn an_expired_record_does_not_count() {
 
 #[test]
 fn a_comparison_names_a_key_that_has_expired_since_it_began() {
-    let bench = Bench::new();
+    let mut bench = Bench::new();
+    bench.slot = Slot::of_key(b"k");
     bench.store.copy(bench.slot, Record::new(b"k", Some(NewValue::Copied(b"v")), Some(UnixMs(NOW.0 + 700))), v(1), NOW);
     let since = Some(bench.store.earlier_slot(bench.slot, None, &[], NOW).position);
     let changed_at = |ms| bench.store.earlier_slot(bench.slot, since, &[], UnixMs(NOW.0 + ms)).changed_keys;
