@@ -69,6 +69,7 @@ impl Machine {
             "quorum_errors" => "close",
             "sentinel_master_name" => "other",
             "acl_pubsub_default" => "allchannels",
+            "redis_version" => "7.4",
             "read_repair_chance" => "0.5",
             _ if default == "yes" => "no",
             _ if default == "no" => "yes",
@@ -90,7 +91,8 @@ impl Machine {
                     ("dir", _) => format!("'{}'", self.directory.path().display()),
                     (_, "yes") => "true".to_owned(),
                     (_, "no") => "false".to_owned(),
-                    (key, number) if key != "unixsocketperm" && number.parse::<f64>().is_ok() => number.to_owned(),
+                    ("unixsocketperm" | "redis_version", text) => format!("'{text}'"),
+                    (_, number) if number.parse::<f64>().is_ok() => number.to_owned(),
                     (_, other) => format!("'{other}'"),
                 };
                 writeln!(text, "{} = {value}", setting.key).unwrap();
