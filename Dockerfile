@@ -1,11 +1,14 @@
-# An image with the binary alone, which runs without root. See docs/installing.md.
+# An image with the binary and its licence notices, which runs without root. See docs/installing.md.
 FROM rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /src
 COPY . .
+RUN python3 scripts/notices.py NOTICES.txt
 RUN CARGO_PROFILE_RELEASE_STRIP=debuginfo cargo build --release --locked && mkdir /data
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 COPY --from=build /src/target/release/ringkv /usr/local/bin/ringkv
+COPY --from=build /src/NOTICES.txt /usr/share/doc/ringkv/NOTICES.txt
 COPY --from=build --chown=65532:65532 /data /data
 USER 65532:65532
 WORKDIR /data

@@ -51,6 +51,7 @@ note_missing_tools_of() {
         python3 -c 'import ensurepip, venv' 2>/dev/null || note_missing_package python3-venv python3-venv
     fi
     if [[ $stages =~ \ (clients|job-queue|workers|growth|rules|backlog|trouble|dashboard)\  ]]; then note_missing_node; fi
+    if [[ $stages == *' image '* ]]; then note_missing_tools python3; fi
     if [[ $stages == *' script-lints '* ]]; then note_missing_tools shellcheck; fi
     if [[ $stages == *' dashboard '* ]]; then note_missing_tools "${CHROMIUM:-chromium}:chromium"; fi
     if [[ $stages == *' budget '* ]]; then note_missing_tools valgrind vgdb:valgrind; fi

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks that the files which .dockerignore admits are enough to build the image, without Docker.
+# Checks that the files which .dockerignore admits are enough to build the image, without Docker. Makes the licence notices of
+# all packages from these files, and checks that they have those of jemalloc, Lua and ring.
 #
 # Usage: scripts/image.sh [--help]
 #
@@ -9,11 +10,18 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
+# check_notice NAME HOLDER: the notices list that software, and have a copyright line of its holder.
+check_notice() {
+    grep -q "^\* .*\<$1\>" "$TEMP/NOTICES.txt" || die "the licence notices do not list $1: see scripts/notices.py"
+    grep -q "^Copyright .*$2" "$TEMP/NOTICES.txt" || die "the licence notices lack the copyright of $2 for $1: see scripts/notices.py"
+}
+
 main() {
     local words file
     read_options -- "$@"
     clean_up_at_exit
     require_cargo
+    require_tool python3 python3
     find_or_build_binary
     # shellcheck disable=SC2162 # Backslashes escape the spaces in paths.
     read -a words <"$BIN.d"
@@ -31,6 +39,12 @@ main() {
         [[ -e $TEMP/${file#"$PWD"/} ]] || die "the build reads $file, which .dockerignore leaves out"
     done
     say "image: Cargo accepts its files, and all $((${#words[@]} - 1)) sources are among them"
+
+    python3 "$TEMP/scripts/notices.py" "$TEMP/NOTICES.txt" || die "the licence notices cannot be made from the files of the image"
+    check_notice jemalloc 'Jason Evans'
+    check_notice Lua 'Lua.org, PUC-Rio'
+    check_notice ring 'Brian Smith'
+    say "image: each linked crate has a licence text, and the notices have those of jemalloc, Lua and ring"
 }
 
 main "$@"

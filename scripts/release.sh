@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Builds and checks the files of a release, and puts them into target/dist: a stripped binary and a wheel each for x86-64 and ARM64,
-# the Debian package for x86-64, the source package, and SHA256SUMS. The binaries need glibc 2.28 or later, and that for ARM64 works
-# with pages of up to 64 KiB. Runs smoke.sh on the server of each package, for ARM64 under qemu. Uploads nothing, and leaves no
-# target/dist if a build or a check fails. The binary for x86-64 is built twice: the first build runs bench/drivers/train.py, and the
-# compiler optimises the second one by that profile.
+# the Debian package for x86-64, the source package, the licence notices of the binaries, and SHA256SUMS. The binaries need glibc 2.28
+# or later, and that for ARM64 works with pages of up to 64 KiB. Runs smoke.sh on the server of each package, for ARM64 under qemu.
+# Uploads nothing, and leaves no target/dist if a build or a check fails. The binary for x86-64 is built twice: the first build runs
+# bench/drivers/train.py, and the compiler optimises the second one by that profile.
 #
 # Usage: scripts/release.sh [--tag TAG] [--only PART] [--help]
 #
@@ -26,6 +26,8 @@ MANYLINUX=manylinux_${GLIBC/./_}
 # than those it was built for.
 declare -A PAGE_BITS=([x86_64]=12 [aarch64]=16)
 ARM_EMULATOR='qemu-aarch64'
+# maturin takes licence files only from the directory of pyproject.toml.
+NOTICES=deploy/wheel/NOTICES.txt
 
 TAG=''
 ONLY=''
@@ -110,6 +112,12 @@ binary_of() {
     printf '%s/ringkv-%s-linux-%s' "$STAGE" "$VERSION" "$1"
 }
 
+# Writes the notices for the wheels, and a copy that goes with the bare binaries.
+make_notices() {
+    python3 scripts/notices.py "$NOTICES" || die "the licence notices could not be made, see above"
+    cp "$NOTICES" "$STAGE/ringkv-$VERSION-NOTICES.txt"
+}
+
 # install_wheel PYTHON DIRECTORY OPTION...: installs the wheel that pip chooses among those in DIRECTORY.
 install_wheel() {
     "$1" -m pip install --quiet --disable-pip-version-check --no-index --find-links "$2" "${@:3}" ringkv </dev/null \
@@ -125,6 +133,7 @@ build_wheel() {
         --compatibility "$MANYLINUX" --out "$2" "${@:5}" || die "the build for $1 failed, see above"
     unpacked=$(mktemp -d --tmpdir="$TEMP")
     install_wheel python3 "$2" --platform "${MANYLINUX}_$1" --only-binary :all: --target "$unpacked"
+    check_notices "$unpacked"/ringkv-*.dist-info/licenses/NOTICES.txt "the wheel for $1"
     install "$unpacked/bin/ringkv" "$3"
 }
 
@@ -192,6 +201,11 @@ check_allocator() {
         "check that nothing overrides JEMALLOC_SYS_WITH_LG_PAGE"
 }
 
+# check_notices FILE PACKAGE
+check_notices() {
+    cmp "$NOTICES" "$1" || die "$2 lacks the licence notices of $NOTICES"
+}
+
 # check_binary FILE ARCH [EMULATOR]
 check_binary() {
     local page_bytes=$((1 << ${PAGE_BITS[$2]}))
@@ -209,6 +223,7 @@ check_debian_package() {
         || die "the Debian package depends on '$depends', not on libc6 $GLIBC: see the warnings of cargo-deb above"
     say "The Debian package depends on $depends."
     dpkg-deb --extract "$STAGE"/*.deb "$TEMP/package"
+    check_notices "$TEMP/package/usr/share/doc/ringkv/NOTICES.txt" "the Debian package"
     check_binary "$TEMP/package/usr/bin/ringkv" x86_64
     smoke_test "$TEMP/package/usr/bin/ringkv"
 }
@@ -279,6 +294,7 @@ main() {
     TEMP=$(mktemp -d)
     STAGE=$TEMP/dist
     mkdir "$STAGE"
+    [[ $ONLY == source ]] || make_notices
     for part in "${PARTS[@]}"; do
         "release_$part"
     done
