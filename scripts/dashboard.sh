@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Tests the dashboard of a cluster of three nodes in headless Chromium: what it shows, that it follows changes and failures, that
-# stored markup stays text, that it fits a phone, and that it loads nothing from elsewhere. Then it plants a contended key, a slow script,
-# a slow disk, a slow link, a subscriber that does not read and failing requests. `ringkv top` and the page have to name each.
+# stored markup stays text, that it fits a phone, that each value fits its cell, and that it loads nothing from elsewhere. Then it plants
+# a contended key, a slow script, a slow disk, a slow link, a subscriber that does not read and failing requests. `ringkv top` and the
+# page have to name each.
 #
 # Usage: scripts/dashboard.sh [--help]
 #

@@ -8,6 +8,25 @@ import { chromium } from "playwright-core";
 
 const [executablePath, port, firstPid, thirdPid] = process.argv.slice(2);
 const MARKUP = '<img id="stored" src="x">';
+const LARGE_FIGURES = { keys: 123456789, cold_bytes: 290 * 2 ** 20, cold_bytes_max: 2 ** 30, maxmemory: 2 ** 28 };
+
+// Gives each node figures that would take the test too long to reach.
+async function enlargeOverview(route) {
+  const response = await route.fetch();
+  const overview = await response.json();
+  for (const node of overview.nodes) Object.assign(node, LARGE_FIGURES);
+  await route.fulfill({ response, json: overview });
+}
+
+// Runs in the page. Returns the values that are wider than their cells, or break into a second line.
+function overflowingValues() {
+  const overflows = (cell) => {
+    const text = document.createRange();
+    text.selectNodeContents(cell);
+    return text.getClientRects().length > 1 || cell.scrollWidth > cell.clientWidth;
+  };
+  return [...document.querySelectorAll("dd, .figure b")].filter(overflows).map((cell) => cell.textContent);
+}
 
 const redis = new Redis(Number(port), "127.0.0.1");
 const [, address] = await redis.config("GET", "http");
@@ -42,6 +61,14 @@ try {
   assert.equal(await page.locator("#stored").count(), 0);
   await shows("#warnings", "slowlog_log_slower_than differs (-1 at node-1;");
   await screenshot("desktop");
+
+  await page.route("**/overview", enlargeOverview);
+  await shows("#nodes dd", "290 MiB of 1 GiB");
+  for (const width of [360, 820, 900, 1100, 1280]) {
+    await page.setViewportSize({ width, height: 720 });
+    assert.deepEqual(await page.evaluate(overflowingValues), [], `values overflow their cells at a width of ${width} pixels`);
+  }
+  await page.unrouteAll({ behavior: "wait" });
 
   // A join lasts as long as the new node does not answer.
   const silent = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1").unref();

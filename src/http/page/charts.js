@@ -69,7 +69,9 @@ export function drawCharts(overview) {
   };
   for (const [id, [of, format]] of Object.entries(FIGURES)) {
     const figure = byId(id);
-    figure.querySelector("b").textContent = id === "keys" && !isPast ? presentKeys(overview.nodes) : format(of(shown));
+    const value = id === "keys" && !isPast ? presentKeys(overview.nodes) : format(of(shown));
+    figure.querySelector("b").textContent = value;
+    figure.style.setProperty("--characters", value.length);
     if (times.length < 2) continue;
     drawChart(id, times, times.map((at) => of(nodesAt(at)) || 0));
     figure.onpointerleave = () => pointAt(undefined);

@@ -1,6 +1,8 @@
 // Numbers as text, and elements of the page. Whatever comes from the cluster enters the page as text, never as markup.
 
 export const SLOTS = 16384;
+// How many characters fit into one column of a list of facts.
+const COLUMN_CHARACTERS = 10;
 
 export const sum = (items, of) => items.reduce((total, item) => total + (of(item) ?? 0), 0);
 const orDash = (format) => (value) => (Number.isFinite(value) ? format(value) : "–");
@@ -23,8 +25,12 @@ export const byId = (id) => document.getElementById(id);
 export const html = (tag, ...rest) => filled(document.createElement(tag), ...rest);
 export const svg = (tag, ...rest) => filled(document.createElementNS(byId("ring").namespaceURI, tag), ...rest);
 export const note = (text) => html("p", { class: "note" }, text);
-export const facts = (values) =>
-  Object.entries(values).map(([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value)));
+export const facts = (values) => Object.entries(values).map(([name, value]) => fact(name, value));
+
+function fact(name, value) {
+  const attributes = value.length > COLUMN_CHARACTERS ? { class: "long" } : {};
+  return html("div", attributes, html("dt", {}, name), html("dd", {}, value));
+}
 
 export function filled(element, attributes, ...children) {
   for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
