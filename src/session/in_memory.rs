@@ -37,7 +37,5 @@ fn session_of(server: Arc<Server>, socket: MemorySocket, stop: &KillToken) -> Se
     let now = server.replica.wall.now();
     let client = server.clients.connect(ADDRESS.to_owned(), ADDRESS.to_owned(), now, usize::MAX, stop);
     let client = client.expect("there is no limit");
-    let mut session = Session::new(server, client, Transport::Memory(Box::new(socket)), Admission::Open);
-    session.state.value_transfers.are_sent_whole = true;
-    session
+    Session::new(server, client, Transport::Memory(Box::new(socket)), Admission::Open)
 }

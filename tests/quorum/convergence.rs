@@ -266,7 +266,8 @@ async fn one_write_of_a_transaction_does_not_stand_in_for_another() {
 #[tokio::test(start_paused = true)]
 async fn a_key_that_is_written_all_the_time_is_no_lag() {
     let cluster = Setup::new(3, (3, 2, 1)).start().await;
-    cluster.delay(0, &[1, 2], 5);
+    cluster.delay(0, &[1], 12);
+    cluster.delay(0, &[2], 5);
     while cluster.elapsed_ms() < 20_000 {
         cluster.call(0, "INCR busy").await;
     }

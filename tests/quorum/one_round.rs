@@ -105,7 +105,7 @@ async fn a_replica_that_is_behind_answers_nothing_from_its_copy() {
     }
 }
 
-/// Clients of all nodes count on few keys and read them. The shares of refusals are those in `docs/updates.md`.
+/// Clients of all nodes count on few keys and read them. The shares of refusals are those in `docs/internals/rounds.md`.
 #[tokio::test(start_paused = true)]
 async fn contention_fails_no_update_and_few_are_refused() {
     const CLIENTS: u64 = 12;

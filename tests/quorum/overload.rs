@@ -1,7 +1,12 @@
 //! More work than a cluster can do at once makes clients wait, and nothing else.
 
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use ringkv::codec::{DecodeLimits, RequestDecoder};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::codec::Decoder;
 
 use ringkv::peer::TransactionRequest;
 
@@ -80,11 +85,22 @@ async fn updates_do_not_time_out_in_a_queue_that_advances() {
 #[tokio::test(start_paused = true)]
 async fn no_message_but_the_commit_record_has_all_bytes_of_a_transaction() {
     let cluster = three().start().await;
-    let long_messages = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let seen = Arc::clone(&long_messages);
+    cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 1));
+    // What leaves at one time does not wait for a reply.
+    let sent = Arc::new(std::sync::Mutex::new((BTreeMap::<Instant, usize>::new(), 0)));
+    let seen = Arc::clone(&sent);
     cluster.network.watch(move |requests| {
-        if requests.len() > 1 << 20 {
-            seen.lock().unwrap().push(String::from_utf8_lossy(&requests[..60]).into_owned());
+        let (bytes_by_time, commit_records) = &mut *seen.lock().unwrap();
+        let mut decoder = RequestDecoder::new(DecodeLimits::between_nodes());
+        let mut requests = BytesMut::from(requests);
+        while let Some(decoded) = decoder.decode(&mut requests).unwrap() {
+            let request = decoded.first();
+            if request.arg(0) != b"RVALUE" {
+                *bytes_by_time.entry(Instant::now()).or_default() += request.frame_len();
+            } else if request.arg(1) == b"USE" {
+                assert!(request.args().any(|word| String::from_utf8_lossy(word).contains("large:")));
+                *commit_records += 1;
+            }
         }
     });
     let value = "v".repeat(30_000);
@@ -95,8 +111,9 @@ async fn no_message_but_the_commit_record_has_all_bytes_of_a_transaction() {
     for key in ["k199", "s200"] {
         assert_eq!(cluster.call(2, &format!("STRLEN {key}")).await, ClientReply::value(":30000"));
     }
-    let long_messages = long_messages.lock().unwrap();
-    assert!(long_messages.len() == 4 && long_messages.iter().all(|head| head.contains("large:")), "{long_messages:?}");
+    let (bytes_by_time, commit_records) = &*sent.lock().unwrap();
+    assert_eq!(*commit_records, 4);
+    assert!(bytes_by_time.values().all(|&bytes| bytes <= 2 << 20), "each peer gets 1 MiB at most: {bytes_by_time:?}");
 }
 
 /// The entry of a transaction names all its keys. The ledgers keep it while the fourth node does not answer.

@@ -70,6 +70,8 @@ async fn the_subscribers_of_a_slow_node_get_messages_and_are_counted_without_a_w
 
     assert_eq!(quick_reply(&cluster, 1, &["INCR k", "PUBLISH news first"]).await, ":2");
     assert_eq!(quick_reply(&cluster, 1, &["PUBLISH other first"]).await, ":0");
+    // Messages from different nodes that arrive at the same time have no order.
+    cluster.sleep_ms(1).await;
     let transaction = ["MULTI", "INCR k", "PUBLISH news second", "EXEC"];
     assert_eq!(quick_reply(&cluster, 2, &transaction).await, "*2\r\n:2\r\n:2");
 

@@ -174,10 +174,23 @@ async fn clients_hold_under_random_overlaps_on_slow_links() {
     }
 }
 
-/// In this set a node begins to settle two intents that have no key in common, and a third intent then joins them.
+/// Node 0 begins to settle two intents that have no key in common, and a third intent at the other nodes then joins them.
 #[tokio::test(start_paused = true)]
 pub(crate) async fn two_settling_transactions_of_one_node_do_not_interrupt_each_other() {
-    settle_random_sets(39..40, 1, |_, _| (Delays::All(30), true)).await;
+    let cluster = Setup::new(3, (3, 2, 1)).start().await;
+    cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 5));
+    cluster.deliver(1, 0, begin(cluster.next_version(1), &[b"a", b"b"]));
+    cluster.deliver(1, 0, begin(cluster.next_version(1), &[b"x", b"y"]));
+    let joining = cluster.next_version(1);
+    for node in [1, 2] {
+        cluster.deliver(1, node, begin(joining, &[b"b", b"x"]));
+    }
+    let mut seen = BTreeSet::new();
+    while !ballots(&cluster).is_empty() {
+        seen.extend(ballots(&cluster));
+        cluster.sleep_ms(1).await;
+        assert!(seen.len() <= 6, "three intents, an attempt for each of two, and one for all: {seen:?}");
+    }
 }
 
 /// A round trip takes more than half the timeout, so each node is suspect again and again.

@@ -7,7 +7,7 @@ use crate::support::cluster::{Setup, TestCluster};
 /// Three nodes. The round trip is 20 ms between the first two, and 60 ms to the third.
 async fn distant(setup: Setup) -> Arc<TestCluster> {
     let cluster = setup.start().await;
-    for (one, other, millis) in [(0, 1, 10), (0, 2, 30), (1, 2, 30)] {
+    for (one, other, millis) in [(0, 1, 10), (0, 2, 24), (1, 2, 24)] {
         cluster.delay(one, &[other], millis);
         cluster.delay(other, &[one], millis);
     }

@@ -35,7 +35,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
             Some(an_intent_ends_at_a_node_that_the_others_cannot_dial)
         }
         Mutation::LateRequestIsSettled => Some(a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read),
-        Mutation::EndedIntentIsSettled => Some(a_node_does_not_settle_its_own_attempt_after_that_has_succeeded),
+        Mutation::EndedIntentIsSettled => Some(an_intent_that_ends_just_after_it_was_found_abandoned_is_not_settled),
         Mutation::KeysAreFreeBetweenAttempts => Some(updates_that_wait_for_an_intent_do_not_keep_it_from_being_settled),
         Mutation::SettlingIsInterrupted => Some(two_nodes_that_settle_over_slow_links_do_not_interrupt_each_other),
         Mutation::ListedIntentIsDropped => Some(a_restart_keeps_an_intent_that_another_node_has),
@@ -93,9 +93,8 @@ async fn a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_y
     unlink(&cluster, 0, 2).await;
     cluster.sleep_ms(3000).await;
     cluster.network.heal_all();
-    cluster.node(0).coordinator.peers.dial_now(index(2));
-    cluster.sleep_ms(1).await;
-    assert!(cluster.is_linked(0, 2) && !cluster.is_linked(2, 0));
+    cluster.network.block_link(index(2), index(0));
+    cluster.wait_until("node 0 has dialled", |cluster| cluster.is_linked(0, 2)).await;
 
     let running = cluster.next_version(0);
     cluster.deliver(0, 2, begin(running, &[b"a", b"b"]));
@@ -104,6 +103,7 @@ async fn a_proposer_that_sends_requests_is_not_gone_although_it_is_not_dialled_y
     cluster.deliver(1, 2, prepare(cluster.next_version(1), b"a"));
     cluster.sleep_ms(5).await;
     assert_eq!(ballots(&cluster), [running].into());
+    cluster.network.heal_all();
     until_settled(&cluster).await;
 }
 
@@ -126,7 +126,7 @@ async fn a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let abandoned = cluster.next_version(0);
     for node in cluster.indices() {
-        cluster.delay(node, &[0, 1, 2], 30);
+        cluster.delay(node, &[0, 1, 2], 24);
         cluster.deliver(0, node, begin(abandoned, &[b"a", b"b", &Database::INTERNAL.qualify(b"1")]));
     }
     let mut seen = BTreeSet::new();
@@ -136,6 +136,21 @@ async fn a_slow_attempt_does_not_cause_the_next_while_its_keys_are_read() {
         seen.extend(ballots(&cluster));
     }
     assert_eq!((seen.len(), ballots(&cluster).len()), (2, 0), "{seen:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_intent_that_ends_just_after_it_was_found_abandoned_is_not_settled() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    cluster.delay(0, &[1, 2], 5);
+    // The periodic search for abandoned intents comes later.
+    cluster.sleep_ms(7).await;
+    let ballot = cluster.next_version(1);
+    cluster.deliver(1, 0, begin(ballot, &[b"a", b"b"]));
+    cluster.sleep_ms(cluster.config.request_timeout_ms).await;
+    cluster.deliver(2, 0, prepare(cluster.next_version(2), b"a"));
+    cluster.deliver(1, 0, PeerRequest::Transaction(TransactionRequest::Resolve { ballot, has_settled: false }));
+    cluster.sleep_ms(1).await;
+    assert_eq!(ballots(&cluster), [].into());
 }
 
 /// With some of these delays, the attempt ends just after node 0 has found it in its periodic search for abandoned intents.

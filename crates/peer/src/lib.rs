@@ -8,10 +8,8 @@
 //! So there is one pipelined link per peer. [`NodeCommunicator::exchange`] takes a whole message, appends its bytes to
 //! those that wait for the next write, and queues one entry for all its replies. Replies are matched to requests by
 //! their order. Every connection begins with a [`Hello`] and with nothing sent, so a late reply is never taken for
-//! the reply to a newer request. Two communicators implement this contract, and one test suite runs on both:
-//!
-//! * [`RespCommunicator`]: RESP over TCP, the clients' protocol and port;
-//! * [`InMemoryCommunicator`]: whole clusters in one test and in paused time, with links that can be cut, slow or lossy.
+//! the reply to a newer request. [`RespCommunicator`] keeps the links. They use TCP, on the clients' port, or an
+//! [`InMemoryNetwork`], which runs whole clusters in one test. One test suite runs on both.
 //!
 //! # How long an exchange takes
 //!
@@ -19,7 +17,7 @@
 //! queued times out, so every exchange ends within `request_timeout`. No clock is read and no timer is set per request,
 //! and a stall of this process is not blamed on the peer. If the peer has shown no activity in that time either, the
 //! link is dead: all pending exchanges end at once, and new ones fail at once until the next handshake succeeds. An
-//! idle link sends a watermark every four ticks as a heartbeat. [`Health`] decides for both communicators what a peer's
+//! idle link sends a watermark every four ticks as a heartbeat. [`Health`] decides what a peer's
 //! silence means. Once a second the link also measures the peer's clock.
 //!
 //! # Notices
@@ -81,7 +79,7 @@ pub use greeting::history::History;
 pub use greeting::horizons::Horizons;
 pub use greeting::probe::check_members;
 pub use greeting::secret_proof::HandshakeResponder;
-pub use in_memory::{Arrival, Channel, FaultRates, InMemoryCommunicator, InMemoryNetwork, MemorySocket};
+pub use in_memory::{Arrival, Channel, Endpoint, FaultRates, InMemoryNetwork, MemorySocket};
 pub use local_node::{LocalNode, ReplyHold, UserDirectory};
 pub use messages::backlog_request::{BacklogRequest, RecordAccess};
 pub use messages::backlog_request::{SnapshotHeader, ValueChanges, VersionDelta};
@@ -119,7 +117,7 @@ pub use state::{LinkState, SyncState, Watermark};
 pub use transport::dial::ask_at;
 pub use transport::health::Health;
 pub use transport::link::LinkOptions;
-pub use transport::resp::RespCommunicator;
+pub use transport::links::RespCommunicator;
 pub use values::*;
 
 use ringkv_base::ring::NodeNumber;

@@ -26,7 +26,8 @@ use ringkv::coordinator::{
 use ringkv::database::Database;
 use ringkv::node::Node;
 use ringkv::peer::{
-    InMemoryCommunicator, InMemoryNetwork, LinkState, LocalNode, PeerReply, PeerRequest, Release, TransactionRequest,
+    InMemoryNetwork, LinkOptions, LinkState, LocalNode, PeerReply, PeerRequest, Release, RespCommunicator,
+    TransactionRequest,
 };
 use ringkv::replica::{FastPaths, HintStatus, Replica};
 use ringkv::ring::{NodeNumber, Slot};
@@ -127,9 +128,11 @@ impl TestCluster {
             return;
         }
         let (instance, writer) = Instance::new(self.options_of(node), |local, _, link_options| {
-            let members: Vec<NodeNumber> = local.replica.topology.numbers().collect();
+            let members =
+                local.replica.topology.numbers().map(|peer| (peer, format!("in-memory:{}", peer.0))).collect();
+            let link_options = LinkOptions { endpoint: Some(self.network.join(index(node))), ..link_options.clone() };
             let local: Arc<dyn LocalNode> = local.clone();
-            Ok(InMemoryCommunicator::new(&self.network, index(node), &members, link_options, &local))
+            Ok(RespCommunicator::new(index(node), members, &link_options, &local))
         })
         .unwrap();
         let process = ClusterNode {

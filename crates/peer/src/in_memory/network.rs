@@ -1,24 +1,28 @@
 //! The network between the nodes: which nodes run, which can reach each other, and which faults happen.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringkv_base::ring::NodeNumber;
+use ringkv_base::util::task;
 use ringkv_base::util::vec_map::VecMap;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use super::scheduler::{Arrival, Scheduler};
 use super::socket::MemorySocket;
+use super::wire::Wire;
 use crate::transport::backoff::Rng;
 
 /// How unreliable every link is. `drop`, `duplicate` and `reorder` are probabilities from 0 to 1, drawn for each
 /// message and direction.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct FaultRates {
-    /// The message is lost.
+    /// The message is lost, and its connection is reset.
     pub drop: f64,
     /// The message arrives twice.
     pub duplicate: f64,
@@ -29,7 +33,24 @@ pub struct FaultRates {
 }
 
 /// Identifies a process of a node: how many times the node has joined the network.
-pub(super) type ProcessId = u64;
+type ProcessId = u64;
+
+/// The place of one process in a network. Its links connect through this.
+#[derive(Clone)]
+pub struct Endpoint {
+    network: InMemoryNetwork,
+    node: NodeNumber,
+    process_id: ProcessId,
+}
+
+/// A connection lasts for as long as a new one would have the same id.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct ConnectionId {
+    pub(super) dialler: NodeNumber,
+    pub(super) peer: NodeNumber,
+    processes: [Option<ProcessId>; 2],
+    resets: u64,
+}
 
 /// Starts a session of a node, and returns the other end of its connection; `None` if the node takes no connections.
 type Listener = Arc<dyn Fn() -> Option<MemorySocket> + Send + Sync>;
@@ -44,19 +65,19 @@ pub struct InMemoryNetwork(Arc<SimNetwork>);
 struct SimNetwork {
     /// Locked to read or change the state, never while a node is called.
     state: Mutex<NetworkState>,
-    /// Tells the links that the state has changed, in the order in which they wait. A `watch` would wake them in a
+    /// Tells the connections that the state has changed, in the order in which they wait. A `watch` would wake them in a
     /// random order of its own, and a run could not be repeated.
     changed: Notify,
 }
 
 struct NetworkState {
-    nodes: VecMap<NodeNumber, Endpoint>,
+    nodes: VecMap<NodeNumber, Host>,
     /// Directions in which nothing is delivered.
     cuts: BTreeSet<(NodeNumber, NodeNumber)>,
     /// Links on which nothing is delivered, by the node that dials and its peer.
     blocked_links: BTreeSet<(NodeNumber, NodeNumber)>,
-    /// Links whose connections have to break, in the same form.
-    resets: BTreeSet<(NodeNumber, NodeNumber)>,
+    /// How often the connections of each link were reset.
+    resets: VecMap<(NodeNumber, NodeNumber), u64>,
     /// Delays that are not zero.
     delays: VecMap<(NodeNumber, NodeNumber), Duration>,
     faults: FaultRates,
@@ -67,7 +88,7 @@ struct NetworkState {
 
 /// A node on the network.
 #[derive(Default)]
-struct Endpoint {
+struct Host {
     is_running: bool,
     listener: Option<Listener>,
     process_id: ProcessId,
@@ -76,14 +97,38 @@ struct Endpoint {
 
 /// What happens to a message at its arrival time.
 pub(super) enum Delivery {
-    /// It arrives at this process.
-    Delivered(ProcessId),
-    /// It waits until both nodes run.
+    Delivered,
+    /// It waits until both nodes run, or until the scheduler admits it.
     Held,
-    /// It is lost.
     Lost,
-    /// No process runs there, and the sender learns this at once.
-    Refused,
+}
+
+impl Endpoint {
+    /// Opens a connection to `peer`, which takes no time. Waits for ever if the attempt is lost.
+    pub(crate) async fn connect(&self, peer: NodeNumber) -> io::Result<MemorySocket> {
+        let network = &self.network;
+        let id = network.connection_id(self.node, peer);
+        if !network.is_open(self.node, peer) {
+            return std::future::pending().await;
+        }
+        let accept = network.0.state.lock().nodes.get(&peer).and_then(|host| host.listener.clone());
+        let accept = accept.filter(|_| id.processes[0] == Some(self.process_id));
+        let session = accept.and_then(|accept| accept()).ok_or(ErrorKind::ConnectionRefused)?;
+        let (socket, link) = MemorySocket::pair();
+        tokio::spawn(task::boxed(Wire::new(network.clone(), id, link, session).run()));
+        Ok(socket)
+    }
+
+    /// A seed for one link.
+    pub(crate) fn seed(&self) -> u64 {
+        self.network.0.state.lock().rng.next()
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "process {} of node {}", self.process_id, self.node.0)
+    }
 }
 
 impl InMemoryNetwork {
@@ -94,7 +139,7 @@ impl InMemoryNetwork {
             nodes: VecMap::new(),
             cuts: BTreeSet::new(),
             blocked_links: BTreeSet::new(),
-            resets: BTreeSet::new(),
+            resets: VecMap::new(),
             delays: VecMap::new(),
             faults: FaultRates::default(),
             watcher: None,
@@ -104,44 +149,39 @@ impl InMemoryNetwork {
         Self(Arc::new(SimNetwork { state: Mutex::new(state), changed: Notify::new() }))
     }
 
-    /// Starts a process of `index`, in place of the one that ran there, whose links break.
-    pub(super) fn join(&self, index: NodeNumber) -> ProcessId {
-        self.change(|state| {
-            let endpoint = state.nodes.get_or_insert_default(index);
-            let process_id = endpoint.process_id + 1;
-            *endpoint = Endpoint { is_running: true, listener: None, process_id, frozen: false };
-            process_id
-        })
+    /// Starts a process of `node`, in place of the one that ran there, whose connections break.
+    #[must_use]
+    pub fn join(&self, node: NodeNumber) -> Endpoint {
+        let process_id = self.change(|state| {
+            let host = state.nodes.get_or_insert_default(node);
+            *host = Host { is_running: true, listener: None, process_id: host.process_id + 1, frozen: false };
+            host.process_id
+        });
+        Endpoint { network: self.clone(), node, process_id }
     }
 
     /// From now on `accept` is called for each connection that a peer makes to the running process of `node`.
     pub fn listen(&self, node: NodeNumber, accept: impl Fn() -> Option<MemorySocket> + Send + Sync + 'static) {
-        self.change_endpoint(node, |endpoint| endpoint.listener = Some(Arc::new(accept)));
-    }
-
-    /// A new connection to the process of `node`, if that takes one.
-    pub(super) fn connect(&self, node: NodeNumber) -> Option<MemorySocket> {
-        let accept = self.0.state.lock().nodes.get(&node)?.listener.clone()?;
-        accept()
+        self.change_host(node, |host| host.listener = Some(Arc::new(accept)));
     }
 
     /// Ends the process of `node` like a `kill -9`: links to and from it break at once, and dialling it is refused.
     pub fn crash(&self, node: NodeNumber) {
-        self.change_endpoint(node, |endpoint| {
-            endpoint.is_running = false;
-            endpoint.listener = None;
-            endpoint.frozen = false;
+        self.change_host(node, |host| {
+            host.is_running = false;
+            host.listener = None;
+            host.frozen = false;
         });
     }
 
     /// Stops `node` like a `SIGSTOP`: its links stay, but it takes and sends nothing until [`thaw`](Self::thaw).
     pub fn freeze(&self, node: NodeNumber) {
-        self.change_endpoint(node, |endpoint| endpoint.frozen = true);
+        self.change_host(node, |host| host.frozen = true);
     }
 
     /// Lets a frozen node continue. The messages that it was sent meanwhile arrive now.
     pub fn thaw(&self, node: NodeNumber) {
-        self.change_endpoint(node, |endpoint| endpoint.frozen = false);
+        self.change_host(node, |host| host.frozen = false);
     }
 
     /// Loses all messages between `a` and `b`, including those in transit.
@@ -165,11 +205,25 @@ impl InMemoryNetwork {
 
     /// Breaks the connection that `from` has made to `to`. Its messages are lost, and `from` notices that at once.
     pub fn reset_link(&self, from: NodeNumber, to: NodeNumber) {
-        self.change(|state| state.resets.insert((from, to)));
+        self.change(|state| *state.resets.get_or_insert_default((from, to)) += 1);
     }
 
-    pub(super) fn take_reset(&self, from: NodeNumber, to: NodeNumber) -> bool {
-        self.0.state.lock().resets.remove(&(from, to))
+    /// Whether messages pass in both directions on the connections that `from` makes to `to`.
+    pub(super) fn is_open(&self, from: NodeNumber, to: NodeNumber) -> bool {
+        let state = self.0.state.lock();
+        let is_cut = state.cuts.contains(&(from, to)) || state.cuts.contains(&(to, from));
+        !is_cut && !state.blocked_links.contains(&(from, to))
+    }
+
+    fn connection_id(&self, dialler: NodeNumber, peer: NodeNumber) -> ConnectionId {
+        let state = self.0.state.lock();
+        let process_of = |node| state.nodes.get(&node).filter(|host| host.is_running).map(|host| host.process_id);
+        let resets = state.resets.get(&(dialler, peer)).copied().unwrap_or_default();
+        ConnectionId { dialler, peer, processes: [process_of(dialler), process_of(peer)], resets }
+    }
+
+    pub(super) fn is_current(&self, id: &ConnectionId) -> bool {
+        self.connection_id(id.dialler, id.peer) == *id
     }
 
     /// Undoes every cut and block between `a` and `b`.
@@ -229,43 +283,30 @@ impl InMemoryNetwork {
         self.0.changed.notified()
     }
 
-    /// A seed for one link.
-    pub(super) fn seed(&self) -> u64 {
-        self.0.state.lock().rng.next()
-    }
-
-    /// The process that runs as `node`.
-    pub(super) fn process_id(&self, node: NodeNumber) -> Option<ProcessId> {
-        let state = self.0.state.lock();
-        let endpoint = state.nodes.get(&node)?;
-        endpoint.is_running.then_some(endpoint.process_id)
-    }
-
     /// How long each copy of a message from `from` to `to` is in transit, and whether later ones may overtake it. Empty
-    /// if the message is lost.
-    pub(super) fn send(&self, from: NodeNumber, to: NodeNumber) -> Vec<Delay> {
+    /// if the message is lost. Only an ordinary one may arrive twice or be overtaken.
+    pub(super) fn send(&self, from: NodeNumber, to: NodeNumber, is_ordinary: bool) -> Vec<Delay> {
         let mut state = self.0.state.lock();
         let faults = state.faults;
         if state.rng.next_bool(faults.drop) {
             return Vec::new();
         }
-        let copies = 1 + usize::from(state.rng.next_bool(faults.duplicate));
-        (0..copies).map(|_| state.delay(from, to)).collect()
+        let copies = 1 + usize::from(is_ordinary && state.rng.next_bool(faults.duplicate));
+        let delays = (0..copies).map(|_| state.delay(from, to));
+        delays.map(|delay| Delay { reorderable: delay.reorderable && is_ordinary, ..delay }).collect()
     }
 
     /// What happens to a message from `from` to `to` at its arrival time.
-    pub(super) fn deliver(&self, from: NodeNumber, to: NodeNumber) -> Delivery {
+    pub(super) fn delivery(&self, from: NodeNumber, to: NodeNumber) -> Delivery {
         let state = self.0.state.lock();
+        let is_frozen = |node| state.nodes.get(&node).is_some_and(|host| host.frozen);
         if state.cuts.contains(&(from, to)) {
-            return Delivery::Lost;
+            Delivery::Lost
+        } else if is_frozen(from) || is_frozen(to) {
+            Delivery::Held
+        } else {
+            Delivery::Delivered
         }
-        let Some(endpoint) = state.nodes.get(&to).filter(|endpoint| endpoint.is_running) else {
-            return Delivery::Refused;
-        };
-        if endpoint.frozen || state.nodes.get(&from).is_some_and(|sender| sender.frozen) {
-            return Delivery::Held;
-        }
-        Delivery::Delivered(endpoint.process_id)
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut NetworkState) -> T) -> T {
@@ -274,7 +315,7 @@ impl InMemoryNetwork {
         result
     }
 
-    fn change_endpoint(&self, node: NodeNumber, change: impl FnOnce(&mut Endpoint)) {
+    fn change_host(&self, node: NodeNumber, change: impl FnOnce(&mut Host)) {
         self.change(|state| change(state.nodes.get_or_insert_default(node)));
     }
 }

@@ -18,7 +18,7 @@ pub struct Channel {
 pub struct Arrival<'a> {
     /// Where it travels.
     pub channel: Channel,
-    /// A number that some requests have in common with their replies, and with nothing else on their link.
+    /// A number that some requests have in common with their replies, and with nothing else on their connection.
     pub exchange: u64,
     /// Its encoded requests. Replies have none.
     pub requests: &'a [u8],

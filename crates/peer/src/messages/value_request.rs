@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::wire::{ParseError, bulk_number, bulk_words, parse_number, wrong_argument};
 
-const NAME: &[u8] = b"RVALUE";
+pub(crate) const NAME: &[u8] = b"RVALUE";
 /// Separates the number of a value and the index of its argument.
 const PLACE: u8 = b':';
 /// Separates several such pairs.

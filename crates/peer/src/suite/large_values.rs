@@ -9,21 +9,20 @@ use super::node::{B, OFFERED, PARTIAL_REPLY, TestNode, echo};
 use super::tcp::TcpHarness;
 use super::{Harness, LONG_TIMEOUT, options};
 use crate::Payload;
-use crate::transport::link::TcpLink;
-use crate::transport::links::PeerLink;
+use crate::transport::link::Link;
 use crate::transport::pipeline::Pipeline;
 use crate::{Exchange, LinkFault, LinkOptions, PeerMessage, PeerReply, PeerRequest};
 
 /// A link with a connection that transports nothing.
-fn stalled_link(queue_bytes_max: usize) -> TcpLink {
+fn stalled_link(queue_bytes_max: usize) -> Link {
     let options = LinkOptions { queue_bytes_max, ..options(LONG_TIMEOUT) };
-    let link = TcpLink::new(B, String::new(), options, TestNode::new("a", 1));
+    let link = Link::new(B, String::new(), options, TestNode::new("a", 1));
     *link.pipeline.lock() = Some(Pipeline::new(Incarnation::FIRST));
     link
 }
 
 /// Sends a record with a large value, as a read repair does.
-fn copy(link: &TcpLink, key: &[u8]) -> Exchange {
+fn copy(link: &Link, key: &[u8]) -> Exchange {
     let value = Bytes::from(vec![b'v'; LARGE_BULK_BYTES]);
     let copy =
         PeerRequest::Copy { record: Record::new(key, Some(Payload::string(b"")), None), version: Version::default() };

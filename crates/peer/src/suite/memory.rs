@@ -9,10 +9,10 @@ use tokio_util::task::TaskTracker;
 
 use super::node::{A, B, TestNode, echo, write};
 use super::tcp::serve_at_once;
-use super::{Harness, LONG_TIMEOUT, Parts, SHORT_TIMEOUT, eventually, message};
+use super::{Harness, LONG_TIMEOUT, Parts, SHORT_TIMEOUT, message};
 use crate::{
-    FaultRates, InMemoryCommunicator, InMemoryNetwork, LinkFault, LinkOptions, LinkState, LocalNode, MemorySocket,
-    NodeCommunicator,
+    Departure, FaultRates, InMemoryNetwork, LinkFault, LinkOptions, LocalNode, MemorySocket, NodeCommunicator,
+    RespCommunicator,
 };
 
 /// The seed of all randomness.
@@ -21,7 +21,6 @@ const SEED: u64 = 20;
 pub(super) struct MemoryHarness {
     parts: Parts,
     network: InMemoryNetwork,
-    options: LinkOptions,
 }
 
 impl Harness for MemoryHarness {
@@ -31,11 +30,12 @@ impl Harness for MemoryHarness {
         let network = InMemoryNetwork::new(SEED);
         let local = TestNode::new("a", 1);
         let node: Arc<dyn LocalNode> = Arc::<TestNode>::clone(&local);
-        let communicator = InMemoryCommunicator::new(&network, A, &[A, B], &options, &node);
+        let options = LinkOptions { endpoint: Some(network.join(A)), ..options };
+        let communicator = RespCommunicator::new(A, vec![(B, String::new())], &options, &node);
         let (tracker, cancel) = (TaskTracker::new(), CancellationToken::new());
         communicator.start(&tracker, &cancel);
         let parts = Parts { local, communicator: Arc::new(communicator), tracker, cancel };
-        Self { parts, network, options }
+        Self { parts, network }
     }
 
     fn parts(&self) -> &Parts {
@@ -43,9 +43,8 @@ impl Harness for MemoryHarness {
     }
 
     async fn start_peer(&self, node: &Arc<TestNode>) {
-        let local: Arc<dyn LocalNode> = Arc::<TestNode>::clone(node);
-        // The links of this peer are not started: it only replies.
-        drop(InMemoryCommunicator::new(&self.network, B, &[], &self.options, &local));
+        // This peer has no links: it only replies.
+        drop(self.network.join(B));
         let node = Arc::clone(node);
         self.network.listen(B, move || {
             let (theirs, ours) = MemorySocket::pair();
@@ -70,11 +69,16 @@ impl Harness for MemoryHarness {
 }
 
 impl MemoryHarness {
-    /// Writes keys 0 to `count` at once, each in its own exchange. Returns how each ended.
+    /// Writes keys 0 to `count` at once, each in its own write. Returns how each ended.
     async fn write_keys(&self, count: usize) -> Vec<Option<LinkFault>> {
         let keys: Vec<String> = (0..count).map(|i| i.to_string()).collect();
-        let exchanges: Vec<_> =
-            keys.iter().map(|key| self.communicator().exchange(B, message(&[write(key.as_bytes(), b"v")]))).collect();
+        let mut exchanges = Vec::new();
+        for key in keys {
+            let message = message(&[write(key.as_bytes(), b"v")]).departing(Departure::OnCall);
+            exchanges.push(self.communicator().exchange(B, message));
+            self.communicator().send_now();
+            tokio::task::yield_now().await;
+        }
         let mut faults = Vec::new();
         for exchange in exchanges {
             faults.push(exchange.await.fault);
@@ -135,14 +139,15 @@ async fn a_shorter_delay_does_not_let_messages_overtake() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_message_costs_its_own_exchange_alone() {
-    let (harness, _peer) = MemoryHarness::linked(SHORT_TIMEOUT).await;
-    harness.network.set_faults(FaultRates { drop: 0.2, ..FaultRates::default() });
-    let faults = harness.write_keys(200).await;
-    let lost = faults.iter().filter(|fault| **fault == Some(LinkFault::TimedOut)).count();
-    // An exchange is lost unless both its messages arrive: 36 of 100.
-    assert!((40..110).contains(&lost), "{lost}");
-    assert_eq!(faults.iter().filter(|fault| fault.is_none()).count(), 200 - lost);
+async fn a_lost_message_resets_its_connection() {
+    let (harness, peer) = MemoryHarness::linked(LONG_TIMEOUT).await;
+    harness.network.cut(A, B);
+    let lost = harness.communicator().exchange(B, message(&[write(b"lost", b"v")]));
+    harness.until_sent().await;
+    harness.network.heal(A, B);
+    assert!(matches!(lost.await.fault, Some(LinkFault::Lost(_))));
+    assert_eq!(harness.write_keys(1).await, [None]);
+    assert_eq!(peer.written(), ["0"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -194,12 +199,11 @@ async fn requests_to_an_earlier_process_never_reach_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_links_of_a_crashed_node_end() {
+async fn a_crashed_node_reaches_nobody() {
     let (harness, _peer) = MemoryHarness::linked(LONG_TIMEOUT).await;
     harness.network.crash(A);
-    harness.parts.tracker.close();
-    eventually("its tasks end", || harness.parts.tracker.is_empty()).await;
-    assert_eq!(harness.communicator().link_state(B), LinkState::Down);
+    harness.until_down().await;
+    tokio::time::sleep(LONG_TIMEOUT).await;
     assert_eq!(harness.request(&[echo(b"k")]).await.fault, Some(LinkFault::Down));
 }
 

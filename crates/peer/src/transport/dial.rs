@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringkv_base::codec::ReplyFrame;
 use ringkv_base::tls::{ChannelBinding, ClientStream, channel_binding};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
@@ -14,11 +14,11 @@ use super::link_status::LinkStatusCell;
 use crate::greeting::dialback::{DialbackAnswer, DialbackQuestion, KEY_FIELD};
 use crate::greeting::secret_proof::Challenge;
 use crate::messages::reply_reader::{ReadError, ReplyReader};
-use crate::{HandshakeError, Hello, HelloReply, LinkOptions};
+use crate::{HandshakeError, Hello, HelloReply, LinkOptions, MemorySocket};
 
 /// Why an attempt to connect failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub(super) enum ConnectError {
     #[error("cannot connect: {0}")]
     Unreachable(io::Error),
     #[error("the TLS handshake failed: {0}")]
@@ -35,10 +35,13 @@ pub(crate) enum ConnectError {
     InvalidReply(#[from] ReadError),
 }
 
+/// TCP, TLS, or the connection of a simulation.
+pub(super) type Stream = Either<TcpStream, Either<Box<ClientStream>, Box<MemorySocket>>>;
+
 /// A connection to a peer, and what has arrived on it.
-pub(crate) struct Connection<S = Either<TcpStream, Box<ClientStream>>> {
-    pub(crate) stream: S,
-    pub(crate) reader: ReplyReader,
+pub(super) struct Connection {
+    pub(super) stream: Stream,
+    pub(super) reader: ReplyReader,
     binding: Option<ChannelBinding>,
 }
 
@@ -47,25 +50,20 @@ pub(super) async fn dial(
     link: &LinkStatusCell,
     options: &LinkOptions,
 ) -> Result<(Connection, HelloReply, ClockSample), ConnectError> {
-    let open = || async { Connection::open(&link.address(), options).await };
-    let (connection, frame, request) = greet(link, options, open).await?;
+    let (connection, frame, request) = greet(link, options).await?;
     let (hello_reply, clock) = accept_welcome(link, options, frame, request)?;
     Ok((connection, hello_reply, clock))
 }
 
-/// Proves the secret on a connection from `open`, and sends the [`Hello`]. Returns the reply, and when it was asked for.
-pub(crate) async fn greet<
-    S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Result<Connection<S>, ConnectError>>,
->(
+/// Proves the secret on a new connection, and sends the [`Hello`]. Returns the reply, and when it was asked for.
+async fn greet(
     link: &LinkStatusCell,
     options: &LinkOptions,
-    open: impl Fn() -> F,
-) -> Result<(Connection<S>, ReplyFrame, ClockRequest), ConnectError> {
+) -> Result<(Connection, ReplyFrame, ClockRequest), ConnectError> {
     let timeout = options.timeout(link);
     let mut pending = link.node().pending_secret();
     let mut connection = loop {
-        let mut connection = within(timeout, open()).await?;
+        let mut connection = within(timeout, Connection::to_peer(link, options)).await?;
         match within(timeout, connection.prove_secret(link, pending.as_deref())).await {
             Err(ConnectError::Handshake(_)) if pending.is_some() => pending = None,
             proven => break proven.map(|()| connection)?,
@@ -79,7 +77,7 @@ pub(crate) async fn greet<
 }
 
 /// Passes the reply to the [`Hello`] to this node.
-pub(crate) fn accept_welcome(
+fn accept_welcome(
     link: &LinkStatusCell,
     options: &LinkOptions,
     frame: ReplyFrame,
@@ -102,7 +100,7 @@ pub(super) async fn dial_back(
     options: &LinkOptions,
     question: &DialbackQuestion,
 ) -> Result<DialbackAnswer, ConnectError> {
-    let reply = Connection::open(&link.address(), options).await?.ask(&question.encode()).await?;
+    let reply = Connection::to_peer(link, options).await?.ask(&question.encode()).await?;
     Ok(DialbackAnswer::from_frame(&reply)?)
 }
 
@@ -125,6 +123,12 @@ async fn within<T>(timeout: Duration, phase: impl Future<Output = Result<T, Conn
 }
 
 impl Connection {
+    async fn to_peer(link: &LinkStatusCell, options: &LinkOptions) -> Result<Self, ConnectError> {
+        let Some(endpoint) = &options.endpoint else { return Self::open(&link.address(), options).await };
+        let socket = endpoint.connect(link.peer()).await.map_err(ConnectError::Unreachable)?;
+        Ok(Self::new(Either::Right(Either::Right(Box::new(socket))), options))
+    }
+
     async fn open(address: &str, options: &LinkOptions) -> Result<Self, ConnectError> {
         let socket = TcpStream::connect(address).await.map_err(ConnectError::Unreachable)?;
         socket.set_nodelay(true)?;
@@ -133,12 +137,10 @@ impl Connection {
         };
         let stream = Box::pin(connector.connect(address, socket)).await.map_err(ConnectError::Tls)?;
         let binding = Some(channel_binding(stream.get_ref().1)?);
-        Ok(Self { binding, ..Self::new(Either::Right(Box::new(stream)), options) })
+        Ok(Self { binding, ..Self::new(Either::Right(Either::Left(Box::new(stream))), options) })
     }
-}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    pub(crate) fn new(stream: S, options: &LinkOptions) -> Self {
+    fn new(stream: Stream, options: &LinkOptions) -> Self {
         Self { stream, reader: ReplyReader::new(options.limits), binding: None }
     }
 

@@ -1,4 +1,4 @@
-//! Whether a peer is alive: one rule for both communicators.
+//! Whether a peer is alive.
 //!
 //! When a peer dies, its connections break. When it hangs they do not, and its kernel goes on accepting what it is
 //! sent. So silence has to be measured, and it only means something while a request waits for its reply. An idle link

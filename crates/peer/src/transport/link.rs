@@ -1,4 +1,4 @@
-//! The TCP link to one peer: connect, do the handshake, transport messages, start over.
+//! The link to one peer: connect, do the handshake, transport messages, start over.
 //!
 //! One task per link does everything that waits: it reads, writes, ticks and reconnects. So whatever ends one of these
 //! ends them all, and only the queues outlast a connection (`redial.rs`). Sessions touch the queues under a lock that is held
@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes};
+use bytes::BufMut;
 use parking_lot::Mutex;
 use ringkv_base::codec::DecodeLimits;
 use ringkv_base::ring::NodeNumber;
@@ -24,21 +24,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::backoff::Backoff;
 use super::clock_probe::{self, ClockSample};
-use super::dial::{Connection, dial, dial_back};
+use super::dial::{Connection, dial};
 use super::health::TICKS_PER_TIMEOUT;
 use super::link_status::LinkStatusCell;
-use super::links::PeerLink;
 use super::moving_stream::MovingStream;
 use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply, Wake};
 use super::redial::{ConnectionEnd, redial};
 use super::ticker::Ticker;
 use super::writer::{self, Writer};
-use crate::greeting::dialback::{Dialback, DialbackQuestion};
 use crate::messages::reply_reader::{ReadError, ReplyReader};
-use crate::values::{TransferQueue, ValueTransfer};
+use crate::values::TransferQueue;
 use crate::{
-    Exchange, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply, PeerRequest,
-    UserDirectory,
+    Endpoint, Exchange, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply,
+    PeerRequest, UserDirectory,
 };
 
 /// Bytes that are read or written at a time. Before the rest, the tasks of the clients get their turn.
@@ -63,6 +61,8 @@ pub struct LinkOptions {
     pub users: Option<Arc<dyn UserDirectory>>,
     /// Where the links run.
     pub threads: Arc<Threads>,
+    /// In a simulation, what they use in place of TCP.
+    pub endpoint: Option<Endpoint>,
 }
 
 impl LinkOptions {
@@ -81,6 +81,7 @@ impl LinkOptions {
             tls: None,
             users: None,
             threads: Arc::default(),
+            endpoint: None,
         }
     }
 
@@ -96,7 +97,7 @@ impl LinkOptions {
 }
 
 /// The link to one peer.
-pub struct TcpLink {
+pub(crate) struct Link {
     status_cell: LinkStatusCell,
     options: LinkOptions,
     /// The queues of the current connection; `None` before the handshake is done.
@@ -111,7 +112,7 @@ pub struct TcpLink {
     pub(super) idle_writer: Mutex<Option<Writer>>,
 }
 
-impl TcpLink {
+impl Link {
     pub(crate) fn new(peer: NodeNumber, address: String, options: LinkOptions, node: Arc<dyn LocalNode>) -> Self {
         let status_cell = LinkStatusCell::new(peer, address, options.tls.is_some(), node);
         Self {
@@ -202,13 +203,14 @@ impl TcpLink {
             end = when_woken(self.read_replies(read_half, reader)) => end,
         };
         // This fails only if the connection is gone already.
-        let _ = stream.socket().set_zero_linger();
+        let _ = stream.socket().map(|socket| socket.set_zero_linger());
         end
     }
 
     /// Does all that no ordinary request needs, until the peer is given up.
     async fn maintain(&self, ticker: &mut Ticker) -> LinkFault {
         tokio::select! {
+            biased;
             fault = self.monitor_liveness(ticker) => fault,
             never = self.run_transfers() => match never {},
             never = clock_probe::run(&self.status_cell, &self.options.clock, |message| self.exchange(message)) => match never {},
@@ -341,34 +343,23 @@ impl TcpLink {
             action(pipeline);
         }
     }
-}
 
-impl PeerLink for TcpLink {
-    fn status_cell(&self) -> &LinkStatusCell {
+    pub(super) fn status_cell(&self) -> &LinkStatusCell {
         &self.status_cell
     }
 
-    fn status(&self) -> LinkStatus {
+    pub(super) fn status(&self) -> LinkStatus {
         let liveness = self.pipeline.lock().as_ref().map(Pipeline::liveness);
         self.status_cell.status(liveness, self.options.tick(&self.status_cell))
     }
 
-    fn dial_back<'a>(&'a self, question: &'a DialbackQuestion) -> Option<Dialback<'a>> {
-        Some(Box::pin(async {
-            dial_back(&self.status_cell, &self.options, question).await.map_err(|error| error.to_string())
-        }))
-    }
-
-    fn can_piggyback(&self) -> bool {
+    /// Whether something small is queued that has not left.
+    pub(super) fn can_piggyback(&self) -> bool {
         self.pipeline.lock().as_ref().is_some_and(Pipeline::can_piggyback)
     }
 
-    fn send_now(&self) {
-        writer::send_now(self);
-    }
-
-    /// Queues a message for the next write.
-    fn exchange(&self, message: PeerMessage) -> Exchange {
+    /// Queues a message, which is not empty, for the next write.
+    pub(crate) fn exchange(&self, message: PeerMessage) -> Exchange {
         if message.keeps_publish_order() {
             self.send_in_publish_order(message, self.options.queue_bytes_max)
         } else if message.has_large() {
@@ -378,25 +369,10 @@ impl PeerLink for TcpLink {
         }
     }
 
-    fn transfer_value(&self, value: &Bytes) -> ValueTransfer {
-        self.begin_transfer(value)
-    }
-
-    fn has_publish_backlog(&self) -> bool {
-        self.transfers.has_publish_backlog()
-    }
-
-    fn is_fetching_value(&self) -> bool {
-        self.transfers.is_fetching()
-    }
-
-    fn threads(&self) -> Option<Arc<Threads>> {
-        Some(Arc::clone(&self.options.threads))
-    }
-
     /// Keeps the link up until `cancel`.
-    async fn run(&self, cancel: CancellationToken) {
-        let mut backoff = Backoff::new(RandomState::new().hash_one(self.status_cell.peer()));
+    pub(super) async fn run(&self, cancel: CancellationToken) {
+        let random_seed = || RandomState::new().hash_one(self.status_cell.peer());
+        let mut backoff = Backoff::new(self.options.endpoint.as_ref().map_or_else(random_seed, Endpoint::seed));
         let keep_connected = async {
             loop {
                 self.connect_and_serve(&mut backoff).await;

@@ -30,7 +30,7 @@ const SUSPECT: u64 = 1 << 62;
 const REDIALLING: u64 = 1 << 61;
 
 /// The status of the link to one peer.
-pub struct LinkStatusCell {
+pub(crate) struct LinkStatusCell {
     peer: NodeNumber,
     /// Where the peer is dialled unless it has moved.
     address: String,

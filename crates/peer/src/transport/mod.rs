@@ -1,7 +1,7 @@
 //! The links to other nodes: connections, their queues and timeouts, and whether a peer is alive.
 
 pub(super) mod backoff;
-pub(super) mod clock_probe;
+mod clock_probe;
 pub(super) mod dial;
 pub(super) mod health;
 pub(super) mod link;
@@ -9,8 +9,7 @@ pub(super) mod link_status;
 pub(super) mod links;
 mod moving_stream;
 pub(super) mod pipeline;
-pub(super) mod redial;
-pub(super) mod resp;
-pub(super) mod ticker;
+mod redial;
+mod ticker;
 mod write_buffer;
 mod writer;

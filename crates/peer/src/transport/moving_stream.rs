@@ -6,13 +6,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::thread::{self, ThreadId};
 
-use ringkv_base::tls::ClientStream;
 use ringkv_base::util::threads::watch_here;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
-type Stream = Either<TcpStream, Box<ClientStream>>;
+use super::dial::Stream;
+use super::writer::SenderSocket;
 
 thread_local! {
     static THIS_THREAD: ThreadId = thread::current().id();
@@ -29,24 +29,33 @@ impl MovingStream {
         Self { stream, thread: None }
     }
 
-    pub(super) fn socket(&mut self) -> &mut TcpStream {
+    /// `None` in a simulation.
+    pub(super) fn socket(&mut self) -> Option<&mut TcpStream> {
         match &mut self.stream {
-            Either::Left(socket) => socket,
-            Either::Right(stream) => stream.get_mut().0,
+            Either::Left(socket) => Some(socket),
+            Either::Right(Either::Left(stream)) => Some(stream.get_mut().0),
+            Either::Right(Either::Right(_)) => None,
         }
     }
 
     /// A second handle of the socket, for any thread. `None` if the connection is encrypted, or the process has no file left to open.
-    pub(super) fn plain_socket(&self) -> Option<std::net::TcpStream> {
-        let Either::Left(socket) = &self.stream else { return None };
-        socket.as_fd().try_clone_to_owned().ok().map(Into::into)
+    pub(super) fn plain_socket(&self) -> Option<SenderSocket> {
+        match &self.stream {
+            Either::Left(socket) => {
+                Some(Box::new(std::net::TcpStream::from(socket.as_fd().try_clone_to_owned().ok()?)))
+            }
+            Either::Right(Either::Left(_)) => None,
+            Either::Right(Either::Right(socket)) => Some(Box::new(socket.writer())),
+        }
     }
 
     /// One task reads and writes, and polls both after a move. So no waker stays behind with the former runtime.
     fn here(&mut self) -> Pin<&mut Stream> {
         let here = Some(THIS_THREAD.with(|id| *id));
-        if std::mem::replace(&mut self.thread, here) != here {
-            watch_here(self.socket());
+        if std::mem::replace(&mut self.thread, here) != here
+            && let Some(socket) = self.socket()
+        {
+            watch_here(socket);
         }
         Pin::new(&mut self.stream)
     }

@@ -19,7 +19,6 @@ use ringkv_base::version::Incarnation;
 use tokio::sync::oneshot;
 
 use super::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessInputs, TICKS_PER_TIMEOUT};
-use super::links::COALESCED_BYTES_MAX;
 use super::write_buffer::{MessageBytes, WriteBuffer};
 use crate::values::RemoteValues;
 use crate::{Departure, Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse, ValueRequest};
@@ -28,6 +27,9 @@ use crate::{Departure, Health, LinkFault, LinkState, PeerMessage, PeerReply, Pee
 const TRANSFER_TICKS_MAX: u64 = 10 * TICKS_PER_TIMEOUT as u64;
 /// With fewer bytes per tick than this, nothing counts as flowing.
 const FLOW_BYTES_MIN: usize = 64 << 10;
+/// From this size on, queued bytes attract no further requests: spreading these over the replicas is then worth more
+/// than saving a message. A peer that has stopped reading attracts no more than this.
+const COALESCED_BYTES_MAX: usize = 4 << 10;
 /// Requests that may wait for their replies on one link. At this limit a message is refused as overloaded.
 const REQUESTS_MAX: usize = 1 << 20;
 

@@ -1,4 +1,4 @@
-//! A link outlasts the reset of its connection: one rule for both communicators.
+//! A link outlasts the reset of its connection.
 //!
 //! A closed connection does not show that the peer is gone, since a proxy or a firewall may have restarted. So the link stays up
 //! for one *redial*, and new messages wait in its queue. Meanwhile the peer is suspect, so a request that can do without it goes on.

@@ -1,18 +1,16 @@
-//! Writes the queued messages of a TCP link.
+//! Writes the queued messages of a link.
 //!
 //! The link's task waits while further messages join, and writes them all at once. A sender that has already gathered its requests
 //! writes them itself, which saves waking that task. It leaves to the task what the socket does not take, and all of TLS.
 
 use std::convert::Infallible;
 use std::io::{IoSlice, Write};
-use std::net::TcpStream;
 
 use bytes::Buf;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::sleep;
 
-use super::link::{IO_BYTES_MAX, TcpLink};
-use super::links::PeerLink;
+use super::link::{IO_BYTES_MAX, Link};
 use super::pipeline::{Pipeline, Wake};
 use super::redial::ConnectionEnd;
 use super::write_buffer::WriteBuffer;
@@ -24,6 +22,9 @@ const COALESCE_ROUNDS_MAX: usize = 3;
 /// A sender writes so many segments at most: a watermark, and the messages behind it.
 const SENDER_SEGMENTS_MAX: usize = 4;
 
+/// A handle of the socket for senders. It does not block.
+pub(super) type SenderSocket = Box<dyn Write + Send>;
+
 /// The right to write to a connection. Only its holder takes bytes from the queue, so they keep their order across threads.
 #[derive(Default)]
 pub(super) struct Writer {
@@ -32,12 +33,12 @@ pub(super) struct Writer {
     /// The watermark that was last written, and the encoded request with it.
     watermark: Option<Watermark>,
     watermark_bytes: Vec<u8>,
-    /// The socket for senders, unless the connection is encrypted. It does not block.
-    socket: Option<TcpStream>,
+    /// `None` if the connection is encrypted.
+    socket: Option<SenderSocket>,
 }
 
 /// Takes the writer away from the senders when its connection ends.
-struct OpenWriter<'a>(&'a TcpLink);
+struct OpenWriter<'a>(&'a Link);
 
 impl Drop for OpenWriter<'_> {
     fn drop(&mut self) {
@@ -47,7 +48,7 @@ impl Drop for OpenWriter<'_> {
 
 impl Writer {
     /// Takes all that is queued, behind the watermark if that has changed or is due.
-    fn take_queued(&mut self, link: &TcpLink) {
+    fn take_queued(&mut self, link: &Link) {
         let watermark = link.status_cell().node().watermark();
         link.with_pipeline(|pipeline| {
             let is_new = pipeline.queued_messages() > 0 && self.watermark != Some(watermark);
@@ -61,12 +62,12 @@ impl Writer {
     }
 
     /// Writes what the socket takes at once. False if something is left to the link's task.
-    fn try_write(&mut self, link: &TcpLink) -> bool {
+    fn try_write(&mut self, link: &Link) -> bool {
         if self.buffer.has_remaining() || self.socket.is_none() {
             return false;
         }
         self.take_queued(link);
-        let Some(mut socket) = self.socket.as_ref().filter(|_| self.buffer.remaining() <= IO_BYTES_MAX) else {
+        let Some(socket) = self.socket.as_mut().filter(|_| self.buffer.remaining() <= IO_BYTES_MAX) else {
             return false;
         };
         let mut segments = [IoSlice::new(&[]); SENDER_SEGMENTS_MAX];
@@ -79,7 +80,7 @@ impl Writer {
     }
 
     /// Writes all of the buffer. Before each further piece, the tasks of the clients get their turn.
-    async fn write_out(&mut self, link: &TcpLink, socket: &mut (impl AsyncWrite + Unpin)) -> Result<(), String> {
+    async fn write_out(&mut self, link: &Link, socket: &mut (impl AsyncWrite + Unpin)) -> Result<(), String> {
         while self.buffer.has_remaining() {
             let written = match self.buffer.remaining() {
                 ..=IO_BYTES_MAX => socket.write_buf(&mut self.buffer).await,
@@ -99,9 +100,9 @@ impl Writer {
 
 /// The part of the link's task: writes whenever it is woken, until the connection ends. `for_senders` is the same socket.
 pub(super) async fn run(
-    link: &TcpLink,
+    link: &Link,
     mut socket: impl AsyncWrite + Unpin,
-    for_senders: Option<TcpStream>,
+    for_senders: Option<SenderSocket>,
 ) -> ConnectionEnd {
     let _open = OpenWriter(link);
     let mut writer = Writer { socket: for_senders, ..Writer::default() };
@@ -124,7 +125,7 @@ pub(super) async fn run(
 
 /// Lets the sessions that are ready add their messages, and those that become ready meanwhile, as long as some do:
 /// a write costs both nodes much more than a message in it. A single message waits for one yield only.
-async fn coalesce(link: &TcpLink) {
+async fn coalesce(link: &Link) {
     let joinable_messages = || link.pipeline.lock().as_ref().and_then(Pipeline::joinable_messages);
     let mut queued = joinable_messages();
     for _ in 0..COALESCE_ROUNDS_MAX {
@@ -140,7 +141,7 @@ async fn coalesce(link: &TcpLink) {
 }
 
 /// Sends what is queued without waiting for more: on this thread, unless the link's task has been woken for it.
-pub(super) fn send_now(link: &TcpLink) {
+pub(super) fn send_now(link: &Link) {
     if !link.pipeline.lock().as_mut().is_some_and(Pipeline::send_now) {
         return;
     }
@@ -151,7 +152,7 @@ pub(super) fn send_now(link: &TcpLink) {
 }
 
 /// Sends the messages that have waited for another one in vain.
-pub(super) async fn send_overdue(link: &TcpLink) -> Infallible {
+pub(super) async fn send_overdue(link: &Link) -> Infallible {
     loop {
         link.timer_wakeup.notified().await;
         sleep(WAIT_FOR_NEXT_MAX).await;

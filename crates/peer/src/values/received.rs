@@ -12,8 +12,6 @@ use super::incoming::{ArrivedValue, ChunkError, IncomingValue};
 /// The large values of a connection, for as long as it lasts.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectionValues {
-    /// Whether the peer is offered no value, because its link is in memory and cannot fetch chunks.
-    pub are_sent_whole: bool,
     /// Boxed, because only connections from peers have any, and rarely.
     maps: Option<Box<ValueMaps>>,
 }

@@ -14,7 +14,7 @@ use super::blocked_message::BlockedMessage;
 use super::publish_queue::PublishQueue;
 use super::transfer::{DeliveredValue, TransferOutcome, Transfers};
 use super::{Transfer, ValueOffer, ValueRequest, ValueTransfer, chunk_window};
-use crate::transport::link::TcpLink;
+use crate::transport::link::Link;
 use crate::transport::pipeline::{FinishedExchange, Pipeline};
 use crate::{Exchange, LinkFault, PeerMessage};
 
@@ -57,7 +57,7 @@ impl TransferQueue {
     }
 }
 
-impl TcpLink {
+impl Link {
     /// Sends a large value before the requests that will use it.
     pub(crate) fn begin_transfer(&self, value: &Bytes) -> ValueTransfer {
         // Added under the lock, because `close` first takes the pipeline and then ends all transfers in the queue.
@@ -175,6 +175,7 @@ impl TcpLink {
                 continue;
             };
             let (ticket, response) = tokio::select! {
+                biased;
                 response = exchange => (*ticket, response),
                 () = self.transfers.added.notified() => continue,
             };

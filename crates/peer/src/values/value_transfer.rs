@@ -7,8 +7,6 @@ use std::task::{Context, Poll};
 
 use tokio::sync::oneshot;
 
-use crate::Exchange;
-
 /// The transfer of a large value to a peer. Dropping it ends the transfer.
 #[derive(Debug)]
 pub struct ValueTransfer(TransferState);
@@ -18,8 +16,6 @@ enum TransferState {
     /// The value is sent inside its request, or, if `None`, cannot be sent.
     Ready(Option<RemoteValueGuard>),
     Sent(oneshot::Receiver<RemoteValueGuard>),
-    /// The value is sent inside its request, and a request checks that the peer replies.
-    Probing(Exchange),
 }
 
 /// Keeps the value at the peer for requests that use it, until this is dropped.
@@ -46,11 +42,6 @@ impl ValueTransfer {
         Self(TransferState::Ready(None))
     }
 
-    /// Succeeds if this exchange ends without a fault.
-    pub(crate) fn probing(exchange: Exchange) -> Self {
-        Self(TransferState::Probing(exchange))
-    }
-
     pub(super) fn sent(receiver: oneshot::Receiver<RemoteValueGuard>) -> Self {
         Self(TransferState::Sent(receiver))
     }
@@ -64,10 +55,6 @@ impl Future for ValueTransfer {
         match &mut self.0 {
             TransferState::Ready(guard) => Poll::Ready(guard.take()),
             TransferState::Sent(receiver) => Pin::new(receiver).poll(context).map(Result::ok),
-            TransferState::Probing(exchange) => {
-                let answers = Pin::new(exchange).poll(context);
-                answers.map(|answers| answers.fault.is_none().then_some(RemoteValueGuard { _guard: None }))
-            }
         }
     }
 }

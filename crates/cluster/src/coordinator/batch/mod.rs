@@ -30,12 +30,13 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::{Permit, Quorum};
 use ringkv_base::util::phases;
 use ringkv_base::version::{Hlc, Incarnation};
-use ringkv_peer::{LinkFault, PeerReply, PeerResponse};
+use ringkv_peer::{Departure, LinkFault, PeerReply, PeerResponse};
 use smallvec::SmallVec;
 use tokio::time::Sleep;
 
@@ -425,7 +426,14 @@ impl<'a> Batch<'a> {
         let (messages, unsent) = builder.finish();
         for OutgoingMessage { to, requests, targets, shared, .. } in messages {
             let reply_map = ReplyMap { targets, is_of_all_writes: false, is_given_up: false, shared };
-            let exchange = self.coordinator.peers.exchange(to, requests);
+            let peers = &self.coordinator.peers;
+            let exchange = if is_on(Mutation::PartTravelsAlone) {
+                let exchange = peers.exchange(to, requests.departing(Departure::OnCall));
+                peers.send_now();
+                exchange
+            } else {
+                peers.exchange(to, requests)
+            };
             self.in_flight.push(InFlightMessage { to, reply_map, exchange });
         }
         for (node, copies) in unsent {

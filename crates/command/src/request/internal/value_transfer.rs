@@ -115,7 +115,7 @@ pub(crate) fn reply_large(context: &mut Context<'_>, key: &[u8], record: &LargeR
     let bytes_min = if format == Format::String { LARGE_BULK_BYTES } else { OFFERED_COLLECTION_BYTES_MIN };
     let unsent = Encoder::new(value.clone());
     let bytes = unsent.remaining();
-    if bytes < bytes_min || context.state.value_transfers.are_sent_whole {
+    if bytes < bytes_min {
         PeerReply::encode_record_head(version, expires_at, format, out);
         return context.batch.push_large_value(Payload::of(value).bytes.into());
     }
