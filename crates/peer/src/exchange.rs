@@ -5,13 +5,15 @@
 //! what a coordinator tells its client ("reverted", "indeterminate") depends on whether a request may have reached the
 //! peer.
 
+use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use ringkv_base::ring::NodeNumber;
-use ringkv_base::util::phases;
+use ringkv_base::util::{phases, task};
 use ringkv_base::version::Incarnation;
 use tokio::sync::oneshot;
 
@@ -36,6 +38,13 @@ impl PeerResponse {
     #[must_use]
     pub fn new(incarnation: Incarnation, replies: Vec<PeerReply>, fault: Option<LinkFault>) -> Self {
         Self { incarnation, replies, fault, unacked: None }
+    }
+
+    /// The response to a message of which nothing was sent.
+    pub(crate) fn unsent(fault: LinkFault, message: PeerMessage) -> Self {
+        debug_assert!(!fault.was_sent());
+        let unacked = message.returns_unacked().then(|| message.into_unacked());
+        Self::new(Incarnation::default(), Vec::new(), Some(fault)).with_unacked(unacked)
     }
 
     /// Adds the requests of the message, which are returned if there is a fault, or if a promise was in the way of one.
@@ -77,6 +86,45 @@ impl LinkFault {
     }
 }
 
+/// Takes responses on the task of their link, which saves a channel and a wake-up for each.
+pub trait ResponseHandler: Send + Sync {
+    /// Takes the response to the message with this number. It must neither wait nor panic. The link holds no lock meanwhile.
+    fn handle(self: Arc<Self>, number: usize, response: PeerResponse);
+}
+
+/// Where the response to a message goes.
+pub(crate) enum Recipient {
+    Exchange(oneshot::Sender<PeerResponse>),
+    Handler(Arc<dyn ResponseHandler>, usize),
+}
+
+impl Recipient {
+    /// Passes the response on, or returns it if nobody waits for it.
+    pub(crate) fn send(self, response: PeerResponse) -> Result<(), PeerResponse> {
+        match self {
+            Self::Exchange(sender) => sender.send(response)?,
+            Self::Handler(handler, number) => handler.handle(number, response),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        matches!(self, Self::Exchange(sender) if sender.is_closed())
+    }
+}
+
+impl From<oneshot::Sender<PeerResponse>> for Recipient {
+    fn from(sender: oneshot::Sender<PeerResponse>) -> Self {
+        Self::Exchange(sender)
+    }
+}
+
+impl fmt::Debug for Recipient {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Recipient")
+    }
+}
+
 /// The future of the response to a message. Dropping it does not cancel the requests.
 #[derive(Debug)]
 pub struct Exchange(ExchangeState);
@@ -97,9 +145,7 @@ impl Exchange {
     /// An exchange of which nothing was sent.
     #[must_use]
     pub fn unsent(fault: LinkFault, message: PeerMessage) -> Self {
-        debug_assert!(!fault.was_sent());
-        let unacked = message.returns_unacked().then(|| message.into_unacked());
-        Self::done(PeerResponse::new(Incarnation::default(), Vec::new(), Some(fault)).with_unacked(unacked))
+        Self::done(PeerResponse::unsent(fault, message))
     }
 
     /// Stops waiting. Returns the response if it is there. Otherwise requests without a reply that were to be returned
@@ -120,6 +166,11 @@ impl Exchange {
     #[must_use]
     pub fn waiting(receiver: oneshot::Receiver<PeerResponse>) -> Self {
         Self(ExchangeState::Waiting(receiver, None))
+    }
+
+    /// Has a task of its own pass the response to a handler.
+    pub(crate) fn pass_to(self, handler: Arc<dyn ResponseHandler>, number: usize) {
+        tokio::spawn(task::boxed(async move { handler.handle(number, self.await) }));
     }
 
     /// Has the wait for it count as a wait for this node.

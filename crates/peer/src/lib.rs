@@ -62,13 +62,14 @@ mod testing;
 mod values;
 
 mod transport;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use exchange::{Exchange, LinkFault, PeerResponse};
+pub use exchange::{Exchange, LinkFault, PeerResponse, ResponseHandler};
 pub use greeting::announcement::{Announcement, SignedAnnouncement};
 pub(crate) use greeting::dialback::{Dialback, DialbackKey};
 pub use greeting::dialback::{DialbackAnswer, DialbackQuestion};
@@ -135,6 +136,22 @@ pub trait NodeCommunicator: Send + Sync + 'static {
     /// the response, in time whatever the peer does: see the module's text. The limit on queued bytes refuses a message
     /// for what is queued before it, not for its own size.
     fn exchange(&self, to: NodeNumber, message: PeerMessage) -> Exchange;
+
+    /// The same for a message that is not empty and has no large value, whose response goes to `handler` with this number. The handler
+    /// is never called from within this call.
+    ///
+    /// # Errors
+    /// The response, if the message cannot be queued. The handler then gets none.
+    fn send(
+        &self,
+        to: NodeNumber,
+        message: PeerMessage,
+        handler: Arc<dyn ResponseHandler>,
+        number: usize,
+    ) -> Result<(), PeerResponse> {
+        self.exchange(to, message).pass_to(handler, number);
+        Ok(())
+    }
 
     /// Sends `to` a large value before the requests that use it: messages that get the same `Bytes` by
     /// [`PeerMessage::push_write`]. Where the value has not arrived, such a message is refused as overloaded.

@@ -3,6 +3,7 @@
 //! Every operation that involves other replicas holds a [`Permit`]. Placement and quorums are replaced only while the
 //! node is paused and no permit is left, so no state machine of the coordinator ever sees them change.
 
+use std::mem::ManuallyDrop;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -50,6 +51,11 @@ struct PermitCount(AtomicU64);
 /// Keeps placement and quorums as they are. Its holder must not wait for another one.
 #[derive(Debug)]
 pub struct Permit<'a>(&'a CurrentTopology, u64);
+
+/// A [`Permit`] that its holder has to release.
+#[derive(Debug)]
+#[must_use]
+pub struct DetachedPermit(u64);
 
 impl CurrentTopology {
     /// Begins with the topology of cluster.toml.
@@ -283,6 +289,21 @@ impl Permit<'_> {
             chosen.write = quorum.after_change_to(self.0.quorum).write;
         }
         self.fit(chosen)
+    }
+}
+
+impl Permit<'_> {
+    /// Keeps the permit without a borrow of the topology.
+    pub fn detach(self) -> DetachedPermit {
+        DetachedPermit(ManuallyDrop::new(self).1)
+    }
+}
+
+impl DetachedPermit {
+    /// Returns the permit to the topology that has given it.
+    #[inline]
+    pub fn release(self, topology: &CurrentTopology) {
+        drop(Permit(topology, self.0));
     }
 }
 

@@ -32,7 +32,7 @@ pub use addresses::{AddressBook, AddressFile, MemberAddress, MemberKey};
 pub use agreement::{Acceptor, Attempt, Ballot, Votes};
 pub use change::{ChangeOptions, ChangeRequest, NewMember};
 pub use cluster_id::ClusterId;
-pub use current::{CurrentTopology, Permit};
+pub use current::{CurrentTopology, DetachedPermit, Permit};
 pub use file::TopologyFile;
 pub use join_proof::join_proof;
 pub use quorum::{ClientQuorum, Quorum};

@@ -48,10 +48,16 @@ impl Threads {
         });
     }
 
+    /// Whether work is spread over several threads at present.
+    #[inline]
+    pub fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::Relaxed)
+    }
+
     /// Calls `spawn`, whose tasks go to any one of the threads.
     #[inline]
     pub fn on_any(&self, spawn: impl FnOnce()) {
-        let runtime = if self.has_any.load(Ordering::Relaxed) { self.any() } else { None };
+        let runtime = if self.has_any() { self.any() } else { None };
         let _entered = runtime.as_ref().map(Handle::enter);
         spawn();
     }

@@ -32,11 +32,12 @@ use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply, Wake};
 use super::redial::{ConnectionEnd, redial};
 use super::ticker::Ticker;
 use super::writer::{self, Writer};
+use crate::exchange::Recipient;
 use crate::messages::reply_reader::{ReadError, ReplyReader};
 use crate::values::TransferQueue;
 use crate::{
     Endpoint, Exchange, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply,
-    PeerRequest, UserDirectory,
+    PeerRequest, PeerResponse, UserDirectory,
 };
 
 /// Bytes that are read or written at a time. Before the rest, the tasks of the clients get their turn.
@@ -217,7 +218,7 @@ impl Link {
         }
     }
 
-    /// Reads replies and completes the exchanges that wait for them, with one wake-up per message.
+    /// Reads replies, and passes each complete response to its recipient.
     async fn read_replies(&self, mut socket: impl AsyncRead + Unpin, mut reader: ReplyReader) -> ConnectionEnd {
         let mut replies = Vec::new();
         let mut finished = Vec::new();
@@ -296,20 +297,25 @@ impl Link {
 
     /// Queues a message. Large values that are still in it are sent inside it.
     pub(crate) fn queue(&self, message: PeerMessage) -> Exchange {
+        let (sender, receiver) = oneshot::channel();
+        self.queue_for(message, sender.into()).map_or_else(Exchange::done, |()| Exchange::waiting(receiver))
+    }
+
+    /// The same for any recipient. Returns the response if the message cannot be queued.
+    pub(super) fn queue_for(&self, message: PeerMessage, recipient: Recipient) -> Result<(), PeerResponse> {
         if self.status_cell.state() == LinkState::Down {
-            return Exchange::unsent(LinkFault::Down, message);
+            return Err(PeerResponse::unsent(LinkFault::Down, message));
         }
         let replies = Vec::with_capacity(message.len());
-        let (sender, receiver) = oneshot::channel();
         let wake = match &mut *self.pipeline.lock() {
-            None => return Exchange::unsent(LinkFault::Down, message),
+            None => return Err(PeerResponse::unsent(LinkFault::Down, message)),
             Some(pipeline) if !pipeline.has_room(self.options.queue_bytes_max) => {
-                return Exchange::unsent(LinkFault::Overloaded, message);
+                return Err(PeerResponse::unsent(LinkFault::Overloaded, message));
             }
-            Some(pipeline) => pipeline.push(message, (sender, replies)),
+            Some(pipeline) => pipeline.push(message, (recipient, replies)),
         };
         self.wake(wake);
-        Exchange::waiting(receiver)
+        Ok(())
     }
 
     pub(crate) fn wake(&self, wake: Wake) {

@@ -15,10 +15,12 @@ use tokio_util::task::TaskTracker;
 use super::dial::dial_back;
 use super::link::{Link, LinkOptions};
 use super::writer;
+use crate::exchange::Recipient;
 use crate::greeting::dialback::{Dialback, DialbackKey, DialbackQuestion};
 use crate::values::ValueTransfer;
 use crate::{
     Exchange, Health, LinkFault, LinkState, LinkStatus, LocalNode, NodeCommunicator, PeerMessage, PeerResponse,
+    ResponseHandler,
 };
 
 /// The communicator of a running node: one link to each peer, which speaks RESP on the clients' port.
@@ -92,6 +94,20 @@ impl NodeCommunicator for RespCommunicator {
             return Exchange::done(PeerResponse::new(link.status_cell().incarnation(), Vec::new(), None));
         }
         link.exchange(message).with_peer(to)
+    }
+
+    fn send(
+        &self,
+        to: NodeNumber,
+        message: PeerMessage,
+        handler: Arc<dyn ResponseHandler>,
+        number: usize,
+    ) -> Result<(), PeerResponse> {
+        debug_assert!(!message.is_empty() && !message.has_large() && !message.keeps_publish_order());
+        match self.find(to) {
+            Some(link) => link.queue_for(message, Recipient::Handler(handler, number)),
+            None => Err(PeerResponse::unsent(LinkFault::Down, message)),
+        }
     }
 
     fn transfer_value(&self, to: NodeNumber, value: &Bytes) -> ValueTransfer {

@@ -16,10 +16,10 @@ use bytes::{Buf, Bytes};
 use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::util::wakeups::BatchSizes;
 use ringkv_base::version::Incarnation;
-use tokio::sync::oneshot;
 
 use super::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessInputs, TICKS_PER_TIMEOUT};
 use super::write_buffer::{MessageBytes, WriteBuffer};
+use crate::exchange::Recipient;
 use crate::values::RemoteValues;
 use crate::{Departure, Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse, ValueRequest};
 
@@ -91,7 +91,7 @@ pub(crate) struct Pipeline {
 #[derive(Debug)]
 struct PendingExchange {
     /// Where the response goes; `None` for a watermark or after a timeout: the replies are dropped.
-    sender: Option<oneshot::Sender<PeerResponse>>,
+    recipient: Option<Recipient>,
     replies: Vec<PeerReply>,
     /// The message, if it is repeatable, or if its sender wants it back in case of a fault.
     message: Option<MessageBytes>,
@@ -106,7 +106,7 @@ struct PendingExchange {
 /// An exchange that is over. Its response is sent after the lock is released.
 #[derive(Debug)]
 pub(crate) struct FinishedExchange {
-    sender: oneshot::Sender<PeerResponse>,
+    recipient: Recipient,
     pub(crate) response: PeerResponse,
 }
 
@@ -139,19 +139,19 @@ pub(super) struct UnexpectedReply;
 
 impl FinishedExchange {
     #[cfg(test)]
-    pub(crate) fn new(sender: oneshot::Sender<PeerResponse>, response: PeerResponse) -> Self {
-        Self { sender, response }
+    pub(crate) fn new(recipient: Recipient, response: PeerResponse) -> Self {
+        Self { recipient, response }
     }
 
     /// Whether the sender no longer waits for the response.
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.sender.is_closed()
+        self.recipient.is_gone()
     }
 
-    /// Sends the response to the waiting [`Exchange`](crate::Exchange). If that is gone, returns responses with
+    /// Sends the response to its recipient. If that is gone, returns responses with
     /// `unacked` requests.
     pub(crate) fn send(self) -> Option<PeerResponse> {
-        self.sender.send(self.response).err().filter(|response| response.unacked.is_some())
+        self.recipient.send(self.response).err().filter(|response| response.unacked.is_some())
     }
 }
 
@@ -241,12 +241,8 @@ impl Pipeline {
     }
 
     /// Queues a message.
-    pub(crate) fn push(
-        &mut self,
-        message: PeerMessage,
-        recipient: (oneshot::Sender<PeerResponse>, Vec<PeerReply>),
-    ) -> Wake {
-        let (sender, replies) = recipient;
+    pub(crate) fn push(&mut self, message: PeerMessage, recipient: (Recipient, Vec<PeerReply>)) -> Wake {
+        let (recipient, replies) = recipient;
         let departure = message.departure();
         self.ends_with_notice = message.has_notices();
         let (missing, returns_unacked) = (message.len(), message.returns_unacked());
@@ -266,7 +262,7 @@ impl Pipeline {
         self.unwritten += bytes;
         let end = bytes as u64;
         self.queued.push_back(PendingExchange {
-            sender: Some(sender),
+            recipient: Some(recipient),
             replies,
             message: (returns_unacked | is_repeatable).then_some(pushed),
             is_repeatable,
@@ -328,7 +324,7 @@ impl Pipeline {
         self.requests += 1;
         let (replies, queued_at) = (Vec::new(), self.now);
         self.sent.push_back(PendingExchange {
-            sender: None,
+            recipient: None,
             replies,
             message: None,
             is_repeatable: false,
@@ -366,7 +362,7 @@ impl Pipeline {
         first.missing -= 1;
         self.requests -= 1;
         self.last_reply_at = self.now;
-        if first.sender.is_some() {
+        if first.recipient.is_some() {
             first.replies.push(reply);
         }
         if first.missing == 0 {
@@ -461,7 +457,7 @@ impl Pipeline {
     /// exchanges that were sent end with `fault`. The writer must be woken.
     pub(super) fn resume(&mut self, fault: &LinkFault) -> Vec<FinishedExchange> {
         let (repeated, lost): (Vec<_>, Vec<_>) =
-            self.sent.drain(..).partition(|exchange| exchange.is_repeatable && exchange.sender.is_some());
+            self.sent.drain(..).partition(|exchange| exchange.is_repeatable && exchange.recipient.is_some());
         for mut exchange in repeated.into_iter().rev() {
             let bytes = Bytes::from(exchange.message.take().expect("a repeatable message is kept"));
             self.outgoing.push_front(bytes.to_vec());
@@ -499,14 +495,14 @@ impl PendingExchange {
     fn finish(mut self, fault: Option<LinkFault>, incarnation: Incarnation) -> Option<FinishedExchange> {
         let replies = std::mem::take(&mut self.replies);
         let response = PeerResponse::new(incarnation, replies, fault).with_unacked(self.take_unacked());
-        self.sender.map(|sender| FinishedExchange { sender, response })
+        self.recipient.map(|recipient| FinishedExchange { recipient, response })
     }
 
     fn time_out(&mut self, incarnation: Incarnation) -> Option<FinishedExchange> {
         let replies = std::mem::take(&mut self.replies);
         let response =
             PeerResponse::new(incarnation, replies, Some(LinkFault::TimedOut)).with_unacked(self.take_unacked());
-        self.sender.take().map(|sender| FinishedExchange { sender, response })
+        self.recipient.take().map(|recipient| FinishedExchange { recipient, response })
     }
 }
 

@@ -4,6 +4,8 @@ use bytes::Buf;
 use ringkv_base::codec::DecodeLimits;
 use ringkv_base::version::Version;
 
+use tokio::sync::oneshot;
+
 use super::*;
 use crate::messages::reply_reader::ReplyReader;
 use crate::{PeerRequest, encode_offer};
@@ -41,7 +43,7 @@ impl Bench {
             message.push_filler(bytes);
         }
         let (sender, receiver) = oneshot::channel();
-        self.pipeline.push(message, (sender, Vec::new()));
+        self.pipeline.push(message, (sender.into(), Vec::new()));
         receiver
     }
 
@@ -113,7 +115,7 @@ fn the_writer_is_woken_once_until_it_takes_what_waits() {
     let push = |bench: &mut Bench| {
         let mut message = PeerMessage::new();
         message.push(&PeerRequest::Clock);
-        bench.pipeline.push(message, (oneshot::channel().0, Vec::new()))
+        bench.pipeline.push(message, (oneshot::channel().0.into(), Vec::new()))
     };
     assert_eq!(push(&mut bench), Wake::Writer);
     assert_eq!(push(&mut bench), Wake::Nobody);
@@ -381,7 +383,7 @@ fn a_message_waits_for_the_next_one_or_for_the_timer() {
     let mut bench = Bench::new();
     let push = |bench: &mut Bench, departure| {
         let message = PeerMessage::from(PeerRequest::Heartbeat).departing(departure);
-        bench.pipeline.push(message, (oneshot::channel().0, Vec::new()))
+        bench.pipeline.push(message, (oneshot::channel().0.into(), Vec::new()))
     };
     assert_eq!([Departure::WithNext; 2].map(|departure| push(&mut bench, departure)), [Wake::Timer, Wake::Nobody]);
     assert!(!bench.pipeline.send_now());

@@ -67,7 +67,7 @@ impl BlockedMessage {
             return Wake::Nobody;
         }
         let replies = Vec::with_capacity(self.message.len());
-        pipeline.push(self.message, (self.sender, replies))
+        pipeline.push(self.message, (self.sender.into(), replies))
     }
 
     /// Reports that the message was not sent. The response may get lost: such messages return no requests.

@@ -51,7 +51,8 @@ impl Bench {
     fn get(&mut self, replies: Vec<PeerReply>, offers: &mut Vec<ValueOffer>) -> oneshot::Receiver<PeerResponse> {
         let (sender, receiver) = oneshot::channel();
         let response = PeerResponse { incarnation: Incarnation::FIRST, replies, fault: None, unacked: None };
-        let transfer = Transfer::get(FinishedExchange::new(sender, response), offers).expect("something is missing");
+        let transfer =
+            Transfer::get(FinishedExchange::new(sender.into(), response), offers).expect("something is missing");
         self.transfers.add(transfer, &mut self.remote);
         receiver
     }
@@ -194,7 +195,7 @@ fn a_connection_that_ends_leaves_nobody_waiting() {
 #[test]
 fn replies_that_lack_nothing_are_left_alone() {
     let (sender, _receiver) = oneshot::channel();
-    let finished = FinishedExchange::new(sender, response(record(3, None)));
+    let finished = FinishedExchange::new(sender.into(), response(record(3, None)));
     let mut offers = vec![offer(1, 4, 2)];
     assert!(Transfer::get(finished, &mut offers).is_err());
     assert_eq!(offers.len(), 1);

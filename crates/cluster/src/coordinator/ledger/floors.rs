@@ -124,7 +124,7 @@ async fn ask_directly(coordinator: &ConsistentHashingKvStore, own: Hlc) -> Vec<(
     let replica = &coordinator.replica;
     let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floor(replica.clock.last()));
     let mut floors = Vec::new();
-    while let Some((node, answer)) = questions.next().await {
+    while let Some((node, answer)) = questions.next(coordinator).await {
         if let PeerReply::Integer(floor) = answer {
             floors.push((node, if is_on(Mutation::FloorsAreIgnored) { own } else { Hlc(floor) }));
         }
@@ -142,7 +142,7 @@ async fn ask_for_unlinked(coordinator: &ConsistentHashingKvStore) -> Vec<(NodeNu
         return floors;
     }
     let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floors);
-    while let Some((_, answer)) = questions.next().await {
+    while let Some((_, answer)) = questions.next(coordinator).await {
         if let PeerReply::Text(reply) = answer
             && let Some(known) = PeerFloors::decode(&reply)
         {

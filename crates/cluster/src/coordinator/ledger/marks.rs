@@ -28,7 +28,7 @@ pub(in crate::coordinator) async fn mark(coordinator: &ConsistentHashingKvStore,
     let needed = coordinator.quorum().write;
     let mut counts = vec![0; writes.len()];
     while counts.iter().any(|&count| count < needed)
-        && let Some((node, answer)) = questions.next().await
+        && let Some((node, answer)) = questions.next(coordinator).await
     {
         let PeerReply::Text(marked) = answer else { continue };
         for (place, position) in kept_by(node).enumerate() {

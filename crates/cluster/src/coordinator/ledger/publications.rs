@@ -4,6 +4,8 @@
 //! reply and the messages have arrived, or it has the request decided, and whoever decides it publishes them again. A node delivers
 //! the messages of a ballot only the first time.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringkv_base::binary::{put_bytes, take_all, take_bytes, take_flag};
 use ringkv_base::codec::LARGE_BULK_BYTES;
@@ -44,10 +46,10 @@ impl Publication {
     }
 
     /// Sends it to all nodes that may have subscribers. The future ends when those have it that are neither slow nor silent.
-    pub(in crate::coordinator) fn publish<'a>(
+    pub(in crate::coordinator) fn publish(
         &self,
-        coordinator: &'a ConsistentHashingKvStore,
-    ) -> impl Future<Output = ()> + use<'a> {
+        coordinator: &Arc<ConsistentHashingKvStore>,
+    ) -> impl Future<Output = ()> + use<> {
         coordinator.publish_certain_removals();
         let replica = &coordinator.replica;
         let sent_at = Instant::now();
@@ -61,8 +63,9 @@ impl Publication {
         let (awaited, others): (Vec<_>, Vec<_>) = nodes.partition(is_awaited);
         drop(Questions::ask(coordinator, others, request));
         let mut questions = Questions::ask(coordinator, awaited, request);
+        let coordinator = Arc::clone(coordinator);
         async move {
-            while let Some((node, answer)) = questions.next().await {
+            while let Some((node, answer)) = questions.next(&coordinator).await {
                 if let PeerReply::Missing = answer {
                     coordinator.idle_nodes.insert(node, sent_at);
                 }

@@ -14,20 +14,19 @@ use crate::replica::FanOut;
 const MESSAGE_BYTES: usize = 128 << 10;
 
 /// Requests whose answers were not taken yet.
-pub(super) struct Questions<'a> {
-    coordinator: &'a ConsistentHashingKvStore,
+pub(super) struct Questions {
     own_answer: Option<PeerReply>,
     others: FanOut,
 }
 
-impl<'a> Questions<'a> {
+impl Questions {
     /// Sends a request to each of these nodes that can be reached. This node may be among them.
     pub(super) fn ask<'r>(
-        coordinator: &'a ConsistentHashingKvStore,
+        coordinator: &ConsistentHashingKvStore,
         nodes: impl IntoIterator<Item = NodeNumber>,
         request_for: impl Fn(NodeNumber) -> LedgerRequest<'r>,
     ) -> Self {
-        let mut questions = Self { coordinator, own_answer: None, others: FanOut::default() };
+        let mut questions = Self { own_answer: None, others: FanOut::default() };
         for node in nodes.into_iter().filter(|&node| coordinator.incarnation_of(node).is_some()) {
             if node == coordinator.replica.number {
                 questions.own_answer = Some(serve(coordinator, node, &request_for(node)));
@@ -47,12 +46,12 @@ impl<'a> Questions<'a> {
     }
 
     /// The next answer; `None` once the nodes that are left have failed or are silent.
-    pub(super) async fn next(&mut self) -> Option<(NodeNumber, PeerReply)> {
+    pub(super) async fn next(&mut self, coordinator: &ConsistentHashingKvStore) -> Option<(NodeNumber, PeerReply)> {
         if let Some(answer) = self.own_answer.take() {
-            return Some((self.coordinator.replica.number, answer));
+            return Some((coordinator.replica.number, answer));
         }
         loop {
-            let (node, mut response) = self.others.next(self.coordinator.until_suspect()).await?;
+            let (node, mut response) = self.others.next(coordinator.until_suspect()).await?;
             if let Some(answer) = response.replies.pop() {
                 return Some((node, answer));
             }
@@ -101,7 +100,7 @@ fn store<'a>(
     async move {
         let mut holders = Vec::new();
         while !slots.iter().all(|&slot| are_quorum(coordinator, &holders, slot)) {
-            match questions.next().await {
+            match questions.next(coordinator).await {
                 Some((node, PeerReply::Ok)) => holders.push(node),
                 Some(_) => {}
                 None => return false,
@@ -127,7 +126,7 @@ pub(in crate::coordinator) async fn excerpt_for_copies(
     let queries = records.iter().map(|(key, version)| LedgerQuery { key, since: *version, ..LedgerQuery::default() });
     let queries: Vec<_> = queries.collect();
     let request = |_| LedgerRequest::Show { queries: queries.clone(), ballot: None };
-    let (_, answer) = Questions::ask(coordinator, [holder], request).next().await?;
+    let (_, answer) = Questions::ask(coordinator, [holder], request).next(coordinator).await?;
     let excerpt = excerpt_in(&answer, records.len())?;
     let counts = !excerpt.standings.contains(&Standing::Uncounted);
     counts.then(|| Excerpt { forgotten: excerpt.forgotten.min(newest.hlc()), ..excerpt })

@@ -137,7 +137,7 @@ impl Review {
         };
         let mut tallies = vec![Tally::default(); keys.len()];
         while !keys.iter().zip(&tallies).all(is_enough) {
-            let (node, answer) = questions.next().await?;
+            let (node, answer) = questions.next(coordinator).await?;
             let Some(excerpt) = excerpt_in(&answer, kept_by(node).count()) else { continue };
             for ((position, key), standing) in kept_by(node).zip(excerpt.standings) {
                 if standing != Standing::Uncounted {

@@ -45,6 +45,7 @@ use ringkv_base::util::phases;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::wakeups::BatchSizes;
 use ringkv_peer::{Place, ReplyHold, UpdateResult};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::deadline::Deadline;
@@ -59,7 +60,7 @@ use forwarding::batch_results::{BatchResults, OwnResults, Resolution};
 use forwarding::recent_proposers::RecentProposers;
 use forwarding::rewrites::Rewrites;
 use forwarding::scripts::ForwardedScripts;
-use one_round::{MissedKeys, Overlaps};
+use one_round::{MissedKeys, Overlaps, RoundDeadlines};
 use proposer::key_limit::KEYS_IN_FLIGHT_MAX;
 use proposer::queue::{KeyQueues, UpdateGroup};
 use proposer::queued_update::{QueuedUpdate, ReplyTo};
@@ -96,6 +97,8 @@ pub struct UpdateEngine {
     for_two_rounds: Mutex<Vec<UpdateGroup>>,
     /// How many updates the last rounds have had.
     round_sizes: BatchSizes,
+    round_is_scheduled: Notify,
+    round_deadlines: RoundDeadlines,
     missed_keys: MissedKeys,
     overlaps: Overlaps,
     waves: Mutex<Waves<QueuedUpdate>>,
@@ -124,6 +127,8 @@ impl UpdateEngine {
             executor,
             for_two_rounds: Mutex::default(),
             round_sizes: BatchSizes::default(),
+            round_is_scheduled: Notify::new(),
+            round_deadlines: RoundDeadlines::default(),
             missed_keys: MissedKeys::default(),
             overlaps: Overlaps::default(),
             waves: Mutex::default(),
@@ -141,6 +146,7 @@ impl UpdateEngine {
     pub fn run(self: Arc<Self>) -> BoxedFuture<'static> {
         Box::pin(async move {
             self.coordinator.write_finisher.get_or_init(|| Arc::<Self>::downgrade(&self));
+            let _tasks = one_round::spawn_tasks(&self);
             proposer::run(self).await;
         })
     }

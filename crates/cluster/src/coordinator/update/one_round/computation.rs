@@ -127,6 +127,7 @@ impl<'a> Computation<'a> {
             first_output,
             messages,
             ancestors: std::mem::take(ancestors),
+            awaits_parent: false,
             sent: None,
             ballot: None,
             ledger_entry: 0..0,

@@ -69,6 +69,8 @@ pub(super) struct Group {
     pub(super) first_output: usize,
     pub(super) messages: Option<Box<Messages>>,
     pub(super) ancestors: Ancestors,
+    /// Whether the round has been set to go on when its parent is decided.
+    pub(super) awaits_parent: bool,
     /// Set from when it has released its keys for a child until it is decided.
     pub(super) sent: Option<Arc<SentGroup>>,
     /// Set once its keys are reserved.
@@ -266,17 +268,13 @@ impl Group {
         }
     }
 
-    /// Decides by the votes, and changes the store accordingly.
+    /// Decides by the votes, and changes the store accordingly. Its parent must be decided.
     #[inline]
     pub(super) fn decide(&mut self, replica: &Replica, computed: &Computed, now: UnixMs) -> Decision {
-        match self.ancestors.first().map(|parent| parent.outcome()) {
-            Some(None) => return Decision::Wait,
-            Some(Some(false)) => {
-                // Its refusals say nothing of other updates.
-                self.is_refused = false;
-                self.discount_acks();
-            }
-            Some(Some(true)) | None => {}
+        if self.ancestors.first().is_some_and(|parent| parent.outcome() == Some(false)) {
+            // Its refusals say nothing of other updates.
+            self.is_refused = false;
+            self.discount_acks();
         }
         let decision = decide(self.votes, self.ballot.is_some());
         match decision {

@@ -10,17 +10,33 @@
 mod computation;
 mod group;
 mod missed_keys;
+mod open_rounds;
 mod overlap;
 #[cfg(test)]
 mod overlap_tests;
 mod peers;
 mod round;
+mod start;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod votes;
 
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use tokio_util::task::AbortOnDropHandle;
+
+use super::UpdateEngine;
+
 pub(super) use missed_keys::MissedKeys;
+pub(super) use open_rounds::RoundDeadlines;
 pub(super) use overlap::{Overlaps, SentGroup};
-pub(super) use round::{next_groups, schedule};
+pub(super) use start::{next_groups, schedule};
+
+/// The two tasks that serve all rounds: one starts them, and one checks their deadlines.
+pub(super) fn spawn_tasks(engine: &Arc<UpdateEngine>) -> [AbortOnDropHandle<Infallible>; 2] {
+    let starter = tokio::spawn(start::start_scheduled(Arc::clone(engine)));
+    [starter, tokio::spawn(open_rounds::check_deadlines(Arc::clone(engine)))].map(AbortOnDropHandle::new)
+}

@@ -2,23 +2,25 @@
 //!
 //! A group that changes nothing goes to one peer, and to the other one only if that refuses or is slow.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
 
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::util::phases;
 use ringkv_base::version::Incarnation;
-use ringkv_peer::{Departure, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
+use ringkv_peer::{Departure, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, TransactionRequest};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::group::{Computed, Group};
 use super::missed_keys::MissedKeys;
+use super::open_rounds::OpenRound;
+use super::round::Step;
 use super::votes::Vote;
-use crate::coordinator::ConsistentHashingKvStore;
+
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::two_rounds::key_write::add_hint;
-use crate::replica::MissedWrites;
+use crate::replica::{MissedWrites, Replica, Silence};
 
 /// About what is sent of a short key and value.
 pub(super) const KEY_BYTES: usize = 192;
@@ -27,10 +29,13 @@ pub(super) const KEY_BYTES: usize = 192;
 type VotePlace = (usize, usize);
 
 /// The other replicas of a round's keys.
-pub(super) struct Peers<'a> {
-    coordinator: &'a ConsistentHashingKvStore,
+#[derive(Default)]
+pub(super) struct Peers {
     all: SmallVec<[Peer; 2]>,
-    in_flight: SmallVec<[InFlight; 2]>,
+    /// The messages by their numbers, each until its response is noted.
+    in_flight: SmallVec<[Option<InFlight>; 2]>,
+    /// The responses to messages that could not be queued, until they are noted.
+    unsent: Vec<(usize, PeerResponse)>,
     /// The peer that checks bases: the same one for all groups, as far as it is their replica.
     checker: Option<NodeNumber>,
     /// The group that was added last, as it is sent.
@@ -53,7 +58,6 @@ struct InFlight {
     /// A position in [`Peers::all`].
     peer: usize,
     request: Request,
-    exchange: Exchange,
 }
 
 /// What a message asks for.
@@ -73,19 +77,13 @@ impl Request {
     }
 }
 
-impl<'a> Peers<'a> {
-    pub(super) fn new(coordinator: &'a ConsistentHashingKvStore) -> Self {
-        Self {
-            coordinator,
-            all: SmallVec::new(),
-            in_flight: SmallVec::new(),
-            checker: None,
-            encoded: Vec::with_capacity(2 * KEY_BYTES),
-        }
+impl Peers {
+    pub(super) fn awaits_any(&self) -> bool {
+        self.in_flight.iter().any(Option::is_some)
     }
 
-    pub(super) fn awaits_any(&self) -> bool {
-        !self.in_flight.is_empty()
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
     }
 
     pub(super) fn has_unasked(&self) -> bool {
@@ -94,8 +92,14 @@ impl<'a> Peers<'a> {
 
     /// Adds the group at `place` to the first messages.
     #[inline]
-    pub(super) fn add(&mut self, place: usize, group: &mut Group, computed: &Computed, plan: &mut ReplicaPlan<'_>) {
-        let replica = &self.coordinator.replica;
+    pub(super) fn add(
+        &mut self,
+        replica: &Replica,
+        place: usize,
+        group: &mut Group,
+        computed: &Computed,
+        plan: &mut ReplicaPlan<'_>,
+    ) {
         let slot = group.keys(computed)[0].slot;
         let is_other = |node: &NodeNumber| *node != replica.number;
         // Where all slots have the same replicas, looking them up would only miss the cache.
@@ -110,6 +114,7 @@ impl<'a> Peers<'a> {
             self.checker = replica.slow_nodes.best_of(eligible);
         }
         self.encoded.clear();
+        self.encoded.reserve(2 * KEY_BYTES);
         group.encode(computed, true, &mut self.encoded);
         for (vote, node) in others.enumerate() {
             let position = self.all.iter().position(|peer| peer.node == node).unwrap_or_else(|| {
@@ -139,78 +144,99 @@ impl<'a> Peers<'a> {
     }
 
     /// Queues the first messages. They leave with `send_now`.
-    pub(super) fn send(&mut self) {
-        for (position, peer) in self.all.iter_mut().enumerate().filter(|(_, peer)| !peer.entries.is_empty()) {
-            let message = conditional_writes(peer.votes.len(), &std::mem::take(&mut peer.entries));
-            let exchange = self.coordinator.peers.exchange(peer.node, message.departing(Departure::OnCall));
-            self.in_flight.push(InFlight { peer: position, request: Request::First, exchange });
+    pub(super) fn send(&mut self, step: Step<'_>) {
+        for position in 0..self.all.len() {
+            let peer = &mut self.all[position];
+            if !peer.entries.is_empty() {
+                let message = conditional_writes(peer.votes.len(), &std::mem::take(&mut peer.entries));
+                self.ask(step, position, Request::First, message.departing(Departure::OnCall));
+            }
         }
     }
 
-    /// Notes the votes of the responses that have arrived. Ready if there was one.
-    pub(super) fn poll_votes(&mut self, groups: &mut [Group], context: &mut Context<'_>) -> Poll<()> {
-        let before = self.in_flight.len();
-        let replica = &self.coordinator.replica;
-        self.in_flight.retain(|InFlight { peer, request, exchange }| {
-            let Poll::Ready(PeerResponse { incarnation, replies, fault, .. }) = Pin::new(exchange).poll(context) else {
-                return true;
+    #[inline]
+    fn ask(&mut self, step: Step<'_>, peer: usize, request: Request, message: PeerMessage) {
+        let number = self.in_flight.len();
+        self.in_flight.push(Some(InFlight { peer, request }));
+        let handler = Arc::<OpenRound>::clone(step.open);
+        if let Err(response) = step.engine.coordinator.peers.send(self.all[peer].node, message, handler, number) {
+            self.unsent.push((number, response));
+        }
+    }
+
+    #[inline]
+    pub(super) fn note_unsent(&mut self, replica: &Replica, groups: &mut [Group]) {
+        while let Some((number, response)) = self.unsent.pop() {
+            self.note_votes(replica, number, &response, groups);
+        }
+    }
+
+    /// Notes the votes in the response to the message with this number, and returns whose they are.
+    pub(super) fn note_votes(
+        &mut self,
+        replica: &Replica,
+        number: usize,
+        PeerResponse { incarnation, replies, fault, .. }: &PeerResponse,
+        groups: &mut [Group],
+    ) -> NodeNumber {
+        let InFlight { peer, request } = self.in_flight[number].take().expect("a message gets one response");
+        let peer = &self.all[peer];
+        let is_revert = matches!(request, Request::Reverts(_));
+        for (index, &(place, vote)) in request.places(peer).iter().enumerate() {
+            let reply = match replies.first() {
+                _ if is_revert => replies.get(index),
+                Some(PeerReply::WriteReplies(each)) => each.get(index),
+                common => common,
             };
-            let peer = &self.all[*peer];
-            let is_revert = matches!(request, Request::Reverts(_));
-            for (index, &(place, vote)) in request.places(peer).iter().enumerate() {
-                let reply = match replies.first() {
-                    _ if is_revert => replies.get(index),
-                    Some(PeerReply::WriteReplies(each)) => each.get(index),
-                    common => common,
-                };
-                if let Some(PeerReply::Promised(clock)) = reply {
-                    // A clock that is too far ahead is reported by the two rounds that follow.
-                    let _ = replica.clock.observe(clock.hlc(), replica.wall.now());
-                    groups[place].is_refused |= peer.is_in_sync;
-                }
-                groups[place].votes[vote] = match is_revert {
-                    false => Vote::of(reply, fault.as_ref()),
-                    true if reply == Some(&PeerReply::Ok) && peer.incarnation == Some(incarnation) => Vote::Absent,
-                    true => Vote::Kept,
-                };
+            if let Some(PeerReply::Promised(clock)) = reply {
+                // A clock that is too far ahead is reported by the two rounds that follow.
+                let _ = replica.clock.observe(clock.hlc(), replica.wall.now());
+                groups[place].is_refused |= peer.is_in_sync;
             }
-            false
-        });
-        if self.in_flight.len() < before { Poll::Ready(()) } else { Poll::Pending }
+            groups[place].votes[vote] = match is_revert {
+                false => Vote::of(reply, fault.as_ref()),
+                true if reply == Some(&PeerReply::Ok) && peer.incarnation == Some(*incarnation) => Vote::Absent,
+                true => Vote::Kept,
+            };
+        }
+        peer.node
     }
 
     /// Lets the votes of silent peers count as lost.
-    pub(super) fn give_up_silent(&self, groups: &mut [Group]) {
-        for InFlight { peer, request, .. } in &self.in_flight {
-            let peer = &self.all[*peer];
-            if self.coordinator.silence().gives_up(peer.node) {
-                request.places(peer).iter().for_each(|&(place, vote)| groups[place].votes[vote] = Vote::Kept);
+    pub(super) fn give_up_silent(&self, silence: Silence<'_>, groups: &mut [Group]) {
+        let awaited = self.in_flight.iter().flatten().map(|message| (&self.all[message.peer], &message.request));
+        let are_all_silent = awaited.clone().all(|(peer, _)| silence.may_give_up(peer.node));
+        for (peer, request) in awaited.filter(|(peer, _)| silence.may_give_up(peer.node)) {
+            request.places(peer).iter().for_each(|&(place, vote)| groups[place].votes[vote] = Vote::Kept);
+            if are_all_silent {
+                phases::waited_for(peer.node.0);
             }
         }
     }
 
     /// Has the bases of all undecided groups checked by the peers that were not asked yet.
     #[cold]
-    pub(super) fn ask_others(&mut self, groups: &mut [Group], computed: &Computed) {
-        for (position, peer) in self.all.iter_mut().enumerate() {
+    pub(super) fn ask_others(&mut self, step: Step<'_>, groups: &mut [Group], computed: &Computed) {
+        for position in 0..self.all.len() {
             let mut entries = Vec::new();
-            let mut checks = std::mem::take(&mut peer.unasked);
+            let mut checks = std::mem::take(&mut self.all[position].unasked);
             checks.retain(|&(place, _)| !groups[place].is_decided);
             for &(place, vote) in &checks {
                 groups[place].votes[vote] = Vote::Awaited;
                 groups[place].encode(computed, false, &mut entries);
             }
             if !checks.is_empty() {
-                let exchange = self.coordinator.peers.exchange(peer.node, conditional_writes(checks.len(), &entries));
-                self.in_flight.push(InFlight { peer: position, request: Request::Checks(checks), exchange });
+                let message = conditional_writes(checks.len(), &entries);
+                self.ask(step, position, Request::Checks(checks), message);
             }
         }
     }
 
     /// Reverts the writes of the groups at these ascending places wherever they may be.
     #[cold]
-    pub(super) fn revert(&mut self, places: &[usize], groups: &mut [Group], computed: &Computed) {
-        for (position, peer) in self.all.iter().enumerate() {
+    pub(super) fn revert(&mut self, step: Step<'_>, places: &[usize], groups: &mut [Group], computed: &Computed) {
+        for position in 0..self.all.len() {
+            let peer = &self.all[position];
             let mut message = PeerMessage::new();
             let mut reverts = Vec::new();
             for &(place, vote) in peer.votes.iter().filter(|(place, _)| places.binary_search(place).is_ok()) {
@@ -223,15 +249,14 @@ impl<'a> Peers<'a> {
                 reverts.push((place, vote));
             }
             if !reverts.is_empty() {
-                let exchange = self.coordinator.peers.exchange(peer.node, message);
-                self.in_flight.push(InFlight { peer: position, request: Request::Reverts(reverts), exchange });
+                self.ask(step, position, Request::Reverts(reverts), message);
             }
         }
     }
 
     /// Ends the intents of the groups at these ascending places. The next update of assigned keys follows on the same links,
     /// so it can take that message with it.
-    pub(super) fn resolve(&self, places: &[usize], groups: &[Group]) {
+    pub(super) fn resolve(&self, links: &dyn NodeCommunicator, places: &[usize], groups: &[Group]) {
         let may_wait = places.iter().all(|&place| groups[place].is_assigned && groups[place].is_committed);
         let departure = if may_wait { Departure::WithNext } else { Departure::Soon };
         for peer in &self.all {
@@ -242,16 +267,21 @@ impl<'a> Peers<'a> {
             }
             if !message.is_empty() {
                 // If it does not arrive, the replica has the transactions settled.
-                drop(self.coordinator.peers.exchange(peer.node, message));
+                drop(links.exchange(peer.node, message));
             }
         }
     }
 
     /// Once all groups are decided: notes the writes that the peers lack which have nothing more to say.
-    pub(super) fn note_missed_writes(&mut self, groups: &[Group], computed: &Computed, missed_keys: &MissedKeys) {
-        let replica = &self.coordinator.replica;
+    pub(super) fn note_missed_writes(
+        &mut self,
+        replica: &Replica,
+        groups: &[Group],
+        computed: &Computed,
+        missed_keys: &MissedKeys,
+    ) {
         for (position, peer) in self.all.iter_mut().enumerate() {
-            if self.in_flight.iter().any(|message| message.peer == position) {
+            if self.in_flight.iter().flatten().any(|message| message.peer == position) {
                 continue;
             }
             let mut missed = None::<MissedWrites>;

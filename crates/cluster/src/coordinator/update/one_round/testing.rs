@@ -45,6 +45,7 @@ pub(super) async fn play_overlapping(transcript: &str) {
 async fn play_with(fast_paths: FastPaths, transcript: &str) {
     let around = Arc::new(Surroundings::default());
     let engine = engine_in(&around, fast_paths);
+    let _tasks = super::spawn_tasks(&engine);
     for line in transcript.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let next = around.output.lock().pop_front();
         let Some(input) = line.strip_prefix("> ") else {

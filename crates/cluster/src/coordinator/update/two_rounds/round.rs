@@ -310,7 +310,7 @@ impl Round<'_> {
         let settles = proposal.settles();
         let coordinator = &*self.engine.coordinator;
         let arrivals: Vec<_> =
-            proposal.take_publications().iter().map(|messages| messages.publish(coordinator)).collect();
+            proposal.take_publications().iter().map(|messages| messages.publish(&self.engine.coordinator)).collect();
         let unrecorded = proposal.unrecorded_messages();
         coordinator.publish_all(unrecorded);
         let late_arrival = coordinator.would_arrive_late(unrecorded).then(|| coordinator.arrival_of_messages());
