@@ -366,3 +366,20 @@ async fn an_idle_index_follows_writes_and_expiries_without_a_search() {
     cluster.sleep_ms(12_000).await;
     assert!(is_empty().await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_index_with_a_filter_has_only_its_documents_and_needs_this_release() {
+    let create = "FT.CREATE adults FILTER @age>17 SCHEMA age NUMERIC";
+    let mixed = three().old_release(&[2]).start().await;
+    assert!(ask(&mixed, 0, create).await.contains("once all nodes run ringkv 0.6.0"));
+
+    let cluster = Setup::new(5, (3, 2, 1)).start().await;
+    for command in ["HSET a age 30", "HSET b age 9", create, "HSET c age 40", "HSET a age 3"] {
+        ask(&cluster, 0, command).await;
+    }
+    for node in cluster.indices() {
+        assert_eq!(ask(&cluster, node, "FT.SEARCH adults * NOCONTENT").await, "*2\r\n:1\r\n$1\r\nc");
+    }
+    assert_eq!(ask(&cluster, 1, "FT.DROPINDEX adults DD").await, "+OK");
+    assert_eq!(ask(&cluster, 2, "EXISTS a b c").await, ":2");
+}

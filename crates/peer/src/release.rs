@@ -22,6 +22,7 @@
 //! does not know the option APPEND of RESTORE, so `INFO server` tells the tools whether all nodes do (`cli/transfer/upload.rs`).
 //!
 //! Its searchers cannot list the documents of an aggregation, or load some of them, so a cursor keeps all rows (`command/services/search/paging.rs`).
+//! It cannot read the definition of an index that has a FILTER (`command/services/search/commands.rs`).
 //!
 //! Its links do not ask for the replies to notices, so it gets each at once (`command/request/batch/acks.rs`).
 //!

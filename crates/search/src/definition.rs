@@ -5,6 +5,7 @@ use ringkv_base::value::Kind;
 use ringkv_base::value::json::{Budget, Path};
 
 use super::arguments::{Arguments, keyword, unknown};
+use super::document_filter::DocumentFilter;
 use super::error::{Result, invalid, not_offered, quoted};
 use super::vector::VectorOptions;
 use super::words::{Language, StopWords};
@@ -18,7 +19,7 @@ pub(super) const WEIGHT_MAX: f64 = 1e9;
 
 #[rustfmt::skip]
 const LEFT_OUT: &[&str] = &[
-    "FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "MAXTEXTFIELDS", "TEMPORARY", "NOOFFSETS", "NOHL", "NOFIELDS",
+    "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "MAXTEXTFIELDS", "TEMPORARY", "NOOFFSETS", "NOHL", "NOFIELDS",
     "NOFREQS", "SKIPINITIALSCAN", "INDEXALL",
 ];
 
@@ -33,6 +34,9 @@ pub struct Definition {
     pub kind: Kind,
     /// There is at least one, which may be empty.
     pub prefixes: Vec<Bytes>,
+    /// The expression that a document has to meet, if there is one.
+    pub filter_text: Option<Bytes>,
+    pub(super) filter: Option<DocumentFilter>,
     /// The language by which words are stemmed.
     pub language: Language,
     /// The factor of all scores.
@@ -112,6 +116,8 @@ impl Definition {
             byte_len,
             kind: Kind::Hash,
             prefixes: Vec::new(),
+            filter_text: None,
+            filter: None,
             language: Language::default(),
             score: 1.0,
             stop_words: StopWords::default(),
@@ -136,7 +142,9 @@ impl Definition {
         if definition.fields.is_empty() {
             return invalid("Fields arguments are missing");
         }
-        Ok(Self { words, ..definition })
+        let filter =
+            definition.filter_text.as_ref().map(|text| DocumentFilter::parse(text, &definition)).transpose()?;
+        Ok(Self { words, filter, ..definition })
     }
 
     /// The same definition with the further fields of FT.ALTER.
@@ -167,6 +175,7 @@ impl Definition {
             "ON" if arguments.take("JSON") => self.kind = Kind::Json,
             "ON" => return invalid("Bad arguments for ON: expected HASH or JSON"),
             "PREFIX" => self.prefixes.extend_from_slice(arguments.list("PREFIX")?.0),
+            "FILTER" => self.filter_text = Some(arguments.value("FILTER")?.clone()),
             "LANGUAGE" => self.language = Language::parse(arguments.value("LANGUAGE")?)?,
             "SCORE" => self.score = arguments.amount("SCORE", 1.0)?,
             "STOPWORDS" => self.stop_words = StopWords::of(arguments.list("STOPWORDS")?.0.iter().map(|word| &word[..])),

@@ -18,6 +18,8 @@ use super::work::Work;
 /// What a request wants done to texts. Fields are known by their positions in the schema.
 #[derive(Debug, Default)]
 pub(super) struct Excerpts {
+    /// The fields that FIELDS has named. Without RETURN, a row has only these.
+    pub(super) named: Vec<usize>,
     highlighted: Vec<usize>,
     /// What stands before a word of the query, and what behind it.
     tags: [Bytes; 2],
@@ -30,7 +32,7 @@ pub(super) struct Excerpts {
 impl Excerpts {
     /// `[FIELDS count name...] [TAGS open close]`
     pub(super) fn parse_highlight(&mut self, definition: &Definition, arguments: &mut Arguments<'_>) -> Result<()> {
-        self.highlighted = parse_fields(definition, arguments)?;
+        self.highlighted = self.parse_fields(definition, arguments)?;
         self.tags = match arguments.take("TAGS") {
             true => [arguments.value("TAGS")?.clone(), arguments.value("TAGS")?.clone()],
             false => ["<b>".into(), "</b>".into()],
@@ -40,7 +42,7 @@ impl Excerpts {
 
     /// `[FIELDS count name...] [FRAGS count] [LEN words] [SEPARATOR text]`
     pub(super) fn parse_summary(&mut self, definition: &Definition, arguments: &mut Arguments<'_>) -> Result<()> {
-        self.summarized = parse_fields(definition, arguments)?;
+        self.summarized = self.parse_fields(definition, arguments)?;
         (self.fragment_count, self.fragment_words, self.separator) = (3, 20, "... ".into());
         loop {
             if arguments.take("FRAGS") {
@@ -53,6 +55,23 @@ impl Excerpts {
                 return Ok(());
             }
         }
+    }
+
+    /// The TEXT fields that FIELDS names, or else all.
+    fn parse_fields(&mut self, definition: &Definition, arguments: &mut Arguments<'_>) -> Result<Vec<usize>> {
+        if !arguments.take("FIELDS") {
+            let is_text = |&field: &usize| matches!(definition.fields[field].kind, FieldKind::Text { .. });
+            return Ok((0..definition.fields.len()).filter(is_text).collect());
+        }
+        let mut fields = Vec::new();
+        for name in arguments.list("FIELDS")?.0 {
+            let field = definition.position_of_kind(name, "TEXT")?;
+            if !fields.contains(&field) {
+                fields.push(field);
+            }
+        }
+        self.named.extend(&fields);
+        Ok(fields)
     }
 
     /// The fields that it changes. One may come twice.
@@ -139,16 +158,4 @@ impl Excerpts {
 
 fn count_of(hits: &[bool]) -> usize {
     hits.iter().filter(|&&is_hit| is_hit).count()
-}
-
-/// The TEXT fields that FIELDS names, or else all.
-fn parse_fields(definition: &Definition, arguments: &mut Arguments<'_>) -> Result<Vec<usize>> {
-    let named = arguments.take("FIELDS").then(|| arguments.list("FIELDS")).transpose()?;
-    let mut are_named = vec![named.is_none(); definition.fields.len()];
-    for name in named.iter().flat_map(|named| named.0) {
-        are_named[definition.position_of_kind(name, "TEXT")?] = true;
-    }
-    Ok((0..are_named.len())
-        .filter(|&field| are_named[field] && matches!(definition.fields[field].kind, FieldKind::Text { .. }))
-        .collect())
 }

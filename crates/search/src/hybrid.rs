@@ -11,18 +11,22 @@ use super::columns::{Columns, Names, SCORE, Source, property};
 use super::definition::{Definition, FieldKind, WEIGHT_MAX};
 use super::error::{Result, invalid, not_offered, quoted};
 use super::query::{Condition, Query, Settings, WantedVector};
+use super::ranking::Bm25;
 use super::request::{DEFAULT_LIMIT, Request, Verb};
 use super::rows::{ROWS_MAX, Row, Rows};
 use super::vector::{Metric, Nearest};
 use super::work::{SORTING_STEPS, Work};
 
 const DEFAULT_WINDOW: usize = 20;
+/// The options of the vector search that may also stand behind a counted list.
+const UNCOUNTED_OPTIONS: [&str; 3] = ["POLICY", "BATCH_SIZE", "SHARD_K_RATIO"];
 const BY_RANKS: Method = Method::Ranks(60.0);
 const BY_SCORES: Method = Method::Scores([0.3, 0.7]);
 
 /// A request while its words are read. Pairs have the search of texts first.
 pub(super) struct Hybrid<'a> {
     pub(super) request: Request<'a>,
+    pub(super) bm25: Bm25,
     text: &'a Bytes,
     field: usize,
     vector: &'a [u8],
@@ -63,16 +67,19 @@ impl<'a> Hybrid<'a> {
         let (text, mut text_name) = (arguments.value("SEARCH")?, None);
         let mut request = Request::new(definition, Verb::Search);
         (request.options.dialect, request.options.limit) = (2, DEFAULT_WINDOW);
+        let mut bm25 = Bm25::default();
         while !arguments.take("VSIM") {
             let Some(word) = arguments.next() else { return invalid("FT.HYBRID needs VSIM, a field and a vector") };
             match &*keyword(word) {
                 option @ "YIELD_SCORE_AS" => text_name = Some(arguments.value(option)?),
-                "SCORER" | "BM25STD_TANH_FACTOR" => request.parse_option(Verb::Search, word, arguments)?,
+                "SCORER" => request.scorer = Some(read_scorer(arguments, &mut bm25)?),
+                "BM25STD_TANH_FACTOR" => request.parse_option(Verb::Search, word, arguments)?,
                 _ => return unknown(word, &[]),
             }
         }
         let mut hybrid = Self {
             request,
+            bm25,
             text,
             field: definition.position_of_kind(&property(arguments.value("VSIM")?), "VECTOR")?,
             vector: arguments.value("VSIM")?,
@@ -110,6 +117,9 @@ impl<'a> Hybrid<'a> {
                 counted.unwrap_or(Arguments(&[]))
             } else if arguments.take("YIELD_SCORE_AS") {
                 self.score_names[1] = Some(arguments.value("YIELD_SCORE_AS")?);
+                continue;
+            } else if let Some(option) = UNCOUNTED_OPTIONS.into_iter().find(|option| arguments.take(option)) {
+                self.read_vector_option(option.as_bytes(), arguments)?;
                 continue;
             } else {
                 return Ok(());
@@ -226,6 +236,20 @@ impl<'a> Hybrid<'a> {
         }
         Ok(Query { nearest: Some((0, nearest)), ..query })
     }
+}
+
+/// `[count] name [k1 [b]]`. The count is not checked, since it is too high in the examples of Redis' manual.
+fn read_scorer<'a>(arguments: &mut Arguments<'a>, bm25: &mut Bm25) -> Result<&'a Bytes> {
+    let mut name = arguments.value("SCORER")?;
+    if parse::<usize>(name).is_some() {
+        name = arguments.value("SCORER")?;
+    }
+    for (parameter, max) in [(&mut bm25.k1, WEIGHT_MAX), (&mut bm25.b, 1.0)] {
+        if keyword(name).starts_with("BM25") && arguments.0.first().is_some_and(|word| parse::<f64>(word).is_some()) {
+            *parameter = arguments.amount("SCORER", max)?;
+        }
+    }
+    Ok(name)
 }
 
 /// The words of an option, if their number comes next.

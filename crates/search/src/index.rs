@@ -44,7 +44,9 @@ pub struct Index {
     hasher: RandomState,
     /// The documents that searches find.
     pub(super) indexed: RoaringBitmap,
-    /// The documents of each shard, also those with a fault.
+    /// Those that the filter leaves out. They have entries, so that their versions are known.
+    filtered_out: RoaringBitmap,
+    /// The documents of each shard, also those that are not indexed.
     shards: Vec<ShardContent>,
     due: BTreeSet<(UnixMs, DocumentId)>,
     /// In the order of the schema.
@@ -110,6 +112,7 @@ impl Index {
             by_key: HashTable::new(),
             hasher: RandomState::default(),
             indexed: RoaringBitmap::new(),
+            filtered_out: RoaringBitmap::new(),
             shards: Vec::new(),
             due: BTreeSet::new(),
             copied_bytes: 0,
@@ -234,7 +237,13 @@ impl Index {
     /// Counts the documents and faults of `shards`. The last fault may be of any shard.
     pub fn summary(&self, shards: &[Shard]) -> Summary {
         let documents = self.contents(shards).map(|content| content.documents.intersection_len(&self.indexed)).sum();
-        Summary { documents, faults: self.size_of(shards).0 - documents, last_fault: self.last_fault.clone() }
+        let left_out: u64 =
+            self.contents(shards).map(|content| content.documents.intersection_len(&self.filtered_out)).sum();
+        Summary {
+            documents,
+            faults: self.size_of(shards).0 - documents - left_out,
+            last_fault: self.last_fault.clone(),
+        }
     }
 
     /// About how much memory it takes, without the records that it shares with the store.
@@ -302,6 +311,7 @@ impl Index {
         may_grow: MayGrow<'_>,
     ) -> u32 {
         let definition = Arc::clone(&self.definition);
+        let new = self.apply_filter(id, new);
         self.orders.set_texts(&definition, id, new.map(|(_, document)| document));
         let old = old.filter(|_| self.indexed.remove(id));
         let mut length = old.map_or(0, |old| old.length);
@@ -349,6 +359,25 @@ impl Index {
             }
         }
         length
+    }
+
+    /// The new state of a document, unless the filter leaves it out or fails.
+    fn apply_filter<'d, 'r>(
+        &mut self,
+        id: DocumentId,
+        new: Option<(&'d [u8], &'d Document<'r>)>,
+    ) -> Option<(&'d [u8], &'d Document<'r>)> {
+        let Some(filter) = &self.definition.filter else { return new };
+        self.filtered_out.remove(id);
+        let (key, document) = new?;
+        match filter.admits(&self.definition, key, document) {
+            Ok(true) => return new,
+            Ok(false) => _ = self.filtered_out.insert(id),
+            Err(_) => {
+                self.last_fault = Some((Bytes::copy_from_slice(key), "The FILTER takes too much work".to_owned()))
+            }
+        }
+        None
     }
 
     fn renew_sketches(&mut self) {

@@ -19,6 +19,7 @@ mod cell;
 mod columns;
 mod definition;
 mod document;
+mod document_filter;
 mod error;
 mod excerpts;
 mod fields;

@@ -16,7 +16,7 @@ use super::error::{Result, invalid, not_offered, quoted};
 use super::excerpts::Excerpts;
 use super::hybrid::{Fusion, Hybrid};
 use super::query::{Query, Settings, Words};
-use super::ranking::Scorer;
+use super::ranking::{Bm25, Scorer};
 use super::request::{ARRAYS_DIALECT, Options, Request, Verb};
 use super::rows::{Page, Rank, Row, Rows, check_bytes};
 use super::work::{SORTING_STEPS, Work};
@@ -31,6 +31,7 @@ pub struct Plan {
     /// The request's options for paging, the content of the reply and the time limit.
     pub options: Options,
     pub(super) scorer: Scorer,
+    pub(super) bm25: Bm25,
     /// The steps of an aggregation.
     pub(super) pipeline: Option<Pipeline>,
     pub(super) excerpts: Option<Box<Excerpts>>,
@@ -83,7 +84,10 @@ impl Plan {
         let names = Names { definition, query: &query, has_score: false };
         let mut columns = Columns::default();
         let pipeline = match verb {
-            Verb::Search if options.has_fields => add_returned(&mut columns, names, returned).map(|()| None)?,
+            Verb::Search if options.has_fields => {
+                let named = request.excerpts.as_ref().map_or(&[][..], |excerpts| &excerpts.named);
+                add_returned(&mut columns, names, returned, named).map(|()| None)?
+            }
             Verb::Aggregate => Some(Pipeline::parse(&clauses, names, &mut columns, options.has_scores)?),
             _ => None,
         };
@@ -119,7 +123,7 @@ impl Plan {
             (vector, (Source::Distance(0), false))
         };
         let passes = passes_of(Some(&fusion.pipeline), &clauses, &columns);
-        Self { columns, order, fusion: Some(fusion.into()), passes, ..Self::plain(query, options) }
+        Self { columns, order, bm25: hybrid.bm25, fusion: Some(fusion.into()), passes, ..Self::plain(query, options) }
             .with_scorer(scorer, tanh_factor)
     }
 
@@ -132,6 +136,7 @@ impl Plan {
             order,
             options,
             scorer: Scorer::Bm25,
+            bm25: Bm25::default(),
             pipeline: None,
             excerpts: None,
             tags_of: None,
@@ -310,11 +315,21 @@ fn passes_of(pipeline: Option<&Pipeline>, clauses: &[Clause<'_>], columns: &Colu
     1 + name_bytes / size_of::<Row>() + clauses.iter().map(Clause::passes).sum::<usize>()
 }
 
-/// Adds the columns of RETURN. Without that option, a row has the distances and all fields.
-fn add_returned(columns: &mut Columns, names: Names<'_>, returned: Option<Arguments<'_>>) -> Result<()> {
+/// Adds the columns of RETURN. Without that option, a row has the distances, and the fields that HIGHLIGHT and SUMMARIZE have
+/// `named`, or else all.
+fn add_returned(
+    columns: &mut Columns,
+    names: Names<'_>,
+    returned: Option<Arguments<'_>>,
+    named: &[usize],
+) -> Result<()> {
     let Some(mut words) = returned else {
-        columns.wants_content = true;
-        return columns.add_distances(names.query);
+        columns.wants_content = named.is_empty();
+        columns.add_distances(names.query)?;
+        for &field in named {
+            columns.add(&names.definition.fields[field].name, Source::Field(field))?;
+        }
+        return Ok(());
     };
     while let Some(word) = words.next() {
         let name = if words.take("AS") { words.value("AS")? } else { word };

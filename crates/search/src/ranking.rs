@@ -17,11 +17,23 @@ use super::query::{Condition, Words};
 use super::tokens::Tokens;
 use super::work::Work;
 
-/// How soon further occurrences of a term count less, and how much the length of a document matters.
-const K1: f64 = 1.2;
-const B: f64 = 0.75;
 /// The steps for the share of a term in a score.
 const SCORE_STEPS: usize = 4;
+
+/// The parameters of BM25.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bm25 {
+    /// How soon further occurrences of a term count less.
+    pub(super) k1: f64,
+    /// How much the length of a document matters, from 0 to 1.
+    pub(super) b: f64,
+}
+
+impl Default for Bm25 {
+    fn default() -> Self {
+        Self { k1: 1.2, b: 0.75 }
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(super) enum Scorer {
@@ -92,7 +104,7 @@ impl Statistics {
     pub(super) fn scores(
         &self,
         matcher: &mut Matcher<'_, '_>,
-        (scorer, condition, terms): (Scorer, &Condition, &[&Words]),
+        (scorer, bm25, condition, terms): (Scorer, Bm25, &Condition, &[&Words]),
         set: &RoaringBitmap,
     ) -> Result<Vec<f64>> {
         if let Scorer::TfIdf | Scorer::TfIdfByLength | Scorer::DisMax = scorer {
@@ -109,7 +121,7 @@ impl Statistics {
             Scorer::Bm25Normalized if score > 0.0 => self.best.map_or(score, |best| score / best.max(score)),
             _ => score,
         };
-        Ok(self.bm25(matcher, terms, (set, &Vec::from_iter(set)))?.into_iter().map(scale).collect())
+        Ok(self.bm25(matcher, (bm25, terms), (set, &Vec::from_iter(set)))?.into_iter().map(scale).collect())
     }
 
     /// It is divided by the root of the squared distances between each term and the one before.
@@ -146,7 +158,7 @@ impl Statistics {
     fn bm25(
         &self,
         matcher: &mut Matcher<'_, '_>,
-        terms: &[&Words],
+        (Bm25 { k1, b }, terms): (Bm25, &[&Words]),
         (set, ids): (&RoaringBitmap, &[DocumentId]),
     ) -> Result<Vec<f64>> {
         let index = matcher.index;
@@ -161,11 +173,11 @@ impl Statistics {
             }
             matcher.work.spend(SCORE_STEPS * ids.len())?;
             let rarity = ((self.documents.saturating_sub(holders) as f64 + 0.5) / (holders as f64 + 0.5)).ln_1p();
-            let factor = index.definition.score * term.weight * rarity * (K1 + 1.0);
+            let factor = index.definition.score * term.weight * rarity * (k1 + 1.0);
             for ((score, frequency), &id) in scores.iter_mut().zip(&mut frequencies).zip(ids) {
                 if *frequency > 0.0 {
                     let length = f64::from(index.entry(id).length) / mean_length;
-                    *score += factor * *frequency / (*frequency + K1 * (1.0 - B + B * length));
+                    *score += factor * *frequency / (*frequency + k1 * (1.0 - b + b * length));
                     *frequency = 0.0;
                 }
             }

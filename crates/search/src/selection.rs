@@ -16,7 +16,7 @@ use roaring::RoaringBitmap;
 use super::aggregate::{Reduced, Reduction};
 use super::cell::Cell;
 use super::columns::Source;
-use super::definition::Definition;
+use super::definition::{Definition, Flags};
 use super::document::{Document, Form};
 use super::error::{Result, SearchError, invalid};
 use super::fields::Lookup;
@@ -323,7 +323,7 @@ fn scores_of(
     let words = matcher.index.size_of(shards).1;
     let own = || Statistics::of(matcher, &terms, (scope, words)).map(Cow::Owned);
     let statistics = statistics.map_or_else(own, |all| Ok(Cow::Borrowed(all)))?;
-    statistics.scores(matcher, (plan.scorer, &plan.query.condition, &terms), found)
+    statistics.scores(matcher, (plan.scorer, plan.bm25, &plan.query.condition, &terms), found)
 }
 
 /// Fills in the cells of a row that are read from its document, and returns their size.
@@ -338,7 +338,11 @@ fn load_cells(
     for ((cell, source), &is_read) in row.cells.iter_mut().zip(&plan.columns.sources).zip(&plan.columns.are_read) {
         let form = match source {
             Source::Number(_) if is_read || definition.kind != Kind::Json => continue,
-            Source::Number(_) => Form::Typed,
+            Source::Number(field)
+                if plan.options.dialect < ARRAYS_DIALECT || definition.fields[*field].has(Flags::SORTABLE) =>
+            {
+                Form::Typed
+            }
             _ if is_read => Form::Typed,
             _ if plan.options.dialect >= ARRAYS_DIALECT => Form::All,
             _ => Form::First,
@@ -465,7 +469,7 @@ impl Reader<'_> {
 }
 
 /// The value of a column, if that is read from the document and is there.
-fn document_cell(
+pub(super) fn document_cell(
     definition: &Definition,
     document: &Document<'_>,
     source: &Source,

@@ -38,10 +38,10 @@ pub(super) fn format(cells: &[Cell]) -> Option<Cell> {
     Some(Cell::Text(text.into()))
 }
 
-/// A text without a month, a day or a time of day means the first one.
+/// A text without a month, a day or a time of day means the first one. What follows the format is ignored.
 pub(super) fn parse(cells: &[Cell]) -> Option<Cell> {
     let mut parts = Parsed::new();
-    chrono::format::parse(
+    chrono::format::parse_and_remainder(
         &mut parts,
         str::from_utf8(&cells[0].to_text()?).ok()?,
         StrftimeItems::new(format_in(cells)?),

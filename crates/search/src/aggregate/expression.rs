@@ -42,7 +42,7 @@ const LEVELS: [&[(&str, Operator)]; 6] = [
 ];
 
 #[derive(Debug)]
-pub(super) enum Expression {
+pub(crate) enum Expression {
     Constant(Cell),
     Column(usize),
     Call(Function, Vec<Self>),
@@ -51,7 +51,7 @@ pub(super) enum Expression {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Operator {
+pub(crate) enum Operator {
     Or,
     And,
     Equal(bool),
@@ -61,7 +61,7 @@ pub(super) enum Operator {
 
 impl Expression {
     /// Parses an expression. `column_of` gives the position of a property.
-    pub(super) fn parse(text: &[u8], column_of: &mut dyn FnMut(&Bytes) -> Result<usize>) -> Result<Self> {
+    pub(crate) fn parse(text: &[u8], column_of: &mut dyn FnMut(&Bytes) -> Result<usize>) -> Result<Self> {
         if text.len() > BYTES_MAX {
             return invalid(format_args!("An expression may have {BYTES_MAX} bytes"));
         }
@@ -71,7 +71,7 @@ impl Expression {
     }
 
     /// Whether its value can be far larger than the row.
-    pub(super) fn may_grow(&self) -> bool {
+    pub(crate) fn may_grow(&self) -> bool {
         match self {
             Self::Constant(_) | Self::Column(_) => false,
             Self::Call(function, arguments) => function.growth.is_some() || arguments.iter().any(Self::may_grow),
@@ -79,7 +79,7 @@ impl Expression {
         }
     }
 
-    pub(super) fn evaluate(&self, cells: &[Cell], work: &mut Work<'_>) -> Result<Cell> {
+    pub(crate) fn evaluate(&self, cells: &[Cell], work: &mut Work<'_>) -> Result<Cell> {
         let value = match self {
             Self::Constant(value) => value.clone(),
             Self::Column(column) => cells[*column].clone(),

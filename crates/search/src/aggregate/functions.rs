@@ -14,7 +14,7 @@ use crate::words::lower_case;
 const TIME_GROWTH: usize = 20;
 
 #[derive(Clone, Debug)]
-pub(super) struct Function {
+pub(crate) struct Function {
     /// How many arguments it takes.
     pub(super) arity: RangeInclusive<usize>,
     /// If its value can be far larger than one argument: at most so many times as large as all together.
@@ -74,7 +74,7 @@ pub(super) fn truth(is_true: bool) -> Cell {
     Cell::Number(u8::from(is_true).into())
 }
 
-pub(super) fn is_true(value: &Cell) -> bool {
+pub(crate) fn is_true(value: &Cell) -> bool {
     match value {
         Cell::Missing => false,
         Cell::Number(number) => *number != 0.0,

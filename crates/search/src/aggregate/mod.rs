@@ -10,7 +10,8 @@ mod reduction;
 
 use bytes::Bytes;
 
-use self::expression::Expression;
+pub(super) use self::expression::Expression;
+pub(super) use self::functions::is_true;
 use self::grouping::Grouping;
 pub use self::grouping::Reduced;
 pub use self::partial::Partial;

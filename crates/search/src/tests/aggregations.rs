@@ -111,6 +111,7 @@ fn functions_compute_with_places_texts_and_times() {
         ("parsetime('2024-02-29T12:34:56Z')", "1709210096"),
         ("parsetime('1970-02', '%Y-%m')", "2678400"),
         ("parsetime('1970-01-01 14 +0100', '%F %H %z')", "46800"),
+        ("parsetime('1970-01-02 and more', '%F')", "86400"),
         ("parsetime('2023-02-29', '%F')", "-"),
     ] {
         assert_eq!(aggregate(&format!("LIMIT; 0; 1; APPLY; {expression}; AS; x")), expected, "{expression}");

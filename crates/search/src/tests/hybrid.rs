@@ -29,11 +29,23 @@ fn the_rows_of_both_searches_are_fused_and_then_take_the_steps() {
         ("VSIM @v 0 RANGE 2 RADIUS 4 COMBINE LINEAR 4 ALPHA 1 BETA 10", "a 10, b 7, c 3"),
         ("YIELD_SCORE_AS s VSIM @v $q FILTER @g:{y} YIELD_SCORE_AS w LOAD 1 @__key", "1 0.2 c, 2 - b, - 0.1 d"),
         ("VSIM @v $q FILTER 3 @g:{x} POLICY ADHOC COMBINE LINEAR YIELD_SCORE_AS f LIMIT 0 1 SORTBY 1 @f", "c 0.3"),
+        ("VSIM @v $q KNN 2 K 1 SHARD_K_RATIO 0.5 FILTER @g:{y} POLICY BATCHES BATCH_SIZE 9 LOAD 1 @__key", "c, b"),
         ("VSIM @v $q LOAD 1 @__key FILTER @g=='y'", "c y, d y"),
         ("VSIM @v $q KNN 2 K 1 GROUPBY 1 @g REDUCE COUNT 0", "x 2, y 1"),
     ] {
         assert_eq!(fused(options), expected, "{options}");
     }
+}
+
+#[test]
+fn bm25_takes_its_parameters() {
+    let scores = |scorer: &str| fused(&format!("SCORER {scorer} VSIM @v $q KNN 2 K 0 COMBINE LINEAR 2 ALPHA 1"));
+    assert_eq!(scores("4 BM25 1.2 0.75"), scores("BM25"));
+    // With k1 = 0, only the rarity of the word counts, which is ln 2.
+    assert_eq!(scores("BM25 0 0.8"), "b 0.69314718056, c 0.69314718056");
+    // With b = 0, two occurrences count 2 (k1 + 1) / (k1 + 2) times as much.
+    assert_eq!(scores("3 BM25 2 0"), "b 1.03972077084, c 0.69314718056");
+    assert!(scores("BM25 1 2").contains("SCORER"));
 }
 
 #[test]

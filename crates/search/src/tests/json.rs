@@ -23,6 +23,7 @@ fn steps_get_numbers_as_numbers_in_each_dialect_and_other_columns_stay_as_they_a
         }
     }
     assert_eq!(rows("LOAD 2 @sizes $.id"), "[1,2] 9007199254740993, 3 0.123456789012345");
+    assert_eq!(rows("LOAD 1 @sizes DIALECT 3"), "[[1,2]], [3]");
     assert_eq!(rows("LOAD 3 $.id AS id FILTER @id>1"), "9007199254740993");
 }
 

@@ -68,8 +68,12 @@ fn the_words_of_the_query_are_marked_and_summarized() {
         ("*", "SUMMARIZE LEN 1", "Red... "),
     ] {
         assert_eq!(table_of(&bench.search(query, &format!("{options} RETURN 1 t DIALECT 2")).unwrap()), expected);
-        let content = bench.search(query, &format!("{options} DIALECT 2")).unwrap().rows.remove(0).content;
-        assert_eq!(content, [("t".into(), expected.into()), ("g".into(), "red".into())]);
+        let outcome = bench.search(query, &format!("{options} DIALECT 2")).unwrap();
+        if options.contains("FIELDS") {
+            assert_eq!((table_of(&outcome).as_str(), outcome.rows[0].content.len()), (expected, 0));
+        } else {
+            assert_eq!(outcome.rows[0].content, [("t".into(), expected.into()), ("g".into(), "red".into())]);
+        }
     }
     let long_tags = format!("HIGHLIGHT TAGS {} x", "x".repeat(1 << 20));
     assert!(
@@ -105,5 +109,41 @@ fn each_scorer_follows_its_formula() {
     ] {
         let found = scores(query, scorer);
         assert!((0..2).all(|row| (found[row] - expected[row]).abs() < 1e-9), "{scorer}: {found:?}");
+    }
+}
+
+#[test]
+fn an_index_has_the_documents_that_meet_its_filter_at_present() {
+    let mut bench =
+        Bench::new("FILTER @n>@least&&!startswith(@__key,'x') SCHEMA t TEXT SORTABLE n NUMERIC least NUMERIC");
+    let mut put = |key: &str, number: &str| {
+        bench.put_hash(key, &[("t", "red"), ("n", number), ("least", "9")]);
+        let summary = bench.index.summary(&super::SHARDS);
+        (table_of(&bench.search("red", "RETURN 1 __key SORTBY t").unwrap()), summary.documents, summary.faults)
+    };
+    assert_eq!(put("a", "10"), ("a".into(), 1, 0));
+    assert_eq!(put("b", "9"), ("a".into(), 1, 0));
+    assert_eq!(put("x", "10"), ("a".into(), 1, 0));
+    assert_eq!(put("b", "11"), ("a, b".into(), 2, 0));
+    assert_eq!(put("a", "no number"), ("b".into(), 1, 0));
+    bench.index.remove(b"a");
+    bench.put_hash("c", &[("t", "red"), ("n", "12"), ("least", "0")]);
+    assert_eq!(bench.index.summary(&super::SHARDS).documents, 2);
+}
+
+#[test]
+fn a_filter_reads_json_and_is_bounded() {
+    let mut bench = Bench::new("ON JSON FILTER @kind=='shoe' SCHEMA $.kind AS kind TAG");
+    bench.put_json("a", r#"{"kind":"shoe"}"#);
+    bench.put_json("b", r#"{"kind":"hat"}"#);
+    assert_eq!(table_of(&bench.search("*", "RETURN 1 __key").unwrap()), "a");
+
+    let mut bench = Bench::new(&format!("FILTER {} SCHEMA t TEXT", ["@t"; 1000].join("&&")));
+    bench.put_hash("long", &[("t", "x".repeat(100_000))]);
+    assert_eq!(bench.index.summary(&super::SHARDS).faults, 1);
+    for (filter, problem) in [("@t>", "expected a number"), ("format('%s',@t)", "does not offer the functions format")]
+    {
+        let error = crate::Definition::parse(super::words(&format!("FILTER {filter} SCHEMA t TEXT"))).unwrap_err();
+        assert!(error.to_string().contains(problem), "{error}");
     }
 }
