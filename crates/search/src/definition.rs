@@ -5,7 +5,6 @@ use ringkv_base::value::Kind;
 use ringkv_base::value::json::{Budget, Path};
 
 use super::arguments::{Arguments, keyword, unknown};
-use super::document_filter::DocumentFilter;
 use super::error::{Result, invalid, not_offered, quoted};
 use super::vector::VectorOptions;
 use super::words::{Language, StopWords};
@@ -34,9 +33,8 @@ pub struct Definition {
     pub kind: Kind,
     /// There is at least one, which may be empty.
     pub prefixes: Vec<Bytes>,
-    /// The expression that a document has to meet, if there is one.
-    pub filter_text: Option<Bytes>,
-    pub(super) filter: Option<DocumentFilter>,
+    /// The expression that a document has to meet, if there is one. [`DocumentFilter`](super::DocumentFilter) parses it.
+    pub filter: Option<Bytes>,
     /// The language by which words are stemmed.
     pub language: Language,
     /// The factor of all scores.
@@ -116,7 +114,6 @@ impl Definition {
             byte_len,
             kind: Kind::Hash,
             prefixes: Vec::new(),
-            filter_text: None,
             filter: None,
             language: Language::default(),
             score: 1.0,
@@ -142,9 +139,7 @@ impl Definition {
         if definition.fields.is_empty() {
             return invalid("Fields arguments are missing");
         }
-        let filter =
-            definition.filter_text.as_ref().map(|text| DocumentFilter::parse(text, &definition)).transpose()?;
-        Ok(Self { words, filter, ..definition })
+        Ok(Self { words, ..definition })
     }
 
     /// The same definition with the further fields of FT.ALTER.
@@ -175,7 +170,7 @@ impl Definition {
             "ON" if arguments.take("JSON") => self.kind = Kind::Json,
             "ON" => return invalid("Bad arguments for ON: expected HASH or JSON"),
             "PREFIX" => self.prefixes.extend_from_slice(arguments.list("PREFIX")?.0),
-            "FILTER" => self.filter_text = Some(arguments.value("FILTER")?.clone()),
+            "FILTER" => self.filter = Some(arguments.value("FILTER")?.clone()),
             "LANGUAGE" => self.language = Language::parse(arguments.value("LANGUAGE")?)?,
             "SCORE" => self.score = arguments.amount("SCORE", 1.0)?,
             "STOPWORDS" => self.stop_words = StopWords::of(arguments.list("STOPWORDS")?.0.iter().map(|word| &word[..])),

@@ -2,7 +2,6 @@
 
 use std::cell::Cell as Counter;
 
-use bytes::Bytes;
 use ringkv_base::database::name_of;
 
 use super::aggregate::{Expression, is_true};
@@ -10,23 +9,29 @@ use super::cell::Cell;
 use super::columns::{Columns, Names, Source};
 use super::definition::Definition;
 use super::document::{Document, Form};
+use super::document_cells::document_cell;
 use super::error::{Result, not_offered};
 use super::query::Query;
-use super::selection::document_cell;
 use super::work::Work;
 
 /// A document may take so many half milliseconds of work, and as many again for each of these bytes. All nodes count the same.
 const CHECKS_MAX: usize = 8;
 const BYTES_PER_CHECKS: usize = 512 << 10;
 
+/// The parsed FILTER of an index.
 #[derive(Debug)]
-pub(super) struct DocumentFilter {
+pub struct DocumentFilter {
     expression: Expression,
     sources: Vec<Source>,
 }
 
 impl DocumentFilter {
-    pub(super) fn parse(text: &Bytes, definition: &Definition) -> Result<Self> {
+    /// The filter of a definition, if it has one.
+    ///
+    /// # Errors
+    /// Its expression is malformed, or has a function that is not offered here.
+    pub fn of(definition: &Definition) -> Result<Option<Self>> {
+        let Some(text) = &definition.filter else { return Ok(None) };
         let names = Names { definition, query: &Query::all(), has_score: false };
         let mut columns = Columns::default();
         let expression = Expression::parse(text, &mut |name| columns.add(name, names.typed(names.any(name)?)))?;
@@ -34,7 +39,7 @@ impl DocumentFilter {
             // Whether they get their memory would differ from node to node.
             return not_offered("the functions format, split and timefmt in the FILTER of an index");
         }
-        Ok(Self { expression, sources: columns.sources })
+        Ok(Some(Self { expression, sources: columns.sources }))
     }
 
     /// Whether the index has a document. Fails if finding that out takes too much work.

@@ -16,7 +16,8 @@ use roaring::RoaringBitmap;
 
 use super::definition::{Definition, FieldKind};
 use super::document::{Document, Fault, Values};
-use super::error::quoted;
+use super::document_filter::DocumentFilter;
+use super::error::{SearchError, quoted};
 use super::fields::MayGrow;
 use super::fields::{FieldIndex, Lookup};
 use super::ids::DocumentId;
@@ -37,6 +38,8 @@ const DUE_BYTES: usize = 28;
 #[derive(Clone)]
 pub struct Index {
     pub(super) definition: Arc<Definition>,
+    /// FT.CREATE has checked it. If it is wrong all the same, each document has that fault.
+    filter: Option<Arc<Result<DocumentFilter, SearchError>>>,
     /// By their numbers.
     entries: Vec<Option<Entry>>,
     unused_ids: Vec<DocumentId>,
@@ -106,6 +109,7 @@ impl Index {
         Self {
             fields: definition.fields.iter().map(FieldIndex::new).collect(),
             orders: Orders::new(&definition),
+            filter: DocumentFilter::of(&definition).transpose().map(Arc::new),
             definition,
             entries: Vec::new(),
             unused_ids: Vec::new(),
@@ -367,16 +371,19 @@ impl Index {
         id: DocumentId,
         new: Option<(&'d [u8], &'d Document<'r>)>,
     ) -> Option<(&'d [u8], &'d Document<'r>)> {
-        let Some(filter) = &self.definition.filter else { return new };
+        let Some(filter) = self.filter.as_deref() else { return new };
         self.filtered_out.remove(id);
         let (key, document) = new?;
-        match filter.admits(&self.definition, key, document) {
-            Ok(true) => return new,
-            Ok(false) => _ = self.filtered_out.insert(id),
-            Err(_) => {
-                self.last_fault = Some((Bytes::copy_from_slice(key), "The FILTER takes too much work".to_owned()))
+        let fault = match filter.as_ref().map(|filter| filter.admits(&self.definition, key, document)) {
+            Ok(Ok(true)) => return new,
+            Ok(Ok(false)) => {
+                self.filtered_out.insert(id);
+                return None;
             }
-        }
+            Ok(Err(_)) => "The FILTER takes too much work".to_owned(),
+            Err(error) => format!("The FILTER is wrong: {error}"),
+        };
+        self.last_fault = Some((Bytes::copy_from_slice(key), fault));
         None
     }
 

@@ -18,13 +18,12 @@ use super::index::Index;
 use super::query::{Condition, WantedVector, WantedWords, Words};
 use super::tokens::{Tokens, texts_of};
 use super::words::all_words;
-use super::work::Work;
+use super::work::{OPENING_STEPS, Work};
 
 /// The steps for an operation on sets, beside one for every so many documents.
 const SET_STEPS: usize = 100;
 const DOCUMENTS_PER_STEP: u64 = 16;
-/// The steps for opening a document, and for a byte of its text.
-pub(super) const OPENING_STEPS: usize = 500;
+/// The steps for a byte of a text.
 const TEXT_BYTE_STEPS: usize = 10;
 
 pub(super) struct Matcher<'a, 'w> {

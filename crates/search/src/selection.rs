@@ -10,7 +10,6 @@ use bytes::Bytes;
 use ringkv_base::database::name_of;
 use ringkv_base::memory::job;
 use ringkv_base::value::Kind;
-use ringkv_base::value::json::JsonError;
 use roaring::RoaringBitmap;
 
 use super::aggregate::{Reduced, Reduction};
@@ -18,18 +17,18 @@ use super::cell::Cell;
 use super::columns::Source;
 use super::definition::{Definition, Flags};
 use super::document::{Document, Form};
-use super::error::{Result, SearchError, invalid};
+use super::document_cells::{document_cell, unreadable};
+use super::error::{Result, invalid};
 use super::fields::Lookup;
 use super::ids::{DocumentId, bitmap_of};
 use super::index::{Entry, Index, Shard};
-use super::matching::{Matcher, OPENING_STEPS};
+use super::matching::Matcher;
 use super::orders::first_of;
 use super::plan::Plan;
 use super::ranking::Statistics;
 use super::request::ARRAYS_DIALECT;
 use super::rows::{Listed, Page, Rank, Row, RowBytes, Rows};
-use super::words::lower_case;
-use super::work::{SORTING_STEPS, Work};
+use super::work::{OPENING_STEPS, SORTING_STEPS, Work};
 
 /// The steps for comparing a document with the last one of a page.
 const CANDIDATE_STEPS: usize = 20;
@@ -466,36 +465,4 @@ impl Reader<'_> {
             _ => Cell::Missing,
         })
     }
-}
-
-/// The value of a column, if that is read from the document and is there.
-pub(super) fn document_cell(
-    definition: &Definition,
-    document: &Document<'_>,
-    source: &Source,
-    form: Form,
-    work: &mut Work<'_>,
-) -> Result<Option<Cell>> {
-    let (name, path) = match source {
-        Source::Field(field) | Source::LowerCase(field) | Source::Number(field) => {
-            (&definition.fields[*field].identifier[..], definition.fields[*field].path.as_ref())
-        }
-        Source::HashField(name) => (&name[..], None),
-        Source::Path(path) => (&[][..], Some(path)),
-        _ => return Ok(None),
-    };
-    work.spend(OPENING_STEPS + path.map_or(0, |_| document.byte_len()))?;
-    let cell = match path {
-        Some(path) => document.selected(path, form).map_err(|error| unreadable(&error))?,
-        None => document.hash_field(name).map(Cell::text),
-    };
-    work.spend(cell.as_ref().map_or(0, Cell::byte_len))?;
-    Ok(match (source, cell) {
-        (Source::LowerCase(_), Some(Cell::Text(text))) => Some(Cell::text(&lower_case(&text))),
-        (_, cell) => cell,
-    })
-}
-
-fn unreadable(error: &JsonError) -> SearchError {
-    SearchError::Invalid(format!("A field cannot be returned: {error}"))
 }

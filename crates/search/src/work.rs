@@ -6,6 +6,8 @@ use super::error::{Result, SearchError};
 const STEPS_PER_CHECK: usize = 1 << 19;
 /// The steps for giving a row its place.
 pub(super) const SORTING_STEPS: usize = 500;
+/// The steps for opening a document.
+pub(super) const OPENING_STEPS: usize = 500;
 
 /// The work of one search.
 pub struct Work<'a> {

@@ -57,7 +57,9 @@ impl MemorySocket {
 fn send(outgoing: Option<&mpsc::Sender<BytesMut>>, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     let count = parts.iter().map(|part| part.len()).sum();
     let mut bytes = BytesMut::with_capacity(count);
-    parts.iter().for_each(|part| bytes.extend_from_slice(part));
+    for part in parts {
+        bytes.extend_from_slice(part);
+    }
     outgoing.ok_or(ErrorKind::BrokenPipe)?.try_send(bytes).map_err(|_| ErrorKind::BrokenPipe)?;
     Ok(count)
 }

@@ -4,17 +4,18 @@ use std::io;
 use std::time::Duration;
 
 use ringkv_base::codec::ReplyFrame;
-use ringkv_base::tls::{ChannelBinding, ClientStream, channel_binding};
+use ringkv_base::tls::{ChannelBinding, channel_binding};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
 use super::clock_probe::{ClockRequest, ClockSample};
 use super::link_status::LinkStatusCell;
+use super::moving_stream::Stream;
 use crate::greeting::dialback::{DialbackAnswer, DialbackQuestion, KEY_FIELD};
 use crate::greeting::secret_proof::Challenge;
 use crate::messages::reply_reader::{ReadError, ReplyReader};
-use crate::{HandshakeError, Hello, HelloReply, LinkOptions, MemorySocket};
+use crate::{HandshakeError, Hello, HelloReply, LinkOptions};
 
 /// Why an attempt to connect failed.
 #[derive(Debug, thiserror::Error)]
@@ -34,9 +35,6 @@ pub(super) enum ConnectError {
     #[error("instead of an answer to the handshake, {0}")]
     InvalidReply(#[from] ReadError),
 }
-
-/// TCP, TLS, or the connection of a simulation.
-pub(super) type Stream = Either<TcpStream, Either<Box<ClientStream>, Box<MemorySocket>>>;
 
 /// A connection to a peer, and what has arrived on it.
 pub(super) struct Connection {

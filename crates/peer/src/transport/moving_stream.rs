@@ -6,13 +6,19 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::thread::{self, ThreadId};
 
+use ringkv_base::tls::ClientStream;
 use ringkv_base::util::threads::watch_here;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
-use super::dial::Stream;
-use super::writer::SenderSocket;
+use crate::MemorySocket;
+
+/// TCP, TLS, or the connection of a simulation.
+pub(super) type Stream = Either<TcpStream, Either<Box<ClientStream>, Box<MemorySocket>>>;
+
+/// A handle of the socket for senders. It does not block.
+pub(super) type SenderSocket = Box<dyn io::Write + Send>;
 
 thread_local! {
     static THIS_THREAD: ThreadId = thread::current().id();

@@ -11,6 +11,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::sleep;
 
 use super::link::{IO_BYTES_MAX, Link};
+use super::moving_stream::SenderSocket;
 use super::pipeline::{Pipeline, Wake};
 use super::redial::ConnectionEnd;
 use super::write_buffer::WriteBuffer;
@@ -21,9 +22,6 @@ use crate::{PeerRequest, Watermark};
 const COALESCE_ROUNDS_MAX: usize = 3;
 /// A sender writes so many segments at most: a watermark, and the messages behind it.
 const SENDER_SEGMENTS_MAX: usize = 4;
-
-/// A handle of the socket for senders. It does not block.
-pub(super) type SenderSocket = Box<dyn Write + Send>;
 
 /// The right to write to a connection. Only its holder takes bytes from the queue, so they keep their order across threads.
 #[derive(Default)]

@@ -143,7 +143,8 @@ fn a_filter_reads_json_and_is_bounded() {
     assert_eq!(bench.index.summary(&super::SHARDS).faults, 1);
     for (filter, problem) in [("@t>", "expected a number"), ("format('%s',@t)", "does not offer the functions format")]
     {
-        let error = crate::Definition::parse(super::words(&format!("FILTER {filter} SCHEMA t TEXT"))).unwrap_err();
+        let definition = crate::Definition::parse(super::words(&format!("FILTER {filter} SCHEMA t TEXT"))).unwrap();
+        let error = crate::DocumentFilter::of(&definition).unwrap_err();
         assert!(error.to_string().contains(problem), "{error}");
     }
 }

@@ -11,7 +11,7 @@ use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Traits, Update};
 use ringkv_peer::{Release, UpdateResult};
-use ringkv_search::{Definition, Verb};
+use ringkv_search::{Definition, DocumentFilter, Verb};
 
 use super::definitions::{UNKNOWN_INDEX, UNKNOWN_INDEX_TO_DROP, valid_name};
 use super::gathering::{Gathering, Unserved};
@@ -112,7 +112,7 @@ async fn serve(
         (CommandId::FtCreate, [name, words @ ..]) => {
             let (name, definition) = (valid_name(name)?, Definition::parse(words.to_vec())?);
             acl::check_index(caller, (id, Access::READ), name.as_bytes(), &definition.prefixes)?;
-            if definition.filter_text.is_some() && !caller.0.replica.all_have(Release::V0_6) {
+            if DocumentFilter::of(&definition)?.is_some() && !caller.0.replica.all_have(Release::V0_6) {
                 return Err(CommandError::text("An index can have a FILTER once all nodes run ringkv 0.6.0").into());
             }
             indexes.change(|table| table.create(name, definition)).await

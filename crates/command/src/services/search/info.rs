@@ -91,7 +91,7 @@ fn describe(definition: &Definition) -> Item {
         ("key_type", text(if definition.kind == Kind::Json { "JSON" } else { "HASH" })),
         ("prefixes", Item::List(definition.prefixes.iter().cloned().map(Item::Text).collect())),
     ];
-    items.extend(definition.filter_text.clone().map(|filter| ("filter", Item::Text(filter))));
+    items.extend(definition.filter.clone().map(|filter| ("filter", Item::Text(filter))));
     items.extend(definition.language.chosen_name().map(|name| ("default_language", text(name))));
     items.push(("default_score", Item::Number(definition.score)));
     Item::Map(items)

@@ -8,6 +8,7 @@
 //! Where acks take long, the rounds of a key overlap (`overlap.rs`).
 
 mod computation;
+mod deadlines;
 mod group;
 mod missed_keys;
 mod open_rounds;
@@ -30,13 +31,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::UpdateEngine;
 
+pub(super) use deadlines::RoundDeadlines;
 pub(super) use missed_keys::MissedKeys;
-pub(super) use open_rounds::RoundDeadlines;
 pub(super) use overlap::{Overlaps, SentGroup};
 pub(super) use start::{next_groups, schedule};
 
 /// The two tasks that serve all rounds: one starts them, and one checks their deadlines.
 pub(super) fn spawn_tasks(engine: &Arc<UpdateEngine>) -> [AbortOnDropHandle<Infallible>; 2] {
     let starter = tokio::spawn(start::start_scheduled(Arc::clone(engine)));
-    [starter, tokio::spawn(open_rounds::check_deadlines(Arc::clone(engine)))].map(AbortOnDropHandle::new)
+    let engine = Arc::clone(engine);
+    [starter, tokio::spawn(async move { engine.round_deadlines.run().await })].map(AbortOnDropHandle::new)
 }

@@ -1,7 +1,6 @@
 //! The rounds that wait for their peers. None has a task, a channel or a timer of its own: the reader of a link advances a round with
-//! each response, and one task checks the deadlines of all.
+//! each response, and one task checks the deadlines of all (`deadlines.rs`).
 
-use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
@@ -11,10 +10,9 @@ use ringkv_base::util::admission::Ticket;
 use ringkv_base::util::phases::PhaseTimer;
 use ringkv_base::util::task;
 use ringkv_peer::{PeerResponse, ResponseHandler};
-use slab::Slab;
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
+use super::deadlines::{HasDeadline, NotedDeadline};
 use super::round::{Round, Step};
 use super::start::take_two_rounds;
 use crate::coordinator::UpdateEngine;
@@ -36,22 +34,7 @@ pub(super) struct OpenRound {
 struct State {
     round: Round,
     timer: PhaseTimer,
-    /// Its key in [`DeadlineTable::rounds`], and the time that is noted there. That may be earlier than its deadline is by now.
-    noted: Option<(usize, Instant)>,
-}
-
-/// When the open rounds have to be looked at although no response has come.
-#[derive(Default)]
-pub(in crate::coordinator::update) struct RoundDeadlines {
-    table: Mutex<DeadlineTable>,
-    has_earlier: Notify,
-}
-
-#[derive(Default)]
-struct DeadlineTable {
-    rounds: Slab<(Instant, Arc<OpenRound>)>,
-    /// When the task wakes. It stays when rounds end, so that nearly no round has to set the timer.
-    wake_at: Option<Instant>,
+    noted: Option<NotedDeadline>,
 }
 
 impl OpenRound {
@@ -81,7 +64,8 @@ impl OpenRound {
         let acted = AssertUnwindSafe(|| timer.measure_call(|| act(round, Step { engine, open: self })));
         let has_panicked = catch_unwind(acted).is_err();
         if has_panicked {
-            round.abandon(engine);
+            // A second panic must not end the task of a link either.
+            drop(catch_unwind(AssertUnwindSafe(|| round.abandon(engine))));
         }
         let has_ended = has_panicked || round.has_ended();
         engine.round_deadlines.note(self, noted, round.deadline().filter(|_| !has_ended));
@@ -119,49 +103,10 @@ impl ResponseHandler for OpenRound {
     }
 }
 
-impl RoundDeadlines {
-    /// Has a round looked at by its `deadline`, or not at all. An earlier time that is `noted` stays until it has come.
-    #[inline]
-    fn note(&self, round: &Arc<OpenRound>, noted: &mut Option<(usize, Instant)>, deadline: Option<Instant>) {
-        match (*noted, deadline) {
-            (None, None) => return,
-            (Some((_, at)), Some(deadline)) if at <= deadline && Instant::now() < at => return,
-            _ => {}
-        }
-        let mut table = self.table.lock();
-        if let Some((key, _)) = noted.take() {
-            table.rounds.remove(key);
-        }
-        let Some(deadline) = deadline else { return };
-        *noted = Some((table.rounds.insert((deadline, Arc::clone(round))), deadline));
-        if table.wake_at.is_none_or(|at| deadline < at) {
-            table.wake_at = Some(deadline);
-            self.has_earlier.notify_one();
-        }
-    }
-
-    /// The rounds whose time has come. Sets the time to wake by the others.
-    fn take_due(&self, now: Instant) -> Vec<Arc<OpenRound>> {
-        let mut table = self.table.lock();
-        table.wake_at = table.rounds.iter().map(|(_, (at, _))| *at).filter(|at| *at > now).min();
-        table.rounds.iter().filter(|(_, (at, _))| *at <= now).map(|(_, (_, round))| Arc::clone(round)).collect()
-    }
-}
-
-/// Lets the rounds act whose deadlines have come.
-pub(super) async fn check_deadlines(engine: Arc<UpdateEngine>) -> Infallible {
-    let deadlines = &engine.round_deadlines;
-    loop {
-        let wake_at = deadlines.table.lock().wake_at;
-        let Some(wake_at) = wake_at else {
-            deadlines.has_earlier.notified().await;
-            continue;
-        };
-        if timeout_at(wake_at, deadlines.has_earlier.notified()).await.is_err() {
-            let now = Instant::now();
-            for open in deadlines.take_due(now) {
-                open.step(&engine, |round, step| round.check(step, now));
-            }
+impl HasDeadline for OpenRound {
+    fn check(self: Arc<Self>, now: Instant) {
+        if let Some(engine) = self.engine.upgrade() {
+            self.step(&engine, |round, step| round.check(step, now));
         }
     }
 }

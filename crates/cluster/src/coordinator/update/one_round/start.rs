@@ -1,6 +1,7 @@
 //! Starts rounds with the groups whose keys are free, and finds another way for those that cannot take one now.
 
 use std::convert::Infallible;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -49,6 +50,11 @@ async fn start_next(engine: &Arc<UpdateEngine>) {
     if engine.round_sizes.is_worth_waiting() {
         gather(|| engine.queues.submitted()).await;
     }
+    // A panic has been printed, and later rounds have to start.
+    drop(catch_unwind(AssertUnwindSafe(|| start_now(engine))));
+}
+
+fn start_now(engine: &Arc<UpdateEngine>) {
     let mut groups = next_groups(engine);
     engine.round_sizes.note(groups.iter().take(2).map(|group| group.updates.len()).sum());
     while groups.len() > GROUPS_MAX {
