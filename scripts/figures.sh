@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Measures the figures of docs/performance.md and README.md beside Valkey, with one build on this machine, which should be idle. Runs
 # scripts/applications_bench.sh and scripts/failover_bench.sh, which write bench/applications.md and bench/failover.md, and copies the
-# main figures into docs/performance.md. Then measures the README's few figures with their range. Takes about half an hour after the builds.
+# main figures into the two pages. Takes about half an hour after the builds.
 #
 # Usage: scripts/figures.sh [--readme] [--runs COUNT] [--seconds TIME] [--valkey PROGRAM]
 #
-#   --readme          measure and write only the README's figures, which takes about three minutes
-#   --runs COUNT      of how many runs each rate is the median (default: 5 for the README, otherwise 3)
+#   --readme          measure nothing, and only copy the figures of the last run into the two pages
+#   --runs COUNT      of how many runs each rate is the median (default: 3)
 #   --seconds TIME    how long a run takes, such as 0.5 (default: 2)
 #   --valkey PROGRAM  the valkey-server to compare with (default: conda-forge's, with jemalloc; without micromamba, PyPI's)
 #   --help            this text
@@ -18,28 +18,16 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 ONLY_README='' RUNS='' RUN_SECONDS=2 VALKEY=''
 
-measure_main_figures() {
+measure() {
+    require_valkey
+    prepare_to_measure
     run_interruptible "$ROOT/scripts/applications_bench.sh" --valkey "$VALKEY" ${RUNS:+--runs "$RUNS"} --seconds "$RUN_SECONDS"
     run_interruptible "$ROOT/scripts/failover_bench.sh" --valkey "$VALKEY" --quick
-    python3 "$ROOT/bench/drivers/main_figures.py" "$ROOT/docs/performance.md" "$ROOT/bench"
-}
-
-measure_readme_figures() {
-    local load
-    require_node_packages "$ROOT/scripts/bullmq"
-    cp "$ROOT/bench/drivers/measure/jobs.mjs" "$ROOT/target/bullmq"
-    build_example load
-    load=$EXAMPLE
-    build_example delay_proxy
-    run_interruptible python3 "$ROOT/bench/drivers/readme_figures.py" --directory "$TEMP" --valkey "$VALKEY" --proxy "$EXAMPLE" \
-        --load "$load" --bullmq "$ROOT/target/bullmq" --runs "${RUNS:-5}" --seconds "$RUN_SECONDS"
 }
 
 read_options --readme:ONLY_README --runs=RUNS --seconds=RUN_SECONDS --valkey=VALKEY -- "$@"
 if [[ -n $RUNS ]]; then require_number --runs "$RUNS" 1 100; fi
 [[ $RUN_SECONDS =~ ^[0-9]{1,3}(\.[0-9]+)?$ && $RUN_SECONDS == *[1-9]* ]] \
     || usage_error "--seconds must be a number above 0 and below 1000, not '$RUN_SECONDS'"
-require_valkey
-prepare_to_measure
-if [[ -z $ONLY_README ]]; then measure_main_figures; fi
-measure_readme_figures
+if [[ -z $ONLY_README ]]; then measure; fi
+python3 "$ROOT/bench/drivers/main_figures.py" "$ROOT"

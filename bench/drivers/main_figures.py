@@ -1,6 +1,6 @@
-"""Copies the main figures from bench/applications.md and bench/failover.md into docs/performance.md, for scripts/figures.sh.
+"""Copies the main figures from bench/applications.md and bench/failover.md into README.md and docs/performance.md, for scripts/figures.sh.
 
-Arguments: that page, and the directory of those two files.
+Argument: the directory of the project. Each figure goes to one of the two pages.
 """
 
 import re
@@ -11,8 +11,17 @@ from measure.pages import Table, replace_figures, table_below
 from measure.results import markdown_table
 
 CLUSTERS = ("one node", "three nodes", "three, R = 2", "five nodes", "three, 1 ms apart", "zones")
-# The page shows these loads, and for each cluster the one with its lowest ratio.
-LOADS = ("GET", "SET", "SET, 16 per pipeline", "session: HSET, EXPIRE, HGETALL", "BullMQ: add, 20 callers", "BullMQ: workers")
+# The loads and the clusters of the README's rows. The lowest ratio of all follows them.
+ROWS = (
+    ("SET", "one node"),
+    ("GET", "three nodes"),
+    ("SET", "three nodes"),
+    ("counter: INCR, one hot key", "three nodes"),
+    ("enqueue: MULTI SADD LPUSH", "three nodes"),
+    ("BullMQ: workers", "three nodes"),
+)
+# The clusters that are compared with a replicated Valkey, too, and the names of these columns.
+REPLICATED = {"three nodes": "no disk", "three, 1 ms apart": "1 ms apart", "zones": "zones"}
 PEERS = {
     "no disk": "without a disk",
     "1 ms apart": "with 1 ms between the servers",
@@ -21,12 +30,15 @@ PEERS = {
 }
 
 
-def rates(table: Table) -> str:
-    """The chosen loads and the worst ones, in the order of the full table."""
-    worst = {min(table, key=lambda load: float(table[load][cluster])) for cluster in CLUSTERS}
-    headings = ["load", "Valkey, per second", *CLUSTERS]
-    chosen = (row for load, row in table.items() if load in LOADS or load in worst)
-    return markdown_table(headings, [[row[heading] for heading in headings] for row in chosen])
+def rates(alone: Table, with_replicas: Table) -> str:
+    """The chosen rows and the worst one, beside both kinds of Valkey."""
+    _, worst_load, worst_cluster = min((float(row[cluster]), load, cluster) for load, row in alone.items() for cluster in CLUSTERS)
+    rows = []
+    for load, cluster in (*ROWS, (worst_load, worst_cluster)):
+        is_compared = load in with_replicas and cluster in REPLICATED
+        fair = with_replicas[load][f"ringkv, {REPLICATED[cluster]}"] if is_compared else ""
+        rows.append([load, cluster, alone[load][cluster], fair, alone[load]["Valkey, per second"]])
+    return markdown_table(["load", "ringkv", "to one Valkey", "to Valkey with replicas", "one Valkey, per second"], rows)
 
 
 def replicated(table: Table) -> str:
@@ -34,7 +46,7 @@ def replicated(table: Table) -> str:
     lines = ["* **Compared with Valkey with two replicas and `WAIT 1`**, three nodes reach, depending on the load:"]
     for name, text in PEERS.items():
         ratios = sorted((row[f"ringkv, {name}"] for row in table.values()), key=float)
-        lines.append(f"  * {ratios[0]} to {ratios[-1]} times its rate {text} (SET: {table['SET'][f'ringkv, {name}']})")
+        lines.append(f"  * {ratios[0]} to {ratios[-1]} times its rate {text}")
     return "\n".join(lines)
 
 
@@ -72,20 +84,22 @@ def memory(table: Table) -> str:
 
 
 def main() -> None:
-    """Writes the figures into the page."""
-    page, results = map(Path, sys.argv[1:])
-    loads = (results / "applications.md").read_text()
-    faults = (results / "failover.md").read_text()
+    """Writes the figures into the pages."""
+    root = Path(sys.argv[1])
+    loads = (root / "bench/applications.md").read_text()
+    faults = (root / "bench/failover.md").read_text()
+    with_replicas = table_below("Three copies in both systems", loads)
     facts = [
-        replicated(table_below("Three copies in both systems", loads)),
+        replicated(with_replicas),
         failover(table_below("A node is killed at full load", faults)),
         transactions(table_below("What the clients of the other nodes notice", faults)),
         memory(table_below("Memory", loads)),
     ]
     setting = next(line for line in loads.splitlines() if line.startswith("Measured on"))
     turns = re.findall(r"medians of (\d+ turns of \S+ s)", loads)[0]
-    table = rates(table_below("Operations per second", loads))
-    replace_figures(page, table, "\n".join(facts), f"Rates are medians of {turns}. {setting}")
+    table = rates(table_below("Operations per second", loads), with_replicas)
+    replace_figures(root / "README.md", table, f"Medians of {turns}. {setting}")
+    replace_figures(root / "docs/performance.md", "\n".join(facts))
 
 
 if __name__ == "__main__":
