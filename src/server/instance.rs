@@ -99,6 +99,9 @@ impl Instance {
         if cfg!(debug_assertions) && std::env::var_os("RINGKV_TEST_COLD").is_some() {
             replica.store.cold().move_at_once();
         }
+        if settings.track_idle_time {
+            replica.store.track_idle_times(clock.now());
+        }
         let (node, writer) = restore(replica, joined, directory, settings)?;
         let node = Arc::new(node);
         node.memory.set_limit(settings.maxmemory);

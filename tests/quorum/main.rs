@@ -16,6 +16,7 @@ mod flushes;
 mod groups;
 mod health;
 mod hints;
+mod idle_times;
 mod indeterminate_writes;
 mod large_values;
 mod members;

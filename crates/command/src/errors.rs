@@ -234,8 +234,8 @@ pub enum CommandError {
          between policies at runtime LRU and LFU data will take some time to adjust."
     )]
     FrequencyNotTracked,
-    /// OBJECT IDLETIME: the time of the last access is not stored. The text is our own, because Redis stores it.
-    #[error("ERR Idle time not tracked: a read leaves no trace here.")]
+    /// OBJECT IDLETIME: a replica does not note reads, or a script asks. The text is our own, because Redis always knows it.
+    #[error("ERR Idle time not tracked: start all nodes with the setting track_idle_time, and ask outside of scripts")]
     IdleTimeNotTracked,
     /// The client has to authenticate first.
     #[error("NOAUTH Authentication required.")]

@@ -27,6 +27,7 @@
 //! Its links do not ask for the replies to notices, so it gets each at once (`command/request/batch/acks.rs`).
 //!
 //! It does not save its data when a restore asks for that, so its log is synced by a request (`command/admin/standby.rs`).
+//! It does not know when its keys were read, so OBJECT IDLETIME is refused for these (`command/data/key/objects.rs`).
 //! It cannot be asked for its setting of keyspace events (`command/services/notifications/setting.rs`).
 //!
 //! # What 0.5.0 may still send

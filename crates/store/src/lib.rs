@@ -76,6 +76,7 @@ pub use removal::expiry_index::ExpiryCursor;
 pub use removal::expiry_stats::ExpiryStats;
 pub use removal::flush::FlushResult;
 pub use removal::frequency::combined_frequency;
+pub use removal::last_reads::BriefLookups;
 pub use removal::tombstones::{GcPolicy, GcResult};
 pub use updates::accept::UpdateWrite;
 pub use updates::conditional::ConditionalKey;

@@ -96,6 +96,8 @@ features! {
     Indexes 25,
     /// Several clients count up the same keys, so that the rounds of these overlap.
     BusyKeys 35,
+    /// The nodes note each read, which eviction and the sweep of cold values then rely on.
+    IdleTimes 25,
 }
 
 /// A set of features.

@@ -136,6 +136,8 @@ server_settings! {
     maxmemory: u64 = 0, Kind::Memory, effect(MemoryLimit), heading(STORAGE), page("memory.md");
     /// How many bytes of unused values may move to the disk when `maxmemory` is reached; 0 keeps all in memory.
     cold_bytes_max: u64 = 0, Kind::Memory, effect(MemoryLimit), heading(STORAGE), page("cold-values.md");
+    /// Whether the node notes when each key is read, which OBJECT IDLETIME needs.
+    track_idle_time: bool = false, Kind::Switch, heading(STORAGE), page("memory.md#idle-keys");
 
     /// How many databases clients may select.
     databases: u16 = Database::BASIC_COUNT, Number::between(1, Database::COUNT.into()).clamped(),

@@ -41,6 +41,7 @@ pub struct CurrentTopology {
     changed: Notify,
     /// Until then operations may come with the quorums of an earlier topology.
     has_new_quorum_until: RwLock<Option<Instant>>,
+    replaced_at: RwLock<Option<Instant>>,
 }
 
 /// In a cache line of its own, because all threads write to it.
@@ -71,12 +72,18 @@ impl CurrentTopology {
             generation: AtomicU64::new(0),
             changed: Notify::new(),
             has_new_quorum_until: RwLock::default(),
+            replaced_at: RwLock::default(),
         }
     }
 
     /// The topology of epoch 0.
     pub fn initial(&self) -> &Topology {
         self.versions.first()
+    }
+
+    /// How long ago this process has last put another topology in force.
+    pub fn time_since_change(&self) -> Option<Duration> {
+        self.replaced_at.read().map(|at| at.elapsed())
     }
 
     /// Whether a change has ever begun.
@@ -242,6 +249,7 @@ impl CurrentTopology {
         self.is_fully_replicated.store(keeps_all, Ordering::SeqCst);
         self.has_tags.fetch_or(next.tagging.is_used(), Ordering::SeqCst);
         self.versions.replace(next);
+        *self.replaced_at.write() = Some(Instant::now());
         self.set_paused(self.is_paused());
     }
 

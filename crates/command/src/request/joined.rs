@@ -13,6 +13,7 @@ use super::batch::joined::JoinedCommand;
 use super::batch::quorum_errors::EncodedReply;
 use crate::admin::client::registry::Client;
 use crate::admin::client::state::SessionState;
+use crate::data::key::objects::idle_times;
 use crate::server::Server;
 use crate::services::pubsub::query::count_subscribers;
 use crate::services::scripting::subscribers;
@@ -30,17 +31,20 @@ pub fn serve_joined<'a>(
         serve_searches((server, client, state), batch, pin!(std::future::pending())).await;
         let Some(joined) = batch.joined.take() else { return };
         let (mut watches, mut counts, mut confirmations) = (Vec::new(), Vec::new(), Vec::new());
+        let mut idle_keys = Vec::new();
         // They have one name, so only one of these lists is filled.
         for command in joined.commands {
             match command {
                 JoinedCommand::Watch(keys) => watches.push(keys),
                 JoinedCommand::CountSubscribers(kind, names) => counts.push((kind, names)),
+                JoinedCommand::IdleTime(key) => idle_keys.push(key),
                 JoinedCommand::Confirm(at) => confirmations.push(at),
                 JoinedCommand::Search(_) => unreachable!("they have been served"),
             }
         }
         batch.add_whole_replies(watch_all(&server.coordinator, state, watches).await);
         batch.add_whole_replies(count_subscribers(server, state.view, &counts).await);
+        batch.add_whole_replies(idle_times(server, state, &idle_keys).await);
         if !confirmations.is_empty() {
             if let Some(reported) = subscribers::reported(&server.coordinator) {
                 reported.await;

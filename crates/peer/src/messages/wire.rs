@@ -7,7 +7,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 59] = [
+pub(super) const NAMES: [&str; 60] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -51,6 +51,7 @@ pub(super) const NAMES: [&str; 59] = [
     "RTRACK",
     "RCAPTURE",
     "RFREQ",
+    "RIDLE",
     "RSCRIPT",
     "RBARRIER",
     "RCLAIM",

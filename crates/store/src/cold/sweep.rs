@@ -179,9 +179,10 @@ impl Sweep {
         if step.room == 0 || step.found_bytes >= 2 * STEP_BYTES_MAX {
             return false;
         }
-        let is_used = match table.extras.frequencies() {
-            Some(sketch) => sketch.borrow().is_read_often(record.key(), now),
-            None => record.was_read_since_sweep(),
+        let is_used = match (table.extras.frequencies(), table.extras.last_reads()) {
+            (Some(sketch), _) => sketch.borrow().is_read_often(record.key(), now),
+            (None, Some(reads)) => reads.borrow_mut().take_read_since_sweep(record.key()),
+            (None, None) => record.was_read_since_sweep(),
         };
         if !self.choice.takes(is_young, is_used) {
             record.note_sweep();

@@ -12,6 +12,7 @@ use super::record::StoredRecord;
 use super::segments::position_of;
 use crate::removal::eviction::SlotUsage;
 use crate::removal::frequency::FrequencySketch;
+use crate::removal::last_reads::LastReads;
 
 /// Versions up to which a slot refuses records.
 #[derive(Default)]
@@ -60,6 +61,7 @@ struct Fields {
     usage: Option<SlotUsage>,
     /// A lookup changes it, and only borrows its slot.
     frequencies: Option<RefCell<FrequencySketch>>,
+    last_reads: Option<Box<RefCell<LastReads>>>,
     min_versions: MinVersions,
     /// The live records that are hashes with expiries of fields.
     expiring_hashes: u32,
@@ -125,11 +127,29 @@ impl Extras {
         if let Some(sketch) = self.frequencies() {
             sketch.borrow_mut().clear();
         }
+        if let Some(reads) = self.last_reads() {
+            reads.borrow_mut().clear();
+        }
     }
 
     #[inline]
     pub(crate) fn frequencies(&self) -> Option<&RefCell<FrequencySketch>> {
         self.0.as_ref()?.frequencies.as_ref()
+    }
+
+    #[inline]
+    pub(crate) fn last_reads(&self) -> Option<&RefCell<LastReads>> {
+        self.0.as_ref()?.last_reads.as_deref()
+    }
+
+    /// Whether each read has to be noted.
+    #[inline]
+    pub(crate) fn notes_reads(&self) -> bool {
+        self.0.as_ref().is_some_and(|extras| extras.frequencies.is_some() || extras.last_reads.is_some())
+    }
+
+    pub(crate) fn set_last_reads(&mut self, reads: LastReads) {
+        self.0.get_or_insert_default().last_reads = Some(Box::new(RefCell::new(reads)));
     }
 
     pub(crate) fn set_frequencies(&mut self, sketch: Option<FrequencySketch>) {

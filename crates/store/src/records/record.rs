@@ -549,6 +549,11 @@ impl StoredRecord {
         }
     }
 
+    /// The same for a record whose next lookup has to be noticed, too.
+    pub(crate) fn mark_read_for_eviction(&self) {
+        self.set_use(READ);
+    }
+
     /// Whether it was read since the last call of [`Self::forget_read`].
     pub(crate) fn was_read(&self) -> bool {
         self.has_flag(READ)

@@ -3,6 +3,8 @@
 //! The table holds the newest record of each key; the pending writes own the records below newer uncommitted ones.
 //! Writing is in `write.rs`, copying in `copy.rs`, reverting in `revert.rs`, statistics in `stats.rs`.
 
+use std::cell::RefCell;
+
 use foldhash::fast::SeedableRandomState;
 use ringkv_base::database::Database;
 use ringkv_base::flush::FlushMarker;
@@ -45,7 +47,7 @@ impl SlotTable {
     pub(crate) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
         let Some(record) = self.newest(key) else { return self.missing(key.bytes) };
         if !record.was_read_since_sweep() {
-            if self.extras.frequencies().is_some() {
+            if self.extras.notes_reads() {
                 return self.count_read(record, now);
             }
             record.mark_read();
@@ -69,14 +71,21 @@ impl SlotTable {
         }
     }
 
-    /// Ends a lookup under LFU. The record is not marked as read, so that the next read comes here, too. It needs
+    /// Ends a lookup whose slot notes each read. The record is not marked as read since the sweep, so that the next read comes here, too. It needs
     /// nothing that other lookups would have to keep in registers for it.
     #[cold]
     #[inline(never)]
     fn count_read<'a>(&self, record: &'a StoredRecord, now: UnixMs) -> Lookup<'a> {
-        record.mark_observed();
-        if let Some(sketch) = self.extras.frequencies() {
-            sketch.borrow_mut().count(record.key(), record.version().hlc().wall(), now, self.records.len());
+        match self.extras.frequencies() {
+            Some(sketch) => {
+                record.mark_observed();
+                sketch.borrow_mut().count(record.key(), record.version().hlc().wall(), now, self.records.len());
+            }
+            None => record.mark_read_for_eviction(),
+        }
+        if let Some(mut reads) = self.extras.last_reads().map(RefCell::borrow_mut) {
+            reads.note(record.key(), now);
+            reads.prune(self.records.len(), self.records.iter().map(StoredRecord::key));
         }
         found(record, now)
     }

@@ -14,6 +14,7 @@ use ringkv_base::value::ValueRef;
 use ringkv_base::version::Version;
 
 use super::frequency::FrequencySketch;
+use super::last_reads::LastReads;
 use crate::records::memory::{STUB_BYTES_MIN, movable_bytes, record_memory, used_bytes};
 use crate::records::record::StoredRecord;
 use crate::records::slot_records::Page;
@@ -202,6 +203,22 @@ impl LocalKvStore {
         let record = table.newest(self.hashed(key)).filter(|record| record.is_live(now))?;
         record.mark_observed();
         Some(Self::reads(&table, record, now))
+    }
+
+    /// Notes when each key is read, from `now` on. This has to come before the first read.
+    pub fn track_idle_times(&self, now: UnixMs) {
+        for cell in self.slots.iter() {
+            cell.lock().extras.set_last_reads(LastReads::new(now));
+        }
+    }
+
+    /// For how many seconds a key that is live here has certainly been neither written nor read here.
+    pub fn idle_seconds(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<u64> {
+        let table = self.slots[slot.as_usize()].lock();
+        let record = table.newest(self.hashed(key)).filter(|record| record.is_live(now))?;
+        record.mark_observed();
+        let read_at = table.extras.last_reads().map_or(now, |reads| reads.borrow().read_at(key));
+        Some(now.0.saturating_sub(read_at.max(record.version().hlc().wall()).0) / 1000)
     }
 
     fn reads(table: &SlotTable, record: &StoredRecord, now: UnixMs) -> u8 {

@@ -7,4 +7,5 @@ pub(super) mod expiry_index;
 pub(super) mod expiry_stats;
 pub(super) mod flush;
 pub(super) mod frequency;
+pub(crate) mod last_reads;
 pub(super) mod tombstones;

@@ -17,7 +17,7 @@ use ringkv_base::util::phases;
 use ringkv_base::value::ValueInfo;
 use ringkv_base::version::Base;
 use ringkv_peer::{CheckedKey, Difference, ReadRecord, ReadValue, Summary};
-use ringkv_store::Lookup;
+use ringkv_store::{BriefLookups, Lookup};
 
 use super::checks::{check, choose_pairs, choose_peer};
 use crate::coordinator::batch::convert::copy_record;
@@ -276,6 +276,7 @@ impl<'a> StrictReads<'a> {
 /// `None` if this replica does not count for the key.
 #[inline]
 fn own_copy(replica: &Replica, read: &Operation, is_use: bool, now: UnixMs) -> Option<Outcome> {
+    let _brief = matches!(read.kind, OperationKind::ReadBrief).then(BriefLookups::begin);
     replica
         .may_serve_reads(read.slot)
         .then(|| replica.store.read_accepted(read.slot, &read.key, is_use, now, |lookup| outcome_of(read, lookup)))?

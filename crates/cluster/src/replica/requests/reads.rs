@@ -5,7 +5,7 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Base, Version};
 use ringkv_peer::{CheckedKey, Difference, Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Summary};
-use ringkv_store::{Lookup, PREFETCH_KEYS_MAX};
+use ringkv_store::{BriefLookups, Lookup, PREFETCH_KEYS_MAX};
 
 use super::payloads::{Trees, encode_lookup};
 use crate::replica::{LargeRecord, Replica};
@@ -94,6 +94,8 @@ impl Replica {
             version: lookup.version().unwrap_or_default(),
             is_live: lookup.live().is_some(),
         };
+        // The read that is checked has been noted.
+        let _brief = BriefLookups::begin();
         self.may_serve_reads(slot).then(|| self.store.read_accepted(slot, key, is_use, now, state))?
     }
 

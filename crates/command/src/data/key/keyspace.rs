@@ -6,7 +6,7 @@ use ringkv_base::codec::{LARGE_BULK_BYTES, Request, reply};
 use ringkv_base::record::Record;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
-use ringkv_store::{Lookup, StoredRecord};
+use ringkv_store::{BriefLookups, Lookup, StoredRecord};
 use smallvec::SmallVec;
 
 use crate::catalog::spec::CommandSpec;
@@ -65,6 +65,7 @@ impl Context<'_> {
             return batch.push_reply(1, ReplyKind::Read(query), protocol);
         }
         let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
+        let _brief = query.is_brief().then(BriefLookups::begin);
         let local_reply = coordinator.read_local_with(quorum, slot, request.arg(argument), self.now, |lookup| {
             batch.timer.add_lookup(lookup.live().is_some());
             match lookup.live().filter(|_| query.wants_string()).and_then(StoredRecord::large_value) {
@@ -149,6 +150,7 @@ impl Context<'_> {
                 queued += 1;
                 continue;
             }
+            let _brief = BriefLookups::begin();
             let is_live = |lookup: Lookup<'_>| lookup.live().is_some();
             let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
             match coordinator.read_local_with(quorum, slot, request.arg(argument), self.now, is_live) {

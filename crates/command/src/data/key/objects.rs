@@ -1,8 +1,7 @@
 //! OBJECT and MEMORY: how a value is stored.
 //!
 //! A value is stored as plain bytes, so OBJECT ENCODING replies with the encoding that Redis would choose for these
-//! bytes after a SET. A record has no room for the time of its last read, so the reply to OBJECT IDLETIME is an error
-//! rather than an invented number.
+//! bytes after a SET. Each replica knows only its own reads, so OBJECT FREQ and IDLETIME ask them all.
 
 use bytes::Bytes;
 use ringkv_base::codec::{Protocol, reply};
@@ -10,12 +9,15 @@ use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
 use ringkv_cluster::coordinator::QuorumError;
 use ringkv_cluster::replica::FanOut;
-use ringkv_peer::{PeerReply, ServerRequest};
+use ringkv_peer::{PeerReply, Release, ServerRequest};
 use ringkv_store::combined_frequency;
 
 use super::read_query::ReadQuery;
+use crate::admin::client::state::SessionState;
 use crate::catalog::spec::CommandSpec;
 use crate::errors::CommandError;
+use crate::request::batch::joined::JoinedCommand;
+use crate::request::batch::quorum_errors::EncodedReply;
 use crate::request::context::{Context, Flow};
 use crate::request::deferred::DeferredContext;
 use crate::server::Server;
@@ -52,6 +54,96 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
             Ok(())
         })
     }))
+}
+
+/// OBJECT IDLETIME key. Those of a pipeline share their round trip.
+#[inline(never)]
+pub(crate) fn idle_time(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
+    // EXEC serves it alone, and carries out no read for it.
+    if !tracks_idle_times(context.server) && !context.batch.is_within_exec {
+        return context.read_one(spec, |_, _| Ok(ReadQuery::IdleTime));
+    }
+    context.batch.join(context.request, JoinedCommand::IdleTime(context.request.bytes(2)), context.state.protocol);
+    Ok(Flow::Next)
+}
+
+fn tracks_idle_times(server: &Server) -> bool {
+    server.settings.track_idle_time && server.replica.all_have(Release::V0_6)
+}
+
+/// TOUCH: has the keys count as used, since the lookups of EXISTS leave them idle.
+pub(crate) fn touch(context: &mut Context<'_>) -> Flow {
+    if context.server.settings.track_idle_time && context.resume_at == 0 {
+        for key in context.request.args().skip(1) {
+            context.server.replica.store.read(Slot::of_key(key), key, context.now, |_| ());
+        }
+    }
+    context.count_existing()
+}
+
+/// The replies to OBJECT IDLETIME for these keys. Asking is no use of a key.
+pub(crate) async fn idle_times(server: &Server, state: &SessionState, keys: &[Bytes]) -> Vec<EncodedReply> {
+    let Server { replica, coordinator, .. } = server;
+    let ask = |key: &Bytes| {
+        let replicas = replica.topology.replicas(Slot::of_key(key));
+        let peers = coordinator.linked_nodes().filter(|&peer| replicas.contains(peer) && tracks_idle_times(server));
+        FanOut::to_all(&*coordinator.peers, peers, &ServerRequest::IdleTime(key).into())
+    };
+    let asked: Vec<_> = keys.iter().map(ask).collect();
+    let mut replies = Vec::with_capacity(keys.len());
+    for (key, asked) in keys.iter().zip(asked) {
+        let mut out = Vec::new();
+        let written = shortest_idle_time(server, key, asked).await.map(|seconds| match seconds {
+            Some(seconds) => reply::integer(&mut out, seconds.try_into().unwrap_or(i64::MAX)),
+            None => reply::null(&mut out, state.protocol),
+        });
+        replies.push(written.map_or_else(|error| error, |()| Bytes::from(out).into()));
+    }
+    replies
+}
+
+/// The shortest time of a key's replicas, or `None` if it is missing. A replica that does not tell may have served a read just now.
+async fn shortest_idle_time(server: &Server, key: &Bytes, asked: FanOut) -> Result<Option<u64>, EncodedReply> {
+    let (replica, coordinator, slot) = (&server.replica, &server.coordinator, Slot::of_key(key));
+    let mut times = Vec::new();
+    if coordinator.is_replica(slot) && !replica.syncing.contains(slot) && tracks_idle_times(server) {
+        times.push(own_idle_time(server, key));
+    }
+    let mut is_tracked = tracks_idle_times(server);
+    for (peer, reply) in asked.replies(coordinator.until_suspect()).await {
+        match reply.filter(|_| !replica.is_peer_syncing(peer)) {
+            Some(PeerReply::Integer(seconds)) => times.push(Some(seconds)),
+            Some(PeerReply::Refused(_)) => is_tracked = false,
+            Some(_) => times.push(None),
+            None => {}
+        }
+    }
+    if times.len() == usize::from(coordinator.quorum().replicas) {
+        return Ok(times.into_iter().flatten().min());
+    }
+    match exists(server, coordinator.quorum(), key.clone()).await? {
+        true if !is_tracked => Err(CommandError::IdleTimeNotTracked.into()),
+        exists => Ok(exists.then_some(0)),
+    }
+}
+
+/// The idle time of this node's copy. Before a change of the topology, another node may have served the reads.
+fn own_idle_time(server: &Server, key: &[u8]) -> Option<u64> {
+    let replica = &server.replica;
+    let seconds = replica.store.idle_seconds(Slot::of_key(key), key, replica.wall.now())?;
+    Some(replica.topology.time_since_change().map_or(seconds, |time| seconds.min(time.as_secs())))
+}
+
+/// RIDLE key.
+pub(crate) fn serve_idle_time(context: &mut Context<'_>, key: &[u8]) -> Result<Flow, CommandError> {
+    if !context.server.settings.track_idle_time {
+        return Err(CommandError::IdleTimeNotTracked);
+    }
+    match own_idle_time(context.server, key) {
+        Some(seconds) => reply::integer(&mut context.batch.out, seconds.try_into().unwrap_or(i64::MAX)),
+        None => reply::null(&mut context.batch.out, Protocol::Resp2),
+    }
+    Ok(Flow::Next)
 }
 
 async fn counters(server: &Server, own: Option<u8>, asked: FanOut) -> Vec<u8> {
@@ -120,7 +212,11 @@ mod tests {
             "-ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
              switching between policies at runtime LRU and LFU data will take some time to adjust.\r\n"
         );
-        assert_eq!(bench.ask("OBJECT IDLETIME k"), "-ERR Idle time not tracked: a read leaves no trace here.\r\n");
+        assert!(
+            bench
+                .ask("OBJECT IDLETIME k")
+                .starts_with("-ERR Idle time not tracked: start all nodes with the setting track_idle_time")
+        );
         assert_eq!(bench.ask("OBJECT REFCOUNT k"), ":1\r\n");
     }
 

@@ -227,6 +227,10 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .documented(Group::Internal, "0.3.0", "O(1)")
         .flags(INTERNAL)
         .arguments(&[Argument::string("name")]),
+    CommandSpec::new(CommandId::RIdle, "ridle", 2, "Returns for how long this node's copy of a key was not used.")
+        .documented(Group::Internal, "0.6.0", "O(1)")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("name")]),
     CommandSpec::new(CommandId::Memory, "memory", -2, "Groups the commands on memory.")
         .documented(Group::Server, "4.0.0", "That of the subcommand")
         .subcommands(MEMORY),
@@ -250,7 +254,7 @@ const OBJECT: &[CommandSpec] = &[
         CommandId::ObjectIdleTime,
         "object|idletime",
         "2.2.3",
-        "Is refused for a key that exists: nothing remembers accesses.",
+        "Returns for how many seconds a key was not used at any of its replicas.",
     )
     .read(|_, _| Ok(ReadQuery::IdleTime)),
     object(CommandId::ObjectRefCount, "object|refcount", "2.2.3", "Returns 1 for a key that exists.")

@@ -1,6 +1,7 @@
 //! Commands that ask other nodes, and that no other command may overtake. Several of one name in a row are served together.
 
 use bytes::Bytes;
+use ringkv_base::codec::Request;
 use ringkv_base::pubsub::SubscriptionKind;
 use ringkv_search::Verb;
 use tokio::time::Instant;
@@ -12,6 +13,8 @@ pub(crate) enum JoinedCommand {
     Watch(Vec<Bytes>),
     /// PUBSUB NUMSUB or SHARDNUMSUB, with its channels.
     CountSubscribers(SubscriptionKind, Vec<Bytes>),
+    /// OBJECT IDLETIME, with its key.
+    IdleTime(Bytes),
     /// A subscription or its end is confirmed when other nodes know of it, and not before this time.
     Confirm(Option<Instant>),
     /// FT.SEARCH or FT.AGGREGATE.
@@ -32,4 +35,13 @@ pub(crate) struct Joined {
     pub(crate) commands: Vec<JoinedCommand>,
     /// How many arguments they have.
     pub(crate) arguments: usize,
+}
+
+impl Joined {
+    /// Whether a request is one more of these commands.
+    pub(crate) fn is_continued_by(&self, request: &Request<'_>) -> bool {
+        let is_idle_time = || request.len() > 1 && request.arg(1).eq_ignore_ascii_case(b"IDLETIME");
+        self.name.eq_ignore_ascii_case(request.arg(0))
+            && (!matches!(self.commands.first(), Some(JoinedCommand::IdleTime(_))) || is_idle_time())
+    }
 }

@@ -402,7 +402,7 @@ impl RequestBatch {
             joined.arguments < OPERATIONS_MAX
                 && self.read_slots.len() < self.read_window.reads_max()
                 && self.out.len() < REPLY_BYTES_MAX
-                && joined.name.eq_ignore_ascii_case(request.arg(0))
+                && joined.is_continued_by(request)
         })
     }
 

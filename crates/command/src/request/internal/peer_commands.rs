@@ -112,6 +112,7 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::Clients(request) => return client::commands::serve_peer(context, request),
         ServerRequest::Tracking(request) => return Ok(client::remote_tracking::serve_peer(context, peer, request)),
         ServerRequest::Capture(request) => return capture::serve_peer(context, request),
+        ServerRequest::IdleTime(key) => return objects::serve_idle_time(context, key),
         ServerRequest::Frequency(key) => return Ok(objects::serve_peer(context, key)),
         ServerRequest::Script(request) => return Ok(scripting::serve_peer(context, request)),
         ServerRequest::Users(changes) => return acl::serve_peer(server, changes),

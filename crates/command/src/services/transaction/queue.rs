@@ -40,7 +40,8 @@ impl Placement {
                 Self::BetweenUpdates
             }
             Id::FunctionDelete | Id::FunctionFlush | Id::FunctionLoad | Id::FunctionRestore => Self::BetweenUpdates,
-            _ if spec.group == Group::Search => Self::BetweenUpdates,
+            // Within the update, the key of OBJECT IDLETIME would count as read.
+            id if id == Id::ObjectIdleTime || spec.group == Group::Search => Self::BetweenUpdates,
             _ if is_executable(spec) || spec.flags.contains(Flags::COUNTED_KEYS) => Self::InUpdate,
             _ => Self::AfterUpdate,
         }

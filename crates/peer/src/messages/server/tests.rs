@@ -94,6 +94,7 @@ fn requests_about_clients_keep_their_golden_bytes() {
 
 #[test]
 fn requests_about_frequencies_and_captures_keep_their_golden_bytes() {
+    assert_golden("idle:", ServerRequest::IdleTime, vec![("key", b"k")]);
     assert_golden("frequency:", ServerRequest::Frequency, vec![("key", b"k")]);
     assert_golden("capture:", ServerRequest::Capture, vec![("step", b"step")]);
 }
