@@ -58,6 +58,7 @@ const PARTS: &[Part] = &[
         &[
             "client_view",
             "sentinel_master_name",
+            "track_idle_time",
             "hint_bytes_max",
             "tombstone_bytes_max",
             "anti_entropy_interval_ms",
