@@ -15,7 +15,8 @@ const KEYS: usize = 160;
 const SET_KEYS: usize = 40;
 const UPDATED_KEYS: usize = 4;
 /// The round trips of these two pipelines. An update may be forwarded, and take two rounds.
-const ROUND_TRIPS_MAX: [u32; 2] = [2, 4];
+const SET_ROUND_TRIPS_MAX: u32 = 2;
+const UPDATE_ROUND_TRIPS_MAX: u32 = 4;
 
 /// What the cluster of the bystanders is like.
 #[derive(Clone)]
@@ -34,9 +35,10 @@ impl Conditions {
     pub(crate) fn at_distance(cluster: &TestCluster, delay_ms: u64, has_failure: bool) -> Self {
         let round_trip = Duration::from_millis(2 * delay_ms);
         let request_timeout = cluster.config.request_timeout();
-        // A failure has to be noticed, and its requests decided and repeated. Beyond a quarter of the timeout, nodes seem to fail.
-        let may_fail = has_failure || round_trip >= request_timeout / 4;
-        let failure_time = if may_fail { 2 * request_timeout + 16 * round_trip } else { Duration::ZERO };
+        // A failure has to be noticed, and its requests decided and repeated. Beyond a quarter of the timeout, nodes seem to fail,
+        // and a request may meet that as well as a real failure.
+        let failures = u32::from(has_failure) + u32::from(round_trip >= request_timeout / 4);
+        let failure_time = (2 * request_timeout + 16 * round_trip) * failures;
         Self { round_trip, failure_time, pause: 2 * request_timeout, failing: Vec::new() }
     }
 }
@@ -82,7 +84,11 @@ async fn run(
     while !stop.is_cancelled() {
         let sets: Vec<_> = keys.by_ref().take(SET_KEYS).map(|key| format!("SET {key} 1")).collect();
         let updates = keys.by_ref().take(UPDATED_KEYS).map(|key| format!("INCR {key}count")).collect();
-        for (commands, round_trips) in [sets, updates].into_iter().zip(ROUND_TRIPS_MAX) {
+        // With keyspace events, a SET is an update.
+        let events = client.pipeline(&["CONFIG GET notify-keyspace-events"]).await.remove(0);
+        let has_events = events.is_some_and(|reply| !reply.trim_end().ends_with("$0"));
+        let of_sets = if has_events { UPDATE_ROUND_TRIPS_MAX } else { SET_ROUND_TRIPS_MAX };
+        for (commands, round_trips) in [(sets, of_sets), (updates, UPDATE_ROUND_TRIPS_MAX)] {
             let began = Instant::now();
             let replies = client.pipeline(&commands).await;
             if let Some(error) = replies.iter().find(|reply| reply.as_ref().is_none_or(|text| text.starts_with('-'))) {
