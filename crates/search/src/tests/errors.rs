@@ -40,7 +40,7 @@ fn what_is_left_out_is_refused_by_name() {
     assert!(error_of("w'r?d'", "").contains("does not offer wildcards"));
     for (definition, name) in [
         ("TEMPORARY 1 SCHEMA t TEXT", "TEMPORARY"),
-        ("FILTER x SCHEMA t TEXT", "FILTER"),
+        ("LANGUAGE_FIELD x SCHEMA t TEXT", "LANGUAGE_FIELD"),
         ("SCHEMA t TEXT PHONETIC dm:en", "PHONETIC"),
         ("SCHEMA t GEOSHAPE", "GEOSHAPE"),
         ("SCHEMA v VECTOR SVS-VAMANA 0", "SVS-VAMANA"),
