@@ -51,7 +51,7 @@ pub(super) const NAMES: [&str; 60] = [
     "RTRACK",
     "RCAPTURE",
     "RFREQ",
-    "RIDLE",
+    "RIDLETIME",
     "RSCRIPT",
     "RBARRIER",
     "RCLAIM",

@@ -87,7 +87,7 @@ pub enum CommandId {
     RScan,
     RHold, RPlace, RTake, RSettle, RRetag, RCopyTag,
     RSums,
-    RPick, RFreq, RIdle,
+    RPick, RFreq, RIdleTime,
     RSets, RAgain, RGets, RBrief, RCheck, RValue, RTxn, RScript, RFunctions, RBarrier, RClaim, RFollow,
     RPublish, RSubs,
     RBlock, RUsers, RSettings, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire, RPace,

@@ -134,7 +134,7 @@ fn own_idle_time(server: &Server, key: &[u8]) -> Option<u64> {
     Some(replica.topology.time_since_change().map_or(seconds, |time| seconds.min(time.as_secs())))
 }
 
-/// RIDLE key.
+/// RIDLETIME key.
 pub(crate) fn serve_idle_time(context: &mut Context<'_>, key: &[u8]) -> Result<Flow, CommandError> {
     if !context.server.settings.track_idle_time {
         return Err(CommandError::IdleTimeNotTracked);

@@ -227,10 +227,15 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .documented(Group::Internal, "0.3.0", "O(1)")
         .flags(INTERNAL)
         .arguments(&[Argument::string("name")]),
-    CommandSpec::new(CommandId::RIdle, "ridle", 2, "Returns for how long this node's copy of a key was not used.")
-        .documented(Group::Internal, "0.6.0", "O(1)")
-        .flags(INTERNAL)
-        .arguments(&[Argument::string("name")]),
+    CommandSpec::new(
+        CommandId::RIdleTime,
+        "ridletime",
+        2,
+        "Returns for how long this node's copy of a key was not used.",
+    )
+    .documented(Group::Internal, "0.6.0", "O(1)")
+    .flags(INTERNAL)
+    .arguments(&[Argument::string("name")]),
     CommandSpec::new(CommandId::Memory, "memory", -2, "Groups the commands on memory.")
         .documented(Group::Server, "4.0.0", "That of the subcommand")
         .subcommands(MEMORY),

@@ -41,7 +41,7 @@ pub enum ServerRequest<'a> {
     Capture(&'a [u8]),
     /// How often clients use the receiver's copy: `RFREQ key`. The reply is its counter, or null.
     Frequency(&'a [u8]),
-    /// For how long the receiver's copy was not used: `RIDLE key`. The reply is the seconds, null without a copy, or an error if it does not know.
+    /// For how long the receiver's copy was not used: `RIDLETIME key`. The reply is the seconds, null without a copy, or an error if it does not know.
     IdleTime(&'a [u8]),
     /// About the scripts that the receiver keeps or runs: `RSCRIPT`.
     Script(ScriptRequest<'a>),
@@ -98,7 +98,7 @@ impl<'a> ServerRequest<'a> {
             Self::Clients(request) => request.encode(out),
             Self::Tracking(request) => request.encode(out),
             Self::Capture(request) => encode_words(&[b"RCAPTURE"], &[request], out),
-            Self::IdleTime(key) => encode_words(&[b"RIDLE"], &[key], out),
+            Self::IdleTime(key) => encode_words(&[b"RIDLETIME"], &[key], out),
             Self::Frequency(key) => encode_words(&[b"RFREQ"], &[key], out),
             Self::Script(request) => request.encode(out),
             Self::Barrier(request) => request.encode(out),
@@ -136,7 +136,7 @@ impl<'a> ServerRequest<'a> {
             ("RCLIENTS", _) => ClientsRequest::parse(args).map(Self::Clients),
             ("RTRACK", _) => TrackingRequest::parse(args).map(Self::Tracking),
             ("RCAPTURE", [request]) => Ok(Self::Capture(request)),
-            ("RIDLE", [key]) => Ok(Self::IdleTime(key)),
+            ("RIDLETIME", [key]) => Ok(Self::IdleTime(key)),
             ("RFREQ", [key]) => Ok(Self::Frequency(key)),
             ("RSCRIPT", _) => ScriptRequest::parse(args).map(Self::Script),
             ("RBARRIER", _) => BarrierRequest::parse(args).map(Self::Barrier),
