@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringkv::database::Database;
 use ringkv::ring::Slot;
 use tokio::time::Instant;
 
@@ -97,9 +98,11 @@ fn is_full(process: &ClusterNode) -> bool {
 /// Returns the most pages that the cache has had since the operator has last had a reason to shrink it.
 fn check_cache(site: &Site, nodes: &[(usize, ClusterNode)], most_pages: usize) -> usize {
     let is_kept = |name: &String| {
-        let key = site.cluster.key_of(name);
-        let mut replicas = nodes.iter().map(|(_, process)| process.replica());
-        replicas.any(|replica| replica.store.peek(Slot::of_key(&key), &key, replica.wall.now()).is_some())
+        nodes.iter().map(|(_, process)| process.replica()).any(|replica| {
+            // A node that has just started without its disk does not know the rules of the others yet.
+            let key = replica.topology.tagging.rules.key_of(Database::DEFAULT, name.as_bytes());
+            replica.store.peek(Slot::of_key(&key), &key, replica.wall.now()).is_some()
+        })
     };
     let names = site.writes().keys();
     let pages = names.iter().filter(|name| name.starts_with("page:") && is_kept(name)).count();
