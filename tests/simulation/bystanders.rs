@@ -84,21 +84,25 @@ async fn run(
     while !stop.is_cancelled() {
         let sets: Vec<_> = keys.by_ref().take(SET_KEYS).map(|key| format!("SET {key} 1")).collect();
         let updates = keys.by_ref().take(UPDATED_KEYS).map(|key| format!("INCR {key}count")).collect();
-        // With keyspace events, a SET is an update.
-        let events = client.pipeline(&["CONFIG GET notify-keyspace-events"]).await.remove(0);
-        let has_events = events.is_some_and(|reply| !reply.trim_end().ends_with("$0"));
-        let of_sets = if has_events { UPDATE_ROUND_TRIPS_MAX } else { SET_ROUND_TRIPS_MAX };
-        for (commands, round_trips) in [(sets, of_sets), (updates, UPDATE_ROUND_TRIPS_MAX)] {
+        for (commands, round_trips) in [(sets, SET_ROUND_TRIPS_MAX), (updates, UPDATE_ROUND_TRIPS_MAX)] {
             let began = Instant::now();
             let replies = client.pipeline(&commands).await;
             if let Some(error) = replies.iter().find(|reply| reply.as_ref().is_none_or(|text| text.starts_with('-'))) {
                 return Err(format!("a bystander fails:\n{} at node {node}: {error:?}", commands[0]));
             }
-            if began.elapsed() > conditions.round_trip * round_trips + conditions.failure_time {
-                return Err(format!("a bystander waits:\n{} at node {node}: {:?}", commands[0], began.elapsed()));
+            let waited = began.elapsed();
+            let exceeds = |round_trips: u32| waited > conditions.round_trip * round_trips + conditions.failure_time;
+            // With keyspace events, a SET is an update. The node is asked only if it matters, because the question adds to its load.
+            if exceeds(round_trips) && (exceeds(UPDATE_ROUND_TRIPS_MAX) || !has_keyspace_events(&cluster, node).await) {
+                return Err(format!("a bystander waits:\n{} at node {node}: {waited:?}", commands[0]));
             }
             stop.run_until_cancelled(sleep(conditions.pause)).await;
         }
     }
     Ok(())
+}
+
+async fn has_keyspace_events(cluster: &TestCluster, node: usize) -> bool {
+    let reply = cluster.connect(node).pipeline(&["CONFIG GET notify-keyspace-events"]).await.remove(0);
+    reply.is_some_and(|reply| !reply.trim_end().ends_with("$0"))
 }
