@@ -35,7 +35,7 @@ impl Context<'_> {
         } else if self.batch.has_update_of(slot) {
             return self.follow();
         }
-        self.read_key(request, 1, slot, query);
+        self.query_key(request, 1, slot, query);
         Flow::Next
     }
 
@@ -54,8 +54,24 @@ impl Context<'_> {
         } else if self.batch.has_update_of(slot) {
             return Ok(self.follow_with(slot, &[argument]));
         }
-        self.read_key(request, argument, slot, query);
+        self.query_key(request, argument, slot, query);
         Ok(Flow::Next)
+    }
+
+    #[inline]
+    fn query_key(&mut self, request: &Request<'_>, argument: usize, slot: Slot, query: ReadQuery) {
+        if query.is_brief() {
+            self.read_key_briefly(request, argument, slot, query);
+        } else {
+            self.read_key(request, argument, slot, query);
+        }
+    }
+
+    /// Leaves the key idle. Within `read_key`, the guard would cost each GET 30 instructions.
+    #[inline(never)]
+    fn read_key_briefly(&mut self, request: &Request<'_>, argument: usize, slot: Slot, query: ReadQuery) {
+        let _brief = BriefLookups::begin();
+        self.read_key(request, argument, slot, query);
     }
 
     #[inline]
@@ -65,7 +81,6 @@ impl Context<'_> {
             return batch.push_reply(1, ReplyKind::Read(query), protocol);
         }
         let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
-        let _brief = query.is_brief().then(BriefLookups::begin);
         let local_reply = coordinator.read_local_with(quorum, slot, request.arg(argument), self.now, |lookup| {
             batch.timer.add_lookup(lookup.live().is_some());
             match lookup.live().filter(|_| query.wants_string()).and_then(StoredRecord::large_value) {
