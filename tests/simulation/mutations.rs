@@ -185,6 +185,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ForgottenHasNoEffect
         | Mutation::FloorsAreIgnored
         | Mutation::FloorIsNotPassedOn
+        | Mutation::FloorOfSuspectIsLeftOut
         | Mutation::SendingNodeIsAbsent
         | Mutation::ForwardIdsAreReused
         | Mutation::DialledProcessKeepsIncarnation

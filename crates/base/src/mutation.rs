@@ -261,6 +261,8 @@ mutations! {
     FloorsAreIgnored,
     /// Entries are not kept for a node that only other nodes can reach.
     FloorIsNotPassedOn,
+    /// A node does not wait for the floor of a suspect peer, and so cannot pass it on.
+    FloorOfSuspectIsLeftOut,
     /// Entries are not kept for a node that sends requests, but whose floor has not arrived lately.
     SendingNodeIsAbsent,
     /// A node that has to raise its incarnation goes on with ids of forwarded updates that an earlier process has used.

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::steps::{
     TIMEOUT_MS, attempt, crash, drop_entries, increment_across, majorities, mute, resume, start, unlink,
 };
+use crate::support::cluster::transfers::update_of;
 use crate::support::cluster::{ClientReply, Setup, index};
 
 /// The replicas ask for the floors several times before the origin gives up on the proposer.
@@ -26,6 +29,25 @@ pub(super) async fn an_entry_stays_for_a_node_that_only_others_reach() {
         cluster.until_linked().await;
     };
     assert_eq!(increment_across(&cluster, [origin, proposer, holder], broken_link).await, ":1");
+}
+
+/// The proposer finds the origin suspect before each of its answers. The origin's request is not polled, and so stays open.
+#[tokio::test(start_paused = true)]
+pub(super) async fn an_entry_stays_for_a_distant_node_that_only_others_reach() {
+    let (cluster, [proposer, holder, origin]) = start(majorities(3, 3)).await;
+    let has_entries = || cluster.node(holder).replica().store.ledger.bytes() > 0;
+    cluster.delay(proposer, &[origin], TIMEOUT_MS / 2);
+    unlink(&cluster, holder, origin).await;
+    let mut request = Box::pin(cluster.update_at_once(origin, vec![update_of(&["INCR", "open"])]));
+    timeout(Duration::from_millis(1), &mut request).await.unwrap_err();
+    cluster.sleep_ms(TIMEOUT_MS).await;
+    assert_eq!(cluster.call(proposer, "INCR k").await, ClientReply::value(":1"));
+    cluster.sleep_ms(8 * TIMEOUT_MS).await;
+    assert!(has_entries());
+
+    assert_eq!(request.await, [":1"]);
+    cluster.sleep_ms(2 * TIMEOUT_MS).await;
+    assert!(!has_entries());
 }
 
 /// No question for the origin's floor is answered, as with links that are down whenever it is asked.

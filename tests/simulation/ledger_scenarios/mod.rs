@@ -38,6 +38,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::ForgottenHasNoEffect => dropping::an_update_whose_entry_was_dropped_is_not_repeated,
         Mutation::SendingNodeIsAbsent => dropping::an_entry_stays_for_a_node_that_still_sends_requests,
         Mutation::FloorIsNotPassedOn => dropping::an_entry_stays_for_a_node_that_only_others_reach,
+        Mutation::FloorOfSuspectIsLeftOut => dropping::an_entry_stays_for_a_distant_node_that_only_others_reach,
         Mutation::ForwardIdsAreReused => decisions::an_update_is_no_duplicate_of_one_of_an_earlier_process,
         Mutation::DialledProcessKeepsIncarnation => decisions::a_process_that_is_dialled_first_gets_its_own_incarnation,
         Mutation::FloorsAreIgnored => dropping::an_entry_stays_while_its_client_waits,

@@ -20,7 +20,7 @@ use super::questions::Questions;
 use super::serve::floor;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::writes::in_flight_writes::BatchId;
-use crate::replica::Replica;
+use crate::replica::{Patience, Replica};
 
 /// How often the floors are asked for in each `request_timeout`.
 const ROUNDS_PER_TIMEOUT: u32 = 10;
@@ -119,12 +119,18 @@ fn peers(replica: &Replica) -> impl Iterator<Item = NodeNumber> {
     replica.topology.numbers().filter(|&node| node != replica.number)
 }
 
+/// A distant peer is suspect before each of its answers. If it were left out, the nodes without a link to it would take it for absent.
+/// To wait for a peer that hangs delays no dropping, since its last floor holds the entries back for longer.
+fn patience(coordinator: &ConsistentHashingKvStore) -> Patience<'_> {
+    if is_on(Mutation::FloorOfSuspectIsLeftOut) { coordinator.until_suspect() } else { Patience::UntilDown }
+}
+
 /// The floors of the peers that answer, which are also kept to be passed on.
 async fn ask_directly(coordinator: &ConsistentHashingKvStore, own: Hlc) -> Vec<(NodeNumber, Hlc)> {
     let replica = &coordinator.replica;
     let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floor(replica.clock.last()));
     let mut floors = Vec::new();
-    while let Some((node, answer)) = questions.next(coordinator).await {
+    while let Some((node, answer)) = questions.next_with(coordinator, patience(coordinator)).await {
         if let PeerReply::Integer(floor) = answer {
             floors.push((node, if is_on(Mutation::FloorsAreIgnored) { own } else { Hlc(floor) }));
         }
@@ -142,7 +148,7 @@ async fn ask_for_unlinked(coordinator: &ConsistentHashingKvStore) -> Vec<(NodeNu
         return floors;
     }
     let mut questions = Questions::ask(coordinator, peers(replica), |_| LedgerRequest::Floors);
-    while let Some((_, answer)) = questions.next(coordinator).await {
+    while let Some((_, answer)) = questions.next_with(coordinator, patience(coordinator)).await {
         if let PeerReply::Text(reply) = answer
             && let Some(known) = PeerFloors::decode(&reply)
         {

@@ -8,7 +8,7 @@ use ringkv_peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest};
 
 use super::serve::serve;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::replica::FanOut;
+use crate::replica::{FanOut, Patience};
 
 /// A message that spreads entries ends with the one with which it has so many bytes.
 const MESSAGE_BYTES: usize = 128 << 10;
@@ -47,11 +47,20 @@ impl Questions {
 
     /// The next answer; `None` once the nodes that are left have failed or are silent.
     pub(super) async fn next(&mut self, coordinator: &ConsistentHashingKvStore) -> Option<(NodeNumber, PeerReply)> {
+        self.next_with(coordinator, coordinator.until_suspect()).await
+    }
+
+    /// The same with another patience for silent nodes.
+    pub(super) async fn next_with(
+        &mut self,
+        coordinator: &ConsistentHashingKvStore,
+        patience: Patience<'_>,
+    ) -> Option<(NodeNumber, PeerReply)> {
         if let Some(answer) = self.own_answer.take() {
             return Some((coordinator.replica.number, answer));
         }
         loop {
-            let (node, mut response) = self.others.next(coordinator.until_suspect()).await?;
+            let (node, mut response) = self.others.next(patience).await?;
             if let Some(answer) = response.replies.pop() {
                 return Some((node, answer));
             }
