@@ -1,7 +1,7 @@
 //! The logs of simulated nodes, each line with the simulated time in milliseconds.
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 
 use tokio::time::Instant;
 use tracing_subscriber::filter::Targets;
@@ -20,8 +20,9 @@ impl FormatTime for SinceFirstLine {
 
 /// Prints what `RUST_LOG` asks for, from now on.
 pub(crate) fn show() {
-    let filter: Targets =
-        std::env::var("RUST_LOG").as_deref().unwrap_or("error").parse().expect("a filter in RUST_LOG");
+    static SHOWN: Once = Once::new();
+    let Ok(filter) = std::env::var("RUST_LOG") else { return };
+    let filter: Targets = filter.parse().expect("a filter in RUST_LOG");
     let lines = tracing_subscriber::fmt::layer().with_timer(SinceFirstLine::default());
-    tracing_subscriber::registry().with(lines).with(filter).init();
+    SHOWN.call_once(|| tracing_subscriber::registry().with(lines).with(filter).init());
 }

@@ -1,6 +1,6 @@
 //! Random sets of abandoned intents that overlap. All are settled, and the clients of their keys get no error.
 //!
-//! `RINGKV_SEARCH_SEEDS` sets how many sets are tried with each cluster, and `RINGKV_SIM_FIRST` the first seed.
+//! `RINGKV_SEARCH_SEEDS` sets how many sets are tried with each cluster, and `RINGKV_SIM_FIRST` the first seed. `RUST_LOG=trace` shows each message.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -122,6 +122,7 @@ async fn settle_random_sets(
     read_quorum: u16,
     plan: impl Fn(u64, &mut fastrand::Rng) -> (Delays, bool),
 ) {
+    crate::logs::show();
     let synced = Some(AppendFsync::Always);
     let mut failures = Vec::new();
     for (nodes, is_one_dead, disks) in [(5, true, None), (5, false, synced), (3, true, synced), (3, false, None)] {
@@ -148,6 +149,7 @@ async fn settle_random_sets(
             let abandoned = ballots(&cluster);
             let clients = if has_clients { Clients::start(&cluster, 'e', &mut random) } else { Clients::default() };
             let case = format!("{nodes} nodes, one dead: {is_one_dead}, R = {read_quorum}, {delays:?}, seed {seed}");
+            tracing::debug!(case, "the intents are left");
             cluster.wait_until(&format!("no intent is left: {case}"), |cluster| are_settled(cluster, &abandoned)).await;
             let errors = clients.stop(&cluster).await;
             failures.extend(errors.first().map(|error| format!("{case}: {error}")));
