@@ -49,7 +49,7 @@ main() {
     run_interruptible timeout $(((RESTARTS + 1) * STEP_SECONDS_MAX)) node "$ROOT/target/bullmq/restarts.mjs" \
         "$ROOT/scripts/start_cluster.sh" "$TEMP/state" "$RESTARTS" "$ROOT/target/bullmq/example.mjs" "${SENTINELS[@]}"
     run_interruptible timeout $(((KILLS + 1) * STEP_SECONDS_MAX)) node "$ROOT/target/bullmq/faults.mjs" \
-        "$ROOT/scripts/start_cluster.sh" "$TEMP/state" "$KILLS"
+        "$ROOT/scripts/start_cluster.sh" "$TEMP/state" kill "$KILLS"
 }
 
 main "$@"

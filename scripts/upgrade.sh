@@ -13,6 +13,7 @@
 # From 0.4.0 on, they also write documents, and search for them in an index.
 # From 0.5.0 on, the cluster with R = 2 has rules for hash tags and cold values. The tool of the earlier release runs a continuous backup
 # all the time, and the later release restores two of its moments.
+# A third cluster of such a release is upgraded and downgraded under the real BullMQ (scripts/bullmq/faults.mjs), which needs Node.js.
 #
 # While a node of 58a3128 is left, updates may fail in two ways: with INDETERMINATE, or reverted because another proposer
 # updated the same key. The script prints how often that happened.
@@ -162,6 +163,17 @@ upgrade() {
     stop_servers_below "$TEMP"
 }
 
+# upgrade_under_bullmq COMMIT: does the same with a cluster that has the default R, while BullMQ runs at each node.
+upgrade_under_bullmq() {
+    local dir=$TEMP/${1//\//_}-bullmq
+    require_node_packages "$ROOT/scripts/bullmq"
+    start_on_free_ports "$NODES" start_earlier "$1" "$dir" 1
+    say "upgrading a cluster of $1 under BullMQ"
+    run_interruptible timeout "$UPGRADE_SECONDS_MAX" node "$ROOT/target/bullmq/faults.mjs" "$ROOT/scripts/start_cluster.sh" "$dir" \
+        replace "$BIN" "$EARLIER" || die "the upgrade from $1 under BullMQ failed, see above"
+    stop_servers_below "$TEMP"
+}
+
 # print_logs STATUS: prints the end of each log if something failed. clean_up calls it.
 print_logs() {
     (($1)) || return 0
@@ -186,6 +198,7 @@ main() {
         # Only since 0.3.0 does a node with R = 1 promise to show what it has acknowledged.
         if has_release "$commit" "$RELEASE_0_3"; then upgrade "$commit" 1; fi
         upgrade "$commit" 2
+        if has_release "$commit" "$RELEASE_0_5"; then upgrade_under_bullmq "$commit"; fi
     done
 }
 

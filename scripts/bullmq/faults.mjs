@@ -1,8 +1,13 @@
-// The real BullMQ on a cluster whose nodes are killed and restarted in turn, for scripts/job_queue_faults.sh.
+// The real BullMQ on a cluster whose nodes are restarted in turn, for scripts/job_queue_faults.sh and scripts/upgrade.sh.
 //
-// Usage: node faults.mjs START_CLUSTER_SCRIPT STATE_DIRECTORY KILLS
+// Usage: node faults.mjs START_CLUSTER_SCRIPT STATE_DIRECTORY kill COUNT
+//        node faults.mjs START_CLUSTER_SCRIPT STATE_DIRECTORY replace BINARY...
+//
+// `kill` kills a node and starts it again, so many times. `replace` stops each node and starts it with the first binary, then each with
+// the second, and so on.
 //
 // Each node has producers and a worker, which stay with it and connect again when it is back. At the end:
+//   * no node has replied with an error, except the one that was stopped last;
 //   * every job has run, and the queue's events say that it was added once and has ended once;
 //   * no job has failed, although BullMQ takes any error in the report of its completion for a failure of the job;
 //   * no job was handed out again after its worker was told that it is completed, and no two workers got the same attempt at a job.
@@ -11,11 +16,12 @@
 //     not report within 30 s, on any server.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { readFileSync, readlinkSync, realpathSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { Queue, Worker } from 'bullmq'
 import { Redis } from 'ioredis'
+import { hasEnded, readNodes } from './nodes.mjs'
 
 const QUEUE = 'mail'
 const PRODUCERS_PER_NODE = 4
@@ -30,21 +36,25 @@ const RETRY_MS = 50
 const WAIT_MS_MAX = 90_000
 const EVENTS_PER_READ = 5000
 
-const [startCluster, directory, kills] = process.argv.slice(2)
+const [startCluster, directory, action, ...operands] = process.argv.slice(2)
+assert.ok(['kill', 'replace'].includes(action), `the action is ${action}, and must be kill or replace`)
 
-const nodes = () => readFileSync(`${directory}/nodes`, 'utf8').trim().split('\n').map(line => line.split('\t'))
-  .map(([id, pid, host, port]) => ({ id, pid: Number(pid), host, port: Number(port) }))
+const nodes = () => readNodes(directory)
+const runProgram = (program, args, env) => promisify(execFile)(program, args, { timeout: WAIT_MS_MAX, env: { ...process.env, ...env } })
 const connection = ({ host, port }) => ({ host, port, maxRetriesPerRequest: null, retryStrategy: () => RETRY_MS })
 const count = (counts, name) => counts.set(name, (counts.get(name) ?? 0) + 1)
 
 const added = new Set(), runs = new Map(), errors = new Map()
 // BullMQ numbers the attempts at a job on the server. These are the attempt that completed each job, and the attempts that have run.
 const completed = new Map(), attempts = new Map()
+const unexpectedErrors = new Set()
 let lastId = 0, isProducing = true
+let lastStoppedId
 
-// Errors are expected while nodes die. Their kinds are shown at the end.
-function countError(error) {
+// The clients of a node that stops get errors. Their kinds are shown at the end.
+const errorCounterOf = node => error => {
   count(errors, error.message.replace(/\d+/g, '#').slice(0, 60))
+  if (error.name === 'ReplyError' && node.id !== lastStoppedId) unexpectedErrors.add(`${node.id}: ${error.message}`)
 }
 
 async function waitUntil(what, condition) {
@@ -56,7 +66,7 @@ async function waitUntil(what, condition) {
 }
 
 // Each job has an id of its own, so that it can be added again if its outcome is unknown.
-async function produce(queue) {
+async function produce(queue, countError) {
   while (isProducing) {
     if (added.size - runs.size < BACKLOG_MAX) {
       const jobId = `job-${++lastId}`
@@ -76,7 +86,7 @@ function startWorker(node) {
   }
   new Worker(QUEUE, run, { connection: connection(node), runRetryDelay: RETRY_MS, ...options })
     .on('completed', job => completed.set(job.id, job.attemptsStarted))
-    .on('error', countError)
+    .on('error', errorCounterOf(node))
 }
 
 async function completeSomeJobs(when) {
@@ -84,11 +94,32 @@ async function completeSomeJobs(when) {
   await waitUntil(`jobs are completed ${when}`, () => completed.size >= goal)
 }
 
-async function killAndRestart({ id, pid }) {
-  await completeSomeJobs(`before ${id} is killed`)
-  process.kill(pid, 'SIGKILL')
-  await completeSomeJobs(`while ${id} is dead`)
-  await promisify(execFile)(startCluster, ['--restart', id, '--dir', directory], { timeout: WAIT_MS_MAX })
+async function restart({ id, pid }, signal, environment) {
+  await completeSomeJobs(`before ${id} gets ${signal}`)
+  lastStoppedId = id
+  process.kill(pid, signal)
+  await waitUntil(`${id} has ended`, () => hasEnded(pid))
+  await completeSomeJobs(`while ${id} is down`)
+  await runProgram(startCluster, ['--restart', id, '--dir', directory], environment)
+}
+
+async function killInTurn(kills) {
+  for (let kill = 0; kill < kills; kill++) await restart(nodes()[kill % queues.length], 'SIGKILL')
+  return `${kills} kills`
+}
+
+// These are the steps of docs/upgrading.md.
+async function replaceInTurn(binaries) {
+  const config = readFileSync(`${directory}/config`, 'utf8').trim()
+  for (const binary of binaries) {
+    for (const [index, node] of nodes().entries()) {
+      await restart(node, 'SIGTERM', { RINGKV_BIN: binary })
+      assert.equal(readlinkSync(`/proc/${nodes()[index].pid}/exe`), realpathSync(binary), `the binary of ${node.id}`)
+      await runProgram(binary, ['status', '--config', config, '--wait', 'ready'])
+    }
+  }
+  await completeSomeJobs('after the last node is replaced')
+  return `${binaries.length * queues.length} replacements of a node`
 }
 
 // How often each event has happened to each job, by 'event id'.
@@ -102,7 +133,8 @@ async function readEvents(client) {
   }
 }
 
-async function check() {
+async function check(restarts) {
+  assert.deepEqual([...unexpectedErrors], [], 'errors of nodes that were not stopped')
   const client = new Redis(connection(nodes()[0]))
   await client.call('QUORUM', 'READ', 2)
   const queue = new Queue(QUEUE, { connection: client, streams })
@@ -121,19 +153,20 @@ async function check() {
   assert.equal(ended.size, added.size, 'jobs that nobody has added')
   const stalled = [...added].filter(id => times('stalled', id) > 0)
   const repeated = stalled.filter(id => runs.get(id) > 1)
-  console.log(`BullMQ: ${added.size} jobs and ${kills} kills; none is lost, and each has ended once`)
+  console.log(`BullMQ: ${added.size} jobs and ${restarts}; none is lost, and each has ended once`)
   console.log(`  ${stalled.length} have stalled, of which ${repeated.length} ran again`)
   for (const [text, times] of errors) console.log(`  ${times} times: ${text}`)
 }
 
 // No event is trimmed, as the check reads them all.
 const streams = { events: { maxLen: 1e9 } }
-const queues = nodes().map(node => new Queue(QUEUE, { connection: connection(node), streams }).on('error', countError))
+const queues = nodes().map(node => new Queue(QUEUE, { connection: connection(node), streams }).on('error', errorCounterOf(node)))
 await Promise.all(queues.map(queue => queue.waitUntilReady()))
 nodes().forEach(startWorker)
-const producers = Promise.all(queues.flatMap(queue => Array.from({ length: PRODUCERS_PER_NODE }, () => produce(queue))))
-for (let kill = 0; kill < Number(kills); kill++) await killAndRestart(nodes()[kill % queues.length])
+const startProducers = (node, index) => Array.from({ length: PRODUCERS_PER_NODE }, () => produce(queues[index], errorCounterOf(node)))
+const producers = Promise.all(nodes().flatMap(startProducers))
+const restarts = await (action === 'kill' ? killInTurn(Number(operands[0])) : replaceInTurn(operands))
 isProducing = false
 await producers
-await check()
+await check(restarts)
 process.stdout.write('', () => process.exit(0))

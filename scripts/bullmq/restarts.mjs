@@ -9,12 +9,12 @@
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { Queue, Worker } from 'bullmq'
 import { Redis } from 'ioredis'
+import { hasEnded, readNodes } from './nodes.mjs'
 
 const WORKERS = 6
 const BUSY_JOB_MS = 1000
@@ -28,8 +28,7 @@ const connection = { sentinels, name: 'mymaster', failoverDetector: true, sentin
 const exiting = new AbortController()
 process.on('exit', () => exiting.abort())
 const run = (program, args, options) => promisify(execFile)(program, args, { signal: exiting.signal, ...options })
-const nodes = () => readFileSync(`${directory}/nodes`, 'utf8').trim().split('\n').map(line => line.split('\t'))
-  .map(([id, pid, host, port], index) => ({ id, pid: Number(pid), host, port: Number(port), sentinel: sentinels[index] }))
+const nodes = () => readNodes(directory).map((node, index) => ({ ...node, sentinel: sentinels[index] }))
 
 const ran = []
 const errors = new Set()
@@ -78,16 +77,6 @@ async function agreedMaster() {
     return master
   })
   return master
-}
-
-// A process that has ended stays a zombie if nobody collects it.
-function hasEnded(pid) {
-  try {
-    return /^State:\s+Z.*^Threads:\s+1$/ms.test(readFileSync(`/proc/${pid}/status`, 'utf8'))
-  } catch (error) {
-    if (['ENOENT', 'ESRCH'].includes(error.code)) return true
-    throw error
-  }
 }
 
 // One more client waits in a blocking command, and does not close its socket when the node does.
