@@ -30,6 +30,9 @@ use crate::records::slot_table::HashedKey;
 use crate::writes::copy::CopyOrigin;
 use crate::{Journal, LocalKvStore, NewRecord, PREFETCH_KEYS_MAX, ascending_slots};
 
+/// The records of a group with so many keys are prefetched. The keys of a smaller group are mostly busy ones, which are in the cache.
+const PREFETCHED_KEYS_MIN: usize = 8;
+
 /// One key of an update in one round.
 #[derive(Clone, Copy)]
 pub struct ConditionalKey<'a> {
@@ -184,6 +187,11 @@ impl LocalKvStore {
         for key in keys {
             self.promises.prefetch(key.slot);
             prefetch(std::ptr::from_ref(self.max_hlcs.of(key.slot)).cast());
+        }
+        if keys.len() >= PREFETCHED_KEYS_MIN {
+            for part in keys.chunks(PREFETCH_KEYS_MAX) {
+                self.prefetch_writes(part.iter().map(|key| (key.slot, key.record.key)));
+            }
         }
         let is_uncommitted = self.context(keys[0].slot, now).arrives_uncommitted(ballot);
         let mut records = records_of(keys, ballot, is_uncommitted, now);

@@ -107,6 +107,8 @@ pub(super) enum PromiseEnd {
 pub(crate) struct Promises {
     shards: Box<[Mutex<PromiseTable>]>,
     pub(crate) count: AtomicUsize,
+    /// How many of them are not fulfilled. Transactions in one round leave only fulfilled ones, and then no update has to look.
+    unfulfilled: AtomicUsize,
     pub(crate) reservations: Reservations,
     /// By slot, the time of the largest ballot ever promised.
     max_promised: Box<[AtomicU64]>,
@@ -122,6 +124,7 @@ impl Promises {
         Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
             count: AtomicUsize::new(0),
+            unfulfilled: AtomicUsize::new(0),
             reservations: Reservations::default(),
             max_promised: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
             min_ballots: MinBallots::new(),
@@ -155,7 +158,7 @@ impl Promises {
 
     /// Whether a key has no active promise, and `ballot` is above all that were promised or reserved for it.
     pub(super) fn is_free_for(&self, ballot: Version, slot: Slot, hash: u64, now: UnixMs) -> bool {
-        if self.count.load(Ordering::Relaxed) > 0 {
+        if self.unfulfilled.load(Ordering::Relaxed) > 0 {
             let promise = self.shard(hash).lock().get(hash);
             if let Some(promise) = promise.filter(|promise| !promise.is_fulfilled) {
                 if promise.is_active(now) {
@@ -240,7 +243,7 @@ impl Promises {
     /// The active promise for a key.
     #[inline]
     pub(crate) fn active(&self, hash: u64, now: UnixMs) -> Option<Promise> {
-        match self.count.load(Ordering::Relaxed) {
+        match self.unfulfilled.load(Ordering::Relaxed) {
             0 => None,
             _ => self.find_active(hash, now),
         }
@@ -248,7 +251,7 @@ impl Promises {
 
     /// The ballot that was promised for a key just now, if it is of another node than the proposer.
     fn recent_ballot(&self, hash: u64, proposer: NodeNumber, now: UnixMs) -> Option<Version> {
-        if self.count.load(Ordering::Relaxed) == 0 {
+        if self.unfulfilled.load(Ordering::Relaxed) == 0 {
             return None;
         }
         let shard = self.shard(hash).lock();
@@ -277,6 +280,17 @@ impl Promises {
             "the ballot that is promised for a key never falls"
         );
         self.count.fetch_add(usize::from(replaced.is_none()), Ordering::Relaxed);
+        // In this order, the number is never too low.
+        if !promise.is_fulfilled {
+            self.unfulfilled.fetch_add(1, Ordering::Relaxed);
+        }
+        replaced.inspect(|old| self.note_end(old));
+    }
+
+    fn note_end(&self, promise: &Promise) {
+        if !promise.is_fulfilled {
+            self.unfulfilled.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// Refuses new writes below `ballot` for a key that a transaction in one round has only read. A minimum ballot would do the
@@ -304,6 +318,7 @@ impl Promises {
             self.assert_may_end(hash, &promise, end);
             shard.remove(hash);
             self.count.fetch_sub(1, Ordering::Relaxed);
+            self.note_end(&promise);
         }
     }
 
@@ -345,6 +360,7 @@ impl Promises {
             if !is_kept {
                 self.raise_min_ballot(promise.slot, hash, promise.ballot);
                 self.assert_may_end(hash, promise, PromiseEnd::Unused);
+                self.note_end(promise);
             }
             is_kept
         });
