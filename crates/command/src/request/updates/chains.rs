@@ -39,6 +39,8 @@ pub(super) struct Chains {
     results: Vec<Option<UpdateResult>>,
     /// The position and the slots of each update that is no push and was sent, and for which pushes have not waited yet.
     written: Vec<(usize, SmallVec<[Slot; 4]>)>,
+    /// The position of the last push, or else 0. Later updates need not be noted in `written`.
+    last_push: usize,
 }
 
 struct Chain {
@@ -155,6 +157,7 @@ impl Chains {
                 numbers.fill(0);
             }
         }
+        let last_push = updates.iter().rposition(is_push).unwrap_or(0);
         for (position, update) in updates.into_iter().enumerate() {
             if numbers[position] == position {
                 numbers[position] = chains.len();
@@ -164,7 +167,7 @@ impl Chains {
             }
             chains[numbers[position]].waiting.push_back((position, update));
         }
-        Self { all: chains, sent: Vec::new(), results, written: Vec::new() }
+        Self { all: chains, sent: Vec::new(), results, written: Vec::new(), last_push }
     }
 
     /// The next piece of each chain that may go on. [`Self::complete`] has to follow. Without any, all updates have ended.
@@ -175,7 +178,7 @@ impl Chains {
         };
         let mut first_writes: Vec<_> = self.all.iter().enumerate().filter_map(first_write).collect();
         first_writes.sort_unstable();
-        let (mut step, sent_before, mut last_push) = (Step::default(), self.written.len(), 0);
+        let (mut step, sent_before, mut last_sent_push) = (Step::default(), self.written.len(), 0);
         for (number, chain) in self.all.iter_mut().enumerate() {
             let other = first_writes.iter().find(|(_, of)| *of != number).map_or(usize::MAX, |(position, _)| *position);
             let ready =
@@ -188,8 +191,9 @@ impl Chains {
             }
             for (position, update) in chain.waiting.range(..count) {
                 match is_push(update) {
-                    true => last_push = last_push.max(*position),
-                    false => self.written.push((*position, update.slots())),
+                    true => last_sent_push = last_sent_push.max(*position),
+                    false if *position < self.last_push => self.written.push((*position, update.slots())),
+                    false => {}
                 }
             }
             let (positions, updates): (Vec<_>, Vec<_>) = chain.waiting.drain(..count).unzip();
@@ -203,7 +207,7 @@ impl Chains {
                 step.pieces.push(update);
             }
         }
-        let awaited = self.written.extract_if(..sent_before, |(position, _)| *position < last_push);
+        let awaited = self.written.extract_if(..sent_before, |(position, _)| *position < last_sent_push);
         step.awaited = awaited.flat_map(|(_, slots)| slots).collect();
         step
     }

@@ -50,6 +50,9 @@ const POOLED_VALUES: usize = 1024;
 /// From so many keys on, a step frees megabytes. Only a slow update has that many.
 const RELEASING_KEYS_MIN: usize = 1 << 15;
 
+/// Where the keys of one update are among those of its group.
+type Positions = SmallVec<[usize; 4]>;
+
 /// The keys of a group, and what its updates have done so far.
 pub(in crate::coordinator::update) struct Workspace {
     /// The first `sorted` ones are found by their order, and the others by `further`.
@@ -277,12 +280,14 @@ impl Workspace {
         }
         update.begin_reply(replies);
         let members = update.members();
+        let mut positions = Positions::new();
         for (number, member) in members.iter().enumerate() {
             if number > 0 && self.is_full(&output, began, GROUP_TIME_MAX) {
                 return Err(Stop::SeriesIsTooLong);
             }
             let reply_at = replies.len();
-            self.compute_member(engine, member, scope, &mut output, replies).map_err(Stop::Interrupted)?;
+            self.compute_member(engine, (member, &mut positions), scope, &mut output, replies)
+                .map_err(Stop::Interrupted)?;
             let is_last = number + 1 == members.len()
                 || member.blocks_after(&replies[reply_at..]) && !is_on(Mutation::SeriesGoesOnBehindWaiter);
             if is_last {
@@ -307,24 +312,34 @@ impl Workspace {
             || began.elapsed() > time_max
     }
 
+    /// Replaces the positions of the previous member by those of the keys that this update names. Mostly they are the same.
+    #[inline]
+    fn find_named_keys(&mut self, engine: &UpdateEngine, update: &Update, positions: &mut Positions) {
+        positions.resize(update.keys.len(), 0);
+        for (position, name) in positions.iter_mut().zip(&update.keys) {
+            // A group has all keys that its updates name.
+            if self.sorted == 1 {
+                *position = 0;
+            } else if self.keys.get(*position).is_none_or(|known| known.name != name) {
+                *position = self.find_or_add(engine, name, None);
+            }
+        }
+    }
+
     /// Runs an update that is no series until it has had all its keys, and applies its changes.
     fn compute_member(
         &mut self,
         engine: &UpdateEngine,
-        update: &Update,
+        (update, positions): (&Update, &mut Positions),
         scope: RunScope<'_>,
         output: &mut Output,
         replies: &mut Vec<u8>,
     ) -> Result<(), Interruption> {
-        let mut positions = SmallVec::<[usize; 4]>::with_capacity(update.keys.len());
-        for key in &update.keys {
-            // A group has all keys that its updates name.
-            positions.push(if self.sorted == 1 { 0 } else { self.find_or_add(engine, key, None) });
-        }
+        self.find_named_keys(engine, update, positions);
         let (reply_at, now) = (replies.len(), self.now);
         let mut result;
         loop {
-            result = self.run(engine, update, &positions, scope, replies);
+            result = self.run(engine, update, positions, scope, replies);
             if let Some(interruption) = result.interruption {
                 return Err(interruption);
             }
@@ -371,7 +386,7 @@ impl Workspace {
             output.changed_slots.push(update.slot);
         }
         if scope.may_block {
-            self.apply_and_pool(std::mem::take(&mut result.changes), &positions, output);
+            self.apply_and_pool(std::mem::take(&mut result.changes), positions, output);
         } else {
             for (key, change) in result.changes.drain(..) {
                 self.apply(positions[key], change, output);

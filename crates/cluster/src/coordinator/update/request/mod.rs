@@ -293,10 +293,12 @@ impl Update {
     #[must_use]
     pub fn series(members: Arc<Vec<Self>>, protocol: Protocol) -> Self {
         let mut keys = Keys::new();
-        for key in members.iter().flat_map(|member| &member.keys) {
-            if keys.last() != Some(key) {
-                keys.push(key.clone());
-            }
+        let mut previous: &[Bytes] = &[];
+        for member in members.iter() {
+            // The calls of one script mostly have the same keys at the same places.
+            let new = member.keys.iter().enumerate().filter(|&(place, key)| previous.get(place) != Some(key));
+            keys.extend(new.map(|(_, key)| key.clone()));
+            previous = &member.keys;
         }
         keys.sort_unstable();
         keys.dedup();
