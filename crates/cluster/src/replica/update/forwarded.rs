@@ -14,6 +14,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::phases::PhaseTimes;
 use ringkv_base::util::vec_map::VecMap;
+use ringkv_base::util::wakeups::BatchSizes;
 use ringkv_base::version::{Incarnation, Version};
 use ringkv_peer::{PeerReply, UpdateResult};
 use tokio::sync::{Notify, oneshot};
@@ -109,6 +110,8 @@ pub struct ForwardedUpdates {
     pub(crate) arrived: Notify,
     /// This node's forwarded updates that wait for their replies, by id, each with its proposer.
     pending: Mutex<FnvHashMap<u64, Awaited>>,
+    /// How many were pending when each of the last ones began.
+    pending_counts: BatchSizes,
     next_id: AtomicU64,
     stops: Mutex<VecMap<NodeNumber, AnnouncedStop>>,
 }
@@ -123,6 +126,7 @@ impl ForwardedUpdates {
             needs_repair: Mutex::default(),
             arrived: Notify::new(),
             pending: Mutex::default(),
+            pending_counts: BatchSizes::default(),
             next_id,
             stops: Mutex::default(),
         }
@@ -207,8 +211,15 @@ impl ForwardedUpdates {
     ) -> (PendingForward<'_>, oneshot::Receiver<TimedResult>) {
         let (sender, receiver) = oneshot::channel();
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        self.pending.lock().insert(id, Awaited { proposer, is_query, sender });
+        let mut pending = self.pending.lock();
+        pending.insert(id, Awaited { proposer, is_query, sender });
+        self.pending_counts.note(pending.len());
         (PendingForward { updates: self, id }, receiver)
+    }
+
+    /// Whether each of the last updates has been the only pending one, so that no other is likely to share the message of the next.
+    pub(crate) fn come_alone(&self) -> bool {
+        !self.pending_counts.is_worth_waiting()
     }
 
     /// Whether the update with this id only reads, so that it can still be refused when its reply arrives.

@@ -13,7 +13,7 @@ use ringkv_base::timeouts::REPLY_TIMEOUTS;
 use ringkv_base::util::phases;
 use ringkv_base::version::{Hlc, Incarnation};
 use ringkv_peer::{
-    Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason,
+    Departure, Exchange, LedgerRequest, LinkFault, PeerMessage, PeerReply, PeerRequest, PeerResponse, Place, Reason,
     ServerRequest, UpdateRequest, UpdateResult, WaitQueueRequest,
 };
 use tokio::sync::oneshot;
@@ -25,7 +25,7 @@ use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::recovery::decision::Decision;
 use crate::coordinator::update::request::result::{KILLED, fenced, note_answer, refused_with};
-use crate::coordinator::update::request::words;
+use crate::coordinator::update::request::words::Marks;
 use crate::coordinator::update::request::{RequestId, Traits, Update};
 use crate::coordinator::update::{UpdateEngine, recovery};
 use crate::replica::{PendingForward, TimedResult};
@@ -236,8 +236,11 @@ pub(in crate::coordinator::update) fn conclude(
     match result {
         UpdateResult::Done { ref changed_slots, .. } if proposer != engine.replica.number => {
             let now = Instant::now();
-            engine.recent_proposers.note(changed_slots, proposer, now);
-            engine.recent_proposers.note(&update.slots(), proposer, now);
+            let named_slots = update.slots();
+            engine.recent_proposers.note(&named_slots, proposer, now);
+            if changed_slots[..] != named_slots[..] {
+                engine.recent_proposers.note(changed_slots, proposer, now);
+            }
         }
         UpdateResult::Unknown { .. } if update.has_effect() => {
             update.keys.iter().for_each(|key| engine.coordinator.indeterminate_keys.insert(key));
@@ -283,21 +286,16 @@ impl<'a> Proposer<'a> {
     ) -> usize {
         let replica = &self.engine.replica;
         self.engine.coordinator.count_forwarded(update.slot);
-        let mut words = update.to_words_with(&mut |digest, text| self.engine.scripts.form_for(self.node, digest, text));
-        if let Some(id) = id {
-            words::mark_id(&mut words, id.version, &update.keys[id.key]);
-        }
+        let marks = Marks {
+            place: place_in_wave,
+            starved_since,
+            rewrite_above: update.traits.contains(Traits::REWRITE).then(|| replica.clock.last()),
+            id: id.map(|id| (id.version, &update.keys[id.key])),
+        };
+        let words =
+            update.to_words_with(marks, &mut |digest, text| self.engine.scripts.form_for(self.node, digest, text));
         self.needs_ack |= id.is_none() && update.has_effect();
-        if update.traits.contains(Traits::REWRITE) {
-            words::mark_rewrite(&mut words, replica.clock.last());
-        }
-        if let Some(since) = starved_since {
-            words::mark_starved(&mut words, since);
-        }
-        if let Some(place) = place_in_wave {
-            words::mark_place(&mut words, place);
-            self.places.push(place);
-        }
+        self.places.extend(place_in_wave);
         if update.action.has_script() {
             self.script_time = replica.limits.script_time();
         }
@@ -307,9 +305,16 @@ impl<'a> Proposer<'a> {
     }
 
     fn send(&mut self) {
-        self.exchange = Some(self.engine.send_to_proposer(self.node, std::mem::take(&mut self.message)));
+        let peers = &self.engine.coordinator.peers;
+        let is_alone = self.engine.replica.forwarded.come_alone();
+        let departure = if is_alone { Departure::OnCall } else { Departure::Soon };
+        let message = std::mem::take(&mut self.message).departing(departure);
+        self.exchange = Some(self.engine.send_to_proposer(self.node, message));
         if self.needs_ack {
-            drop(self.engine.coordinator.peers.exchange(self.node, PeerRequest::Heartbeat.into()));
+            drop(peers.exchange(self.node, PeerRequest::Heartbeat.into()));
+        }
+        if is_alone {
+            peers.send_now();
         }
     }
 
@@ -349,12 +354,15 @@ impl<'a> Proposer<'a> {
         until: WaitUntil,
     ) -> Answer {
         let silence = self.engine.coordinator.silence();
-        _ = self.poll_response(&mut Context::from_waker(Waker::noop()));
         loop {
             if self.has_rejected(place) {
                 return Answer::Rejection;
             }
             if self.is_given_up(number, until) {
+                // The response may say that the update was not even sent.
+                if self.poll_response(&mut Context::from_waker(Waker::noop())).is_ready() {
+                    continue;
+                }
                 phases::waited_for(self.node.0);
                 if self.exchange.is_some() {
                     self.pass_places();
@@ -430,8 +438,8 @@ fn take_response(exchange: &mut Option<Exchange>, context: &mut Context<'_>) -> 
 /// Appends the request that forwards the words of an update under this id.
 fn push_update(message: &mut PeerMessage, id: u64, protocol: Protocol, words: &[Bytes]) {
     let is_large = words.iter().any(|word: &Bytes| word.len() >= LARGE_BULK_BYTES);
-    let command = words.iter().map(|word| if is_large { b"" } else { &**word }).collect();
-    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol, command });
+    let command: Vec<&[u8]> = words.iter().map(|word| if is_large { b"" } else { &**word }).collect();
+    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol, command: command.into() });
     if is_large {
         message.push_with_args(&request, words);
         message.allow_reordering();

@@ -79,9 +79,14 @@ pub(in crate::coordinator::update) enum ScriptForm {
 type ChooseForm<'a> = dyn FnMut(ScriptDigest, &Bytes) -> ScriptForm + 'a;
 
 impl Update {
-    /// Its words, with its scripts in these forms.
-    pub(in crate::coordinator::update) fn to_words_with(&self, form_of: &mut ChooseForm<'_>) -> Vec<Bytes> {
+    /// Its words behind these marks, with its scripts in these forms.
+    pub(in crate::coordinator::update) fn to_words_with(
+        &self,
+        marks: Marks<'_>,
+        form_of: &mut ChooseForm<'_>,
+    ) -> Vec<Bytes> {
         let mut words = Vec::with_capacity(USUAL_WORDS);
+        marks.encode(&mut words);
         self.encode(form_of, &mut words);
         words
     }
@@ -144,12 +149,37 @@ impl Update {
     }
 }
 
-/// Puts the id of an update, and the key by which it is found, before its words.
-pub(in crate::coordinator::update) fn mark_id(words: &mut Vec<Bytes>, id: Version, key: &Bytes) {
-    words.splice(..0, [ID.into(), Bytes::copy_from_slice(&id.to_text()), key.clone()]);
+/// What stands before the words of a forwarded update, in this order.
+#[derive(Clone, Copy, Default)]
+pub(in crate::coordinator::update) struct Marks<'a> {
+    /// The place of a pop in its wave.
+    pub(in crate::coordinator::update) place: Option<Place>,
+    /// Since when its request has been failing, if that is starved.
+    pub(in crate::coordinator::update) starved_since: Option<Hlc>,
+    /// The clock above which its ballot has to be, if it has [`Traits::REWRITE`].
+    pub(in crate::coordinator::update) rewrite_above: Option<Hlc>,
+    /// Its id, and the key by which it is found.
+    pub(in crate::coordinator::update) id: Option<(Version, &'a Bytes)>,
 }
 
-/// Removes that id and key, if the words have them.
+impl Marks<'_> {
+    fn encode(self, words: &mut Vec<Bytes>) {
+        if let Some(Place { wave, rank, size }) = self.place {
+            words.extend([PLACE.into(), Bytes::copy_from_slice(&wave.to_text()), numbers([rank, size])]);
+        }
+        if let Some(since) = self.starved_since {
+            words.extend([STARVED.into(), numbers([since.0])]);
+        }
+        if let Some(clock) = self.rewrite_above {
+            words.extend([REWRITE.into(), numbers([clock.0])]);
+        }
+        if let Some((id, key)) = self.id {
+            words.extend([ID.into(), Bytes::copy_from_slice(&id.to_text()), key.clone()]);
+        }
+    }
+}
+
+/// Removes the id and its key, if the words have them.
 pub(in crate::coordinator::update) fn take_id(words: &mut Vec<Bytes>) -> Option<(Version, Bytes)> {
     let id = match &words[..] {
         [name, id, _, ..] if name == ID => Version::parse(id)?,
@@ -158,22 +188,12 @@ pub(in crate::coordinator::update) fn take_id(words: &mut Vec<Bytes>) -> Option<
     Some((id, words.drain(..3).next_back()?))
 }
 
-/// Marks the words of an update that has [`Traits::REWRITE`]. Its ballot has to be above `clock`.
-pub(in crate::coordinator::update) fn mark_rewrite(words: &mut Vec<Bytes>, clock: Hlc) {
-    words.splice(..0, [REWRITE.into(), numbers([clock.0])]);
-}
-
-/// Removes that mark, if the words have it, and returns its clock.
+/// Removes the mark of a rewrite, if the words have it, and returns its clock.
 pub(in crate::coordinator::update) fn take_rewrite_mark(words: &mut Vec<Bytes>) -> Option<Hlc> {
     take_mark(words, REWRITE)
 }
 
-/// Marks the words of an update whose request is starved, and has been failing `since` then.
-pub(in crate::coordinator::update) fn mark_starved(words: &mut Vec<Bytes>, since: Hlc) {
-    words.splice(..0, [STARVED.into(), numbers([since.0])]);
-}
-
-/// Removes that mark, if the words have it, and returns its time.
+/// Removes the mark of a starved request, if the words have it, and returns its time.
 pub(in crate::coordinator::update) fn take_starved_mark(words: &mut Vec<Bytes>) -> Option<Hlc> {
     take_mark(words, STARVED)
 }
@@ -187,12 +207,7 @@ fn take_mark(words: &mut Vec<Bytes>, mark: &[u8]) -> Option<Hlc> {
     Some(time)
 }
 
-/// Puts the place of a pop in its wave before its words.
-pub(in crate::coordinator::update) fn mark_place(words: &mut Vec<Bytes>, Place { wave, rank, size }: Place) {
-    words.splice(..0, [PLACE.into(), Bytes::copy_from_slice(&wave.to_text()), numbers([rank, size])]);
-}
-
-/// Removes that place, if the words have one.
+/// Removes the place in a wave, if the words have one.
 pub(in crate::coordinator::update) fn take_place(words: &mut Vec<Bytes>) -> Option<Place> {
     let [name, wave, numbers, ..] = &words[..] else { return None };
     let [rank, size] = (name == PLACE).then(|| parse_numbers(numbers))??[..] else { return None };
@@ -439,7 +454,7 @@ mod tests {
             "RSYNC|k",
         ] {
             let update = Update::parse(words(line), Protocol::Resp3, &OneKey).unwrap();
-            assert_eq!(update.to_words_with(&mut |_, _| ScriptForm::Text), words(line));
+            assert_eq!(update.to_words_with(Marks::default(), &mut |_, _| ScriptForm::Text), words(line));
         }
     }
 
@@ -458,7 +473,7 @@ mod tests {
         for (name, form) in updates.map(|name| (name, ScriptForm::Text)).chain(scripts) {
             let update = Update::parse(forwarded_words(name), Protocol::Resp2, &OneKey).unwrap();
             assert_eq!(matches!(update.action, Action::Command(_)), name == "update:command", "{name}");
-            assert_eq!(update.to_words_with(&mut |_, _| form), forwarded_words(name), "{name}");
+            assert_eq!(update.to_words_with(Marks::default(), &mut |_, _| form), forwarded_words(name), "{name}");
         }
     }
 
@@ -470,10 +485,16 @@ mod tests {
         }
     }
 
+    fn marked(marks: Marks<'_>) -> Vec<Bytes> {
+        let mut sent = Vec::new();
+        marks.encode(&mut sent);
+        sent.extend(words("INCR|k"));
+        sent
+    }
+
     #[test]
     fn the_mark_of_a_starved_update_keeps_its_golden_bytes_and_is_taken_off_once() {
-        let mut sent = words("INCR|k");
-        mark_starved(&mut sent, Hlc(7));
+        let mut sent = marked(Marks { starved_since: Some(Hlc(7)), ..Marks::default() });
         assert_eq!(sent, forwarded_words("mark:starved"));
         assert_eq!([take_starved_mark(&mut sent), take_starved_mark(&mut sent)], [Some(Hlc(7)), None]);
         assert_eq!(sent, words("INCR|k"));
@@ -481,12 +502,13 @@ mod tests {
 
     #[test]
     fn all_marks_together_keep_their_golden_bytes() {
-        let mut sent = words("INCR|k");
         let place = Place { wave: id(), rank: 1, size: 3 };
-        mark_id(&mut sent, id(), &"k".into());
-        mark_rewrite(&mut sent, Hlc(4660));
-        mark_starved(&mut sent, Hlc(7));
-        mark_place(&mut sent, place);
+        let mut sent = marked(Marks {
+            place: Some(place),
+            starved_since: Some(Hlc(7)),
+            rewrite_above: Some(Hlc(4660)),
+            id: Some((id(), &"k".into())),
+        });
         assert_eq!(sent, forwarded_words("mark:all"));
 
         assert_eq!(take_place(&mut sent), Some(place));
