@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::ledger_scenarios::steps::{crash, majorities, mute, reply, send, start, unlink};
 use crate::support::cluster::transfers::{TRANSFER, total_of, update_of};
-use crate::support::cluster::{ClientReply, TestCluster};
+use crate::support::cluster::{ClientReply, Setup, TestCluster};
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -149,4 +149,15 @@ async fn a_strict_read_of_a_key_whose_rounds_overlap_mostly_takes_one_round_trip
         let waits = mean_waits(&majorities(3, 3).start().await, &clients).await;
         assert!(waits.iter().all(|&wait| wait < 1.5), "{commands:?}: {waits:?}");
     }
+}
+
+/// The reader's node has written the slot, so it needs two replies. Only the proposer shows a record, and the others are ahead of it.
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_copy_reads_a_key_whose_transactions_overlap_in_two_round_trips() {
+    const WRITE: &[&str] = &["MULTI", "INCR k", "LPUSH {k}queue job", "EXEC"];
+    let (cluster, [proposer, .., origin]) = start::<5>(Setup::new(5, (3, 2, 1))).await;
+    let mut clients = vec![(origin, &["GET k"][..]), (origin, WRITE)];
+    clients.extend([(proposer, WRITE); 12]);
+    let waits = mean_waits(&cluster, &clients).await;
+    assert!(waits[0] < 2.2 && waits[2..].iter().all(|&wait| wait < 1.4), "{waits:?}");
 }

@@ -15,8 +15,8 @@ use smallvec::SmallVec;
 
 use crate::coordinator::{Outcome, QuorumError};
 
-/// How often a read starts over because a replica has a newer record than was written back. Then it fails, and is repeated
-/// under a claim.
+/// How often a read starts over or asks again because a replica has a newer record than it has found. Then it fails, and is
+/// repeated under a claim.
 const RESTARTS_MAX: u8 = 3;
 /// How often a read asks for the version of a long string before it writes that back.
 const CHECKS_MAX: u8 = 3;
@@ -119,6 +119,8 @@ pub(crate) struct ReadProgress {
     ask_first: SmallVec<[usize; 5]>,
     /// Whether such a replica was found in this round.
     found_newer: bool,
+    /// The replica that is asked for a newer record than it has shown. Its first reply counts meanwhile.
+    asked_again: Option<usize>,
     phase: Phase,
     round: u8,
     restarts_left: u8,
@@ -155,6 +157,7 @@ impl ReadProgress {
             newest: None,
             ask_first: SmallVec::new(),
             found_newer: false,
+            asked_again: None,
             phase: Phase::Reading,
             round: 0,
             restarts_left: RESTARTS_MAX,
@@ -217,10 +220,10 @@ impl ReadProgress {
         self.behind.extend(behind);
     }
 
-    /// The first replica that has shown the record which is written back.
+    /// The first replica that has shown this version, which one must have.
     pub(crate) fn holder_of(&self, version: Version) -> usize {
         let holds = |replica: &ReplicaState| matches!(replica, ReplicaState::Found(found) if found.version == version);
-        self.replicas.iter().position(holds).expect("what is written back was read")
+        self.replicas.iter().position(holds).expect("the version was read")
     }
 
     /// Notes that `replica` was asked before.
@@ -246,6 +249,7 @@ impl ReadProgress {
         if self.phase != Phase::Reading {
             return;
         }
+        self.asked_again.take_if(|asked| *asked == replica);
         self.replicas[replica] = match reply {
             ReadReply::Found(found) => ReplicaState::Found(found),
             ReadReply::Missing => ReplicaState::Missing,
@@ -316,13 +320,28 @@ impl ReadProgress {
         let is_speculating = std::mem::take(&mut self.is_speculating);
         let unasked = lacking.max(1).saturating_sub(self.awaited()).max(is_speculating.into());
         // One without a record proves nothing: now all others are asked at once.
-        let asked = self.ask(if missing > 0 && unasked > 0 { usize::MAX } else { unasked.into() });
+        let again = self.ask_overtaken_holder();
+        let mut asked = self.ask(if missing > 0 && unasked > 0 { usize::MAX } else { unasked.into() });
+        asked.extend(again);
         match asked.is_empty() {
             false => ReadAction::Ask(asked),
             true if self.awaited() > 0 => ReadAction::Wait,
             true if missing > 0 && !self.is_undecided => self.done(Outcome::Read(None)),
             true => self.no_quorum(0),
         }
+    }
+
+    /// Asks the replica with the newest record once more, if another one has accepted a newer version and no reply is awaited.
+    /// Where transactions overlap, only their proposer shows a record. It stores last, so it has that version only by now.
+    fn ask_overtaken_holder(&mut self) -> Option<usize> {
+        let newest = self.newest_found()?.version;
+        let is_ahead = |replica: &ReplicaState| matches!(replica, ReplicaState::Accepted(version) if *version > newest);
+        if self.awaited() > 0 || self.restarts_left == 0 || !self.replicas.iter().any(is_ahead) {
+            return None;
+        }
+        self.restarts_left -= 1;
+        self.asked_again = Some(self.holder_of(newest));
+        self.asked_again
     }
 
     /// The newest record so far, with its string if any replica has sent that.
@@ -503,7 +522,7 @@ impl ReadProgress {
     }
 
     fn awaited(&self) -> u16 {
-        self.count(|replica| matches!(replica, ReplicaState::Awaited))
+        self.count(|replica| matches!(replica, ReplicaState::Awaited)) + u16::from(self.asked_again.is_some())
     }
 
     fn count(&self, is_counted: impl Fn(&ReplicaState) -> bool) -> u16 {

@@ -290,3 +290,35 @@ fn a_key_is_missing_without_a_slow_replica_only_if_the_others_meet_every_write_q
         assert_eq!(read.next_action(), expected, "replica {slow} is slow, {copies_min} copies");
     }
 }
+
+#[test]
+fn a_replica_is_asked_again_for_the_version_that_another_one_has_accepted() {
+    let accepted = |hlc| ReadReply::Accepted(found(hlc, None).version);
+    let begin = || {
+        let mut progress = read_of_three(2, 1, [true; 3]);
+        progress.replies_min = 2;
+        assert_eq!(progress.next_action(), ask(&[0, 1]));
+        progress.answered(0, 0, ReadReply::Found(found(1, Some("old"))));
+        progress.answered(1, 0, accepted(2));
+        assert_eq!(progress.next_action(), ask(&[2, 0]));
+        progress
+    };
+    let mut progress = begin();
+    progress.answered(2, 0, accepted(4));
+    assert_eq!(progress.next_action(), ReadAction::Wait);
+    progress.answered(0, 0, ReadReply::Found(found(3, Some("new"))));
+    assert_eq!(progress.next_action(), ReadAction::Done);
+    assert_eq!(progress.into_outcome(), Outcome::Read(Some(found(3, Some("new")))));
+
+    let mut without_second_reply = begin();
+    without_second_reply.answered(2, 0, ReadReply::Found(found(1, Some("old"))));
+    assert_eq!(without_second_reply.next_action(), ReadAction::Done);
+
+    let mut stuck = begin();
+    stuck.answered(2, 0, down());
+    for expected in [ask(&[0]), ask(&[0]), ReadAction::Done] {
+        stuck.answered(0, 0, ReadReply::Found(found(1, Some("old"))));
+        assert_eq!(stuck.next_action(), expected);
+    }
+    assert_eq!(stuck.into_outcome(), Outcome::Failed(QuorumError::UndecidedTransaction));
+}
