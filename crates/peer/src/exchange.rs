@@ -173,6 +173,15 @@ impl Exchange {
         tokio::spawn(task::boxed(async move { handler.handle(number, self.await) }));
     }
 
+    /// Keeps the wait for it from counting as a wait for its peer.
+    #[must_use]
+    pub fn unmeasured(mut self) -> Self {
+        if let ExchangeState::Waiting(_, peer) = &mut self.0 {
+            *peer = None;
+        }
+        self
+    }
+
     /// Has the wait for it count as a wait for this node.
     #[inline]
     pub(super) fn with_peer(mut self, node: NodeNumber) -> Self {

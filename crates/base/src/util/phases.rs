@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use scoped_tls_hkt::scoped_thread_local;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 scoped_thread_local!(static mut TIMER: PhaseTimer);
@@ -131,8 +132,8 @@ impl PhaseTimes {
     }
 
     /// `micros:u32{6} [micros:u32 peer:u16]`, big-endian.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(size_of::<Self>());
+    pub fn encode(&self) -> SmallVec<[u8; size_of::<Self>()]> {
+        let mut out = SmallVec::new();
         out.extend_from_slice(self.micros.map(u32::to_be_bytes).as_flattened());
         if let Some((micros, peer)) = self.longest_wait {
             out.extend_from_slice(&micros.to_be_bytes());

@@ -79,6 +79,7 @@ struct Proposer<'a> {
     /// Whether one of them cannot be decided, so that a reset before its ack would leave it in doubt for good.
     needs_ack: bool,
     /// The exchange of the message, and then its response. A refusal comes at once, but an ack may come after the results.
+    /// An update waits for its proposer's work, so the exchanges are not measured as waits of their own.
     exchange: Option<Exchange>,
     response: Option<PeerResponse>,
     /// When it was last known to be at work on them, and how much longer they may take because they run scripts.
@@ -309,7 +310,7 @@ impl<'a> Proposer<'a> {
         let is_alone = self.engine.replica.forwarded.come_alone();
         let departure = if is_alone { Departure::OnCall } else { Departure::Soon };
         let message = std::mem::take(&mut self.message).departing(departure);
-        self.exchange = Some(self.engine.send_to_proposer(self.node, message));
+        self.exchange = Some(self.engine.send_to_proposer(self.node, message).unmeasured());
         if self.needs_ack {
             drop(peers.exchange(self.node, PeerRequest::Heartbeat.into()));
         }
@@ -418,7 +419,7 @@ impl<'a> Proposer<'a> {
     fn ask_for_losses(&mut self) {
         if self.question.is_none() {
             let message = PeerMessage::from(PeerRequest::Ledger(LedgerRequest::Lost));
-            self.question = Some(self.engine.coordinator.peers.exchange(self.node, message));
+            self.question = Some(self.engine.coordinator.peers.exchange(self.node, message).unmeasured());
         } else if let Poll::Ready(response) = take_response(&mut self.question, &mut Context::from_waker(Waker::noop()))
             && let [PeerReply::Integer(last_lost)] = response.replies[..]
         {
@@ -427,10 +428,10 @@ impl<'a> Proposer<'a> {
     }
 }
 
-/// Ends an exchange if its response is there. An update waits for its proposer's work, so this counts as no wait of its own.
+/// Ends an exchange if its response is there.
 fn take_response(exchange: &mut Option<Exchange>, context: &mut Context<'_>) -> Poll<PeerResponse> {
     let Some(pending) = exchange else { return Poll::Pending };
-    let response = phases::unmeasured(|| Pin::new(pending).poll(context));
+    let response = Pin::new(pending).poll(context);
     exchange.take_if(|_| response.is_ready());
     response
 }
