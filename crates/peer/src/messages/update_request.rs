@@ -8,7 +8,6 @@ use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::record::Record;
 use ringkv_base::util::phases::PhaseTimes;
 use ringkv_base::version::{Hlc, Incarnation, Version};
-use smallvec::SmallVec;
 
 use super::wire::{ENTRY, number_of};
 
@@ -92,7 +91,7 @@ pub enum UpdateRequest<'a> {
         /// The RESP version of the client's reply.
         protocol: Protocol,
         /// The client's command.
-        command: SmallVec<[&'a [u8]; 4]>,
+        command: Vec<&'a [u8]>,
     },
     /// The result of an update that the receiver has forwarded:
     /// `RDONE id end slots (key version)* [times] reply|error`.
@@ -164,7 +163,9 @@ impl<'a> UpdateRequest<'a> {
                 out.extend_from_slice(b"$5\r\nRCALL\r\n");
                 bulk_number(*id, out);
                 reply::bulk(out, protocol_word(*protocol));
-                command.iter().for_each(|word| reply::bulk(out, word));
+                for word in command {
+                    reply::bulk(out, word);
+                }
             }
             Self::ForwardResult { id, result, versions, times } => {
                 reply::array(out, 5 + 2 * versions.len() + usize::from(times.is_some()));
@@ -214,7 +215,7 @@ impl<'a> UpdateRequest<'a> {
             ("RBASE", &[key, ballot, version, expiry, value]) => parse_base(key, Some(value), ballot, version, expiry),
             ("RCALL", [id, protocol, command @ ..]) if !command.is_empty() => {
                 let protocol = parse_protocol(protocol)?;
-                Ok(Self::Forward { id: parse_id(id)?, protocol, command: command.into() })
+                Ok(Self::Forward { id: parse_id(id)?, protocol, command: command.to_vec() })
             }
             ("RDONE", &[id, end, slots, ref details @ .., reply]) => {
                 let (pairs, times) = details.as_chunks();

@@ -440,7 +440,7 @@ fn take_response(exchange: &mut Option<Exchange>, context: &mut Context<'_>) -> 
 fn push_update(message: &mut PeerMessage, id: u64, protocol: Protocol, words: &[Bytes]) {
     let is_large = words.iter().any(|word: &Bytes| word.len() >= LARGE_BULK_BYTES);
     let command: Vec<&[u8]> = words.iter().map(|word| if is_large { b"" } else { &**word }).collect();
-    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol, command: command.into() });
+    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol, command });
     if is_large {
         message.push_with_args(&request, words);
         message.allow_reordering();
