@@ -136,6 +136,17 @@ impl ServerUnderTest {
         });
     }
 
+    /// A server may see the end of a subscriber's connection only after later requests of other connections.
+    fn wait_until_unsubscribed(&mut self) {
+        for connection in &mut self.connections {
+            for (question, none) in [("CHANNELS", "*0\r\n"), ("SHARDCHANNELS", "*0\r\n"), ("NUMPAT", ":0\r\n")] {
+                wait_until("the subscriptions of the last case have ended", || {
+                    connection.ask(&["PUBSUB", question]).expect("an answer").bytes == none.as_bytes()
+                });
+            }
+        }
+    }
+
     /// Runs a step and returns its reply, if there is one to compare.
     fn run(&mut self, turn: usize, step: &CaseStep) -> io::Result<Option<RawReply>> {
         match step {
@@ -259,6 +270,10 @@ impl Comparison {
             if let Err(failure) = self.run_case(number, case, &mut score) {
                 score.failures.push(format!("{case}\n    {failure}"));
                 self.reconnect();
+            }
+            if case.steps.iter().any(subscribes) {
+                self.redis.prepare(|(redis, _)| redis.wait_until_unsubscribed());
+                self.ringkv.wait_until_unsubscribed();
             }
         }
         score
@@ -402,6 +417,10 @@ fn first_word(step: &CaseStep) -> Option<String> {
 fn is_per_node(step: &CaseStep) -> bool {
     matches!(step, CaseStep::Raw(_) | CaseStep::Next | CaseStep::Second(_))
         || first_word(step).is_some_and(|word| PER_NODE_COMMANDS.contains(&word.as_str()))
+}
+
+fn subscribes(step: &CaseStep) -> bool {
+    first_word(step).is_some_and(|word| matches!(word.as_str(), "SUBSCRIBE" | "PSUBSCRIBE" | "SSUBSCRIBE"))
 }
 
 fn is_cluster_wide(step: &CaseStep) -> bool {
