@@ -130,3 +130,9 @@ fn loaded_values_do_not_keep_the_room_of_moves() {
         "FiveNodes,SyncAlways,MemoryLimit,ColdValues,Rules,Events,ChangeOfRules,SlowNode,LostDisk,Cache,Backlog";
     assert_holds(features, 310_000_102..310_000_103);
 }
+
+#[test]
+fn a_catch_up_fetches_no_more_at_once_than_the_allowance_has_room_for() {
+    let features = "MemoryLimit,ColdValues,Rules,SetAtRunTime,LostDisk,Cache,Backlog,MassDeletion,Indexes";
+    assert_holds(features, 918_089_817..918_089_818);
+}

@@ -61,6 +61,8 @@ const MOVE_DIVISOR: usize = 128;
 const MOVE_COPIES: usize = 2;
 /// A page of a backup or an export takes about this fraction of the least allowance, which is 4 MiB.
 const CAPTURE_PAGE_DIVISOR: usize = 16;
+/// The replies that a fetch of records waits for take about this fraction of it, which is 8 MiB.
+const FETCH_DIVISOR: usize = 8;
 /// Idle connections may take so many times the allowance. That is enough for the default of `maxclients`, and within the margin.
 const CONNECTION_ALLOWANCES: usize = 2;
 /// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
@@ -224,6 +226,11 @@ impl Memory {
     /// Sets the least allowance of working memory. Only tests do, so that they need less data.
     pub fn set_allowance_min(&self, bytes: usize) {
         self.allowance_bytes_min.store(bytes, Ordering::Relaxed);
+    }
+
+    /// How many bytes a catch-up, a repair or a move may have requested at once. It stores them without waiting for room.
+    pub(in crate::node) fn fetch_bytes_max(&self) -> usize {
+        self.allowance_bytes_min.load(Ordering::Relaxed) / FETCH_DIVISOR
     }
 
     fn allowance(&self) -> usize {

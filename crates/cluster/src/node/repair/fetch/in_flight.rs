@@ -6,8 +6,6 @@ use ringkv_base::util::window::Window;
 
 /// Requests in flight at most.
 const REQUESTS_MAX: usize = 32;
-/// No request is added once the replies in flight are expected to have so many bytes.
-const BYTES_MAX: usize = 8 << 20;
 /// A reply may wait behind others for one round trip, but at most for this fraction of `request_timeout`.
 const QUEUEING_DIVISOR: u32 = 8;
 /// One page of a list in this time is more than the rate limit lets a node fetch.
@@ -20,6 +18,8 @@ pub(super) struct InFlight {
     window: Window,
     requests: usize,
     bytes: usize,
+    /// No request is added once the replies in flight are expected to have so many bytes.
+    bytes_max: usize,
 }
 
 /// The part of the window that one request takes.
@@ -30,17 +30,23 @@ pub(super) struct Share {
 }
 
 impl InFlight {
-    pub(super) fn new(request_timeout: Duration) -> Self {
-        Self { window: Window::new(1..=REQUESTS_MAX, 1, request_timeout / QUEUEING_DIVISOR), requests: 0, bytes: 0 }
+    pub(super) fn new(request_timeout: Duration, bytes_max: usize) -> Self {
+        let window = Window::new(1..=REQUESTS_MAX, 1, request_timeout / QUEUEING_DIVISOR);
+        Self { window, requests: 0, bytes: 0, bytes_max }
+    }
+
+    /// The bytes that one reply should have at most, so that another one can be on its way.
+    pub(super) fn reply_bytes(&self) -> usize {
+        self.bytes_max / 2
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.requests < self.window.size() && self.bytes < BYTES_MAX
+        self.requests < self.window.size() && self.bytes < self.bytes_max
     }
 
     /// Notes a request whose reply is expected to have so many bytes.
     pub(super) fn add(&mut self, bytes: usize) -> Share {
-        let share = Share { bytes: bytes.min(BYTES_MAX), is_first: self.requests == 0 };
+        let share = Share { bytes: bytes.min(self.bytes_max), is_first: self.requests == 0 };
         self.requests += 1;
         self.bytes += share.bytes;
         share
@@ -71,10 +77,11 @@ mod tests {
     use super::*;
 
     const MILLISECOND: Duration = Duration::from_millis(1);
+    const BYTES_MAX: usize = 8 << 20;
 
     /// The most requests in flight to a peer that is `round_trip` away and needs a millisecond for each.
     fn most_in_flight(round_trip: Duration, bytes: usize) -> usize {
-        let mut window = InFlight::new(1000 * MILLISECOND);
+        let mut window = InFlight::new(1000 * MILLISECOND, BYTES_MAX);
         let mut in_flight = VecDeque::new();
         let mut now = Duration::ZERO;
         let mut most = 0;
@@ -100,7 +107,7 @@ mod tests {
 
     #[test]
     fn after_a_failure_one_request_is_in_flight() {
-        let mut window = InFlight::new(MILLISECOND);
+        let mut window = InFlight::new(MILLISECOND, BYTES_MAX);
         (0..REQUESTS_MAX).for_each(|_| window.window.note_reply(MILLISECOND));
         let [failed, _] = [window.add(0), window.add(0)];
         window.remove(failed, None);

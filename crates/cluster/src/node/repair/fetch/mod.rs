@@ -93,7 +93,7 @@ impl Fetcher {
         let loaded_at = loaded.unwrap_or_default().hlc().wall();
         let since = Hlc::first_of(UnixMs(loaded_at.0.saturating_sub(replica.config.request_timeout_ms)));
         Self {
-            in_flight: InFlight::new(replica.config.request_timeout()),
+            in_flight: InFlight::new(replica.config.request_timeout(), local.memory.fetch_bytes_max()),
             local,
             replica,
             peers,

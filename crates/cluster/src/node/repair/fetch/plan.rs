@@ -78,9 +78,9 @@ impl Plan {
         !(self.wanted.is_empty() && self.ranges.is_empty() && self.waiting.is_empty())
     }
 
-    /// Takes up to `count` records that fit into one reply.
-    pub(super) fn take_records(&mut self, count: usize) -> Vec<WantedRecord> {
-        let count = fitting(self.wanted.iter().take(count).map(|record| &record.listed));
+    /// Takes up to `count` records that fit into a reply of `reply_bytes`.
+    pub(super) fn take_records(&mut self, count: usize, reply_bytes: usize) -> Vec<WantedRecord> {
+        let count = fitting(self.wanted.iter().take(count).map(|record| &record.listed), reply_bytes);
         self.wanted.drain(..count).collect()
     }
 

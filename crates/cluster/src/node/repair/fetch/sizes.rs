@@ -40,12 +40,12 @@ impl AdaptiveBatchSize {
     }
 }
 
-/// How many of `wanted`, from the first on, fit into one reply; at least one.
-pub(super) fn fitting<'a>(wanted: impl IntoIterator<Item = &'a ListedRecord>) -> usize {
+/// How many of `wanted`, from the first on, fit into a reply of `reply_bytes`; at least one.
+pub(super) fn fitting<'a>(wanted: impl IntoIterator<Item = &'a ListedRecord>, reply_bytes: usize) -> usize {
     let mut bytes = 0_usize;
     let fits = |record: &&ListedRecord| {
         bytes = bytes.saturating_add(record.value_bytes);
-        bytes <= REPLY_BYTES
+        bytes <= reply_bytes
     };
     wanted.into_iter().take_while(fits).count().max(1)
 }
@@ -95,11 +95,11 @@ mod tests {
     fn a_few_large_values_among_many_small_ones_do_not_come_all_at_once() {
         let record = |value_bytes| ListedRecord { value_bytes, ..ListedRecord::default() };
         let wanted = |sizes: &[usize]| sizes.iter().copied().map(record).collect::<Vec<_>>();
-        assert_eq!(fitting(&wanted(&[100; 300])), 300);
-        assert_eq!(fitting(&wanted(&[100, 100, REPLY_BYTES, 100])), 2);
-        assert_eq!(fitting(&wanted(&[512 << 20, 100])), 1);
-        assert_eq!(fitting(&wanted(&[usize::MAX, usize::MAX])), 1);
-        assert_eq!(fitting(&wanted(&[1 << 20; 100])), 4);
+        assert_eq!(fitting(&wanted(&[100; 300]), REPLY_BYTES), 300);
+        assert_eq!(fitting(&wanted(&[100, 100, REPLY_BYTES, 100]), REPLY_BYTES), 2);
+        assert_eq!(fitting(&wanted(&[512 << 20, 100]), REPLY_BYTES), 1);
+        assert_eq!(fitting(&wanted(&[usize::MAX, usize::MAX]), REPLY_BYTES), 1);
+        assert_eq!(fitting(&wanted(&[1 << 20; 100]), REPLY_BYTES), 4);
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl Fetcher {
             let ranges = plan.take_ranges(self.slots.count);
             (self.request_lists(plan, &ranges), self.slots.expected_bytes(ranges.len()), Subject::Lists(ranges))
         } else {
-            let wanted = plan.take_records(self.records.count);
+            let wanted = plan.take_records(self.records.count, self.in_flight.reply_bytes());
             let bytes = wanted.iter().map(|record| record.listed.value_bytes).fold(0, usize::saturating_add);
             let (message, queries) = self.request_records(&wanted);
             (message, bytes, Subject::Records(wanted, queries, repairs.begin_fetch()))
