@@ -135,3 +135,20 @@ async fn a_starved_update_waits_for_a_suspect_proposer() {
     let decided: u32 = info.lines().find_map(|line| line.strip_prefix("decided_requests:")).unwrap().parse().unwrap();
     assert_eq!(decided, 0);
 }
+
+/// Each round trip takes 0.45 timeouts, so the proposer is often suspect just before its result arrives.
+#[tokio::test(start_paused = true)]
+async fn the_late_result_of_a_distant_proposer_ends_the_doubt() {
+    const DELAY_MS: u64 = 45;
+    let cluster = Setup::new(5, (3, 2, 2)).start().await;
+    let key = cluster.key_kept_by(&[1, 3, 4]);
+    cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), DELAY_MS));
+    let mut client = cluster.connect(0);
+    for count in 1..=50 {
+        let began = cluster.elapsed_ms();
+        assert_eq!(client.pipeline(&[format!("INCR {key}")]).await, [Some(format!(":{count}"))]);
+        let waited = cluster.elapsed_ms() - began;
+        assert!(waited < 3 * 2 * DELAY_MS, "INCR number {count} has waited for {waited} ms");
+        cluster.sleep_ms(2000 + count).await;
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -148,11 +149,19 @@ pub(in crate::coordinator::update) async fn run(
         return;
     }
     let doubts = in_doubt.iter().map(|(sent, id, _)| id.doubt(&updates[sent.position])).collect();
-    for (decision, (mut sent, id, result)) in recovery::decide(engine, doubts, deadline).await.into_iter().zip(in_doubt)
-    {
+    let decisions = tokio::select! {
+        biased;
+        decisions = recovery::decide(engine, doubts, deadline) => decisions,
+        () = take_late_results(&mut in_doubt, &proposers) => {
+            engine.replica.convergence.decided_requests.fetch_add(in_doubt.len() as u64, Ordering::Relaxed);
+            vec![Decision::Unknown; in_doubt.len()]
+        }
+    };
+    for (decision, (mut sent, id, result)) in decisions.into_iter().zip(in_doubt) {
         let node = node_of(&sent, &proposers);
         let may_be_killed = engine.replica.limits.kills() != kills && updates[sent.position].action.has_script();
         let result = match (decision, result, &sent.peer) {
+            (_, Some(late), _) if !matches!(late, UpdateResult::Unknown { .. }) => Some(late),
             (Decision::TookEffect(result), ..) => Some(result),
             // The result that was lost may have said that it was killed.
             (Decision::NoEffect, None, _) if may_be_killed => Some(refused_with(KILLED)),
@@ -171,6 +180,19 @@ pub(in crate::coordinator::update) async fn run(
             (Decision::Unknown, result, _) => result,
         };
         forwarding.answered(sent.position, node, conclude(engine, &updates[sent.position], node, result));
+    }
+}
+
+/// Takes the results that arrive while their updates are being decided. Ends only if these leave none in doubt.
+async fn take_late_results(in_doubt: &mut [(Sent<'_>, RequestId, Option<UpdateResult>)], proposers: &[Proposer<'_>]) {
+    for (sent, _, result) in in_doubt {
+        if let (None, Some((proposer, ..))) = (&result, &sent.peer) {
+            let Proposer { engine, node, .. } = proposers[*proposer];
+            *result = Some((&mut sent.result).await.map_or_else(|_| engine.unknown_outcome(node), |(late, _)| late));
+        }
+        if matches!(result, Some(UpdateResult::Unknown { .. })) {
+            return std::future::pending().await;
+        }
     }
 }
 
