@@ -136,3 +136,9 @@ fn a_catch_up_fetches_no_more_at_once_than_the_allowance_has_room_for() {
     let features = "MemoryLimit,ColdValues,Rules,SetAtRunTime,LostDisk,Cache,Backlog,MassDeletion,Indexes";
     assert_holds(features, 918_089_817..918_089_818);
 }
+
+#[test]
+fn copied_hashes_do_not_count_as_the_documents_of_an_index_of_other_keys() {
+    let features = "FiveNodes,MemoryLimit,ColdValues,Rules,Leave,Cache,Backlog,Scripts,Indexes,BusyKeys";
+    assert_holds(features, 372_250_894..372_250_895);
+}

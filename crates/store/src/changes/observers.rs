@@ -71,6 +71,11 @@ impl Observers {
         self.present.load(Ordering::Relaxed) != 0
     }
 
+    /// Whether a search index follows the changes of this key.
+    pub(crate) fn is_followed_by_index(&self, key: &[u8]) -> bool {
+        self.captures.open.read().has_prefix_of(key)
+    }
+
     pub(super) fn add_journal(&self) {
         self.present.fetch_or(JOURNAL, Ordering::Relaxed);
     }

@@ -137,7 +137,7 @@ impl Sweep {
             for record in page.records {
                 match record.stub().map(|stub| if has_loaded { stub.loaded() } else { None }) {
                     Some(Some(content)) if self.takes_loaded(record, content, step) => to_unload.push(record.clone()),
-                    None if self.takes(table, record, step) => step.to_move.push((slot, record.clone())),
+                    None if self.takes(store, table, record, step) => step.to_move.push((slot, record.clone())),
                     Some(_) | None => {}
                 }
             }
@@ -162,15 +162,16 @@ impl Sweep {
         is_taken
     }
 
-    fn takes(&mut self, table: &SlotTable, record: &StoredRecord, step: &mut Step) -> bool {
+    fn takes(&mut self, store: &LocalKvStore, table: &SlotTable, record: &StoredRecord, step: &mut Step) -> bool {
         let bytes @ 1.. = movable_bytes(record, used_bytes(record)) else { return false };
         let SweepGoal { now, has_indexes, .. } = step.goal;
         let is_young = record.version().hlc().wall().0.abs_diff(now.0) < YOUNG_MS;
         if record.is_shared() {
-            // Other owners than an index soon let go of it.
+            // Other owners than an index soon let go of it. One is the log, which also gets old records when they are copied.
             if has_indexes
                 && !is_young
                 && record.info().is_some_and(|info| matches!(info.kind, Kind::Hash | Kind::Json))
+                && store.observers().is_followed_by_index(record.key())
             {
                 self.indexed_bytes += bytes;
             }

@@ -286,6 +286,13 @@ impl OpenCaptures {
         self.without_prefixes.iter().any(|capture| matches!(capture.notes.lock().kind, Kind::Snapshot(_)))
     }
 
+    /// Whether one of them has a prefix of this key, as that of an index has.
+    pub(in crate::changes) fn has_prefix_of(&self, key: &[u8]) -> bool {
+        let mut is_found = false;
+        self.by_prefix.visit(key, |_| is_found = true);
+        is_found
+    }
+
     /// Calls `visit` with those that note the changes of this key.
     #[inline]
     fn visit(&self, key: &[u8], mut visit: impl FnMut(&Arc<Capture>)) {
