@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use rustix::process::Signal;
 
 use crate::harness::{Ports, require, ringkv_command, wait_until};
 
@@ -27,14 +30,25 @@ fn command(directory: &Path, line: &str) -> Command {
     command
 }
 
-fn run(directory: &Path, line: &str) -> (i32, String) {
+fn run(directory: &Path, line: &str) -> (ExitStatus, String) {
     let output = command(directory, line).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
-    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    (output.status, String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
 fn expect(directory: &Path, line: &str, code: i32, part: &str) -> String {
-    let (seen, text) = run(directory, line);
-    assert!(seen == code && text.contains(part), "{line}: {seen}\n{text}");
+    let (status, text) = run(directory, line);
+    assert!(status.code() == Some(code) && text.contains(part), "{line}: {status}\n{text}");
+    text
+}
+
+/// The output of one attempt in a wait. The command may fail, but it must not crash.
+///
+/// A balancer that has just started counts each node as up until its first check, and then closes the connections to those that
+/// fail it. With TLS, redis-cli ends by SIGPIPE if that happens while it sends.
+fn attempt(directory: &Path, line: &str) -> String {
+    let (status, text) = run(directory, line);
+    let was_disconnected = line.starts_with("redis-cli") && status.signal() == Some(Signal::PIPE.as_raw());
+    assert!(status.code().is_some() || was_disconnected, "{line}: {status}\n{text}");
     text
 }
 
@@ -94,7 +108,7 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
     let first_balancer = start(dir, &printed, "haproxy");
     let client =
         format!("redis-cli -u {} --cacert ringkv-cluster/application/ca.crt", read("ringkv-cluster/application/url"));
-    wait_until("the balancer serves", || run(dir, &format!("{client} SET greeting hello")).1.contains("OK"));
+    wait_until("the balancer serves", || attempt(dir, &format!("{client} SET greeting hello")).contains("OK"));
     expect(dir, &format!("{client} FLUSHALL"), 0, "NOPERM");
 
     let check = format!("ringkv check {CONFIG} --running");
@@ -110,7 +124,7 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
     expect(dir, &format!("ringkv tags add bullmq {CONFIG}"), 0, "");
     let added = expect(dir, "ringkv init --add 127.0.0.5 --tag bullmq", 0, &format!("{} for bullmq", port + 2));
     nodes.extend(start(dir, &added, "ringkv join"));
-    wait_until("the node has joined", || run(dir, &format!("ringkv status {CONFIG}")).1.contains("4 nodes alive"));
+    wait_until("the node has joined", || attempt(dir, &format!("ringkv status {CONFIG}")).contains("4 nodes alive"));
 
     drop(first_balancer);
     let text = read("ringkv-cluster/update-2/haproxy/haproxy.cfg");
@@ -120,7 +134,7 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
     let _balancer = start(dir, &printed, "haproxy");
     let queue_client = client.replace(&format!("1:{balancer}"), &format!("1:{pool}"));
     let node_at = |client: &str| {
-        let info = run(dir, &format!("{client} CLIENT INFO")).1;
+        let info = attempt(dir, &format!("{client} CLIENT INFO"));
         info.split(' ').find_map(|field| Some(field.strip_prefix("laddr=")?.split(':').next()?.to_owned()))
     };
     let nodes_at = |client: &str| -> BTreeSet<String> { (0..8).filter_map(|_| node_at(client)).collect() };
@@ -129,5 +143,5 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
         nodes_at(&client).len() == 4 && nodes_at(&queue_client) == keepers
     });
     drop(nodes.remove(0));
-    wait_until("the others serve", || run(dir, &format!("{client} GET greeting")).1.contains("hello"));
+    wait_until("the others serve", || attempt(dir, &format!("{client} GET greeting")).contains("hello"));
 }
