@@ -145,20 +145,9 @@ pub(super) async fn restore(site: &Arc<Site>, backups: &[&Backup]) -> Result<(),
         site.cluster.sleep_ms(100).await;
         site.step_begins.notify_waiters();
         let session = Restore::begin(site).await?;
-        let sent = site.tick();
-        let keys = site.writes().keys();
-        let mut stamps: BTreeMap<_, Stamp> = keys.into_iter().map(|key| (key, None)).collect();
-        stamps.extend(last.stamps.clone());
-        for (key, &stamp) in &stamps {
-            site.writes().note_sent(key, stamp, sent);
-        }
         let has_rules = session.apply_all(backups).await?;
         // The lock stays until the faults are over, as that of a standby does for days.
         _ = until_faults_end.await;
-        let now = site.tick();
-        for key in stamps.keys() {
-            site.writes().note_acknowledged(key, sent, now);
-        }
         session.release().await.map(|()| has_rules)
     };
     let (outcome, ()) = tokio::join!(biased; work, faults);
@@ -198,7 +187,7 @@ impl<'a> Restore<'a> {
         let mut has_rules = true;
         for backup in backups {
             has_rules = self.apply_rules(&backup.rules).await?;
-            self.apply_keys(present, &backup.payloads).await?;
+            self.apply_as_writes(present, backup).await?;
             self.send_text("CAPTURE RESTORE NOTE whole 1").await?;
             present = &backup.payloads;
         }
@@ -223,6 +212,23 @@ impl<'a> Restore<'a> {
         let is_accepted = self.site.persist("the rules of the backup", attempt).await?;
         cluster.until_stable().await;
         Ok(is_accepted)
+    }
+
+    /// Each backup counts as a write of every key. With R = 1, a node that misses a later backup shows an earlier one for a while.
+    async fn apply_as_writes(&self, present: &BTreeMap<String, Bytes>, backup: &Backup) -> Result<(), Violation> {
+        let sent = self.site.tick();
+        let keys = self.site.writes().keys();
+        let mut stamps: BTreeMap<_, Stamp> = keys.into_iter().map(|key| (key, None)).collect();
+        stamps.extend(backup.stamps.clone());
+        for (key, &stamp) in &stamps {
+            self.site.writes().note_sent(key, stamp, sent);
+        }
+        self.apply_keys(present, &backup.payloads).await?;
+        let now = self.site.tick();
+        for key in stamps.keys() {
+            self.site.writes().note_acknowledged(key, sent, now);
+        }
+        Ok(())
     }
 
     async fn apply_keys(

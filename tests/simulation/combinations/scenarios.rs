@@ -142,3 +142,10 @@ fn copied_hashes_do_not_count_as_the_documents_of_an_index_of_other_keys() {
     let features = "FiveNodes,MemoryLimit,ColdValues,Rules,Leave,Cache,Backlog,Scripts,Indexes,BusyKeys";
     assert_holds(features, 372_250_894..372_250_895);
 }
+
+#[test]
+fn a_node_of_a_standby_that_has_missed_the_last_backup_catches_up() {
+    let features = "SyncAlways,MemoryLimit,ColdValues,Events,NoHints,StalledBackup,Standby,Hang,SlowDisk,Cache";
+    assert_holds(features, 87_303_444..87_303_445);
+    assert_holds(&format!("StrictReads,{features}"), 87_303_444..87_303_445);
+}
