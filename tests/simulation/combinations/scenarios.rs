@@ -149,3 +149,8 @@ fn a_node_of_a_standby_that_has_missed_the_last_backup_catches_up() {
     assert_holds(features, 87_303_444..87_303_445);
     assert_holds(&format!("StrictReads,{features}"), 87_303_444..87_303_445);
 }
+
+#[test]
+fn values_move_to_a_disk_as_soon_as_it_takes_writes_again() {
+    assert_holds("SingleNode,MemoryLimit,ColdValues,ChangeOfRules,FullDisk,Cache", 1_018_990_420..1_018_990_421);
+}

@@ -307,6 +307,7 @@ impl Writer {
             log::warn!(%error, "cannot remove the files before the snapshot");
         }
         log::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));
+        node.store.cold().note_snapshot();
         self.snapshots = Snapshots { part_bytes_min: self.snapshots.part_bytes_min, ..Snapshots::new(node.instant, 1) };
         // The log has gone on meanwhile.
         let log_bytes = self.log_end().unwrap_or_default().bytes;

@@ -144,6 +144,17 @@ impl ColdValues {
         }
     }
 
+    /// Notes that a snapshot has been written, so the disk works. If it has room, too, values may move to it again.
+    ///
+    /// Writes resume after that snapshot, and would fill the memory until the next [`Self::probe_disk`].
+    /// This writes nothing itself, because the sweep has to be the only one that appends to the spill file.
+    pub fn note_snapshot(&self) {
+        let is_enough = |free_bytes| DiskRoom::of(free_bytes, self.bytes() as u64, None) == DiskRoom::Enough;
+        if self.has_failed() && self.free_disk_bytes().is_some_and(is_enough) {
+            self.note_attempt(None);
+        }
+    }
+
     /// The memory of the values that could move, if search indexes did not hold them.
     pub(crate) fn indexed_bytes(&self) -> usize {
         self.indexed_bytes.load(Relaxed)
@@ -228,6 +239,43 @@ mod tests {
             (156, Some(100), DiskRoom::AfterSnapshot),
         ] {
             assert_eq!(DiskRoom::of(free << 20, 400 << 20, needed.map(|needed| needed << 20)), room, "{free} MiB");
+        }
+    }
+
+    /// An empty file on a disk with so many free bytes.
+    struct FileWithRoom(u64);
+
+    impl File for FileWithRoom {
+        fn size(&self) -> std::io::Result<u64> {
+            Ok(0)
+        }
+
+        fn read(&self, _: u64, _: &mut [u8]) -> std::io::Result<()> {
+            Err(std::io::ErrorKind::UnexpectedEof.into())
+        }
+
+        fn append(&self, _: &[u8]) -> std::io::Result<()> {
+            panic!("only the sweep may append")
+        }
+
+        fn sync(&self) -> std::io::Result<()> {
+            Ok(())
+        }
+
+        fn free_bytes(&self) -> std::io::Result<u64> {
+            Ok(self.0)
+        }
+    }
+
+    #[test]
+    fn a_snapshot_ends_a_failure_only_if_the_disk_has_room() {
+        for (free_bytes, stays_failed) in [(FREE_BYTES_MIN - 1, true), (FREE_BYTES_MIN, false)] {
+            let cold = ColdValues::default();
+            cold.set_bytes_max(1 << 30);
+            cold.set_spill_file(Arc::new(FileWithRoom(free_bytes)));
+            cold.note_attempt(Some(&std::io::ErrorKind::StorageFull.into()));
+            cold.note_snapshot();
+            assert_eq!(cold.has_failed(), stays_failed, "{free_bytes} bytes are free");
         }
     }
 }
