@@ -267,3 +267,45 @@ async fn a_change_that_cannot_work_is_refused() {
     cluster.crash(3);
     refusal(&cluster, "node-4 does not answer").await;
 }
+
+/// Three nodes with R = 1 and without hints. Node 2 was cut off during the moves, and has just learnt that they have ended.
+async fn after_missed_moves(setup: Setup) -> Arc<TestCluster> {
+    let cluster = filled(setup.hint_bytes_max(0)).await;
+    until_switch(&cluster).await;
+    cluster.node(2).local().membership.until(|state| state.former_tags.is_some()).await;
+    cluster.isolate(2);
+    cluster.node(0).local().membership.until(|state| state.former_tags.is_none()).await;
+    cluster.network.heal_all();
+    cluster.node(2).local().membership.until(|state| state.former_tags.is_none()).await;
+    cluster.until_linked().await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_missed_the_moves_does_not_deny_a_key_on_its_own() {
+    let cluster = after_missed_moves(Setup::new(3, (3, 2, 1)).without_anti_entropy()).await;
+    cluster.isolate(2);
+    let mut client = cluster.connect(2);
+    client.expect_quorum_errors();
+    // The first read waits for its peers in vain. The later ones know that they are down.
+    for command in ["GET a:1", "GET a:2", "TTL a:3", "EXISTS a:4", "STRLEN a:5", "MGET a:6 a:7"] {
+        let reply = ask(&mut client, command).await;
+        assert!(reply.starts_with("-NOQUORUM 1 of 2 replicas answered"), "{command}: {reply}");
+        cluster.until_unlinked(2).await;
+    }
+    cluster.network.heal_all();
+    cluster.until_linked().await;
+    cluster.crash(0);
+    assert_all_exist(&cluster, 2).await;
+    assert_eq!(ask(&mut cluster.connect(2), "EXISTS a:absent").await, ":0");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_fetched_the_moved_keys_answers_on_its_own_again() {
+    let cluster = after_missed_moves(Setup::new(3, (3, 2, 1))).await;
+    cluster.crash(0);
+    cluster.sleep_ms(10_000).await;
+    cluster.isolate(2);
+    assert_all_exist(&cluster, 2).await;
+    assert_eq!(ask(&mut cluster.connect(2), "EXISTS a:absent").await, ":0");
+}

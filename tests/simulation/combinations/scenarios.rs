@@ -154,3 +154,9 @@ fn a_node_of_a_standby_that_has_missed_the_last_backup_catches_up() {
 fn values_move_to_a_disk_as_soon_as_it_takes_writes_again() {
     assert_holds("SingleNode,MemoryLimit,ColdValues,ChangeOfRules,FullDisk,Cache", 1_018_990_420..1_018_990_421);
 }
+
+#[test]
+fn a_node_that_hangs_after_it_has_missed_the_moves_denies_no_key() {
+    let features = "SyncAlways,MemoryLimit,ColdValues,NoHints,ChangeOfRules,Hang,Isolation,SlowNode,Cache";
+    assert_holds(features, 153_415_488..153_415_489);
+}

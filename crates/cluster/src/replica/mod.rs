@@ -138,6 +138,8 @@ pub struct Replica {
     log: Option<Arc<Disk>>,
     /// Whether a later epoch than 0 is known. Then versions may be of nodes that have joined.
     has_later_epoch: AtomicBool,
+    /// Whether keys have moved to other hash tags, and anti-entropy has not yet shown that this node has their copies.
+    pub(crate) may_lack_moved_keys: AtomicBool,
     peers: NodeTable<PeerInfo>,
     capabilities: Capabilities,
     /// Which optional optimizations are on. Tests switch them off to reach the general code.
@@ -177,6 +179,7 @@ impl Replica {
             store,
             log: None,
             has_later_epoch: AtomicBool::new(false),
+            may_lack_moved_keys: AtomicBool::new(false),
             syncing,
             slow_nodes: SlowNodes::default(),
             broken_links: BrokenLinks::default(),
@@ -336,6 +339,12 @@ impl Replica {
     /// Whether this node may answer reads of `slot`: not while the slot is syncing.
     pub fn may_serve_reads(&self, slot: Slot) -> bool {
         !self.syncing.contains(slot) || is_on(Mutation::SyncingServesReads)
+    }
+
+    /// How many replicas must have no record of a key before a read with R = 1 returns nil. A replica that has missed a move
+    /// has no record of a key that has existed all along, so its nil would not even be an old value.
+    pub(crate) fn misses_needed(&self) -> u16 {
+        if self.may_lack_moved_keys.load(Ordering::Acquire) { self.topology.quorum.catch_up_quorum() } else { 1 }
     }
 
     /// Whether this node's acks of writes to `slot` count toward a quorum: not while the slot is syncing or the disk is

@@ -74,10 +74,11 @@ impl Batch<'_> {
                 builder.push_read(node, key, is_brief, ReplyTarget { operation, kind: RequestKind::Read { round: 0 } });
             }
         }
-        if read.is_exhaustive && read.replied != 0 && read.awaited == 0 {
+        let may_lack_misses = read.is_exhaustive && read.asked() < coordinator.replica.misses_needed().into();
+        if read.is_exhaustive && read.replied != 0 && read.awaited == 0 && !may_lack_misses {
             return self.complete_read(operation, None, now);
         }
-        if read.asked() < needed {
+        if read.asked() < needed || may_lack_misses {
             // Too few are healthy, so suspects have to be asked as well.
             self.recover_read(operation);
             self.advance_read(operation, builder, now);
@@ -140,6 +141,7 @@ impl Batch<'_> {
         let reachable = order.iter().map(|&node| coordinator.is_eligible(node, *slot));
         let mut progress = Box::new(ReadProgress::new(quorum, reachable));
         progress.is_brief = *is_brief;
+        progress.misses_min = coordinator.replica.misses_needed();
         progress.replies_min = if CountedRead::supports(quorum) { *replies_min } else { quorum.catch_up_quorum() };
         let slow = (0..order.len()).filter(|&replica| coordinator.replica.slow_nodes.contains(order[replica]));
         progress.set_slow(slow, self.quorum.write.min(coordinator.quorum().write));

@@ -1,6 +1,7 @@
 //! One read on its way to its quorum, as a plain state machine: no I/O, no clock.
 //!
 //! With R = 1, the first record found is the result, and nil is returned only if no reachable replica has a record.
+//! After keys have moved to other hash tags, N - W + 1 replicas have to say so for a while.
 //! Slow replicas are not waited for if the others include one of every write quorum.
 //! With R > 1, the newest of R records is the result. Unless a write quorum is known to have it, it is written back
 //! first (Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995), so that no later read
@@ -106,6 +107,8 @@ pub(crate) struct ReadProgress {
     pub(crate) is_brief: bool,
     /// With R = 1: the result is the newest of so many replies, or of all that come.
     pub(crate) replies_min: u16,
+    /// With R = 1: the result is nil only if so many replicas have no record.
+    pub(crate) misses_min: u16,
     quorum: Quorum,
     replicas: SmallVec<[ReplicaState; 5]>,
     /// The slow replicas.
@@ -149,6 +152,7 @@ impl ReadProgress {
         Self {
             is_brief: false,
             replies_min: 1,
+            misses_min: 1,
             quorum,
             replicas,
             slow: Vec::new(),
@@ -326,8 +330,8 @@ impl ReadProgress {
         match asked.is_empty() {
             false => ReadAction::Ask(asked),
             true if self.awaited() > 0 => ReadAction::Wait,
-            true if missing > 0 && !self.is_undecided => self.done(Outcome::Read(None)),
-            true => self.no_quorum(0),
+            true if missing >= self.misses_min && !self.is_undecided => self.done(Outcome::Read(None)),
+            true => self.no_quorum(missing, self.misses_min),
         }
     }
 
@@ -379,7 +383,7 @@ impl ReadProgress {
             return match asked.is_empty() {
                 false => ReadAction::Ask(asked),
                 true if answers + self.awaited() < self.quorum.read && !self.may_confirm_accepted() => {
-                    self.no_quorum(answers)
+                    self.no_quorum(answers, self.quorum.read)
                 }
                 true => ReadAction::Wait,
             };
@@ -529,12 +533,12 @@ impl ReadProgress {
         self.replicas.iter().map(|replica| u16::from(is_counted(replica))).sum()
     }
 
-    fn no_quorum(&mut self, answers: u16) -> ReadAction {
+    fn no_quorum(&mut self, answers: u16, needed: u16) -> ReadAction {
         if self.is_undecided {
             return self.done(Outcome::Failed(QuorumError::UndecidedTransaction));
         }
         let reason = self.reason.take();
-        self.done(Outcome::Failed(QuorumError::TooFewForRead { answers, needed: self.quorum.read, reason }))
+        self.done(Outcome::Failed(QuorumError::TooFewForRead { answers, needed, reason }))
     }
 
     fn done(&mut self, outcome: Outcome) -> ReadAction {

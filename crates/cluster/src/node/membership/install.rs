@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringkv_base::config::ClusterConfig;
@@ -158,6 +159,10 @@ impl Installer<'_> {
             topology.follow_moves(&self.local.addresses.book());
             self.repairs.shutdown().await;
             self.peers.set_members(replica.number, topology.members());
+        }
+        // Anti-entropy has stopped, so only comparisons after the moves can take this back.
+        if before.former_tags.is_some() && next.former_tags != before.former_tags {
+            replica.may_lack_moved_keys.store(true, Ordering::Release);
         }
         let (paused_at, is_announcing) = self.local.membership.change_view(|view| {
             let paused_at = view.paused_at;

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringkv_base::config::ClusterConfig;
@@ -148,9 +149,25 @@ impl AntiEntropy {
             }
         }
         self.local.repairs.end_round(slots_left);
+        self.confirm_moved_keys();
         // A node that copies slots may have a value whose tombstone it has yet to fetch.
         if self.local.membership.state().change.is_none() {
             self.gc_tombstones().await;
+        }
+    }
+
+    /// Notes that this node has the keys that a change of rules has moved, once its slots have been equal on N - W + 1 replicas.
+    fn confirm_moved_keys(&self) {
+        let Replica { may_lack_moved_keys, topology, .. } = &*self.replica;
+        if !may_lack_moved_keys.load(Ordering::Acquire) {
+            return;
+        }
+        let has_not_agreed = |node| {
+            let peer = self.comparisons.iter().position(|other| other.node == node);
+            peer.is_some_and(|peer| !self.tombstone_gc.has_agreed_on_each_slot(peer))
+        };
+        if topology.every_slot_keeps(topology.quorum.catch_up_quorum(), &has_not_agreed) {
+            may_lack_moved_keys.store(false, Ordering::Release);
         }
     }
 
