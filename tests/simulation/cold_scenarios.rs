@@ -209,6 +209,51 @@ async fn values_stay_in_memory_while_the_disk_takes_none() {
     assert_filled(&cluster, 0, 0..KEYS).await;
 }
 
+/// Each way to write, at each node, while one replica can move no value to its disk.
+async fn write_beside_a_failed_disk(setup: Setup) {
+    let cluster = setup.start().await;
+    fill(&cluster, 0..40).await;
+    cluster.directory(1).fail_after(Some(0));
+    fill(&cluster, 0..4).await;
+    cluster.wait_until("the log fails", |cluster| !cluster.node(1).replica().is_disk_well()).await;
+    let nodes = cluster.running();
+    for key in 0..KEYS {
+        let node = nodes[usize::try_from(key / 4).unwrap() % nodes.len()];
+        let (command, reply) = match key % 4 {
+            0 => (format!("SET k{key} {}", value(key + 1)), "+OK"),
+            1 => (format!("EVAL redis.call('SET',KEYS[1],ARGV[1])return(1) 1 k{key} {}", value(key + 1)), ":1"),
+            2 => (format!("SET k{key} {} KEEPTTL", value(key + 1)), "+OK"),
+            _ => (format!("MSET k{key} {} other{key} {key}", value(key + 1)), "+OK"),
+        };
+        assert_eq!(ask(&cluster, node, &command).await, reply, "k{key} at node {node}");
+        assert!(cluster.get(node, &format!("k{key}")).await == ClientReply::value(&value(key + 1)), "k{key}");
+        let used_bytes = cluster.node(1).replica().store.used_bytes() as u64;
+        assert!(used_bytes <= MEMORY + MEMORY / 4, "{used_bytes} bytes after k{key}");
+        cluster.sleep_ms(50).await;
+    }
+    assert!(ask(&cluster, 1, "INFO").await.contains("slow_cause:disk"));
+
+    cluster.repair_disks().await;
+    let is_current = |key: u64| {
+        let name = format!("k{key}");
+        let version = |node| cluster.node(node).replica().store.version_of(slot(&name), name.as_bytes());
+        let is_replica = cluster.node(1).replica().topology.replicas(slot(&name)).contains(index(1));
+        !is_replica || version(1) == nodes.iter().filter_map(|&node| version(node)).max()
+    };
+    cluster.wait_until("the node has fetched what it declined", |_| (0..KEYS).all(is_current)).await;
+    until_within_limit(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_go_on_while_one_of_three_nodes_has_neither_disk_nor_memory() {
+    write_beside_a_failed_disk(setup(3).with(|config| config.read_quorum = 1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_go_on_while_one_of_five_nodes_has_neither_disk_nor_memory() {
+    write_beside_a_failed_disk(setup(5)).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_works_again_is_noticed_although_no_value_has_to_move() {
     let cluster = setup(1).start().await;

@@ -63,7 +63,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ChecksumIsIgnored => &["disks"],
         // The search over all features has no themes.
         Mutation::FullDiskEvictsColdKeys
-        | Mutation::FullNodeTakesCopies
+        | Mutation::FullNodeTakesValues
         | Mutation::SnapshotKeepsLoadedValue
         | Mutation::AllKeysCanMoveToDisk
         | Mutation::ForecastOmitsLedger

@@ -469,8 +469,8 @@ mutations! {
     ChecksumIsIgnored,
     /// A node whose disk takes no more values evicts its cold keys like any others, although they free almost no memory.
     FullDiskEvictsColdKeys,
-    /// A node whose disk has failed takes copies of values although it is far above its limit of memory.
-    FullNodeTakesCopies,
+    /// A node whose disk has failed stores further values although its memory is full.
+    FullNodeTakesValues,
     /// A snapshot for a backup keeps a replaced cold value in memory if that was loaded.
     SnapshotKeepsLoadedValue,
     /// A change of the members or the rules takes it that all keys can move to the disk.

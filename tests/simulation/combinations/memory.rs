@@ -85,14 +85,14 @@ fn is_filled_by_loads(process: &ClusterNode) -> bool {
     process.replica().store.cold().loaded_bytes() > process.local().memory.limit()
 }
 
-/// Whether the keys that cannot move to the disk nearly fill a node.
+/// Whether the keys that cannot move to the disk nearly fill a node that counts toward write quorums.
 fn is_full(process: &ClusterNode) -> bool {
     let store = &process.replica().store;
     let memory = &process.local().memory;
     let cold = store.cold();
     let room = if cold.has_failed() { 0 } else { cold.bytes_max().saturating_sub(cold.bytes()) };
     let bytes = key_bytes(process).saturating_sub(cold.loaded_bytes() + store.movable_bytes().min(room));
-    100 * bytes > FULL_PERCENT * memory.limit()
+    process.replica().is_disk_well() && 100 * bytes > FULL_PERCENT * memory.limit()
 }
 
 /// Returns the most pages that the cache has had since the operator has last had a reason to shrink it.

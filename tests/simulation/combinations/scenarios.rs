@@ -10,7 +10,7 @@ use crate::runner::{self, Search};
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::FullDiskEvictsColdKeys => Some(a_full_disk_evicts_about_as_much_as_is_written),
-        Mutation::FullNodeTakesCopies => Some(moved_values_do_not_fill_a_node_whose_disk_is_full),
+        Mutation::FullNodeTakesValues => Some(moved_values_do_not_fill_a_node_whose_disk_is_full),
         Mutation::SnapshotKeepsLoadedValue => Some(a_stalled_backup_keeps_no_loaded_values),
         Mutation::AllKeysCanMoveToDisk => Some(a_node_leaves_only_if_the_others_have_memory_for_its_small_keys),
         Mutation::ForecastOmitsLedger => Some(a_leave_that_is_accepted_fills_no_node),
@@ -159,4 +159,10 @@ fn values_move_to_a_disk_as_soon_as_it_takes_writes_again() {
 fn a_node_that_hangs_after_it_has_missed_the_moves_denies_no_key() {
     let features = "SyncAlways,MemoryLimit,ColdValues,NoHints,ChangeOfRules,Hang,Isolation,SlowNode,Cache";
     assert_holds(features, 153_415_488..153_415_489);
+}
+
+#[test]
+fn a_node_whose_disk_fails_during_the_moves_makes_no_other_refuse_writes() {
+    let features = "SyncAlways,MemoryLimit,ColdValues,ChangeOfRules,ClockJump,FullDisk,Cache,MassDeletion,AllCommands";
+    assert_holds(features, 824_128_163..824_128_164);
 }

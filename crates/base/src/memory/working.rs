@@ -45,6 +45,8 @@ pub struct Room {
     pub growth_soon: usize,
     /// Whether commands that add data are refused.
     pub is_full: bool,
+    /// Whether the node stores no further values and leaves them to the other replicas, in place of being full.
+    pub declines_values: bool,
     /// Whether keys are evicted to make room.
     pub evicts: bool,
     /// How much eviction can add to the capacity and the growth for a write that waits.
@@ -62,6 +64,7 @@ impl Room {
         growth: usize::MAX,
         growth_soon: usize::MAX,
         is_full: false,
+        declines_values: false,
         evicts: false,
         evictable: 0,
         cache_bytes_max: CACHE_BYTES_MAX,

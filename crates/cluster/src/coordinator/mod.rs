@@ -267,15 +267,22 @@ impl ConsistentHashingKvStore {
         (version, ReplacedRecord { version: prior.version, live: prior.live })
     }
 
-    /// As [`Self::store_local`], but a large value is stored without a copy.
+    /// As [`Self::store_local`], but a large value is stored without a copy. Unless this node `may_ack` the write, it may decline
+    /// the value. Its clients then read the key from a quorum.
     #[inline]
     fn store_bytes_local(
         &self,
         slot: Slot,
         record: Record<'_, Option<&Bytes>>,
+        may_ack: bool,
         now: UnixMs,
     ) -> (Version, ReplacedRecord) {
         match record.value {
+            Some(_) if !may_ack && self.replica.declines_values() => {
+                let version = self.replica.next_id_at(now);
+                self.replica.expect_version(record.key, version, now);
+                (version, ReplacedRecord::default())
+            }
             Some(large) if large.len() >= LARGE_BULK_BYTES => {
                 self.store_large_local(slot, record.with_value(large), now)
             }

@@ -359,10 +359,11 @@ impl Replica {
         self.log.as_deref().is_none_or(Disk::is_well)
     }
 
-    /// Whether this node fetches and accepts no copies of values, because neither its disk nor its memory can take them.
+    /// Whether this node stores and fetches no further values, because neither its disk nor its memory can take them.
     /// It counts toward no write quorum then, so nothing that was acknowledged depends on it.
-    pub(crate) fn declines_copies(&self) -> bool {
-        !self.is_disk_well() && self.working_memory.room().growth == 0 && !is_on(Mutation::FullNodeTakesCopies)
+    #[inline]
+    pub(crate) fn declines_values(&self) -> bool {
+        !self.is_disk_well() && self.working_memory.room().declines_values && !is_on(Mutation::FullNodeTakesValues)
     }
 
     /// Live keys in the slots whose first replica among `alive` is this node. The sum over all of them counts every key

@@ -65,9 +65,9 @@ impl Batch<'_> {
         if coordinator.is_replica(*slot) {
             // Checked before the write: a slot knows the promises of an earlier incarnation only once it is in sync.
             write.is_acked_here = replica.may_ack(*slot);
+            let record = Record::new(key, write.value.as_ref(), write.expires_at);
             let replaced;
-            (write.version, replaced) =
-                coordinator.store_bytes_local(*slot, Record::new(key, write.value.as_ref(), write.expires_at), now);
+            (write.version, replaced) = coordinator.store_bytes_local(*slot, record, write.is_acked_here, now);
             if write.is_acked_here && replica.defers_ack(key, write.version) {
                 (write.is_acked_here, write.is_deferred_here, self.is_counted) = (false, true, false);
             } else if write.is_acked_here {

@@ -258,7 +258,7 @@ impl ConsistentHashingKvStore {
         };
         // Checked before the write: a slot knows the promises of an earlier incarnation only once it is in sync.
         let may_ack = replica.may_ack(slot);
-        let (version, replaced) = self.store_bytes_local(slot, record, now);
+        let (version, replaced) = self.store_bytes_local(slot, record, may_ack, now);
         progress.stamp(version);
         progress.sent(here, replica.incarnation());
         let reply = match may_ack {

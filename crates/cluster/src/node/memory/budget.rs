@@ -113,6 +113,7 @@ impl Budget {
             growth,
             growth_soon: growth.max(freed_soon.min(self.allowance / 2)),
             is_full: self.is_full(at_limit),
+            declines_values: false,
             evicts,
             evictable: if evicts { self.stored.saturating_sub(kept) } else { 0 },
             cache_bytes_max: cache_bytes_max(self.limit),

@@ -50,6 +50,7 @@ impl Machine {
             growth,
             growth_soon,
             is_full: self.is_full,
+            declines_values: false,
             cache_bytes_max: cache_bytes_max(self.limit),
             evicts: false,
             evictable: 0,

@@ -328,12 +328,16 @@ impl Memory {
 
     /// What requests may take at present.
     pub fn room(&self) -> Room {
-        match self.budget() {
+        let room = match self.budget() {
             Some(budget) => budget.room(self.at_limit()),
             None => {
                 self.machine.lock().map_or(Room::UNLIMITED, |it| it.room(self.replica.working_memory.recent_growth()))
             }
+        };
+        if self.replica.is_disk_well() {
+            return room;
         }
+        Room { is_full: false, declines_values: room.is_full || room.growth == 0, ..room }
     }
 
     /// Whether subscriptions may take so many bytes more. They may displace half of the keys at most.
@@ -513,13 +517,15 @@ impl Memory {
         self.budget().is_some_and(Budget::is_at_limit)
     }
 
-    /// Whether this node is at its limit, and eviction makes no room or cannot keep up.
+    /// Whether this node is at its limit, and eviction makes no room or cannot keep up. A node whose log fails is never
+    /// full. It declines values instead, so that writes go on with the other replicas.
     pub fn is_full(&self) -> bool {
         // The policy is behind a lock, which is not taken while there is room under any.
-        match self.budget() {
+        let lacks_room = match self.budget() {
             Some(budget) => budget.is_full(AtLimit::Refuses) && budget.is_full(self.at_limit()),
             None => self.machine.lock().is_some_and(Machine::is_full),
-        }
+        };
+        lacks_room && self.replica.is_disk_well()
     }
 
     /// Begins an eviction that is due before its next check. Pages that were once filled beyond the limit stay resident,

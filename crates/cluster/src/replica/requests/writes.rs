@@ -100,6 +100,9 @@ impl Replica {
         }
         // Checked before the write: a slot knows the promises of an earlier incarnation only once it is in sync.
         let may_ack = self.may_ack(slot);
+        if !may_ack && !is_delete && self.declines_values() {
+            return declined();
+        }
         match write(&self.store) {
             WriteResult::Applied { .. } if may_ack && self.defers_ack(key, version) => PeerReply::Unstable(version),
             WriteResult::Stale(newer) if self.may_be_adopted(slot, version) => PeerReply::Promised(newer),
@@ -132,8 +135,8 @@ impl Replica {
         if let Err(refusal) = self.observe_version(version, record.expires_at, now) {
             return refusal;
         }
-        if record.value.is_some() && self.declines_copies() {
-            return PeerReply::Refused("OOM this node's memory is full, and its disk takes no writes".to_owned());
+        if record.value.is_some() && self.declines_values() {
+            return declined();
         }
         let slot = Slot::of_key(record.key);
         let received = record.value.map(|value| match value.format {
@@ -190,6 +193,12 @@ impl Replica {
             }
         }
     }
+}
+
+/// The reply of a replica that [declines values](Replica::declines_values).
+#[cold]
+fn declined() -> PeerReply {
+    PeerReply::Refused("a replica has no memory left, and its disk takes no writes".to_owned())
 }
 
 /// The reply of a replica to a fresh write.

@@ -266,6 +266,10 @@ impl Replica {
         if let Err(refusal) = checks.try_for_each(|check| check).and_then(|()| self.check_incarnation(ballot)) {
             return refusal;
         }
+        if self.declines_values() && writes.iter().any(|write| write.record.value.is_some()) {
+            let refusals = writes.iter().map(|write| self.refuse(write.record.key, (ballot, write.base), now));
+            return refusals.fold(PeerReply::Promised(ballot), |_, refusal| refusal);
+        }
         let may_ack = writes.iter().all(|write| self.may_ack(write.slot));
         accept_reply(self.store.accept_all(writes, ballot, now), may_ack)
     }

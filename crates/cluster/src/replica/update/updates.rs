@@ -151,7 +151,7 @@ impl Replica {
     }
 
     pub(crate) fn sweep_lagging_keys(&self, now: UnixMs) {
-        if self.declines_copies() {
+        if self.declines_values() {
             self.lagging_keys.insert_all(now);
         }
         self.lagging_keys.sweep(self.config.request_timeout_ms, now, |key, version| self.has_reached(key, version));
@@ -295,6 +295,9 @@ impl Replica {
         {
             return refusal;
         }
+        if record.value.is_some() && self.declines_values() {
+            return self.refuse(record.key, (ballot, base), now);
+        }
         let slot = Slot::of_key(record.key);
         let write = UpdateWrite { slot, record, base, entry };
         accept_reply(self.store.accept(&write, ballot, now), self.may_ack(slot))
@@ -305,8 +308,14 @@ impl Replica {
         if let Err(refusal) = self.observe_version(ballot, None, now).and_then(|()| self.check_incarnation(ballot)) {
             return refusal;
         }
-        let slot = Slot::of_key(key);
         self.request_repair(key, base, ballot.node());
+        self.refuse(key, (ballot, base), now)
+    }
+
+    /// Refuses an update's write, and ends the promise for it.
+    #[cold]
+    pub(super) fn refuse(&self, key: &[u8], (ballot, base): (Version, Version), now: UnixMs) -> PeerReply {
+        let slot = Slot::of_key(key);
         let write = UpdateWrite { slot, record: Record::new(key, None, None), base, entry: &[] };
         accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
     }
@@ -323,7 +332,7 @@ impl Replica {
     pub(crate) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
         let slot = Slot::of_key(key);
         let is_behind = self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking);
-        if is_behind && self.may_serve_reads(slot) && !self.declines_copies() {
+        if is_behind && self.may_serve_reads(slot) && !self.declines_values() {
             self.forwarded.repair(key, Repair { lacking, proposer });
         }
     }
@@ -339,6 +348,10 @@ impl Replica {
             self.observe_version(version, record.expires_at, now).and_then(|()| self.check_incarnation(ballot))
         {
             return refusal;
+        }
+        // The promise ends, so that the write is refused as well if the disk recovers before it.
+        if record.value.is_some() && self.declines_values() {
+            return self.refuse(record.key, (ballot, version), now);
         }
         let slot = Slot::of_key(record.key);
         match self.store.copy_base(slot, record, (version, ballot), now) {

@@ -56,7 +56,7 @@ impl Fetcher {
         let mut in_flight = VecDeque::new();
         loop {
             while plan.has_requests() && self.in_flight.has_room() && Instant::now() >= self.throttled_until {
-                if local.memory.wake_cooling() || self.replica.declines_copies() {
+                if local.memory.wake_cooling() || self.replica.declines_values() {
                     self.throttled_until = Instant::now() + POLL_INTERVAL;
                     break;
                 }
