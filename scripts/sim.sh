@@ -92,7 +92,10 @@ run_for() {
         if ((batch > passed * BATCH_GROWTH_MAX)); then batch=$((passed * BATCH_GROWTH_MAX)); fi
     done
     say "sim.sh: $1: $passed seeds hold, in $elapsed s"
-    if [[ $1 == *_combinations ]]; then run_seeds "$PAIRS_TEST" "$FIRST" "$passed" 2>&1 | grep -o 'these seeds cover.*'; fi
+    # Seeds with given features draw none.
+    if [[ $1 == *_combinations && -z ${RINGKV_SIM_FEATURES:-} ]]; then
+        run_seeds "$PAIRS_TEST" "$FIRST" "$passed" 2>&1 | grep -o 'these seeds cover.*'
+    fi
 }
 
 main() {
