@@ -58,6 +58,7 @@ pub use changes::journal::{Changes, Journal, NotTaken};
 pub use changes::replay::{Replay, SnapshotCursor};
 pub use changes::watched_keys::watch_hash;
 pub use cold::ColdValues;
+pub use cold::copied::CopiedValue;
 pub use cold::file::{ColdFile, Location};
 pub use cold::footprint::Footprint;
 pub use cold::stub::Stub;

@@ -166,3 +166,10 @@ fn a_node_whose_disk_fails_during_the_moves_makes_no_other_refuse_writes() {
     let features = "SyncAlways,MemoryLimit,ColdValues,ChangeOfRules,ClockJump,FullDisk,Cache,MassDeletion,AllCommands";
     assert_holds(features, 824_128_163..824_128_164);
 }
+
+#[test]
+fn a_snapshot_of_one_large_slot_keeps_no_loaded_values() {
+    let features =
+        "SingleNode,MemoryLimit,ColdValues,Events,ChangeOfRules,StalledBackup,FullDisk,Cache,Backlog,MassDeletion";
+    assert_holds(features, 784_111_605..784_111_606);
+}

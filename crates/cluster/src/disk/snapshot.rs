@@ -18,7 +18,7 @@ use std::time::Duration;
 use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{SLOT_COUNT, Slot};
-use ringkv_store::{Entry, EntryBuffer, Location, SnapshotCursor, StoredRecord, Stub};
+use ringkv_store::{CopiedValue, Entry, EntryBuffer, Location, SnapshotCursor};
 use tokio::time::Instant;
 
 use super::block::{BlockWriter, HEAD_BYTES, LargeBlock};
@@ -73,8 +73,8 @@ struct Snapshot {
     end: Option<u16>,
     /// The entries that belong to no slot, as of the beginning. They go into the last file.
     common: Vec<u8>,
-    /// The stubs whose values were copied since the last sync, each with the offset of its copy.
-    stubs: Vec<(StoredRecord, u64)>,
+    /// The cold values that were copied since the last sync, each with the offset of its copy.
+    copied: Vec<(CopiedValue, u64)>,
 }
 
 impl Snapshots {
@@ -128,7 +128,7 @@ impl Snapshot {
         }
         self.entry_bytes += payload.len() as u64;
         let begin = self.file.bytes + HEAD_BYTES as u64;
-        self.stubs.extend(self.cursor.stubs.drain(..).map(|(record, at)| (record, begin + at as u64)));
+        self.copied.extend(self.cursor.copied.drain(..).map(|(value, at)| (value, begin + at as u64)));
         self.large_block = payload.take_pieces().map(LargeBlock::new);
         if payload.is_empty() { Ok(()) } else { self.file.append(&payload.tail) }
     }
@@ -137,11 +137,10 @@ impl Snapshot {
     fn relocate_stubs(&mut self, node: &NodeState<'_>) {
         let name = format!("the part of {} from slot {}", FileName::Snapshot(self.file.number), self.first_slot);
         let file = node.store.cold().file(name, Arc::clone(&self.file.file));
-        let end_of = |record: &StoredRecord, offset: u64| offset + record.stub().map_or(0, Stub::encoded_bytes) as u64;
-        for (record, offset) in
-            self.stubs.extract_if(.., |(record, offset)| end_of(record, *offset) <= self.file.synced_bytes)
-        {
-            record.stub().expect("the list has only stubs").relocate(Location { file: Arc::clone(&file), offset });
+        let is_synced =
+            |(value, offset): &mut (CopiedValue, u64)| *offset + value.encoded_bytes() as u64 <= self.file.synced_bytes;
+        for (value, offset) in self.copied.extract_if(.., is_synced) {
+            value.relocate(node.store, Location { file: Arc::clone(&file), offset });
         }
     }
 
@@ -248,7 +247,7 @@ impl Writer {
             large_block: None,
             end: None,
             common,
-            stubs: Vec::new(),
+            copied: Vec::new(),
         });
         Ok(())
     }

@@ -20,6 +20,7 @@ use super::change::Cause;
 use super::entry::{Body, Entry};
 use super::entry_buffer::EntryBuffer;
 use super::journal::Journal;
+use crate::cold::copied::CopiedValue;
 use crate::cold::file::{ColdFile, Location, ReadAhead};
 use crate::cold::stub::Checksum;
 use crate::records::external::{NewRecord, NewValue, build_record};
@@ -165,11 +166,13 @@ impl<'a> Replay<'a> {
 pub struct SnapshotCursor {
     /// The next page; `None` after the last.
     next: Option<(Slot, u32)>,
-    /// What is left of the page before.
+    /// What is left of the page before, without its cold records.
     records: Vec<StoredRecord>,
+    /// The keys of those. Each is looked up when its turn comes, so that the sweep can free what clients load meanwhile.
+    cold_keys: Vec<Box<[u8]>>,
     reader: ReadAhead,
-    /// The stubs that it has appended, each with the place of its value among the entries, until its caller takes them.
-    pub stubs: Vec<(StoredRecord, usize)>,
+    /// The cold values that it has appended, each with its place among the entries, until its caller takes them.
+    pub copied: Vec<(CopiedValue, usize)>,
 }
 
 impl SnapshotCursor {
@@ -177,13 +180,21 @@ impl SnapshotCursor {
     pub fn begin(store: &LocalKvStore, out: &mut Vec<u8>) -> Self {
         Entry::Flushed(store.flush_markers()).encode(out);
         store.encode_intents(out);
-        Self { next: Some((Slot::FIRST, 0)), records: Vec::new(), reader: ReadAhead::default(), stubs: Vec::new() }
+        Self {
+            next: Some((Slot::FIRST, 0)),
+            records: Vec::new(),
+            cold_keys: Vec::new(),
+            reader: ReadAhead::default(),
+            copied: Vec::new(),
+        }
     }
 
     /// The next slot, if all before it are written and nothing of it.
     #[must_use]
     pub fn next_whole_slot(&self) -> Option<Slot> {
-        self.next.filter(|&(_, from)| from == 0 && self.records.is_empty()).map(|(slot, _)| slot)
+        self.next
+            .filter(|&(_, from)| from == 0 && self.records.is_empty() && self.cold_keys.is_empty())
+            .map(|(slot, _)| slot)
     }
 
     /// Appends one more record, or turns to the next page. False at the end. A slot is locked only while references to
@@ -191,8 +202,15 @@ impl SnapshotCursor {
     pub fn advance(&mut self, store: &LocalKvStore, out: &mut EntryBuffer) -> bool {
         if let Some(record) = self.records.pop() {
             out.push_record(&record, &mut self.reader);
-            if let Some(at) = record.stub().map(|stub| out.len() - stub.encoded_bytes()) {
-                self.stubs.push((record, at));
+            return true;
+        }
+        if let Some(key) = self.cold_keys.pop() {
+            if let Some(record) = store.newest_record(&key) {
+                out.push_record(&record, &mut self.reader);
+                if let Some(value) = CopiedValue::of(&record) {
+                    let at = out.len() - value.encoded_bytes();
+                    self.copied.push((value, at));
+                }
             }
             return true;
         }
@@ -207,7 +225,12 @@ impl SnapshotCursor {
             // The page has the heads of the records in the cache, but their values are needed, too.
             let prefetch_value = |record: &&StoredRecord| prefetch(record.address().wrapping_add(LAST_LINE_OFFSET));
             records.iter().for_each(prefetch_value);
-            self.records.extend(records.into_iter().cloned());
+            for record in records {
+                match record.stub() {
+                    Some(_) => self.cold_keys.push(record.key().into()),
+                    None => self.records.push(record.clone()),
+                }
+            }
             self.next = next.map(|from| (slot, from)).or(self.next);
         }
         true
@@ -219,6 +242,11 @@ impl LocalKvStore {
     pub fn set_journal(&mut self, journal: Arc<Journal>) {
         self.commit_rules.journal = Some(journal);
         self.observers().add_journal();
+    }
+
+    /// The record of a key, even if it is a tombstone or has expired. This does not count as a read.
+    pub(crate) fn newest_record(&self, key: &[u8]) -> Option<StoredRecord> {
+        self.slots[Slot::of_key(key).as_usize()].lock().records.find(self.hashed(key)).cloned()
     }
 
     pub(crate) fn journal(&self) -> Option<&Journal> {

@@ -4,6 +4,7 @@
 //! `docs/internals/cold-values.md` has the rules.
 
 pub(super) mod at_once;
+pub(super) mod copied;
 pub(super) mod file;
 pub(super) mod footprint;
 pub(super) mod stub;

@@ -41,6 +41,10 @@ impl Checksum {
     pub(crate) fn of(encoded: &[u8]) -> Self {
         Self { bytes: encoded.len().try_into().expect("a cold value has megabytes at most"), crc: crc32c(encoded) }
     }
+
+    pub(super) fn bytes(self) -> usize {
+        self.bytes as usize
+    }
 }
 
 impl Stub {
@@ -66,7 +70,11 @@ impl Stub {
 
     /// The size of the value on disk.
     pub fn encoded_bytes(&self) -> usize {
-        self.checksum.bytes as usize
+        self.checksum.bytes()
+    }
+
+    pub(super) fn checksum(&self) -> Checksum {
+        self.checksum
     }
 
     pub(crate) fn loaded(&self) -> Option<&StoredRecord> {
@@ -135,7 +143,7 @@ impl Stub {
     }
 
     /// Points it at a synced copy of these bytes.
-    pub fn relocate(&self, location: Location) {
+    pub(super) fn relocate(&self, location: Location) {
         let before = std::mem::replace(&mut *self.location.lock(), location);
         // Closing a large file that was removed takes long, so it is not done under the lock.
         drop(before);
