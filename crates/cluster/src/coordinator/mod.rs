@@ -268,7 +268,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// As [`Self::store_local`], but a large value is stored without a copy. Unless this node `may_ack` the write, it may decline
-    /// the value. Its clients then read the key from a quorum.
+    /// the value.
     #[inline]
     fn store_bytes_local(
         &self,
@@ -279,9 +279,7 @@ impl ConsistentHashingKvStore {
     ) -> (Version, ReplacedRecord) {
         match record.value {
             Some(_) if !may_ack && self.replica.declines_values() => {
-                let version = self.replica.next_id_at(now);
-                self.replica.expect_version(record.key, version, now);
-                (version, ReplacedRecord::default())
+                (self.replica.next_id_at(now), ReplacedRecord::default())
             }
             Some(large) if large.len() >= LARGE_BULK_BYTES => {
                 self.store_large_local(slot, record.with_value(large), now)

@@ -62,6 +62,7 @@ pub(crate) use update::updates::Unserved;
 
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;
+use repair::gap::Gap;
 use repair::shared::SharedSlots;
 use update::assignments::Assignments;
 use update::lagging_keys::LaggingKeys;
@@ -138,8 +139,8 @@ pub struct Replica {
     log: Option<Arc<Disk>>,
     /// Whether a later epoch than 0 is known. Then versions may be of nodes that have joined.
     has_later_epoch: AtomicBool,
-    /// Whether keys have moved to other hash tags, and anti-entropy has not yet shown that this node has their copies.
-    pub(crate) may_lack_moved_keys: AtomicBool,
+    /// The copies of keys that have moved to other hash tags, which this node may have missed.
+    pub(crate) moved_keys: Gap,
     peers: NodeTable<PeerInfo>,
     capabilities: Capabilities,
     /// Which optional optimizations are on. Tests switch them off to reach the general code.
@@ -179,7 +180,7 @@ impl Replica {
             store,
             log: None,
             has_later_epoch: AtomicBool::new(false),
-            may_lack_moved_keys: AtomicBool::new(false),
+            moved_keys: Gap::default(),
             syncing,
             slow_nodes: SlowNodes::default(),
             broken_links: BrokenLinks::default(),
@@ -344,7 +345,7 @@ impl Replica {
     /// How many replicas must have no record of a key before a read with R = 1 returns nil. A replica that has missed a move
     /// has no record of a key that has existed all along, so its nil would not even be an old value.
     pub(crate) fn misses_needed(&self) -> u16 {
-        if self.may_lack_moved_keys.load(Ordering::Acquire) { self.topology.quorum.catch_up_quorum() } else { 1 }
+        if self.moved_keys.is_open() { self.topology.quorum.catch_up_quorum() } else { 1 }
     }
 
     /// Whether this node's acks of writes to `slot` count toward a quorum: not while the slot is syncing or the disk is
@@ -360,10 +361,22 @@ impl Replica {
     }
 
     /// Whether this node stores and fetches no further values, because neither its disk nor its memory can take them.
-    /// It counts toward no write quorum then, so nothing that was acknowledged depends on it.
+    /// It counts toward no write quorum then, so nothing that was acknowledged depends on it. Once this has been true, its
+    /// clients read from a quorum until it has fetched what it lacks.
     #[inline]
     pub(crate) fn declines_values(&self) -> bool {
-        !self.is_disk_well() && self.working_memory.room().declines_values && !is_on(Mutation::FullNodeTakesValues)
+        let declines =
+            !self.is_disk_well() && self.working_memory.room().declines_values && !is_on(Mutation::FullNodeTakesValues);
+        if declines {
+            // By then the other replicas have what is declined now.
+            self.lagging_keys.insert_all(Instant::now() + self.config.request_timeout());
+        }
+        declines
+    }
+
+    /// What anti-entropy has to show to be here.
+    pub(crate) fn gaps(&self) -> [&Gap; 2] {
+        [&self.moved_keys, &self.lagging_keys.unlisted]
     }
 
     /// Live keys in the slots whose first replica among `alive` is this node. The sum over all of them counts every key

@@ -2,7 +2,6 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringkv_base::config::ClusterConfig;
@@ -160,9 +159,8 @@ impl Installer<'_> {
             self.repairs.shutdown().await;
             self.peers.set_members(replica.number, topology.members());
         }
-        // Anti-entropy has stopped, so only comparisons after the moves can take this back.
         if before.former_tags.is_some() && next.former_tags != before.former_tags {
-            replica.may_lack_moved_keys.store(true, Ordering::Release);
+            replica.moved_keys.open(Instant::now());
         }
         let (paused_at, is_announcing) = self.local.membership.change_view(|view| {
             let paused_at = view.paused_at;

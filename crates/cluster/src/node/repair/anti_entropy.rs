@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringkv_base::config::ClusterConfig;
@@ -149,26 +148,24 @@ impl AntiEntropy {
             }
         }
         self.local.repairs.end_round(slots_left);
-        self.confirm_moved_keys();
+        for gap in self.replica.gaps() {
+            gap.close_if(|since| self.has_agreed_after(since));
+        }
         // A node that copies slots may have a value whose tombstone it has yet to fetch.
         if self.local.membership.state().change.is_none() {
             self.gc_tombstones().await;
         }
     }
 
-    /// Notes that this node has the keys that a change of rules has moved, once its slots have been equal on N - W + 1 replicas.
-    fn confirm_moved_keys(&self) {
-        let Replica { may_lack_moved_keys, topology, .. } = &*self.replica;
-        if !may_lack_moved_keys.load(Ordering::Acquire) {
-            return;
-        }
+    /// Whether each slot of this node has been found equal on N - W + 1 replicas after this time.
+    fn has_agreed_after(&self, since: Instant) -> bool {
+        let moment = self.moment_of(since);
         let has_not_agreed = |node| {
             let peer = self.comparisons.iter().position(|other| other.node == node);
-            peer.is_some_and(|peer| !self.tombstone_gc.has_agreed_on_each_slot(peer))
+            peer.is_some_and(|peer| !self.tombstone_gc.has_agreed_on_each_slot(peer, moment))
         };
-        if topology.every_slot_keeps(topology.quorum.catch_up_quorum(), &has_not_agreed) {
-            may_lack_moved_keys.store(false, Ordering::Release);
-        }
+        let topology = &self.replica.topology;
+        topology.every_slot_keeps(topology.quorum.catch_up_quorum(), &has_not_agreed)
     }
 
     /// Compares with one peer; `None` if the comparison could not be finished.
@@ -370,7 +367,11 @@ impl AntiEntropy {
 
     /// Milliseconds since the start, from 1 on: for [`TombstoneGc`] 0 is before all moments.
     fn monotonic_ms(&self) -> u64 {
-        1 + u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX - 1)
+        self.moment_of(Instant::now())
+    }
+
+    fn moment_of(&self, instant: Instant) -> u64 {
+        1 + u64::try_from(instant.saturating_duration_since(self.began).as_millis()).unwrap_or(u64::MAX - 1)
     }
 
     /// The monotonic time and the wall clock. Restarts all GC proofs if the wall clock was set.

@@ -111,9 +111,9 @@ impl TombstoneGc {
         self.peers[peer].agreed_at[range].fill(moment);
     }
 
-    /// Whether each slot that is shared with a peer has been found equal at some time.
-    pub(super) fn has_agreed_on_each_slot(&self, peer: usize) -> bool {
-        self.peers[peer].agreed_at.iter().all(|&moment| moment > 0)
+    /// Whether each slot that is shared with a peer has been found equal after this moment.
+    pub(super) fn has_agreed_on_each_slot(&self, peer: usize, after: u64) -> bool {
+        self.peers[peer].agreed_at.iter().all(|&moment| moment > after)
     }
 
     /// Restarts the proofs of a peer's slots: it is unreachable, or was so lately, or is another process.

@@ -12,6 +12,9 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
+use tokio::time::Instant;
+
+use crate::replica::repair::gap::Gap;
 
 /// With more keys than this, or bytes of keys, all keys count as lagging for `request_timeout`.
 const KEYS_MAX: usize = 1 << 14;
@@ -24,6 +27,8 @@ const TIMEOUTS_MAX: u64 = 60;
 pub(in crate::replica) struct LaggingKeys {
     may_exist: AtomicBool,
     table: Mutex<Table>,
+    /// While it is open, all keys lag.
+    pub(in crate::replica) unlisted: Gap,
 }
 
 #[derive(Default)]
@@ -31,7 +36,7 @@ struct Table {
     /// The version that each key has to reach, and when that was noted.
     keys: HashMap<Bytes, (Version, UnixMs), RandomState>,
     bytes: usize,
-    /// When all keys were last noted as lagging, as when one found no room.
+    /// When a key has last found no room.
     overflowed_at: Option<UnixMs>,
 }
 
@@ -50,9 +55,12 @@ impl LaggingKeys {
         self.may_exist.store(true, Ordering::Release);
     }
 
-    /// Notes that any key may lag, for `request_timeout` from now on.
-    pub(in crate::replica) fn insert_all(&self, now: UnixMs) {
-        self.table.lock().overflowed_at = Some(now);
+    /// Notes that any key may lag, until anti-entropy has found the replicas equal after this time.
+    #[cold]
+    pub(in crate::replica) fn insert_all(&self, since: Instant) {
+        // A sweep must not take the mark back.
+        let _table = self.table.lock();
+        self.unlisted.open(since);
         self.may_exist.store(true, Ordering::Release);
     }
 
@@ -67,7 +75,7 @@ impl LaggingKeys {
         let table = self.table.lock();
         let (has_overflowed, expected) = (table.overflowed_at.is_some(), table.keys.get(key).copied());
         drop(table);
-        has_overflowed || expected.is_some_and(|(version, _)| !has_reached(version))
+        has_overflowed || self.unlisted.is_open() || expected.is_some_and(|(version, _)| !has_reached(version))
     }
 
     /// Drops the entries of the keys that have reached their versions, and those that are too old.
@@ -83,7 +91,8 @@ impl LaggingKeys {
         table.keys.shrink_to_fit();
         table.bytes = table.keys.keys().map(Bytes::len).sum();
         table.overflowed_at = table.overflowed_at.filter(|&at| is_recent(at, 1));
-        self.may_exist.store(!table.keys.is_empty() || table.overflowed_at.is_some(), Ordering::Release);
+        let may_exist = !table.keys.is_empty() || table.overflowed_at.is_some() || self.unlisted.is_open();
+        self.may_exist.store(may_exist, Ordering::Release);
     }
 }
 

@@ -151,9 +151,6 @@ impl Replica {
     }
 
     pub(crate) fn sweep_lagging_keys(&self, now: UnixMs) {
-        if self.declines_values() {
-            self.lagging_keys.insert_all(now);
-        }
         self.lagging_keys.sweep(self.config.request_timeout_ms, now, |key, version| self.has_reached(key, version));
     }
 
