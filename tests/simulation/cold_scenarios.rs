@@ -289,6 +289,18 @@ async fn a_node_that_has_fetched_what_it_declined_reads_on_its_own_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_declines_values_learns_that_the_others_are_full() {
+    let cluster = Setup { cold_bytes_max: 4 * MEMORY, ..setup(3) }.start().await;
+    cluster.directory(1).fail_after(Some(0));
+    fill(&cluster, 0..40).await;
+    // Its repairs begin, and wait for the disk.
+    cluster.sleep_ms(5000).await;
+    let refused = fill_until_refused(&cluster, 40).await;
+    cluster.sleep_ms(1000).await;
+    assert!(ask(&cluster, 1, &format!("SET k{refused} {}", value(refused))).await.starts_with("-OOM"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_disk_that_works_again_is_noticed_although_no_value_has_to_move() {
     let cluster = setup(1).start().await;
     let device = Device::of(&cluster, 0).await;

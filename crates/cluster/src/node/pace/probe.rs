@@ -66,9 +66,8 @@ async fn disk_delay(local: &Node) -> Duration {
     timeout(limit, hold).await.map_or(limit, |_| began.elapsed())
 }
 
-/// Reports to all peers, and returns their answers within `request_timeout`. The same message asks whether their logs work:
-/// anti-entropy asks that more rarely, and only of peers that share slots with this node. It also asks for their links,
-/// and for their room unless they have the same keys.
+/// Reports to all peers, and returns their answers within `request_timeout`. The same message asks whether their logs work
+/// and whether they are full. It also asks for their links, and for their room unless they have the same keys.
 async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Answers) -> Answers {
     let replica = &local.replica;
     let cause = replica.slow_nodes.cause(replica.number);
@@ -93,6 +92,7 @@ async fn send_reports(local: &Node, peers: &dyn NodeCommunicator, previous: &Ans
         local.memory.peer_rooms.set(peer, room);
         if let [_, PeerReply::Disk(report), ..] = &response.replies[..] {
             local.persistence.set_peer_unwell(peer, report.log == LogState::Unwell && replica.is_linked(peer));
+            local.memory.set_peer_full(peer, report.is_full && replica.is_linked(peer));
         }
         if let [PeerReply::Integer(millis), ..] = response.replies[..] {
             answers.insert(peer, Answer { round_trip: sent_at.elapsed(), peak_delay: Duration::from_millis(millis) });

@@ -265,7 +265,6 @@ impl AntiEntropy {
         let mut response: PeerResponse = self.peers.exchange(node, batch).await;
         let Some(PeerReply::Disk(report)) = response.replies.pop() else { return None };
         self.local.persistence.note_report(node, &report);
-        self.local.memory.set_peer_full(node, report.is_full && self.peers.link_state(node) == LinkState::Up);
         self.comparisons[other].has_log = report.log != LogState::Off;
         if response.incarnation != incarnation || response.replies.len() != scopes.len() {
             return None;
