@@ -46,7 +46,9 @@ fn a_node_leaves_only_if_the_others_have_memory_for_its_small_keys() {
 
 #[test]
 fn a_leave_that_is_accepted_fills_no_node() {
-    assert_holds("FiveNodes,MemoryLimit,Leave,PowerCutOfOne,SmallKeys,Notifications,Indexes", 680_969_410..680_969_411);
+    for seed in [29, 226] {
+        assert_holds("FiveNodes,MemoryLimit,Leave,PowerCutOfOne,SmallKeys,Notifications,Indexes", seed..seed + 1);
+    }
 }
 
 #[test]
