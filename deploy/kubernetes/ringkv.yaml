@@ -83,7 +83,7 @@ spec:
           labelSelector: { matchLabels: { app.kubernetes.io/name: ringkv, app.kubernetes.io/managed-by: kubectl } }
       containers:
         - name: ringkv
-          image: ringkv:0.6.0
+          image: ringkv:0.7.0
           args: [--dir, /data/ringkv]
           env:
             - { name: RINGKV_CONFIG, value: /etc/ringkv/cluster.toml }
