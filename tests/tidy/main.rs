@@ -28,7 +28,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["ring"],
             &["memory"],
             &["time", "timeouts", "util"],
-            &["log", "mutation", "dialect"],
+            &["mutation", "dialect"],
         ],
     ),
 ];
@@ -145,14 +145,6 @@ fn only_the_start_of_a_node_imports_the_command_line() {
     let serving = ["src/session", "src/http", "src/sentinel"].into_iter().flat_map(sources);
     let importing = serving.filter(|source| source.text.contains("ringkv_cli") || source.imports().contains("cli"));
     assert_none(&importing.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
-}
-
-/// The macros of `tracing` would put the name of the crate into the target, which the documented filters do not match.
-#[test]
-fn the_crates_log_with_the_macros_of_the_base() {
-    let calls_tracing = |source: &SourceFile| source.module() != ["log"] && source.text.contains("tracing::");
-    let calling = sources("crates").into_iter().filter(calls_tracing);
-    assert_none(&calling.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
 #[test]

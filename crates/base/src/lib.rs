@@ -25,7 +25,6 @@ pub mod flush;
 pub mod hash_tags;
 pub mod health;
 pub mod ledger;
-pub mod log;
 pub mod memory;
 pub mod mutation;
 pub mod pubsub;

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use ringkv_base::codec::Protocol;
 use ringkv_base::dialect;
-use ringkv_base::log;
 
 use super::arguments::{Arguments, to_number};
 use super::c_api::{ArgumentsError, CommandArguments};
@@ -196,9 +195,9 @@ fn log(lua: &Lua, run: &RunState, args: MultiValue) -> mlua::Result<()> {
     let text: Vec<u8> = bytes.skip(1).take(LOG_BYTES_MAX).collect();
     let text = text.escape_ascii();
     match integer(lua, args.get(1)) {
-        0 => log::debug!(%text, "script"),
-        1 | 2 => log::info!(%text, "script"),
-        3 => log::warn!(%text, "script"),
+        0 => tracing::debug!(%text, "script"),
+        1 | 2 => tracing::info!(%text, "script"),
+        3 => tracing::warn!(%text, "script"),
         _ => return Err(errors::reply("ERR Invalid debug level.")),
     }
     Ok(())

@@ -125,7 +125,7 @@ fn a_log_filter_selects_a_module_by_its_documented_path() {
     let mut command = ringkv_command(None);
     command.env("RINGKV_LOG", "off,ringkv::peer=info");
     let node = NodeProcess::spawn_with(command, &cluster.config, "node-1", cluster.ports[0]);
-    wait_until("the link is logged", || node.log().contains("ringkv::peer::transport::link_status: link is up"));
+    wait_until("the link is logged", || node.log().contains("ringkv_peer::transport::link_status: link is up"));
     let log = node.log();
     assert!(!log.contains("ringkv::server"), "{log}");
 }

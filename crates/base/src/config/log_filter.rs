@@ -94,6 +94,13 @@ fn log_targets(filter: &str) -> Result<Targets, String> {
             directives.push(format!("{module}[{selector}]={level}"));
         }
     }
+    // An operator need not know which parts are crates: `ringkv::peer` also selects the modules of `ringkv_peer`.
+    let of_crates: Vec<String> = directives
+        .iter()
+        .filter_map(|part| part.strip_prefix("ringkv::"))
+        .map(|rest| format!("ringkv_{rest}"))
+        .collect();
+    directives.extend(of_crates);
     directives.join(",").parse().map_err(|error| format!("{error}; {ADVICE}"))
 }
 
@@ -183,9 +190,9 @@ mod tests {
     #[test]
     fn directives_select_events_by_module_and_field() {
         for (filter, expected) in [
-            ("info,ringkv::peer=debug", "info,ringkv::peer=debug"),
-            ("ringkv::peer", "off,ringkv::peer=trace"),
-            ("ringkv::peer=", "off,ringkv::peer=trace"),
+            ("info,ringkv::peer=debug", "info,ringkv::peer=debug,ringkv_peer=debug"),
+            ("ringkv::peer", "off,ringkv::peer=trace,ringkv_peer=trace"),
+            ("ringkv::peer=", "off,ringkv::peer=trace,ringkv_peer=trace"),
             ("warn,[{peer}]", "warn,[{peer}]=trace"),
             ("warn,ringkv[{peer}]=debug", "warn,ringkv[{peer}]=debug"),
             ("warn,ringkv[span]=debug,[span{field=1}],[{field=[a-z]}]=info", "warn"),

@@ -2,7 +2,6 @@
 //!
 //! Work that can be refused reserves its memory before it allocates it (`job.rs`). Other work is only counted.
 
-use crate::log;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -233,7 +232,7 @@ impl WorkingMemory {
     pub fn release_all_freed(&self) {
         self.0.freed.store(0, Ordering::Relaxed);
         if let Err(error) = release_freed_memory() {
-            log::warn!(%error, "freed memory was not returned to the system, so the node may exceed its margin");
+            tracing::warn!(%error, "freed memory was not returned to the system, so the node may exceed its margin");
         }
     }
 

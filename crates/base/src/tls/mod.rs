@@ -23,7 +23,6 @@ use tokio_rustls::rustls::{ConnectionCommon, ServerConfig};
 
 use crate::config::{TlsAuthClients, TlsConfig};
 use crate::health::warnings::certificate_warning;
-use crate::log;
 use crate::time::WallClock;
 use crate::util::task;
 use expiry::Expiry;
@@ -128,13 +127,13 @@ impl Tls {
         let mut warn_at = Instant::now();
         loop {
             if let Some(seconds) = self.expiry().soon(WallClock::System.now()).filter(|_| Instant::now() >= warn_at) {
-                log::warn!("{}", certificate_warning("this node", seconds));
+                tracing::warn!("{}", certificate_warning("this node", seconds));
                 warn_at = Instant::now() + EXPIRY_WARNING_INTERVAL;
             }
             tokio::time::sleep(RENEWAL_INTERVAL).await;
             let tls = Arc::clone(&self);
             if let Err(error) = task::spawn_blocking(move || tls.renew()).await {
-                log::error!(%error, "cannot check the TLS files for changes");
+                tracing::error!(%error, "cannot check the TLS files for changes");
             }
         }
     }
@@ -149,9 +148,9 @@ impl Tls {
         match Loaded::new(config) {
             Ok(loaded) => {
                 *self.current.lock() = loaded;
-                log::info!("loaded the changed TLS files");
+                tracing::info!("loaded the changed TLS files");
             }
-            Err(error) => log::warn!(%error, "the TLS files have changed, but the previous ones stay in use"),
+            Err(error) => tracing::warn!(%error, "the TLS files have changed, but the previous ones stay in use"),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The sync of a directory, which makes new names durable, and which some file systems do not offer, and the
 //! durable replacement of a small file.
 
-use crate::log;
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -19,7 +18,7 @@ pub fn sync_directory(directory: &File) -> io::Result<()> {
     match directory.sync_all() {
         Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
             WARNING.call_once(|| {
-                log::warn!(
+                tracing::warn!(
                     %error,
                     "the file system cannot sync a directory; new files may not survive a power cut"
                 );

@@ -2,7 +2,6 @@
 //!
 //! They are the threads that serve sessions while one is not enough. Until then there are none, and all work stays where it is begun.
 
-use crate::log;
 use std::any::Any;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -100,7 +99,7 @@ impl Threads {
 pub fn watch_here(socket: &mut TcpStream) {
     match socket.as_fd().try_clone_to_owned().and_then(|descriptor| TcpStream::from_std(descriptor.into())) {
         Ok(here) => *socket = here,
-        Err(error) => log::debug!(%error, "a connection stays with the runtime that it comes from"),
+        Err(error) => tracing::debug!(%error, "a connection stays with the runtime that it comes from"),
     }
 }
 

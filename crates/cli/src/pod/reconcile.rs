@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use ringkv_base::health::node_report::NodeReport;
-use ringkv_base::log;
 use tokio::time::sleep;
 
 use super::api::ApiError;
@@ -42,8 +41,8 @@ pub(super) async fn run(pod: &Pod) {
         let problem = reconciler.round().await.err().map(|failure| failure.message);
         match &problem {
             _ if problem == logged => {}
-            Some(reason) => log::warn!(reason, "the members cannot follow the StatefulSet; trying again"),
-            None => log::info!("the members follow the StatefulSet again"),
+            Some(reason) => tracing::warn!(reason, "the members cannot follow the StatefulSet; trying again"),
+            None => tracing::info!("the members follow the StatefulSet again"),
         }
         logged = problem;
     }

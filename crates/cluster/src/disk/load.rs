@@ -88,7 +88,7 @@ pub(super) fn load<'a>(
         if loader.open(marker)?.block_at(0).is_some() {
             loader.loaded.markers.push(marker);
         } else {
-            ringkv_base::log::error!("{marker} is damaged; it holds no data, and is written again");
+            tracing::error!("{marker} is damaged; it holds no data, and is written again");
         }
     }
 
@@ -196,7 +196,7 @@ impl Loader<'_> {
         let synced_bytes = length.max(stated).unwrap_or(1);
         let bytes = self.load_blocks(name, &mut reader, synced_bytes);
         if (synced_bytes..reader.limit).contains(&bytes) {
-            ringkv_base::log::info!(file = %name, bytes = reader.limit - bytes, "ignored an incomplete record at the end of the log");
+            tracing::info!(file = %name, bytes = reader.limit - bytes, "ignored an incomplete record at the end of the log");
         }
         self.loaded.end = LogEnd { number: name.number(), bytes };
         self.loaded.log_bytes += bytes;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ringkv_base::log;
 use ringkv_base::util::sort;
 
 /// Warns if there are files of Redis in `dir`, the directory of a node without keys. The nodes of a cluster.toml each
@@ -14,7 +13,7 @@ pub fn warn_of_redis_files(dir: &Path, node: &str) {
     sort::ascending(&mut paths);
     if let Some(path) = paths.iter().find(|path| has_extension(path, "rdb")) {
         let path = path.display();
-        log::warn!(
+        tracing::warn!(
             "this node has no keys: it does not load {path}, a snapshot of Redis; `ringkv import {path} --addr HOST:PORT` does"
         );
     }
@@ -22,7 +21,7 @@ pub fn warn_of_redis_files(dir: &Path, node: &str) {
     if let Some(path) =
         paths.iter().find(|path| is_append_only(path) || entries(path).any(|file| is_append_only(&file)))
     {
-        log::warn!(
+        tracing::warn!(
             "this node has no keys: it does not load {}, an append-only file of Redis; start Redis with it, and copy its keys \
              with `ringkv import --from redis://HOST:PORT --addr HOST:PORT`",
             path.display()

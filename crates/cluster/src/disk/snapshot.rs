@@ -15,7 +15,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{SLOT_COUNT, Slot};
 use ringkv_store::{CopiedValue, Entry, EntryBuffer, Location, SnapshotCursor};
@@ -303,9 +302,9 @@ impl Writer {
         self.publish();
         let removed = self.remove_files(|name| name.number() < number);
         if let Err(error) = removed.and(self.spill_files.remove_outdated_marker(&*self.directory, node.store.cold())) {
-            log::warn!(%error, "cannot remove the files before the snapshot");
+            tracing::warn!(%error, "cannot remove the files before the snapshot");
         }
-        log::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));
+        tracing::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));
         node.store.cold().note_snapshot();
         self.snapshots = Snapshots { part_bytes_min: self.snapshots.part_bytes_min, ..Snapshots::new(node.instant, 1) };
         // The log has gone on meanwhile.
@@ -343,7 +342,7 @@ impl Writer {
         self.disk.update(|shared| {
             let status = &mut shared.status;
             if status.snapshots_begun > status.snapshots_ended || !shared.config.appendonly {
-                log::error!(%error, "cannot write a snapshot");
+                tracing::error!(%error, "cannot write a snapshot");
                 (status.snapshots_ended, status.snapshot_error) = (status.snapshots_begun, Some(error.to_string()));
             }
         });
@@ -367,7 +366,7 @@ impl Writer {
             })
         });
         if let Err(error) = removed {
-            log::warn!(%error, "cannot remove unfinished files");
+            tracing::warn!(%error, "cannot remove unfinished files");
         }
     }
 }

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use ringkv_base::config::{AppendFsync, DiskConfig};
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
@@ -356,12 +355,14 @@ impl Disk {
             return;
         }
         match &health {
-            Health::Well => log::info!("the disk works again; this node counts toward write quorums"),
+            Health::Well => tracing::info!("the disk works again; this node counts toward write quorums"),
             Health::Slow => {
-                log::error!("the disk does not respond; this node does not count toward write quorums until it does");
+                tracing::error!(
+                    "the disk does not respond; this node does not count toward write quorums until it does"
+                );
             }
             Health::Failed(error) => {
-                log::error!(%error, "cannot write to the disk; this node does not count toward write quorums until a snapshot succeeds");
+                tracing::error!(%error, "cannot write to the disk; this node does not count toward write quorums until a snapshot succeeds");
             }
         }
         // A revert checks the health after it has required a sync, so either it or this sees the other. A write checks

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_peer::ReplyHold;
 use tokio::time::{Instant, timeout};
 
@@ -115,7 +114,7 @@ impl Disk {
             shared.status.overdue_writes
         });
         if times.is_power_of_two() {
-            log::warn!(times, "a write of the log takes long; this node replies without waiting for it");
+            tracing::warn!(times, "a write of the log takes long; this node replies without waiting for it");
         }
     }
 }

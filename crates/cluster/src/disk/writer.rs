@@ -12,7 +12,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringkv_base::config::DiskConfig;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Incarnation, LogPosition};
@@ -93,7 +92,7 @@ impl Writer {
         }
         let disk = Arc::new(Disk::new(config, loaded, now));
         for damage in &disk.loaded.damage {
-            log::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
+            tracing::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
         }
         store.set_journal(Arc::clone(&disk.journal));
         let is_marked = |(_, marker): &(DiskFormat, FileName)| disk.loaded.markers.contains(marker);
@@ -270,7 +269,7 @@ impl Writer {
                 let mut marker = self.create_in_format(format, name, node.header())?;
                 self.complete(name, &mut marker)?;
                 self.format = format;
-                log::info!(reason = ?needed, "the directory has format {} now, which earlier releases refuse", format as u8);
+                tracing::info!(reason = ?needed, "the directory has format {} now, which earlier releases refuse", format as u8);
             }
         }
         Ok(())

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringkv_base::config::{ClusterConfig, Secret};
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::ClusterState;
 use ringkv_base::util::checksum::{self, Damaged};
@@ -54,7 +53,7 @@ impl PasswordChange {
         if let Some((kept, configured)) = kept.as_ref().zip(self.configured(state))
             && kept != configured
         {
-            log::warn!(
+            tracing::warn!(
                 "the former password stays a secret of the cluster until all members have restarted with the new one"
             );
             self.put_in_force(kept);
@@ -96,12 +95,12 @@ impl PasswordChange {
             let (changed, state) = (self.replica.cluster_changed.notified(), state());
             if let Some(pending) = self.pending(&state).filter(|_| self.do_all_agree()) {
                 self.put_in_force(pending);
-                log::info!("all members have the new secret, so the former password is refused from now on");
+                tracing::info!("all members have the new secret, so the former password is refused from now on");
             }
             let due = self.secret_to_keep(&state, password.as_ref());
             if due != kept {
                 if let Err(error) = write(directory.clone(), due.clone()).await {
-                    log::error!(%error, "cannot save the secret in the node's directory; trying again");
+                    tracing::error!(%error, "cannot save the secret in the node's directory; trying again");
                     sleep(SAVE_RETRY).await;
                     continue;
                 }

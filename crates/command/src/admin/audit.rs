@@ -2,7 +2,6 @@
 
 use ringkv_base::activity::text;
 use ringkv_base::codec::Request;
-use ringkv_base::log;
 use ringkv_base::util::phases;
 use ringkv_cluster::coordinator::KILLED;
 
@@ -36,7 +35,7 @@ pub(crate) fn log_command(client: &Client, spec: &CommandSpec, request: &Request
     let words = (0..request.len().min(WORDS_MAX)).map(word).map(text::name);
     let (command, info) = (words.collect::<Vec<_>>().join(" "), client.info());
     let (user, db) = (text::name(info.user_name()), info.database.number());
-    log::info!(command, user, client = client.label(), db, "a client has sent an administrative command");
+    tracing::info!(command, user, client = client.label(), db, "a client has sent an administrative command");
 }
 
 /// Logs the error of an update if it says that a script was ended. The update may have run at another node, which sends only this text.
@@ -56,5 +55,5 @@ pub(crate) fn log_script(server: &Server, client: Option<&Client>, event: &str) 
     let waiting = phases::with_timer(|timer| timer.client).flatten().and_then(|id| server.clients.get(id));
     let client = client.or(waiting.as_deref());
     let user = client.map(|client| text::name(client.info().user_name()));
-    log::warn!(user, client = client.map(Client::label), "{event}");
+    tracing::warn!(user, client = client.map(Client::label), "{event}");
 }

@@ -10,7 +10,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ringkv_base::config::ClusterConfig;
-use ringkv_base::log;
 use ringkv_base::ring::{NodeId, NodeNumber};
 use ringkv_base::time::WallClock;
 use ringkv_base::tls::Tls;
@@ -58,7 +57,7 @@ async fn probe(member: NodeId, address: String, options: LinkOptions) -> Result<
     match ask_at(&address, &options, options.request_timeout, &request).await {
         Ok(reply) if is_unknown_step(&reply) => return Err(HandshakeError::UnsupportedRelease(member)),
         Ok(_) => {}
-        Err(reason) => log::debug!(%member, %reason, "cannot ask a member for its release"),
+        Err(reason) => tracing::debug!(%member, %reason, "cannot ask a member for its release"),
     }
     Ok(())
 }

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use ringkv_base::log::trace;
 use ringkv_base::ring::NodeNumber;
 use tokio::time::{Instant, sleep_until};
+use tracing::trace;
 
 use super::framing::{Content, Kind, Message, ReplyFraming, ReplyOrder, RequestFraming};
 use super::network::{ConnectionId, Delivery, InMemoryNetwork};

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringkv_base::log::{debug, info, warn};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::Incarnation;
 use subtle::ConstantTimeEq;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use tracing::{debug, info, warn};
 
 use super::clock_probe::{ClockFilter, ClockSample};
 use super::health::Liveness;

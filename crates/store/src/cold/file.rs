@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringkv_base::log;
 use ringkv_base::util::exit::exit_with_failure;
 use ringkv_base::util::file::File;
 use slab::Slab;
@@ -65,7 +64,7 @@ impl Location {
     pub(super) fn stop_node(&self, reason: &dyn Display) -> ! {
         let message = format!("cannot read the value at byte {} of {}: {reason}", self.offset, self.file.name);
         assert!(self.file.counts.reads.ends_process.load(Relaxed), "{message}");
-        log::error!(
+        tracing::error!(
             "{message}; this node stops. Check its disk and start it again: it then fetches what is damaged from the other replicas"
         );
         exit_with_failure()

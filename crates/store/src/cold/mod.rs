@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use ringkv_base::log;
 use ringkv_base::util::file::File;
 
 use super::removal::eviction::KeyMemory;
@@ -138,9 +137,9 @@ impl ColdValues {
     pub fn note_attempt(&self, error: Option<&std::io::Error>) {
         match (self.has_failed.swap(error.is_some(), Relaxed), error) {
             (false, Some(error)) => {
-                log::error!(%error, "cannot move values to the disk; they stay in memory, and maxmemory_policy applies");
+                tracing::error!(%error, "cannot move values to the disk; they stay in memory, and maxmemory_policy applies");
             }
-            (true, None) => log::info!("values move to the disk again"),
+            (true, None) => tracing::info!("values move to the disk again"),
             (false, None) | (true, Some(_)) => {}
         }
     }

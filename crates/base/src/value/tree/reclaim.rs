@@ -1,6 +1,5 @@
 //! Frees nodes without stalling the caller: a few at once, the rest on a background thread.
 
-use crate::log;
 use std::cell::Cell;
 use std::sync::LazyLock;
 use std::sync::mpsc::{self, SyncSender};
@@ -23,7 +22,7 @@ static QUEUE: LazyLock<SyncSender<Batch>> = LazyLock::new(|| {
     if let Err(error) =
         thread::Builder::new().name("ringkv-free".into()).spawn(move || receiver.into_iter().for_each(drop))
     {
-        log::warn!(%error, "cannot start the thread that frees large values; deleting them will delay other commands");
+        tracing::warn!(%error, "cannot start the thread that frees large values; deleting them will delay other commands");
     }
     sender
 });

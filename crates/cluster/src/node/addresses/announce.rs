@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::{AddressBook, AddressFile};
 use ringkv_base::util::task::BoxedFuture;
@@ -181,7 +180,7 @@ impl Announcer {
             Err(reason) if is_seed && self.has_moved() => {
                 self.warn(format!("no addresses from the seed {address}: {reason}"));
             }
-            Err(reason) => log::debug!(%address, %reason, "cannot announce this node's address"),
+            Err(reason) => tracing::debug!(%address, %reason, "cannot announce this node's address"),
         }
     }
 
@@ -218,7 +217,7 @@ impl Announcer {
     /// Logs each text once.
     fn warn(&mut self, text: String) {
         if !self.warnings.contains(&text) {
-            log::warn!("{text}");
+            tracing::warn!("{text}");
             self.warnings.insert(text);
         }
     }

@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use ringkv_base::clock::latest_possible;
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::{AddressBook, AddressFile, ClusterId, MemberAddress, MemberKey};
@@ -75,7 +74,7 @@ impl Addresses {
             let former = book.get(here).map(|known| known.address.as_str()).or(former);
             let former = former.filter(|former| former != announced);
             if let Some(former) = former {
-                log::info!(from = former, to = announced, "this node has moved, and tells the other members");
+                tracing::info!(from = former, to = announced, "this node has moved, and tells the other members");
             }
             let has_moved = former.is_some();
             let statement = self.statement(own, announced.clone(), own.address.tls_address.clone());
@@ -138,7 +137,7 @@ impl Addresses {
             } else if let Some(now) = book.moved(member)
                 && before.is_none_or(|before| !before.has_moved || before.is_elsewhere(now))
             {
-                log::info!(peer = now.name, address = now.address, "a member has moved");
+                tracing::info!(peer = now.name, address = now.address, "a member has moved");
                 moved.push(member);
             }
         }

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::topology::{ClusterState, MemberState};
@@ -289,7 +288,7 @@ impl Copier<'_> {
                 (records, next, flush_markers)
             }
             replies => {
-                log::debug!(source = %source.node.0, ?replies, "a source has given no batch");
+                tracing::debug!(source = %source.node.0, ?replies, "a source has given no batch");
                 return false;
             }
         };

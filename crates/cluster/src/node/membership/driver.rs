@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::topology::{ClusterState, MemberState, Role};
 use tokio::time::{Instant, sleep};
 
@@ -135,7 +134,7 @@ impl Proposer<'_> {
         let next = match finished.await {
             Ok(statuses) => state.switched(statuses.values().map(|status| status.clock).fold(state.clock, u64::max)),
             Err(reasons) => {
-                log::warn!(reason = reasons.join("; "), ?limit, "the switch to the new topology is put off");
+                tracing::warn!(reason = reasons.join("; "), ?limit, "the switch to the new topology is put off");
                 state.next()
             }
         };

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringkv_base::config::ClusterConfig;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::timeouts::DEADLINE_TIMEOUTS;
 use ringkv_base::topology::{ClusterState, MemberState, TopologyFile};
@@ -146,7 +145,7 @@ impl Installer<'_> {
             replica.topology.until_drained().await;
             // A write may have ended since the handshake, or the epoch may have come on a link that was up before.
             if let Err(error) = self.local.history.check_own(&before, self.local.history.cluster_id(), &next) {
-                log::error!(%error, "this node stops serving clients");
+                tracing::error!(%error, "this node stops serving clients");
                 return pending().await;
             }
         }
@@ -192,7 +191,7 @@ impl Installer<'_> {
         replica.cluster_changed.notify_waiters();
         let paused_ms = paused_at.map(|at| at.elapsed().as_millis());
         let (epoch, members, change) = (next.epoch, next.members.len(), aims(&next, &replica.topology).join("; "));
-        log::info!(epoch, members, change, paused_ms, "the cluster is in a new epoch");
+        tracing::info!(epoch, members, change, paused_ms, "the cluster is in a new epoch");
     }
 
     /// Waits for the requests whose keys follow the former rules for hash tags. Only a process that has missed the hold has any. It is
@@ -238,9 +237,9 @@ impl Installer<'_> {
         let has_failed_before =
             self.local.persistence.set_lacks_epoch(saved.is_err() && !is_on(Mutation::UnsavedEpochIsForgotten));
         match saved {
-            Ok(()) if has_failed_before => log::info!(epoch = state.epoch, "the topology is saved now"),
+            Ok(()) if has_failed_before => tracing::info!(epoch = state.epoch, "the topology is saved now"),
             Err(error) if !has_failed_before => {
-                log::error!(%error, "cannot save the topology; this node keeps trying, and keys do not move to its disk meanwhile");
+                tracing::error!(%error, "cannot save the topology; this node keeps trying, and keys do not move to its disk meanwhile");
             }
             Ok(()) | Err(_) => {}
         }
@@ -249,7 +248,7 @@ impl Installer<'_> {
 
 fn report_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
-        log::error!(%error, "background work has ended, which is a bug; restart this node");
+        tracing::error!(%error, "background work has ended, which is a bug; restart this node");
     }
 }
 
@@ -257,7 +256,7 @@ fn report_panic(ended: Result<(), JoinError>) {
 pub(in crate::node) fn restore_topology(replica: &Replica, TopologyFile { state, secret, .. }: &TopologyFile) {
     let mut config = replica.config.clone();
     if secret.is_some() && *secret != config.secret {
-        log::warn!(
+        tracing::warn!(
             "the secret from `ringkv set` overrides the configured one; configure it too, or the node cannot start without this directory"
         );
         config.secret.clone_from(secret);

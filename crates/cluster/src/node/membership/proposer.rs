@@ -4,7 +4,6 @@ use std::cell::LazyCell;
 use std::time::Duration;
 
 use ringkv_base::config::REQUEST_TIMEOUT_MS;
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::{Attempt, ClusterState, MemberState, Role, Votes};
 use ringkv_peer::{LinkState, NodeCommunicator, PeerReply, PeerResponse};
@@ -177,7 +176,7 @@ impl Proposer<'_> {
         let PeerReply::Text(json) = response.replies.pop()? else { return None };
         let status = serde_json::from_slice::<Status>(&json).map_err(|error| error.to_string());
         let status = status.and_then(|status| status.state.check().map(|()| status));
-        let status = status.inspect_err(|error| log::warn!(%error, "a peer has sent an invalid topology")).ok()?;
+        let status = status.inspect_err(|error| tracing::warn!(%error, "a peer has sent an invalid topology")).ok()?;
         // A former member of the same name may answer at that address.
         status.state.member(node)?;
         self.node.membership.learn(node, status.incarnation, &status.state);

@@ -6,7 +6,6 @@ use std::fs::read_to_string;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use ringkv_base::log;
 use ringkv_base::memory::working::Room;
 use ringkv_base::util::task::spawn_blocking;
 
@@ -97,7 +96,7 @@ impl Memory {
         }
         if machine.has_warned && !before.has_warned {
             self.is_in_use.store(true, Ordering::Relaxed);
-            log::warn!(
+            tracing::warn!(
                 resident,
                 limit,
                 "this node is near the memory limit of its container or machine: give it more, or set maxmemory to 70 % of that limit, and 192 MiB below it at least"

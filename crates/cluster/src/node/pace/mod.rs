@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_peer::{PaceReport, PeerReply, SlowCause};
@@ -147,9 +146,9 @@ impl Pace {
         self.replica.cluster_changed.notify_waiters();
         let node = self.replica.topology.name(node);
         if let Some(cause) = cause {
-            log::warn!(node, cause = cause.word(), "a node is slow; the others avoid waiting for it");
+            tracing::warn!(node, cause = cause.word(), "a node is slow; the others avoid waiting for it");
         } else {
-            log::info!(node, "a node no longer counts as slow");
+            tracing::info!(node, "a node no longer counts as slow");
         }
     }
 }

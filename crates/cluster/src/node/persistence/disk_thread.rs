@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ringkv_base::log;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -83,7 +82,7 @@ impl Drop for LogThread {
         self.stop.cancel();
         self.disk.request_write();
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            log::error!("the thread of the log has panicked, which is a bug");
+            tracing::error!("the thread of the log has panicked, which is a bug");
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
@@ -52,7 +51,7 @@ impl LogReports<'_> {
                 let is_outdated = loaded < report.yours && report.yours.incarnation < replica.incarnation();
                 if is_outdated && !std::mem::replace(&mut has_warned, true) {
                     let peer = replica.topology.name(node);
-                    log::warn!(
+                    tracing::warn!(
                         peer,
                         "the directory is older than a peer remembers; it is used, as its keys have no other replica"
                     );
@@ -86,7 +85,7 @@ impl LogReports<'_> {
             }
             disk.note_discard();
             let (peer, kept_in) = (self.node.replica.topology.name(node), disk.set_aside());
-            log::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");
+            tracing::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");
             for slots in self.node.replica.shared_with(node).chunks(DISCARDED_AT_ONCE) {
                 for &slot in slots.iter().filter(|&&slot| self.node.replica.syncing.contains(slot)) {
                     drop(self.node.replica.store.discard(slot, up_to, self.node.replica.wall.now()));

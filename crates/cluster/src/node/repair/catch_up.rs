@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::ring::{NodeNumber, SLOT_COUNT, Slot};
 use ringkv_base::version::Incarnation;
 use ringkv_peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest, SlotContent};
@@ -42,7 +41,7 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
         awaits_data = awaits_data && state.has_no_data();
         if awaits_data && !is_reported && timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
             is_reported = true;
-            log::warn!(
+            tracing::warn!(
                 "no node that answers has data, so this one waits for the others, which may have them; start those, \
                  with empty volumes if theirs are lost"
             );
@@ -61,14 +60,14 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
         }
     }
     local.repairs.end_sync(replica.wall.now());
-    log::info!(seconds = began.elapsed().as_secs_f64(), records = replica.store.counts().records, "caught up");
+    tracing::info!(seconds = began.elapsed().as_secs_f64(), records = replica.store.counts().records, "caught up");
     replica.cluster_changed.notify_waiters();
     notify_peers(replica, peers.as_ref()).await;
     // These copies may replace those of a disk that was lost, and without a log the next snapshot may be an hour away.
     if local.repairs.sync_progress().records_fetched > 0
         && let Err(error) = local.persistence.make_durable().await
     {
-        log::warn!(error, "the records that were fetched are not on the disk yet");
+        tracing::warn!(error, "the records that were fetched are not on the disk yet");
     }
 }
 
@@ -271,7 +270,7 @@ impl CatchUpState {
     /// Marks all slots as in sync: too few nodes were reachable for too long.
     fn give_up_waiting(&self) {
         let slots: Vec<Slot> = self.replica.syncing.iter().collect();
-        log::warn!(
+        tracing::warn!(
             slots = slots.len(),
             "not all replicas could be reached within sync_timeout_ms; writes that only they hold will be missed until they return"
         );

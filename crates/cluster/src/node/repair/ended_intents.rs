@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::task::BoxedFuture;
@@ -49,7 +48,7 @@ impl LeftIntents {
         Box::pin(async move {
             let time = self.replica.config.request_timeout() / TIME_DIVISOR;
             if timeout(time, self.keep_asking()).await.is_err() {
-                log::debug!(count = self.ballots.len(), "intents are left to be settled");
+                tracing::debug!(count = self.ballots.len(), "intents are left to be settled");
             }
         })
     }

@@ -13,7 +13,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::task::{self, BoxedFuture};
 use ringkv_peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
@@ -147,7 +146,7 @@ impl Sharing<'_> {
                 Ok(()) => changed.await,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => {
-                    log::error!(%error, "cannot save the {} in the node's directory; trying again", self.table.name());
+                    tracing::error!(%error, "cannot save the {} in the node's directory; trying again", self.table.name());
                     let _is_changed = timeout(SAVE_RETRY, changed).await.is_ok();
                 }
             }
@@ -167,7 +166,7 @@ impl Sharing<'_> {
                     Ok(()) => confirmations.confirm(node, generation),
                     Err(error) => {
                         let peer = self.replica.topology.name(node);
-                        log::debug!(%peer, %error, "a peer has not confirmed the {}; trying again", self.table.name());
+                        tracing::debug!(%peer, %error, "a peer has not confirmed the {}; trying again", self.table.name());
                     }
                 }
             }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
@@ -150,7 +149,7 @@ impl Backlog {
         let mut latest = start;
         let mut base = None;
         for delta in &deltas {
-            let next = latest.after(delta).inspect_err(|error| log::warn!(%error, "a delta does not fit its base"));
+            let next = latest.after(delta).inspect_err(|error| tracing::warn!(%error, "a delta does not fit its base"));
             base = Some(std::mem::replace(&mut latest, next.ok()?));
         }
         if base.is_some() {

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::{LastClockStep, UnixMs};
 
@@ -66,11 +65,11 @@ impl Replica {
         peer_info.clock_warned.store(is_active, Ordering::Release);
         let peer = self.topology.name(peer);
         match (was_active, is_active) {
-            (false, true) => log::warn!(
+            (false, true) => tracing::warn!(
                 %peer, off_by_ms, limit_ms,
                 "the peer's clock is off by more than half of max_clock_drift_ms; correct it"
             ),
-            (true, false) => log::warn!(%peer, off_by_ms, limit_ms, "the peer's clock is right again"),
+            (true, false) => tracing::warn!(%peer, off_by_ms, limit_ms, "the peer's clock is right again"),
             (false, false) | (true, true) => {}
         }
     }
@@ -90,15 +89,15 @@ impl Replica {
         let others_clock = machine_clock.saturating_add_signed(off_by_ms.saturating_neg());
         match state {
             ClockState::Right if !has_peer_clock => {
-                log::warn!(%node, machine_clock, "no other clock is known, so this node goes by its machine's clock");
+                tracing::warn!(%node, machine_clock, "no other clock is known, so this node goes by its machine's clock");
             }
-            ClockState::Right => log::warn!(%node, machine_clock, off_by_ms, "the clocks are right again"),
-            ClockState::Off => log::warn!(
+            ClockState::Right => tracing::warn!(%node, machine_clock, off_by_ms, "the clocks are right again"),
+            ClockState::Off => tracing::warn!(
                 %node, machine_clock, others_clock, off_by_ms, limit_ms,
                 "this machine's clock is off by more than max_clock_drift_ms, so this node goes by those of most nodes; \
                  set it right, for example by 'chronyc makestep'"
             ),
-            ClockState::Disputed => log::warn!(
+            ClockState::Disputed => tracing::warn!(
                 %node, machine_clock, limit_ms,
                 "the nodes' clocks are further apart than max_clock_drift_ms and no majority agrees, so each node goes by its own \
                  and keys with an expiry end at different times; set the clocks right"

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use ringkv_base::clock::latest_possible;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
@@ -122,7 +121,7 @@ impl Replica {
         peer_info.latest_incarnation.fetch_max(hello_reply.incarnation.get(), Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::HelloReply, hello_reply.incarnation, hello_reply.capabilities);
         if let Err(drift) = self.clock.observe(hello_reply.clock, now) {
-            log::warn!(peer = %hello_reply.node, %drift, "the peer's clock is too far ahead; its writes are refused");
+            tracing::warn!(peer = %hello_reply.node, %drift, "the peer's clock is too far ahead; its writes are refused");
         }
         Ok(())
     }

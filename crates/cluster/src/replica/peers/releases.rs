@@ -10,7 +10,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::Incarnation;
 use ringkv_peer::{Capabilities, HandshakeError, Release};
@@ -163,8 +162,8 @@ impl Replica {
         let was_earlier = before.is_some_and(|before| before < ours.release);
         let node = self.topology.name(peer);
         match (was_earlier, now < ours.release) {
-            (false, true) => log::info!("{node} runs an earlier release: the two do together what both know"),
-            (true, false) => log::info!("{node} runs the same release as this node now"),
+            (false, true) => tracing::info!("{node} runs an earlier release: the two do together what both know"),
+            (true, false) => tracing::info!("{node} runs the same release as this node now"),
             (false, false) | (true, true) => {}
         }
     }

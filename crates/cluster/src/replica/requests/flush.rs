@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use ringkv_base::clock::ClockDrift;
 use ringkv_base::flush::{FlushMarker, FlushMarkers};
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
@@ -97,7 +96,7 @@ impl Replica {
             .try_for_each(|marker| self.apply_committed_flush(marker, now))
             .and_then(|()| started.try_for_each(|marker| self.apply_started_flush(marker, now).map(drop)));
         if let Err(drift) = result {
-            log::warn!(%drift, "cannot catch up on a flush");
+            tracing::warn!(%drift, "cannot catch up on a flush");
         }
     }
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::log;
 use ringkv_base::util::task::{self, BoxedFuture};
 use ringkv_cluster::coordinator::ConsistentHashingKvStore;
 use ringkv_cluster::node::shared_table::{SharedTable, Sharing};
@@ -82,10 +81,10 @@ pub fn replicate_users(server: Arc<Server>) -> BoxedFuture<'static> {
         let (users, config) = (server.users(), &server.replica.config);
         users.loaded().await;
         for user in config.users.iter().filter(|user| users.was_changed(user.name.as_bytes())) {
-            log::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
+            tracing::warn!(user = %user.name, "ACL SETUSER or DELUSER has changed this user, which overrules the configuration");
         }
         if server.settings.requirepass.is_some() && !users.default_account().user.uses_requirepass {
-            log::warn!(
+            tracing::warn!(
                 "requirepass does not apply to clients, because rules have set the passwords of the user default"
             );
         }

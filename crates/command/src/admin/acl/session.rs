@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::database::name_of;
-use ringkv_base::log;
 use smallvec::SmallVec;
 
 use crate::admin::client::registry::Client;
@@ -68,7 +67,7 @@ pub(crate) fn authenticate(context: &mut Context<'_>, name: &[u8], password: &[u
     // It is hashed first, so that the time taken hardly reveals whether the user exists.
     let (users, hash) = (context.server.users(), hash(password));
     let Some(account) = users.get(name).filter(|account| account.user.accepts(&hash)) else {
-        log::debug!(client = context.client.id, address = %context.client.address, "wrong password");
+        tracing::debug!(client = context.client.id, address = %context.client.address, "wrong password");
         log_denial(context, DenialReason::Auth, context.request.arg(0), name);
         return Err(CommandError::WrongPassword);
     };

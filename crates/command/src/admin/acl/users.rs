@@ -10,7 +10,6 @@ use std::{fmt, io};
 
 use parking_lot::Mutex;
 use ringkv_base::config::{AclPubsubDefault, ClusterConfig, Secret};
-use ringkv_base::log;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::task;
@@ -156,7 +155,7 @@ impl Users {
         has_peers: bool,
     ) -> Result<(), UsersError> {
         for warning in self.declare(cluster)? {
-            log::warn!("{warning}");
+            tracing::warn!("{warning}");
         }
         if let Some(directory) = directory {
             let unusable = |why: String| {

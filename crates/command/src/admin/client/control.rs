@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ringkv_base::codec::reply;
 use ringkv_base::config::QuorumErrors;
-use ringkv_base::log;
 use ringkv_base::topology::Quorum;
 use ringkv_peer::ClientsRequest;
 
@@ -121,7 +120,7 @@ pub(crate) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> 
             disk.save_at_stop(has_option(b"save"));
         }
     }
-    log::info!(client = context.client.id, address = %context.client.address, "SHUTDOWN");
+    tracing::info!(client = context.client.id, address = %context.client.address, "SHUTDOWN");
     context.server.shutdown.cancel();
     Ok(Flow::Close)
 }

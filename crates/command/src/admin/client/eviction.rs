@@ -5,7 +5,6 @@
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use ringkv_base::log;
 use ringkv_base::memory::working::STALL_TIME;
 use tokio::time::{Instant, timeout_at};
 
@@ -41,7 +40,7 @@ fn evict_beyond(server: &Server, clients: &[Arc<Client>], limit: usize, reason: 
     for position in largest_beyond(&sizes, limit) {
         Statistics::add(&server.statistics.evicted_clients, 1);
         let client = &clients[position];
-        log::warn!(client = client.id, address = %client.address, bytes = sizes[position], "closed the largest client: {reason} ({limit} bytes)");
+        tracing::warn!(client = client.id, address = %client.address, bytes = sizes[position], "closed the largest client: {reason} ({limit} bytes)");
         evict(client);
     }
 }

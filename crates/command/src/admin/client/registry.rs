@@ -11,7 +11,6 @@ use ringkv_base::activity::text;
 use ringkv_base::codec::Protocol;
 use ringkv_base::config::OutputLimit;
 use ringkv_base::database::Database;
-use ringkv_base::log;
 use ringkv_base::pubsub::{Inbox, MessageFeed};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::{LastClockStep, UnixMs};
@@ -372,7 +371,7 @@ impl Clients {
     /// Ends the sessions of clients that have been idle for longer than `timeout`.
     pub fn close_idle(&self, timeout: Duration, now: UnixMs, last_clock_step: &LastClockStep) {
         for client in self.all().iter().filter(|client| client.is_idle(timeout, now, last_clock_step)) {
-            log::debug!(client = client.id, address = %client.address, "closing an idle client");
+            tracing::debug!(client = client.id, address = %client.address, "closing an idle client");
             client.kill_token.kill();
         }
     }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use ringkv_base::codec::reply;
 use ringkv_base::config::{Assignment, DiskConfig, Effect, LoadedConfig, ServerConfig, Setting, Source};
 use ringkv_base::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, SAFEGUARDS_FIELD, VALUE_PREFIX};
-use ringkv_base::log;
 use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::ConsistentHashingKvStore;
@@ -110,7 +109,7 @@ async fn ask_for_settings(server: &Server) -> usize {
             match table.merge(&json) {
                 Ok(()) => heard += 1,
                 Err(error) => {
-                    log::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer");
+                    tracing::warn!(peer = replica.topology.name(node), error, "cannot use the settings of a peer");
                 }
             }
         }
@@ -177,7 +176,7 @@ pub fn replicate_settings(server: Arc<Server>) -> BoxedFuture<'static> {
                 if let Some(memory) = apply_new_entries(&server, server.started_at.0)
                     && !memory.run_aside().await
                 {
-                    log::error!("the memory settings were not changed; restart this node");
+                    tracing::error!("the memory settings were not changed; restart this node");
                 }
                 generations.changed().await.expect("the table has the sender");
             }
@@ -228,7 +227,7 @@ fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
             server.settings.ignores_cluster_value(setting) && entry.value.is_some() && entry.changed_at <= earlier_ms
         });
     for (Setting { key, .. }, _) in ignored {
-        log::warn!(key, reason = IGNORED, "this node ignores a setting of the cluster");
+        tracing::warn!(key, reason = IGNORED, "this node ignores a setting of the cluster");
         refusals.insert((*key).to_owned(), IGNORED.to_owned());
     }
     let (of_tls, others): (Vec<_>, Vec<_>) = used.into_iter().partition(|(setting, _)| setting.effect == Effect::Tls);
@@ -237,9 +236,9 @@ fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
         memory = apply_group(server, group, &mut refusals).or(memory);
         for (Setting { key, .. }, Entry { value, .. }) in group {
             match (refusals.get(*key), value) {
-                (Some(reason), _) => log::warn!(key, reason, "this node cannot use a setting of the cluster"),
+                (Some(reason), _) => tracing::warn!(key, reason, "this node cannot use a setting of the cluster"),
                 (None, Some(value)) => {
-                    log::info!(
+                    tracing::info!(
                         key,
                         value,
                         "a setting of the cluster overrides the configured one, unless the node starts with --ignore-cluster-settings"

@@ -6,7 +6,6 @@
 
 use ringkv_base::codec::reply;
 use ringkv_base::config::{ClientView, Effect, Setting};
-use ringkv_base::log;
 
 use crate::admin::acl;
 use crate::errors::CommandError;
@@ -43,7 +42,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     })?;
     // Redis takes such a value, and its CONFIG SET has no option that could confirm one.
     if let Some(loss) = loss {
-        log::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
+        tracing::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
     }
     let events_sent = classes.map(|classes| notifications::set_classes(context, classes));
     let password_sent = password.map(|password| acl::commands::share_password(context, password.as_ref()));

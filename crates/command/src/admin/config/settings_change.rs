@@ -8,7 +8,6 @@ use parking_lot::MutexGuard;
 use ringkv_base::config::{
     ClientView, Effect, LoadedConfig, MaxmemoryPolicy, RedisVersion, ServerConfig, Setting, Source, TlsConfig,
 };
-use ringkv_base::log;
 use ringkv_base::tls::Tls;
 use ringkv_base::util::task;
 use ringkv_cluster::node::{Limits, Node};
@@ -82,7 +81,7 @@ impl<'a> SettingsChange<'a> {
         let mut next = self.new.clone();
         setting.copy(&LoadedConfig { cluster: replica.config.first().clone(), server: settings.clone() }, &mut next);
         if let Err(reason) = self.check_cold_values(&next.server).and_then(|()| self.reserve_files(&mut next.server)) {
-            log::error!(reason, "{} keeps its value at this node", setting.key);
+            tracing::error!(reason, "{} keeps its value at this node", setting.key);
             return;
         }
         self.new = next;

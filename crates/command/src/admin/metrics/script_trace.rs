@@ -15,7 +15,6 @@ use std::time::Duration;
 use bytes::Buf;
 use ringkv_base::codec::reply;
 use ringkv_base::database::Database;
-use ringkv_base::log;
 use ringkv_base::time::WallClock;
 use smallvec::SmallVec;
 
@@ -138,7 +137,7 @@ impl ScriptTrace {
         match record_calls(trace, metrics, on_flush) {
             Some([]) => {}
             Some(lines) => show_lines(lines, metrics, wall.now_micros()),
-            None => log::warn!("another node has sent a malformed trace of a script"),
+            None => tracing::warn!("another node has sent a malformed trace of a script"),
         }
         reply.len() - rest.len()
     }

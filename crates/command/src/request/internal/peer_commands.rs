@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 use ringkv_base::codec::{LARGE_BULK_BYTES, reply};
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::ring::NodeNumber;
@@ -180,12 +179,12 @@ fn handshake(context: &mut Context<'_>) -> Flow {
         Ok(None) => {}
         Ok(Some(peer)) => {
             rejected_peers.remove(address);
-            log::debug!(peer = %replica.topology.name(*peer), %address, "accepted a peer's handshake");
+            tracing::debug!(peer = %replica.topology.name(*peer), %address, "accepted a peer's handshake");
         }
         Err(error) if rejected_peers.insert(address, error) => {
-            log::warn!(%address, %error, "refused a peer's handshake");
+            tracing::warn!(%address, %error, "refused a peer's handshake");
         }
-        Err(error) => log::debug!(%address, %error, "refused a peer's handshake again"),
+        Err(error) => tracing::debug!(%address, %error, "refused a peer's handshake again"),
     }
     let peer = result.ok().flatten();
     context.state.peer = peer;
@@ -212,7 +211,7 @@ fn serve_announcement(context: &mut Context<'_>, announcement: SignedAnnouncemen
         Err(error) => {
             reply::error(&mut context.batch.out, &format!("NOPERM {error}"));
             if server.rejected_peers.insert(address, &error.to_string()) {
-                log::warn!(%address, %error, "refused a peer's announcement");
+                tracing::warn!(%address, %error, "refused a peer's announcement");
             }
         }
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::{ErrorCode, Protocol, reply, strings_of};
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
@@ -214,7 +213,7 @@ async fn wait<F: Future<Output = ()>>(
                 | Attempt::NotDone(EncodedReply { bytes: error, .. })
                 | Attempt::Unknown(EncodedReply { bytes: error, .. }) = attempt(server, quorum, command, words).await
             {
-                log::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
+                tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
             }
             return None;
         }

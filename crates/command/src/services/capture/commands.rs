@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::log;
 use ringkv_base::rdb::IndexDefinition;
 use ringkv_base::version::Version;
 use ringkv_store::Position;
@@ -118,7 +117,7 @@ async fn run(
     match action {
         Action::Snapshot(pause_max) => {
             let Moment { libraries, pause, nodes, .. } = moment::begin(cluster, pause_max).await?;
-            log::info!(?pause, nodes, "began a snapshot of the cluster");
+            tracing::info!(?pause, nodes, "began a snapshot of the cluster");
             reply::array(out, 2);
             reply::bulk(out, &id);
             write_strings(libraries.iter(), out);
@@ -127,7 +126,7 @@ async fn run(
             require_whole(cluster).await?;
             let Moment { time, libraries, pause, nodes } = moment::begin(cluster, pause_max).await?;
             require_whole(cluster).await?;
-            log::debug!(?pause, nodes, "began a snapshot of the cluster");
+            tracing::debug!(?pause, nodes, "began a snapshot of the cluster");
             reply::array(out, 3);
             reply::bulk(out, &id);
             reply::count(out, time.0);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::task;
@@ -86,7 +85,7 @@ impl Barriers {
         };
         let patience = coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR;
         if timeout(patience, all).await.is_err() {
-            log::debug!("a script lists keys without waiting any longer for writes in flight");
+            tracing::debug!("a script lists keys without waiting any longer for writes in flight");
         }
     }
 

@@ -7,7 +7,6 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ringkv_base::log;
 use ringkv_base::pubsub::{Follower, Message, Outdated, PeerCounts};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::vec_map::VecMap;
@@ -105,7 +104,7 @@ pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
         }
     };
     if timeout(patience(coordinator), reported).await.is_err() {
-        log::debug!("a node has not reported its subscribers in time");
+        tracing::debug!("a node has not reported its subscribers in time");
     }
 }
 

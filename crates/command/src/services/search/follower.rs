@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
@@ -91,7 +90,7 @@ async fn follow(indexes: Arc<Indexes>, followed: Arc<Followed>) {
         let bytes = follower.run().await;
         let state = State { has_failed: true, is_out_of_memory: true, ..State::default() };
         if !std::mem::replace(&mut *followed.state.lock(), state).is_out_of_memory {
-            log::warn!(
+            tracing::warn!(
                 bytes,
                 "dropped a search index that does not fit into memory; it is built again once there is room"
             );

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::hash_tags::HashTags;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::timeouts::EXTENDED_TIMEOUTS_MAX;
@@ -173,7 +172,7 @@ impl Mover<'_> {
             }
             let Err(error) = outcome else { continue };
             if warn_at <= Instant::now() {
-                log::warn!(error = %error.escape_ascii(), "keys cannot move to their new hash tags yet");
+                tracing::warn!(error = %error.escape_ascii(), "keys cannot move to their new hash tags yet");
                 warn_at = Instant::now() + 10 * self.server.replica.config.request_timeout();
             }
             sleep(IDLE_LOOKS_MAX * self.interval()).await;

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::{Mutex, RwLock};
 use ringkv_base::database::Database;
-use ringkv_base::log;
 use ringkv_base::ring::{NodeNumber, SLOT_COUNT, Slot};
 use ringkv_base::util::task;
 
@@ -177,7 +176,7 @@ impl Notes {
         if bytes <= *room && self.bytes <= NOTED_BYTES_MAX {
             *room -= bytes;
         } else {
-            log::warn!(bytes, "too many changes wait for a backup, an export or an index; this node drops them");
+            tracing::warn!(bytes, "too many changes wait for a backup, an export or an index; this node drops them");
             self.is_lost = true;
         }
     }

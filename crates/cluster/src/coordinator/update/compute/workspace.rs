@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::log;
 use ringkv_base::memory::allocator::release_freed_memory;
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::SMALL_BYTES;
@@ -482,7 +481,7 @@ fn release_memory(keys: usize) {
     if keys >= RELEASING_KEYS_MIN
         && let Err(error) = release_freed_memory()
     {
-        log::warn!(%error, "freed memory was not returned to the system, so a large transaction takes more");
+        tracing::warn!(%error, "freed memory was not returned to the system, so a large transaction takes more");
     }
 }
 

@@ -1,6 +1,5 @@
 //! Lets a proposal claim its keys, and wait for older claims, between two attempts (`coordinator/claims`).
 
-use ringkv_base::log;
 use ringkv_base::util::phases::Phase;
 use tokio::time::Instant;
 
@@ -20,7 +19,7 @@ pub(super) async fn await_turn(engine: &UpdateEngine, proposal: &mut Proposal) {
         let finishing_is_queued = engine.queues.finishing_is_queued();
         let Some((step, age)) = driver::step(engine, |context| proposal.next_step(context)) else { break };
         if step == Step::Claim {
-            log::debug!(keys = proposal.key_count(), "an update claims its keys");
+            tracing::debug!(keys = proposal.key_count(), "an update claims its keys");
             let renewed = proposal.claim.take().unwrap_or_else(|| RenewedClaim::new(coordinator, age));
             renewed.claim.set_keys(&mut proposal.key_names());
             // A write that arrives late would cost a slow update a whole run.

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::util::task;
 use tokio::task::{AbortHandle, JoinSet};
@@ -41,5 +40,5 @@ impl Refreshes {
 async fn refresh(engine: Arc<UpdateEngine>, key: Bytes) {
     let target = is_on(Mutation::ReplicaProposesItsRefresh).then_some(Target::Proposer(engine.replica.number));
     let results = engine.forward(&[Update::refresh(key)], vec![target], &mut Deadline::default()).await;
-    log::debug!(?results, "asked for the refresh of a key");
+    tracing::debug!(?results, "asked for the refresh of a key");
 }

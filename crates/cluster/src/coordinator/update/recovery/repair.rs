@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringkv_base::log;
 use ringkv_base::ring::Slot;
 
 use crate::coordinator::deadline::Deadline;
@@ -36,6 +35,6 @@ pub(in crate::coordinator::update) async fn request(
     }
     let target = (proposer != replica.number).then_some(Target::Proposer(proposer));
     let reply = engine.forward(&[Update::repair(key.clone())], vec![target], &mut Deadline::default()).await;
-    log::debug!(?reply, "asked for a value whose delta could not be applied");
+    tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
@@ -54,7 +53,7 @@ pub(in crate::node) fn exclude(local: &Node, nodes: &[NodeNumber], horizon: Hlc,
         local.persistence.log_horizons(exclusions.applied());
         for node in new {
             let peer = local.replica.topology.name(node);
-            log::warn!(peer, "tombstones no longer wait for an absent node; it will have to copy its keys anew");
+            tracing::warn!(peer, "tombstones no longer wait for an absent node; it will have to copy its keys anew");
         }
         PeerReply::Ok
     })

@@ -1,6 +1,5 @@
 //! What a node does when a handshake tells it of higher horizons. No repair runs meanwhile, and no handshake succeeds.
 
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::Version;
@@ -55,7 +54,7 @@ async fn start_anew(replica: &Replica, up_to: Version) {
     }
     let records = discard_syncing_slots(replica, up_to).await;
     if records > 0 {
-        log::warn!(records, "the other nodes have dropped tombstones without this one; its keys are fetched anew");
+        tracing::warn!(records, "the other nodes have dropped tombstones without this one; its keys are fetched anew");
     }
 }
 

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::ledger::LedgerQuery;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::ring::Slot;
@@ -93,14 +92,14 @@ impl Fetcher {
                     true
                 }
                 refusal => {
-                    log::debug!(?refusal, "cannot take a record of another replica");
+                    tracing::debug!(?refusal, "cannot take a record of another replica");
                     false
                 }
             },
             // Reverted in the meantime, or a tombstone that was dropped.
             PeerReply::Missing => true,
             refusal => {
-                log::debug!(?refusal, "another replica does not show a record");
+                tracing::debug!(?refusal, "another replica does not show a record");
                 false
             }
         }

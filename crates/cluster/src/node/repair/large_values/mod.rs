@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ringkv_base::log;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::value::Value;
 use ringkv_base::version::Version;
@@ -61,7 +60,7 @@ impl LargeValues {
         let turn = Arc::clone(self.turns.lock().entry(key.clone()).or_default());
         let transfer = Transfer { replica: &self.replica, peers, key, downloads: &self.downloads };
         let result = Box::pin(transfer.run(source, &mut *turn.lock().await)).await;
-        result.inspect_err(|error| log::debug!(%error, source = source.0, "a large value has not arrived")).ok()
+        result.inspect_err(|error| tracing::debug!(%error, source = source.0, "a large value has not arrived")).ok()
     }
 
     /// Whether a listed record has to be staged before it is read.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ringkv_base::log;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::task;
 use ringkv_base::version::Version;
@@ -64,7 +63,7 @@ impl Transfer<'_> {
         let replicas = self.replica.topology.replicas(Slot::of_key(self.key)).as_slice().to_vec();
         for other in self.peers.linked(replicas.into_iter(), self.replica.number).filter(|&node| node != source) {
             if let Err(error) = self.fetch_deltas(other).await {
-                log::debug!(%error, "a further replica has shown no deltas");
+                tracing::debug!(%error, "a further replica has shown no deltas");
             }
         }
         if let Some(version) = self.fetch_deltas(source).await? {
@@ -166,6 +165,6 @@ impl DeltaQuery {
         }
         // Not one of the threads for slow updates, for which a record that was read could wait too long.
         let applied = task::spawn_blocking(move || replica.backlog.apply(&key, derivation)).await;
-        applied.inspect_err(|error| log::warn!(%error, "deltas were not applied")).ok()?
+        applied.inspect_err(|error| tracing::warn!(%error, "deltas were not applied")).ok()?
     }
 }

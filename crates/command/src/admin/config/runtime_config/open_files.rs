@@ -7,7 +7,6 @@
 use std::io;
 
 use ringkv_base::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, SENTINEL_CONNECTIONS_MAX, ServerConfig};
-use ringkv_base::log;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::RuntimeConfig;
@@ -69,7 +68,7 @@ pub(in crate::admin::config) fn reserve(settings: &mut ServerConfig, peers: usiz
     }
     if granted < wanted {
         settings.max_clients = granted;
-        log::warn!(
+        tracing::warn!(
             open_files = limit,
             needed,
             configured = wanted,

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use ringkv_base::log;
 use ringkv_base::record::Record;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
@@ -194,7 +193,7 @@ impl<'a> Guesses<'a> {
                     state.known.insert(key.clone(), record);
                 }
                 Err(error) => {
-                    log::debug!(%error, "a key of a script could not be read before its prepare");
+                    tracing::debug!(%error, "a key of a script could not be read before its prepare");
                     state.has_failed = true;
                 }
             }

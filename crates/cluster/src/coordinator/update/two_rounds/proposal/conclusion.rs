@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::pubsub::OwnedMessage;
 use ringkv_base::version::Version;
@@ -189,7 +188,7 @@ impl Proposal {
 
     /// Ends with an error for each update, unless they may succeed one by one.
     fn fail(&mut self, context: &mut StepContext<'_>, error: &QuorumError, reason: Reason) -> Next {
-        log::debug!(%error, keys = self.keys.len(), "an update has failed");
+        tracing::debug!(%error, keys = self.keys.len(), "an update has failed");
         let has_no_effect = !matches!(error, QuorumError::Indeterminate { .. });
         // Some of its keys may have the quorum that others lack.
         if self.kind.uses_commit_record()

@@ -10,7 +10,6 @@
 //! * The base does not expire before the new value, unless it is large and has a while left.
 
 use bytes::Bytes;
-use ringkv_base::log;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::Value;
@@ -44,7 +43,7 @@ impl Settlement {
         self.remainders.clear();
         for (name, record) in &records {
             let Some(recorded) = commit_record::decode(record) else {
-                log::error!("a commit record is damaged, so its transaction may take effect in part");
+                tracing::error!("a commit record is damaged, so its transaction may take effect in part");
                 continue;
             };
             let is_left_out =
@@ -88,7 +87,9 @@ impl ProposalKey {
                 }
                 let prepared = Arc::make_mut(prepared);
                 let Some(found) = prepared.wanted.take() else {
-                    log::error!("no replica has the value that a transaction has changed, so it takes effect in part");
+                    tracing::error!(
+                        "no replica has the value that a transaction has changed, so it takes effect in part"
+                    );
                     return true;
                 };
                 // Nothing rests on the newer write, so no replica gets it, or a delta of it.
@@ -99,7 +100,9 @@ impl ProposalKey {
             Some(base) if shown < base => {
                 // Without a value, the key was flushed or evicted.
                 if content.value().is_some() {
-                    log::error!("no replica has the value that a transaction has changed, so it takes effect in part");
+                    tracing::error!(
+                        "no replica has the value that a transaction has changed, so it takes effect in part"
+                    );
                 }
                 return true;
             }
@@ -112,7 +115,7 @@ impl ProposalKey {
                 self.is_changed = true;
             }
             Err(error) => {
-                log::error!(%error, "a commit record is damaged, so its transaction may take effect in part");
+                tracing::error!(%error, "a commit record is damaged, so its transaction may take effect in part");
             }
         }
         true
