@@ -529,6 +529,12 @@ mutations! {
     SilentNodeCounts,
     /// So does a node that has lost its notes.
     ReturnedNodeCounts,
+    /// A script lists and counts the keys of its node's own store, even if that lacks acknowledged writes.
+    ScriptListsOwnCopies,
+    /// A node that has declined a value goes on as if its copies were complete.
+    DecliningNodeStaysInSync,
+    /// A copy of a value is admitted as if it took no memory, because it shares that of its source.
+    CopiesTakeNoRoom,
 }
 
 /// Whether this build can break rules. Otherwise the compiler removes every check, but the lints still see the code.
