@@ -71,6 +71,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::StartIgnoresLock
         | Mutation::LockAwaitsCatchUp
         | Mutation::UnsavedEpochIsForgotten
+        | Mutation::ScriptListsOwnCopies
+        | Mutation::DecliningNodeStaysInSync
+        | Mutation::CopiesTakeNoRoom
         | Mutation::RestoreDropsRules => &[],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],
